@@ -16,29 +16,13 @@ const ONLY: NodeId = NodeId(1);
 
 /// One node on a simulated disk, with the map in memory: what it has is in the log and in snapshots.
 async fn on(disk: &SimDisk) -> Cluster {
-    let cluster = start(Host::real().with_disk(Arc::new(disk.clone())), vec![ONLY]).await;
+    let cluster = start(Host::real().with_disk(Arc::new(disk.clone())), 1).await;
     cluster.open_bucket().await;
     cluster
 }
 
-async fn start(host: Host, voters: Vec<NodeId>) -> Cluster {
-    let mut cluster = Cluster {
-        host,
-        directory: tempfile::tempdir().expect("a directory"),
-        addresses: Arc::default(),
-        voters: voters.clone(),
-        name: NAME,
-        nodes: BTreeMap::new(),
-        boots: 0,
-        snapshot_log_bytes: 64 << 20,
-        reserve_bytes: 0,
-        versions: Versions::default(),
-        engine: Engine::Memory,
-    };
-    for node in voters {
-        cluster.boot(node).await;
-    }
-    cluster
+async fn start(host: Host, count: u64) -> Cluster {
+    Cluster { engine: Engine::Memory, ..Cluster::on(host, count) }.booted().await
 }
 
 /// With as much content as rides in the metadata.
@@ -86,7 +70,7 @@ async fn l1_a_full_disk_ends_a_node_which_has_everything_when_there_is_room_agai
 /// Three voters on one disk, each of which keeps 256 MiB of it.
 async fn with_a_reserve(disk: &SimDisk) -> Cluster {
     let host = Host::real().with_disk(Arc::new(disk.clone()));
-    let mut cluster = start(host, (1..=3).map(NodeId).collect()).await;
+    let mut cluster = start(host, 3).await;
     cluster.stop_all().await;
     (cluster.reserve_bytes, cluster.snapshot_log_bytes) = (256 << 20, 1 << 20);
     for node in cluster.voters.clone() {
@@ -239,7 +223,7 @@ async fn c7_who_makes_a_bucket_is_told_what_the_log_knows_also_where_there_is_no
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn l1_a_disk_that_does_not_say_how_much_room_it_has_holds_up_nothing() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
-    let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), vec![ONLY]).await;
+    let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), 1).await;
     cluster.open_bucket().await;
     // lest the test hangs with it
     let (ends, ended) = std::sync::mpsc::sync_channel::<()>(0);
@@ -274,7 +258,7 @@ async fn r5_a_sync_that_fails_is_never_a_success_and_loses_nothing_of_before() {
 async fn r5_a_replica_whose_disk_has_lost_a_write_of_its_log_is_refilled() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
     let host = Host::real().with_disk(Arc::new(disk.clone()));
-    let mut cluster = start(host, (1..=3).map(NodeId).collect()).await;
+    let mut cluster = start(host, 3).await;
     cluster.open_bucket().await;
     cluster.wait("all members are known", Cluster::is_whole).await;
     let log = cluster.dir(NodeId(3)).join("wal/wal-0000000001.log");
@@ -297,7 +281,7 @@ async fn r5_a_replica_whose_disk_has_lost_a_write_of_its_log_is_refilled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_range_whose_snapshot_cannot_be_read_at_a_start_serves_by_itself_once_it_can_be() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
-    let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), vec![ONLY]).await;
+    let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), 1).await;
     cluster.open_bucket().await;
     cluster.put("a", 1).await;
     cluster.put("z", 2).await;
@@ -327,7 +311,7 @@ async fn l1_a_range_whose_snapshot_cannot_be_read_at_a_start_serves_by_itself_on
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_snapshot_that_takes_long_to_be_read_again_holds_up_no_split() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
-    let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), vec![ONLY]).await;
+    let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), 1).await;
     cluster.open_bucket().await;
     cluster.put("z", 1).await;
     cluster.stop_all().await;
@@ -652,7 +636,7 @@ async fn l1_a_map_that_stalls_for_longer_than_an_election_costs_no_leader_its_of
     let slow = SlowMap::default();
     let mut host = Host::real();
     host.tasks = Arc::new(slow.clone());
-    let mut cluster = start(host, (1..=3).map(NodeId).collect()).await;
+    let mut cluster = start(host, 3).await;
     cluster.open_bucket().await;
     let ranges = || (0..).map(RangeId).take(RANGES);
     let all_led = |cluster: &Cluster| ranges().all(|range| cluster.leader(range).is_some());

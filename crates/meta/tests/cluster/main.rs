@@ -38,6 +38,12 @@ fn timing() -> Timing {
     }
 }
 
+/// For stories of one leader: he is followed after 4 s of silence, which no busy machine makes.
+fn steady_timing() -> Timing {
+    let (election_min, election_max) = (Duration::from_millis(1_500), Duration::from_millis(2_500));
+    Timing { election_min, election_max, ..timing() }
+}
+
 struct Running {
     meta: Arc<MetaNode>,
     shutdown: Shutdown,
@@ -59,6 +65,7 @@ struct Cluster {
     /// For which release a node stands that is booted next.
     versions: Versions,
     engine: Engine,
+    timing: Timing,
 }
 
 impl Cluster {
@@ -71,23 +78,37 @@ impl Cluster {
     }
 
     async fn start_as(count: u64, snapshot_log_bytes: u64, versions: Versions) -> Self {
-        let mut cluster = Self {
-            host: Host::real(),
+        Self { snapshot_log_bytes, versions, ..Self::on(Host::real(), count) }.booted().await
+    }
+
+    /// Three nodes among which a leader stays until he is killed.
+    async fn start_steady() -> Self {
+        Self { timing: steady_timing(), ..Self::on(Host::real(), 3) }.booted().await
+    }
+
+    /// So many voters, of which none runs yet.
+    fn on(host: Host, count: u64) -> Self {
+        Self {
+            host,
             directory: tempfile::tempdir().expect("a directory"),
             addresses: Arc::default(),
             voters: (1..=count).map(NodeId).collect(),
             name: NAME,
             nodes: BTreeMap::new(),
             boots: 0,
-            snapshot_log_bytes,
+            snapshot_log_bytes: 64 << 20,
             reserve_bytes: 0,
-            versions,
+            versions: Versions::default(),
             engine: Engine::Fjall,
-        };
-        for node in cluster.voters.clone() {
-            cluster.boot(node).await;
+            timing: timing(),
         }
-        cluster
+    }
+
+    async fn booted(mut self) -> Self {
+        for node in self.voters.clone() {
+            self.boot(node).await;
+        }
+        self
     }
 
     fn dir(&self, node: NodeId) -> PathBuf {
@@ -131,7 +152,7 @@ impl Cluster {
             dir: self.dir(node),
             engine: self.engine,
             wal_file_bytes: 4 << 20,
-            timing: timing(),
+            timing: self.timing,
             snapshot_log_bytes: self.snapshot_log_bytes,
             reserve_bytes: self.reserve_bytes,
             compare_every: Duration::from_millis(100),
@@ -897,7 +918,10 @@ async fn a_minority_acknowledges_nothing_and_reads_nothing() {
 
 /// Three nodes with some keys, of which the third has stopped.
 async fn with_a_stopped_node(snapshot_log_bytes: u64) -> Cluster {
-    let mut cluster = Cluster::start_with(3, snapshot_log_bytes).await;
+    stop_the_third(Cluster::start_with(3, snapshot_log_bytes).await).await
+}
+
+async fn stop_the_third(mut cluster: Cluster) -> Cluster {
     cluster.open_bucket().await;
     for number in 0..40 {
         cluster.put(&format!("key-{number}"), number).await;
@@ -955,7 +979,7 @@ async fn is_refilled_by_the_same_leader(cluster: &mut Cluster) {
 /// Nothing in its log says that it had acknowledged them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_follower_whose_last_entries_have_rotted_is_refilled_by_the_same_leader() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_steady().await;
     cluster.open_bucket().await;
     // so that the last batch is of this range, and not what the root is founded with
     cluster.until_founded().await;
@@ -974,7 +998,7 @@ async fn l1_a_follower_whose_last_entries_have_rotted_is_refilled_by_the_same_le
 /// It is too young to be known for one by its incarnation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r5_an_image_of_a_follower_begins_anew_where_it_lacks_what_that_had_acknowledged() {
-    let mut cluster = with_a_stopped_node(64 << 20).await;
+    let mut cluster = stop_the_third(Cluster::start_steady().await).await;
     let (dir, image) = (cluster.dir(NodeId(3)), cluster.directory.path().join("image"));
     cluster.copy_dir(&dir, &image);
     cluster.put("without it", 100).await;
