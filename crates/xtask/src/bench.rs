@@ -3,7 +3,7 @@
 
 use crate::demo::Demo;
 use crate::goals::{Goal, Row, row, table};
-use crate::stages::cargo;
+use crate::stages::build_release;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -158,7 +158,7 @@ const fn bench(
 
 /// Measures with internal TLS off and on, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    cargo("build --release -p ashlar -p ashlar-load")?;
+    build_release(&["ashlar-load"])?;
     for (internal_tls, args) in
         [(false, &["--port", "9400", "--no-internal-tls"][..]), (true, &["--port", "9400"][..])]
     {

@@ -4,7 +4,7 @@
 use crate::bench::{append, described, facts, write_page};
 use crate::demo::Demo;
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::stages::cargo;
+use crate::stages::build_release;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -93,7 +93,7 @@ const MOVES: [Row; 5] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    cargo("build --release -p ashlar -p ashlar-cluster-bench")?;
+    build_release(&[PROGRAM])?;
     let mut line = facts()?;
     line["cluster"] = json!(true);
     for (field, arguments) in PARTS {

@@ -3,7 +3,7 @@
 
 use crate::bench::{append, described, facts, write_page};
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::stages::cargo;
+use crate::stages::build_release;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -151,7 +151,7 @@ const ROWS: [Row; 23] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    cargo("build --release -p ashlar-meta-bench -p ashlar-catalog-bench -p ashlar-icount")?;
+    build_release(&["ashlar-meta-bench", "ashlar-catalog-bench", "ashlar-icount"])?;
     let mut line = facts()?;
     line["plane"] = json!(true);
     for (field, program, arguments) in PARTS {
@@ -164,7 +164,7 @@ pub(crate) fn run() -> Result<()> {
 impl Long {
     /// Measures, and writes both files.
     pub(crate) fn run(&self) -> Result<()> {
-        cargo(&format!("build --release -p {}", self.program))?;
+        build_release(&[self.program])?;
         let mut line = facts()?;
         line[self.field] = measure(self.program, self.arguments)?;
         append(&line)?;

@@ -2,7 +2,7 @@
 
 use crate::bench::{append, described, facts, write_page};
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::stages::cargo;
+use crate::stages::build_release;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -75,7 +75,7 @@ const ROWS: [Row; 21] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    cargo("build --release -p ashlar-store-bench")?;
+    build_release(&[PROGRAM])?;
     let mut line = facts()?;
     line["store"] = json!(true);
     for (field, arguments) in PARTS {

@@ -41,6 +41,12 @@ pub(crate) fn build(program: &str) -> Result<()> {
     cargo(&format!("build --workspace --bin {program} --example million"))
 }
 
+/// Builds the release, and programs that measure it. Alone these would choose other features of the dependencies: much would be
+/// built again, and measured as no release has it.
+pub(crate) fn build_release(programs: &[&str]) -> Result<()> {
+    cargo(&format!("build --release -p ashlar -p {}", programs.join(" -p ")))
+}
+
 /// Runs cargo with these arguments, warnings of rustdoc being errors.
 pub(crate) fn cargo(args: &str) -> Result<()> {
     println!("$ cargo {args}");
