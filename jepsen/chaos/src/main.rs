@@ -183,10 +183,10 @@ fn program(named: Option<&PathBuf>, args: &Args) -> Result<PathBuf> {
     path.canonicalize().with_context(|| format!("no program {}: build it first", path.display()))
 }
 
-/// What a program is called in reports: its place in the checkout, where it lies there.
-pub(crate) fn named(program: &Path) -> String {
+/// What a program or a directory is called in reports, which are published: its place in the checkout, where it lies there.
+pub(crate) fn named(path: &Path) -> String {
     let here = std::env::current_dir().and_then(|here| here.canonicalize()).unwrap_or_default();
-    program.strip_prefix(here).unwrap_or(program).display().to_string()
+    path.strip_prefix(here).unwrap_or(path).display().to_string()
 }
 
 /// The commit of the checkout, and whether something differs from it.

@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::desk::{Desk, DiskLine};
 use crate::fault::{FILLER, fill};
 use crate::figures::Figures;
+use crate::named;
 use crate::steps::{Moved, Step};
 use anyhow::{Context, Result, ensure};
 use ashlar_load::{Call, Client, Content, Payload};
@@ -272,9 +273,11 @@ async fn disk_is_replaced(cluster: &mut Cluster) -> Result<(String, Due)> {
     node.keep_config()?;
     let desk = desk(cluster);
     let disk = desk.disk_in(&old).await?;
-    let directory = path(&new)?;
-    insist(&desk, &["disk", "replace", &disk.disk, directory, "--wait"]).await?;
-    Ok((format!("disk {} is replaced by that in {directory}", disk.disk), Due::Arrives(vec![new])))
+    insist(&desk, &["disk", "replace", &disk.disk, path(&new)?, "--wait"]).await?;
+    Ok((
+        format!("disk {} is replaced by that in {}", disk.disk, named(&new)),
+        Due::Arrives(vec![new]),
+    ))
 }
 
 async fn disk_is_wiped(cluster: &mut Cluster) -> Result<(String, Due)> {
@@ -327,7 +330,7 @@ async fn disk_is_added(cluster: &Cluster) -> Result<(String, Due)> {
     let new = node.build_in("disk-3")?;
     // its configuration does not name it: the node has to remember it when it is started again later that day
     insist(&desk(cluster), &["disk", "add", &node.name(), path(&new)?]).await?;
-    Ok((format!("{} uses {}, and runs on", node.name(), new.display()), Due::Arrives(vec![new])))
+    Ok((format!("{} uses {}, and runs on", node.name(), named(&new)), Due::Arrives(vec![new])))
 }
 
 async fn node_joins(cluster: &mut Cluster) -> Result<(String, Due)> {
