@@ -7,7 +7,7 @@
 //! | leader | ask that node |
 //! | epoch | read the range directory again |
 //! | it does not hold the root | ask the next one at once, and this one not soon again: of many nodes few hold it |
-//! | busy, no connection | surely not proposed by this try: wait, ask again; where no leader is known, another node |
+//! | busy, no connection | surely not proposed by this try: wait, ask again; where no leader is known, or he is busy again and again, another node |
 //! | busy, for want of room on the disks | the same, and it helps nobody to wait: done |
 //! | unknown, broken, late | it may have been proposed: the same bytes again (session and seq make it happen once) |
 //! | none, and the node is silent | the same, at another node: a silent one is asked only where there is no other |
@@ -45,6 +45,9 @@ const WAIT_MIN: Duration = Duration::from_millis(4);
 const WAIT_MAX: Duration = Duration::from_millis(200);
 /// So many redirections in a row are followed at once: two nodes may each believe in the other.
 const REDIRECTS_AT_ONCE: u32 = 3;
+/// Who is taken for the leader may be busy for so many tries, which take up to a third of a second; then the others are asked who
+/// leads. One that is deposed and no member any more never hears of it, and is busy for ever (L1).
+const BUSY_TRIES_MAX: u32 = 6;
 /// How long the root may take to say who holds a range of which nobody answers: they may be about to.
 const LOOK_PATIENCE: Duration = Duration::from_millis(500);
 /// Pages, pieces with inline bytes and the cluster map are larger than tonic's default of 4 MiB.
@@ -95,6 +98,8 @@ pub(crate) struct Attempt {
     has_no_room: bool,
     wait: Duration,
     redirects: u32,
+    /// Tries at which the leader was busy since he was last doubted.
+    busy: u32,
     /// Which candidate is asked next when no leader is known.
     turn: usize,
     /// Tries without an answer since the directory was read.
@@ -121,6 +126,7 @@ impl Attempt {
             has_no_room: false,
             wait: WAIT_MIN,
             redirects: 0,
+            busy: 0,
             turn: usize::try_from(inner.host.random.next_u64() % 1024).unwrap_or(0),
             in_vain: 0,
             late: 0,
@@ -296,11 +302,7 @@ impl Inner {
                 Some(Reply::Epoch(_)) => Next::Refresh(sent),
                 Some(Reply::Busy(busy)) if busy.no_room => Next::Full(busy.reason),
                 Some(Reply::Busy(busy)) => {
-                    // one that knows no leader says so too: it may be no member any more, and never know one
-                    if self.directory.leader(id).is_none() {
-                        attempt.turn += 1;
-                        attempt.in_vain += 1;
-                    }
+                    self.note_busy(id, attempt);
                     let pause = Duration::from_millis(u64::from(busy.retry_after_ms));
                     Next::Wait(pause, format!("{address}: busy: {}", busy.reason))
                 }
@@ -315,6 +317,20 @@ impl Inner {
                 }
             },
         }
+    }
+
+    /// A node that knows no leader is busy too: it may be no member any more, and never know one.
+    fn note_busy(&self, range: RangeId, attempt: &mut Attempt) {
+        if self.directory.leader(range).is_some() {
+            attempt.busy += 1;
+            if attempt.busy < BUSY_TRIES_MAX {
+                return;
+            }
+            self.directory.set_leader(range, None);
+        }
+        attempt.busy = 0;
+        attempt.turn += 1;
+        attempt.in_vain += 1;
     }
 
     fn try_patience(&self, verb: Verb, attempt: &Attempt) -> Duration {

@@ -166,7 +166,11 @@ impl Simulation {
 }
 
 /// Runs that found a bug once, under faults that their seeds do not draw by themselves.
-const UNDER: [(u64, &str); 3] = [
+const UNDER: [(u64, &str); 4] = [
+    (
+        4,
+        "partition,storm,rot-log,full-disk,drain,merge,move-replica,lose-node,rare-turns,swap-disks,hanging-disk",
+    ),
     (84, "split,merge,kill"),
     (229, "power-one,power-mid-write,partition,failed-sync,rot-log"),
     (465_502_447_045, "power-one,power-some,partition,slow-disk,full-disk"),

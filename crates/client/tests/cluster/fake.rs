@@ -107,6 +107,8 @@ pub(crate) struct Shared {
     pub(crate) stopped: BTreeSet<u64>,
     /// Nodes that say that they do not hold the root.
     pub(crate) strangers: BTreeSet<u64>,
+    /// Nodes that have led the ranges, are no members any more, and never hear who leads them now.
+    pub(crate) outside: BTreeSet<u64>,
     /// Who leads the ranges, where that matters.
     pub(crate) leader: Option<u64>,
     /// How often the others have named it.
@@ -611,6 +613,10 @@ impl Metadata for FakeNode {
         }
         let trick = {
             let mut shared = self.shared.lock().unwrap();
+            if shared.outside.contains(&self.id) {
+                let reason = "the range has no leader at the moment".to_owned();
+                return reply(Reply::Busy(Busy { retry_after_ms: 50, reason, no_room: false }));
+            }
             if let Some(leader) = shared.leader.filter(|&leader| leader != self.id) {
                 shared.named_leader += 1;
                 return reply(Reply::Leader(leader));

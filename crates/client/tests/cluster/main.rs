@@ -549,6 +549,24 @@ async fn a_leader_that_stops_is_asked_by_no_call_twice_and_by_later_ones_not_at_
     assert_eq!(cluster.with(|shared| shared.applied.len()), before + 6, "each happened once");
 }
 
+/// It answers, so it is not silent; and nobody tells it who leads.
+#[tokio::test(start_paused = true)]
+async fn l1_a_leader_that_is_no_member_any_more_is_not_believed_for_ever() {
+    let cluster = FakeCluster::start_in_memory().await;
+    cluster.with(|shared| shared.leader = Some(11));
+    while cluster.with(|shared| shared.named_leader) == 0 {
+        execute(&cluster, None, Content::default()).await.unwrap();
+    }
+    cluster.with(|shared| (shared.leader, shared.outside) = (Some(12), [11].into()));
+    cluster.with(|shared| shared.arrived.clear());
+    let began = cluster.host.clock.now();
+    execute(&cluster, None, Content::default()).await.unwrap();
+    let took = cluster.host.clock.now() - began;
+    assert!(took < Duration::from_secs(1), "{took:?}");
+    let asked = sends_to(&cluster, 11);
+    assert!(matches!(asked[..], [(_, 6..=7)]), "a leader may be busy for a while: {asked:?}");
+}
+
 #[tokio::test]
 async fn a_leader_that_was_silent_and_still_leads_is_asked_again() {
     let cluster = FakeCluster::start(&[]).await;
