@@ -276,18 +276,28 @@ mod tests {
     /// Whoever starts the node again would only see it end there again.
     #[tokio::test]
     async fn l1_a_history_at_which_the_last_start_has_ended_begins_anew() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (host, dir) = (Host::real(), dir.path().join("history"));
-        let starts = |incarnation| {
-            let history = open_history(&host, &dir, incarnation).expect("opened");
-            history.events(10).expect("read").len()
+        let host = Host::real();
+        let disk = &*host.disk;
+        // each in a directory of its own: within one process sled lets go of its files some time after it is dropped
+        let is_kept = |before: &dyn Fn(&Path)| {
+            let place = tempfile::tempdir().expect("a directory");
+            let (dir, old) = (place.path().join("history"), place.path().join("history/old"));
+            disk.create_dir_all(&old).expect("made");
+            before(&dir);
+            let history = open_history(&host, &dir, 1).expect("opened");
+            assert_eq!(history.events(10).expect("read").len(), 1);
+            assert_eq!(ashlar_map::unended_openings(disk, &dir), 0, "the next start keeps it");
+            disk.exists(&old)
         };
-        assert_eq!((starts(1), starts(2)), (1, 2));
-        ashlar_map::note_opening(&*host.disk, &dir).expect("noted");
-        assert_eq!((starts(3), starts(4)), (1, 2));
-        ashlar_map::note_opening(&*host.disk, &dir).expect("noted");
-        // a directory where notes are written stands for a disk that takes none
-        host.disk.create_dir_all(&dir.with_extension("new")).expect("made");
-        assert_eq!((starts(5), starts(6)), (1, 2));
+        let ends_a_start = |dir: &Path| {
+            ashlar_map::note_opening(disk, dir).expect("noted");
+        };
+        assert!(is_kept(&|_| ()));
+        assert!(!is_kept(&ends_a_start));
+        assert!(!is_kept(&|dir| {
+            ends_a_start(dir);
+            // a directory where notes are written stands for a disk that takes none
+            disk.create_dir_all(&dir.with_extension("new")).expect("made");
+        }));
     }
 }
