@@ -193,6 +193,7 @@ mod tests {
     fn reopens(engine: Engine) {
         let dir = tempfile::tempdir().expect("makes a directory");
         for round in 0..3 {
+            crate::on_sled::until_closed(dir.path());
             let map = open(engine, dir.path()).expect("opens");
             assert_eq!(keys(&*map.view(), b"", None).len(), round);
             put(&*map, &[(&round.to_string(), "kept")]);

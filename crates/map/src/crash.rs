@@ -205,12 +205,16 @@ mod tests {
         for engine in [Engine::Fjall, Engine::Sled, Engine::Journal] {
             let dir = tempfile::tempdir().expect("makes a directory");
             let mut lives = Vec::new();
+            let opened = || {
+                crate::on_sled::until_closed(dir.path());
+                open(engine, dir.path()).expect("opens")
+            };
             for round in 0..3 {
-                let map = open(engine, dir.path()).expect("opens");
+                let map = opened();
                 lives.push(live(&*map, round, 30));
                 map.sync().expect("syncs");
                 drop(map);
-                let map = open(engine, dir.path()).expect("opens");
+                let map = opened();
                 assert_eq!(judge(&*map, &lives), Ok(30), "{engine:?} in round {round}");
             }
         }

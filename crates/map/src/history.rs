@@ -165,6 +165,7 @@ mod tests {
             }
             history.record("puts", minute(3000), 7.0).expect("keeps");
         }
+        crate::on_sled::until_closed(dir.path());
         let history = History::open(dir.path()).expect("opens again");
         let points = history.series("put", 0, minute(9000)).expect("reads");
         assert_eq!(

@@ -99,3 +99,13 @@ impl Rows for Tree {
         self.0.apply_batch(batch).map_err(|error| ended(&error))
     }
 }
+
+/// Waits until sled has let go of a directory, if it had it. Its own threads keep the lock for some time after all has been dropped,
+/// so that the same process could not open it again.
+#[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "sled locks a file of the system's")]
+pub(crate) fn until_closed(dir: &Path) {
+    if let Ok(file) = std::fs::File::open(dir.join("db")) {
+        file.lock().expect("waits for the lock");
+    }
+}
