@@ -339,7 +339,9 @@ def checksums_are_kept_and_compared(cluster):
     s3.put_object(Bucket=BUCKET, Key="md5", Body=data, ContentMD5=digest)
     wrong = base64.b64encode(hashlib.md5(b"other").digest()).decode()
     refused(400, "BadDigest", s3.put_object, Bucket=BUCKET, Key="md5-bad", Body=data, ContentMD5=wrong)
-    refused(400, "InvalidDigest", s3.put_object, Bucket=BUCKET, Key="md5-bad", Body=data, ContentMD5="short")
+    early = refused(400, "InvalidDigest", s3.put_object, Bucket=BUCKET, Key="md5-bad", Body=data, ContentMD5="short")
+    headers = early.response["ResponseMetadata"]["HTTPHeaders"]
+    equal(headers.get("connection"), "close", "what is said of a connection whose body was never asked for")
     refused(404, "404", s3.head_object, Bucket=BUCKET, Key="md5-bad")
 
 

@@ -143,11 +143,14 @@ async fn answer(
     let begun = clock.now();
     let is_last = expects_what_never_comes(&request);
     // who expects `100 Continue` sends nothing before the body is read
-    unread.set(!request.headers().contains_key(EXPECT) && !request.body().is_end_stream());
+    let waits = request.headers().contains_key(EXPECT);
+    unread.set(!waits && !request.body().is_end_stream());
     let paced =
         request.map(|body| PacedBody::new(body, Arc::clone(&clock), slow.pace, NAME, unread));
     let mut response = service.call(paced).await;
-    if is_last || place.ends_with_answer() {
+    // a body that was never asked for ends the connection: who is not told so sends his next request into it
+    let may_not_have_sent = waits && !response.status().is_success();
+    if is_last || may_not_have_sent || place.ends_with_answer() {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let operation = response.extensions().get::<Summary>().map_or("-", |summary| summary.operation);
