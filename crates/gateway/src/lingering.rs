@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -19,17 +19,29 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const LINGER: Duration = Duration::from_secs(5);
 const SCRATCH_BYTES: usize = 8 * 1024;
 
-/// Whether a client may still be sending a body that nobody reads.
+/// What is left of the body of a request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Rest {
+    /// All of it was read.
+    #[default]
+    Nothing,
+    /// Its client waits for `100 Continue`, which is sent when a body that has bytes is first read.
+    Withheld,
+    /// Its client may still be sending.
+    Coming,
+}
+
+/// The [`Rest`] of the last request of a connection.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Unread(Arc<AtomicBool>);
+pub(crate) struct Unread(Arc<AtomicU8>);
 
 impl Unread {
-    pub(crate) fn set(&self, is_unread: bool) {
-        self.0.store(is_unread, Ordering::Relaxed);
+    pub(crate) fn set(&self, rest: Rest) {
+        self.0.store(rest as u8, Ordering::Relaxed);
     }
 
-    fn get(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+    pub(crate) fn get(&self) -> Rest {
+        [Rest::Nothing, Rest::Withheld, Rest::Coming][usize::from(self.0.load(Ordering::Relaxed))]
     }
 }
 
@@ -88,14 +100,16 @@ impl AsyncWrite for Lingering {
         if this.patience.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
         }
-        while this.unread.get() {
+        while this.unread.get() == Rest::Coming {
             let patience = this.patience.get_or_insert_with(|| this.place.wait(LINGER));
             let mut scratch = [0; SCRATCH_BYTES];
             let mut rest = ReadBuf::new(&mut scratch);
             let has_ended = patience.as_mut().poll(cx).is_ready()
                 || ready!(Pin::new(&mut this.stream).poll_read(cx, &mut rest)).is_err()
                 || rest.filled().is_empty();
-            this.unread.set(!has_ended);
+            if has_ended {
+                this.unread.set(Rest::Nothing);
+            }
         }
         Poll::Ready(Ok(()))
     }

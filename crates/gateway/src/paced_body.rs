@@ -1,6 +1,6 @@
 //! A body that must go on coming (S5): a request holds memory until its last byte is here.
 
-use crate::lingering::Unread;
+use crate::lingering::{Rest, Unread};
 use ashlar_host::{Clock, Pace, PaceLimits, TooSlow, count_too_slow};
 use ashlar_s3::{BodyError, Code, S3Error};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ pub(crate) struct PacedBody<B> {
     body: B,
     pace: Pace,
     port: &'static str,
-    /// Kept true while there is more to come of it.
+    /// Is told what is left of it.
     unread: Unread,
 }
 
@@ -47,9 +47,12 @@ where
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
+        if this.body.is_end_stream() {
+            return Poll::Ready(None);
+        }
         let polled = Pin::new(&mut this.body).poll_frame(cx);
         let has_ended = matches!(polled, Poll::Ready(None)) || this.body.is_end_stream();
-        this.unread.set(!has_ended);
+        this.unread.set(if has_ended { Rest::Nothing } else { Rest::Coming });
         match polled {
             Poll::Ready(Some(Ok(frame))) => {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);

@@ -4,14 +4,14 @@
 //! HTTP/2 is not spoken: `docs/adr/0007`. `Expect: 100-continue` is answered by hyper when the body is first read, which
 //! is after the head was accepted.
 
-use crate::lingering::{Lingering, Unread};
+use crate::lingering::{Lingering, Rest, Unread};
 use crate::paced_body::PacedBody;
 use crate::{Gateway, SlowClients};
 use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, serve_http};
 use ashlar_s3::{ResponseBody, S3Service, Summary};
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT};
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::{Body, Incoming};
 use rustls::ServerConfig;
 use rustls_pki_types::pem::PemObject;
@@ -141,16 +141,10 @@ async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     let begun = clock.now();
-    let is_last = expects_what_never_comes(&request);
-    // who expects `100 Continue` sends nothing before the body is read
-    let waits = request.headers().contains_key(EXPECT);
-    unread.set(!waits && !request.body().is_end_stream());
-    let paced =
-        request.map(|body| PacedBody::new(body, Arc::clone(&clock), slow.pace, NAME, unread));
-    let mut response = service.call(paced).await;
-    // a body that was never asked for ends the connection: who is not told so sends his next request into it
-    let may_not_have_sent = waits && !response.status().is_success();
-    if is_last || may_not_have_sent || place.ends_with_answer() {
+    unread.set(rest_of(&request));
+    let pace = |body| PacedBody::new(body, Arc::clone(&clock), slow.pace, NAME, unread.clone());
+    let mut response = service.call(request.map(pace)).await;
+    if is_last(unread.get(), response.status()) || place.ends_with_answer() {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let operation = response.extensions().get::<Summary>().map_or("-", |summary| summary.operation);
@@ -162,9 +156,23 @@ async fn answer(
     Ok(response)
 }
 
-/// Whether a client waits for `100 Continue` with a body of no bytes. None is sent, because nothing is read; botocore
-/// then takes the status of this answer for that of the next one on the same connection, and waits a minute for its
-/// rest. So it is the last one.
-fn expects_what_never_comes<B: Body>(request: &Request<B>) -> bool {
-    request.headers().contains_key(EXPECT) && request.body().is_end_stream()
+/// Before any of it is read.
+fn rest_of(request: &Request<Incoming>) -> Rest {
+    match (request.headers().contains_key(EXPECT), request.body().is_end_stream()) {
+        (true, _) => Rest::Withheld,
+        (false, true) => Rest::Nothing,
+        (false, false) => Rest::Coming,
+    }
+}
+
+/// Whether an answer ends its connection. Who is not told so sends his next request into it, and loses it (C7).
+fn is_last(rest: Rest, status: StatusCode) -> bool {
+    match rest {
+        Rest::Nothing => false,
+        // Also where the body has no bytes: botocore takes the status of an answer that came instead of `100 Continue` for that
+        // of the next one, and waits a minute for its rest.
+        Rest::Withheld => true,
+        // of what was taken only the last line of a chunked transfer can be left, which hyper reads by itself
+        Rest::Coming => !status.is_success(),
+    }
 }
