@@ -255,10 +255,10 @@ async fn a_connection_ends_where_a_client_expects_to_send_nothing() {
 async fn c7_a_refusal_says_that_its_connection_ends_unless_the_body_was_read() {
     const ENDS: &str = "connection: close\r\n";
     let (host, _cluster, _client) = start().await;
-    let to_nowhere = call("PUT", "/nowhere/k").body(vec![7; 99_999]);
-    for unread in [to_nowhere.clone(), to_nowhere.header("expect", "100-continue")] {
+    let forged = call("PUT", "/bkt/k").body(vec![7; 99_999]).with(|call| call.secret.push('x'));
+    for unread in [forged.clone(), forged.header("expect", "100-continue")] {
         let answer = talk(&mut send_head(&host, &unread).await, "", "</Error>").await;
-        assert!(answer.starts_with("HTTP/1.1 404 ") && answer.contains(ENDS), "{answer}");
+        assert!(answer.starts_with("HTTP/1.1 403 ") && answer.contains(ENDS), "{answer}");
     }
 
     let other_bytes = call("PUT", "/bkt/k").body("x").header("expect", "100-continue");
