@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const OBJECT_BYTES: u64 = 4 << 20;
 const WRITERS: u64 = 4;
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(90);
+const PATIENCE: Duration = Duration::from_secs(180);
 const MOVED_BYTES: &str = "ashlar_move_bytes_total";
 
 /// Measures it.

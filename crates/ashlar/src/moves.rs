@@ -35,6 +35,10 @@ const ROUND_EVERY: Duration = Duration::from_millis(500);
 const URGENT_ROUND_EVERY: Duration = Duration::from_millis(100);
 /// Moves that begin in one round: each is an entry of the root.
 const BEGUN_AT_ONCE: usize = 64;
+/// While clients go first a round begins one move, and rests for this divided by the thousandths that they leave to moves: a
+/// third of a second at most. What a small slot costs is its two maps, which no limit in bytes holds back; one that takes
+/// minutes loses nothing by it.
+const REST_AT_A_THOUSANDTH: Duration = Duration::from_secs(40);
 
 /// What nodes have last said of their disks, and what is paused.
 struct Known<'a>(&'a Client, &'a Work);
@@ -191,17 +195,39 @@ impl Mover {
         let Outlook { mut steps, mut jobs } = outlook(&map, self.limits, &known);
         beginnings.fill(&mut jobs);
         self.weigh(&map, &mut jobs);
-        let rest = rest_behind(&jobs, &|job| known.is_paused(job.cause.kind, job.margin));
+        let is_paused = |job: &Job| known.is_paused(job.cause.kind, job.margin);
+        let rest = rest_behind(&jobs, &is_paused);
+        let left = self.client.least_move_per_mille().filter(|_| !steps.is_empty());
+        let yielding = left.and_then(|per_mille| rest_for_clients(&jobs, &is_paused, per_mille));
         self.work.show(MOVES, jobs);
         steps.truncate(BEGUN_AT_ONCE);
-        let begun = join_all(steps.iter().map(|step| self.begin(*step))).await;
-        if begun.contains(&true) {
+        let has_begun = match yielding {
+            Some(_) => self.begin_one(&steps).await,
+            None => self.begin_all(&steps).await,
+        };
+        if has_begun {
             self.client.map_after(map.epoch, ROUND_EVERY).await;
             self.client.tell_epoch().await;
         } else if moving > 0 {
             self.client.want_map();
         }
-        rest
+        yielding.unwrap_or(rest)
+    }
+
+    /// Whether any has begun.
+    async fn begin_all(&self, steps: &[SlotMove]) -> bool {
+        join_all(steps.iter().map(|step| self.begin(*step))).await.iter().any(Result::is_ok)
+    }
+
+    /// The first that the root takes: one that it refuses keeps no other waiting (L1).
+    async fn begin_one(&self, steps: &[SlotMove]) -> bool {
+        for step in steps {
+            match self.begin(*step).await {
+                Err(Failure::Root(_)) => {}
+                begun => return begun.is_ok(),
+            }
+        }
+        false
     }
 
     /// Slots are taken to be as large as they are on average: what is in each, nobody has counted.
@@ -217,24 +243,31 @@ impl Mover {
         }
     }
 
-    async fn begin(&self, step: SlotMove) -> bool {
+    async fn begin(&self, step: SlotMove) -> Result<(), Failure> {
         let SlotMove { group, slot, to, .. } = step;
-        match self.client.root(RootOp::BeginMove(step)).await {
-            Ok(_) => {
-                tracing::info!(%group, slot = slot.0, disk = %to, "a slot begins to move");
-                true
-            }
+        let begun = self.client.root(RootOp::BeginMove(step)).await.map(drop);
+        match &begun {
+            Ok(()) => tracing::info!(%group, slot = slot.0, disk = %to, "a slot begins to move"),
             Err(Failure::Root(refusal)) => {
                 tracing::debug!(%group, %refusal, "a slot does not begin to move");
                 self.client.want_map();
-                false
             }
-            Err(failure) => {
-                tracing::debug!(%group, %failure, "a slot could not begin to move now");
-                false
-            }
+            Err(failure) => tracing::debug!(%group, %failure, "a slot could not begin to move now"),
         }
+        begun
     }
+}
+
+/// The time behind a single move, where clients leave moves so many thousandths. `None`: something is rebuilt that survives no
+/// further failure, and that goes before them (D4).
+fn rest_for_clients(
+    jobs: &[Job],
+    is_paused: &dyn Fn(&Job) -> bool,
+    per_mille: u32,
+) -> Option<Duration> {
+    let is_at_risk = |job: &Job| job.margin == Some(0) && job.held_up.is_none() && !is_paused(job);
+    let rest = (REST_AT_A_THOUSANDTH / per_mille.max(1)).clamp(URGENT_ROUND_EVERY, ROUND_EVERY);
+    (!jobs.iter().any(is_at_risk)).then_some(rest)
 }
 
 /// The time between a round that has these jobs and the next one.
@@ -408,6 +441,16 @@ mod tests {
         assert_eq!(rest_behind(&jobs, &|job| job.cause.kind == WorkKind::Rebuild), ROUND_EVERY);
         jobs[2].held_up = Some("a disk that is needed does not answer".to_owned());
         assert_eq!(rest_behind(&jobs, &|_| false), ROUND_EVERY);
+    }
+
+    #[test]
+    fn d4_slots_begin_as_slowly_as_clients_need_unless_their_group_survives_nothing_more() {
+        let mut jobs = [Job { margin: Some(1), ..Job::new(Cause::of(WorkKind::Rebuild)) }];
+        let rest = |left| rest_for_clients(&jobs, &|_| false, left).unwrap().as_millis();
+        assert_eq!([0, 125, 250, 999].map(rest), [500, 320, 160, 100]);
+        jobs[0].margin = Some(0);
+        assert_eq!(rest_for_clients(&jobs, &|_| false, 125), None);
+        assert!(rest_for_clients(&jobs, &|_| true, 125).is_some(), "it does not move");
     }
 
     #[test]

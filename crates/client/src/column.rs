@@ -2,7 +2,7 @@
 //! column at some offset are computed from those of any k others at the same offset.
 
 use crate::inner::Inner;
-use crate::shard::{Home, joined};
+use crate::shard::{Home, Reader, joined};
 use crate::window::SLOW_MAX;
 use crate::{Client, Failure};
 use ashlar_erasure::Codec;
@@ -113,7 +113,7 @@ impl Other {
         let (mut is_certain, mut why) = (!self.is_partly_away, "its node is away".to_owned());
         for home in &self.homes {
             let path = ShardPath { disk: home.disk, extent, slot: self.slot };
-            match inner.get_shard(home, path, span.start, span.end).await {
+            match inner.get_shard(home, path, span.clone(), Reader::Background).await {
                 Ok(frames) => return Ok((self.slot, joined(&frames))),
                 Err(error) => {
                     is_certain &= error.is_certain();

@@ -126,6 +126,8 @@ struct DiskBelief {
     shard_bytes: u64,
     /// So many bytes a second may come to it for which no client waits; 0: as many as it takes.
     move_bytes_per_second: u64,
+    /// What clients leave to moves, where that is not all.
+    move_per_mille: Option<u32>,
     /// Groups of which a slot moves to it and has to wait.
     waiting_groups: Vec<PgId>,
     /// Its reads take much longer than those of the others: they go around it.
@@ -329,6 +331,11 @@ impl Health {
         self.with(|beliefs| beliefs.disks.get(&disk).map_or(0, |disk| disk.move_bytes_per_second))
     }
 
+    /// What the clients of a disk leave to moves, as its node has said last; `None`: all.
+    pub(crate) fn move_per_mille(&self, disk: DiskId) -> Option<u32> {
+        self.with(|beliefs| beliefs.disks.get(&disk)?.move_per_mille)
+    }
+
     /// Whether a slot of a group moves to a disk and has to wait, as its node has said last.
     pub(crate) fn has_to_wait(&self, group: PgId, disk: DiskId) -> bool {
         self.with(|beliefs| {
@@ -512,6 +519,7 @@ impl Health {
                         rate => rate,
                     };
                 }
+                disk.move_per_mille = status.move_per_mille;
                 disk.waiting_groups = status.waiting_groups.into_iter().map(PgId).collect();
                 if !was_up {
                     // what was waited for while its node was away says nothing of how fast it is

@@ -1,7 +1,7 @@
 //! What the mover of a slot asks of others: the lists of its disks, the bytes of one shard, and the root's word that the
 //! slot has moved; and where it cannot come, to take what it has, and the root's word that the slot goes elsewhere.
 
-use crate::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, joined};
+use crate::shard::{CellBody, Home, Progress, Reader, ShardCrc, ShardEnd, joined};
 use crate::{Client, Failure, ShardError};
 use ashlar_host::Monotonic;
 use ashlar_types::{
@@ -83,6 +83,14 @@ impl Client {
         self.0.health.has_to_wait(group, disk)
     }
 
+    /// How many thousandths of their limit moves may have where clients leave them least, as the nodes that answer have said
+    /// last. `None`: all of it, everywhere.
+    pub fn least_move_per_mille(&self) -> Option<u32> {
+        let (health, map) = (&self.0.health, self.map());
+        let there = map.disks.keys().filter(|disk| health.is_readable(&map, **disk));
+        there.filter_map(|disk| health.move_per_mille(*disk)).min()
+    }
+
     /// What the shards of a disk take, as its node has said last; 0: it never has.
     pub fn held_bytes(&self, disk: DiskId) -> u64 {
         self.0.health.shard_bytes(disk)
@@ -114,7 +122,7 @@ impl Client {
             return Err(ShardError::Unreachable(format!("disk {disk} is not in the cluster map")));
         };
         let path = ShardPath { disk, extent, slot };
-        let mut frames = self.0.get_shard(&home, path, span.start, span.end).await?;
+        let mut frames = self.0.get_shard(&home, path, span, Reader::Background).await?;
         if frames.len() == 1 {
             return Ok(frames.pop_front().unwrap_or_default());
         }

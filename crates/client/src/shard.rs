@@ -5,7 +5,8 @@ use crate::window::SLOW_MAX;
 use ashlar_host::Clock;
 use ashlar_types::{ClusterMap, DiskId, NodeId};
 use ashlar_wire::shard::{
-    CRC_HEADER, ERROR_HEADER, ShardFacts, ShardPath, ShardRefusal, format_crc, parse_crc,
+    BACKGROUND_HEADER, CRC_HEADER, ERROR_HEADER, ShardFacts, ShardPath, ShardRefusal, format_crc,
+    parse_crc,
 };
 use ashlar_wire::{DialError, ShardBody};
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming};
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -185,6 +187,14 @@ fn crc_trailer(crc: u32) -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static(CRC_HEADER), value)])
 }
 
+/// For whom a shard is read: its node lets moves go more slowly by what clients wait, and by nothing else.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reader {
+    Client,
+    /// A slot that moves, or a shard that is healed.
+    Background,
+}
+
 impl Inner {
     /// Sends a shard and waits until it is on stable storage. Gives back the CRC of what the node received.
     pub(crate) async fn put_shard(
@@ -229,14 +239,14 @@ impl Inner {
         &self,
         home: &Home,
         path: ShardPath,
-        from: u64,
-        to: u64,
+        span: Range<u64>,
+        reader: Reader,
     ) -> Result<Frames, ShardError> {
         let (clock, asked) = (&self.host.clock, self.host.clock.now());
         let mut reading = pin!(async {
-            match self.get_once(home, path, from, to).await {
+            match self.get_once(home, path, &span, reader).await {
                 // a pooled connection may have been closed by the node just now: a read may simply be repeated
-                Err(ShardError::Broken(_)) => self.get_once(home, path, from, to).await,
+                Err(ShardError::Broken(_)) => self.get_once(home, path, &span, reader).await,
                 other => other,
             }
         });
@@ -259,10 +269,15 @@ impl Inner {
         &self,
         home: &Home,
         path: ShardPath,
-        from: u64,
-        to: u64,
+        span: &Range<u64>,
+        reader: Reader,
     ) -> Result<Frames, ShardError> {
-        let request = Request::builder()
+        let (from, to) = (span.start, span.end);
+        let request = match reader {
+            Reader::Client => Request::builder(),
+            Reader::Background => Request::builder().header(BACKGROUND_HEADER, "1"),
+        };
+        let request = request
             .method(Method::GET)
             .uri(path.to_string())
             .header(header::HOST, &home.address)

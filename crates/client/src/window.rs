@@ -9,7 +9,7 @@
 
 use crate::Failure;
 use crate::inner::Inner;
-use crate::shard::{Frames, Home, ShardError};
+use crate::shard::{Frames, Home, Reader, ShardError};
 use ashlar_erasure::{CellRange, Codec, Geometry};
 use ashlar_host::TaskKind;
 use ashlar_types::{ClusterMap, DiskId, Extent, Slot, SlotSet, bug};
@@ -255,7 +255,7 @@ impl<'a> Window<'a> {
             let mut end = Err(ShardError::Refused(ShardRefusal::NotFound));
             for home in &homes {
                 let path = ShardPath { disk: home.disk, extent: id, slot };
-                end = inner.get_shard(home, path, range.start, range.end).await;
+                end = inner.get_shard(home, path, range.clone(), Reader::Client).await;
                 // a slot that moves is in one of two places: where one fails, the other may have it
                 if end.is_ok() {
                     break;

@@ -27,7 +27,7 @@ use ashlar_client::{Client, Column, ColumnFailure, Failure, ShardError};
 use ashlar_host::{Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
-    Cause, ClusterMap, DiskId, ExtentId, LISTED_SHARDS_MAX, ListShards, ListedShard, PgId,
+    Cause, ClusterMap, DiskId, ExtentId, LISTED_SHARDS_MAX, ListShards, ListedShard, Margin, PgId,
     PlacementGroup, SessionId, ShardsListed, Slot, SlotMove, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath};
@@ -43,7 +43,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Shards of one move that are copied at once.
+/// Shards of one move that are copied at once, at most.
 const COPIES_AT_ONCE: usize = 4;
 /// So much of a long shard is read at once: what a data node verifies before it answers.
 const BAND_BYTES: u64 = 256 << 10;
@@ -624,11 +624,14 @@ impl DataNode {
         incoming.bytes.store(bytes(&done) + bytes(&absent), Ordering::Relaxed);
         incoming.done_bytes.store(bytes(&done), Ordering::Relaxed);
         let mut left = absent.len();
-        let cause = self.map().cause_of_move(&moving.group, moving.step.slot).0;
-        let copies = absent.into_iter().map(|wanted| self.bring_one(moving, wanted));
-        let mut copies = futures::stream::iter(copies).buffer_unordered(COPIES_AT_ONCE);
+        let (cause, margin) = self.map().cause_of_move(&moving.group, moving.step.slot);
+        let mut absent = absent.into_iter().map(|wanted| self.bring_one(moving, wanted));
+        let mut copies = FuturesUnordered::new();
         let (mut lost, mut why) = (BTreeSet::new(), String::new());
-        while let Some((wanted, end)) = copies.next().await {
+        loop {
+            let room = self.copies_at_once(margin).saturating_sub(copies.len());
+            copies.extend(absent.by_ref().take(room));
+            let Some((wanted, end)) = copies.next().await else { break };
             match end {
                 Brought::Here => {
                     left -= 1;
@@ -649,6 +652,15 @@ impl DataNode {
         }
         let is_refused = moving.is_refused.load(Ordering::Relaxed);
         if left > 0 { Err(CopyError::NotCopied { left, why, is_refused }) } else { Ok(lost) }
+    }
+
+    /// Small shards never come to a limit in bytes: so fewer of them are copied at once while clients go first, but for a group
+    /// that survives no further failure (D4).
+    pub(crate) fn copies_at_once(&self, margin: Margin) -> usize {
+        match margin {
+            Some(0) => COPIES_AT_ONCE,
+            _ => self.courtesy().part_of(COPIES_AT_ONCE),
+        }
     }
 
     async fn bring_one(&self, moving: &Moving<'_>, wanted: Wanted) -> (Wanted, Brought) {

@@ -1,21 +1,29 @@
 //! Clients go first: how fast data may move to the disks of this node, by how long clients wait for them.
 //!
-//! What requests take while nothing moves is learnt. When they take more than one and a half times as long while something
-//! moves, the rate is halved; otherwise it is raised, a little at each look. It never falls below an eighth of what the
-//! configuration allows, so that a rebuild ends; what is seen at that rate is as near to what it would be without moves as
-//! can be had, and is learnt too: so a load that has changed meanwhile slows nothing down for ever.
+//! Without clients moves have all that the configuration allows. With clients they begin at an eighth of it: a second at full
+//! speed would be more than the slowest hundredth of a minute's requests. What requests take while nothing moves is learnt.
+//! When they take a quarter longer while something moves, the rate is halved; otherwise it is raised, a little at each look.
+//! It never falls below that eighth, so that a rebuild ends; what is seen there is as near to what it would be without moves as
+//! can be had, and is learnt too, slowly: so a load that has changed meanwhile slows nothing down for ever.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Fewer requests say nothing of how long they take: the next look counts them too.
 const REQUESTS_MIN: u32 = 16;
+/// After so many looks that have not seen enough of them, there are no clients to speak of.
+const QUIET_LOOKS: u32 = 3;
 /// The rate never falls below this part of the most.
 const LEAST_PART: u64 = 8;
 /// By this part of the most it is raised at each look.
 const RAISED_PART: u64 = 32;
 /// So much of what is learnt comes from the last look.
 const LEARNT_PART: u32 = 8;
+/// So much where it may be the moves that have made it longer.
+const DOUBTED_PART: u32 = 64;
+/// Requests may take longer by this part. The promise is a half, of the slowest hundredth: that has too few requests to go by,
+/// and what is seen is held up already.
+const BORNE_PART: u32 = 4;
 
 /// What a request waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,12 +68,16 @@ pub(crate) struct Courtesy {
     rate: u64,
     /// How long requests take without moves.
     usual: Waits,
+    /// Looks since the last one that has seen enough requests.
+    quiet_looks: u32,
+    /// At the last look.
+    has_moved: bool,
 }
 
 impl Courtesy {
-    /// Begins slowly: what is usual is not known yet.
+    /// No client has come yet.
     pub(crate) fn new(most: u64) -> Self {
-        Self { most, rate: most.div_ceil(LEAST_PART), usual: [None; 2] }
+        Self { most, rate: most, usual: [None; 2], quiet_looks: QUIET_LOOKS, has_moved: false }
     }
 
     /// Bytes in a second.
@@ -78,25 +90,61 @@ impl Courtesy {
         self.rate < self.most
     }
 
-    /// Judges what was seen since the last look. `has_moved`: something came to the disks meanwhile.
+    /// Thousandths of what the configuration allows; `None`: all of it.
+    pub(crate) fn per_mille(&self) -> Option<u32> {
+        self.yields().then(|| u32::try_from(self.part_of(1000)).unwrap_or(1000))
+    }
+
+    /// The part of something that moves may have; at least one.
+    pub(crate) fn part_of(&self, all: usize) -> usize {
+        let part = (all as u128 * u128::from(self.rate)).checked_div(u128::from(self.most));
+        part.and_then(|part| usize::try_from(part).ok()).unwrap_or(all).max(1)
+    }
+
+    /// For what is repaired or gets another code. Nothing tells that from clients, so that it would never rise from where moves
+    /// begin: it yields only together with them.
+    pub(crate) fn repair_rate(&self) -> u64 {
+        if self.has_moved { self.rate } else { self.most }
+    }
+
+    /// Judges what was seen since the last look. `has_moved`: this node has done something for a move meanwhile.
     pub(crate) fn judge(&mut self, seen: Waits, has_moved: bool) {
-        let least = self.most.div_ceil(LEAST_PART);
-        let learns = !has_moved || self.rate <= least;
-        let mut are_slow = false;
+        let (are_known, are_seen) = (self.usual != [None; 2], seen != [None; 2]);
+        self.has_moved = has_moved;
+        self.quiet_looks = if are_seen { 0 } else { self.quiet_looks.saturating_add(1) };
+        let are_slow = self.learn(seen);
+        self.rate = if self.quiet_looks >= QUIET_LOOKS {
+            self.most
+        } else if !has_moved || !are_known {
+            self.least()
+        } else if are_slow {
+            (self.rate / 2).max(self.least())
+        } else if are_seen {
+            self.rate.saturating_add(self.most / RAISED_PART).min(self.most)
+        } else {
+            self.rate
+        };
+    }
+
+    fn least(&self) -> u64 {
+        self.most.div_ceil(LEAST_PART)
+    }
+
+    /// Whether some took longer than is borne.
+    fn learn(&mut self, seen: Waits) -> bool {
+        let (is_least, mut are_slow) = (self.rate <= self.least(), false);
         for (usual, seen) in self.usual.iter_mut().zip(seen) {
             let Some(seen) = seen else { continue };
-            let known = usual.get_or_insert(seen);
-            if learns {
-                *known = (*known * (LEARNT_PART - 1) + seen) / LEARNT_PART;
-            } else {
-                *known = seen.min(*known);
-                are_slow |= seen > *known * 3 / 2;
-            }
+            let usual = usual.get_or_insert(seen);
+            are_slow |= seen > *usual + *usual / BORNE_PART;
+            let part = match (self.has_moved && seen > *usual, is_least) {
+                (false, _) => LEARNT_PART,
+                (true, true) => DOUBTED_PART,
+                (true, false) => continue,
+            };
+            *usual = (*usual * (part - 1) + seen) / part;
         }
-        self.rate = match are_slow {
-            true => (self.rate / 2).max(least),
-            false => (self.rate + self.most / RAISED_PART).min(self.most),
-        };
+        are_slow
     }
 }
 
@@ -110,20 +158,44 @@ mod tests {
         [Some(Duration::from_millis(millis)), None]
     }
 
-    /// One whose clients have waited ten milliseconds without moves.
+    /// One whose clients have waited ten milliseconds without moves, and no longer since these go as fast as they may.
     fn used_to_ten() -> Courtesy {
         let mut courtesy = Courtesy::new(MOST);
         (0..60).for_each(|_| courtesy.judge(reads(10), false));
+        (0..28).for_each(|_| courtesy.judge(reads(10), true));
         assert_eq!(courtesy.rate(), MOST);
         courtesy
     }
 
     #[test]
+    fn moves_begin_slowly_among_clients_and_repairs_yield_only_with_them() {
+        let mut courtesy = used_to_ten();
+        let all = |it: &Courtesy| (it.rate(), it.per_mille(), it.part_of(4), it.repair_rate());
+        assert_eq!(all(&courtesy), (MOST, None, 4, MOST));
+        courtesy.judge(reads(10), false);
+        assert_eq!(all(&courtesy), (MOST / 8, Some(125), 1, MOST));
+        (0..12).for_each(|_| courtesy.judge(reads(10), true));
+        assert_eq!(all(&courtesy), (MOST / 2, Some(500), 2, MOST / 2));
+    }
+
+    /// As on a node that was started in the middle of a rebuild.
+    #[test]
+    fn what_clients_wait_beside_moves_at_full_speed_does_not_stay_usual() {
+        let mut courtesy = Courtesy::new(MOST);
+        courtesy.judge(reads(20), true);
+        assert_eq!(courtesy.rate(), MOST / 8);
+        (0..8).for_each(|_| courtesy.judge(reads(10), true));
+        let before = courtesy.rate();
+        courtesy.judge(reads(20), true);
+        assert_eq!(courtesy.rate(), before / 2);
+    }
+
+    #[test]
     fn the_rate_is_halved_while_clients_wait_longer_and_rises_slowly_afterwards() {
         let mut courtesy = used_to_ten();
-        courtesy.judge(reads(15), true);
-        assert_eq!(courtesy.rate(), MOST, "half as long again is borne");
-        courtesy.judge(reads(16), true);
+        courtesy.judge(reads(12), true);
+        assert_eq!(courtesy.rate(), MOST, "a fifth longer is borne");
+        courtesy.judge(reads(13), true);
         assert_eq!(courtesy.rate(), MOST / 2);
         courtesy.judge(reads(30), true);
         assert_eq!(courtesy.rate(), MOST / 4);
@@ -149,11 +221,11 @@ mod tests {
     #[test]
     fn a_load_that_has_changed_while_data_moves_becomes_usual() {
         let mut courtesy = used_to_ten();
-        let looks = (1..).find(|_| {
+        let looks = (1..1_000).find(|_| {
             courtesy.judge(reads(40), true);
             !courtesy.yields()
         });
-        assert!((10..200).contains(&looks.unwrap_or(0)), "{looks:?}");
+        assert!((60..600).contains(&looks.unwrap_or(0)), "{looks:?}");
     }
 
     /// Each kind of request is compared with itself.
@@ -161,7 +233,7 @@ mod tests {
     fn writes_that_take_longer_than_reads_slow_nothing_down() {
         let mut courtesy = used_to_ten();
         let writes = [None, Some(Duration::from_millis(100))];
-        courtesy.judge(writes, false);
+        courtesy.judge(writes, true);
         courtesy.judge(writes, true);
         assert_eq!(courtesy.rate(), MOST);
         courtesy.judge([None, Some(Duration::from_millis(200))], true);
@@ -171,13 +243,17 @@ mod tests {
     #[test]
     fn without_clients_it_goes_as_fast_as_it_may_and_without_a_limit_nobody_yields() {
         let mut courtesy = Courtesy::new(MOST);
-        assert_eq!(courtesy.rate(), MOST / 8);
-        (0..28).for_each(|_| courtesy.judge([None; 2], true));
+        courtesy.judge([None; 2], false);
+        assert_eq!(courtesy.rate(), MOST);
+        courtesy.judge(reads(10), false);
+        (1..QUIET_LOOKS).for_each(|_| courtesy.judge([None; 2], true));
+        assert_eq!(courtesy.rate(), MOST / 8, "a few may still be at work");
+        courtesy.judge([None; 2], true);
         assert_eq!(courtesy.rate(), MOST);
         let mut free = Courtesy::new(0);
         free.judge(reads(1), false);
         free.judge(reads(100), true);
-        assert_eq!((free.rate(), free.yields()), (0, false));
+        assert_eq!((free.rate(), free.per_mille(), free.part_of(4)), (0, None, 4));
     }
 
     #[test]

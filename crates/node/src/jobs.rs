@@ -34,7 +34,7 @@ impl DataNode {
     }
 
     fn why_slowed(&self) -> Option<String> {
-        let courtesy = self.courtesy.lock().unwrap_or_else(PoisonError::into_inner);
+        let courtesy = self.courtesy();
         let mib = courtesy.rate() >> 20;
         courtesy.yields().then(|| format!("clients go first: {mib} MiB/s to a disk"))
     }

@@ -108,7 +108,7 @@ pub struct DataNode {
     pub(crate) departures: Departures,
     pub(crate) pace: Pace,
     /// Sets the pace, by how long clients wait.
-    pub(crate) courtesy: Mutex<Courtesy>,
+    courtesy: Mutex<Courtesy>,
     pub(crate) waiting: Waiting,
     /// Work that stands still.
     pauses: Mutex<Pauses>,
@@ -353,10 +353,14 @@ impl DataNode {
         }
     }
 
+    pub(crate) fn courtesy(&self) -> std::sync::MutexGuard<'_, Courtesy> {
+        self.courtesy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Sets how fast data may move here from now on.
-    fn let_clients_go_first(&self) {
-        let mut courtesy = self.courtesy.lock().unwrap_or_else(PoisonError::into_inner);
-        courtesy.judge(self.waiting.look(), self.pace.was_taken());
+    pub(crate) fn let_clients_go_first(&self) {
+        let mut courtesy = self.courtesy();
+        courtesy.judge(self.waiting.look(), self.pace.has_moved());
         self.pace.set(courtesy.rate());
         #[expect(clippy::cast_precision_loss, reason = "a gauge is for people")]
         metrics::gauge!("ashlar_move_limit_bytes").set(courtesy.rate() as f64);
@@ -390,6 +394,8 @@ impl DataNode {
                 // before anybody works by the new one
                 self.departures.compare(self.config.node, known, &map);
                 *known = map;
+                // of small slots that is most of what a move costs, and it costs every node
+                self.pace.note_move();
             }
             is_newer
         });

@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(crate) struct Pace {
     /// 0: as fast as it goes.
     bytes_per_second: AtomicU64,
-    /// Something was taken since the last look.
-    was_taken: AtomicBool,
+    /// This node has done something for a move since the last look.
+    has_moved: AtomicBool,
     turns: Turns<DiskId>,
 }
 
 impl Pace {
     pub(crate) fn new(bytes_per_second: u64) -> Self {
-        let (was_taken, turns) = (AtomicBool::new(false), Turns::default());
-        Self { bytes_per_second: AtomicU64::new(bytes_per_second), was_taken, turns }
+        let (has_moved, turns) = (AtomicBool::new(false), Turns::default());
+        Self { bytes_per_second: AtomicU64::new(bytes_per_second), has_moved, turns }
     }
 
     /// Bytes in a second; 0: as fast as it goes.
-    pub(crate) fn rate(&self) -> u64 {
+    fn rate(&self) -> u64 {
         self.bytes_per_second.load(Ordering::Relaxed)
     }
 
@@ -30,9 +30,14 @@ impl Pace {
         self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
     }
 
-    /// Whether something was taken since this was asked last.
-    pub(crate) fn was_taken(&self) -> bool {
-        self.was_taken.swap(false, Ordering::Relaxed)
+    /// This node does something for a move.
+    pub(crate) fn note_move(&self) {
+        self.has_moved.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it has since this was asked last.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.has_moved.swap(false, Ordering::Relaxed)
     }
 
     /// Waits until bytes may be brought to a disk.
@@ -46,7 +51,7 @@ impl Pace {
 
     /// When it may begin.
     fn book(&self, disk: DiskId, bytes: u64, now: Monotonic) -> Monotonic {
-        self.was_taken.store(true, Ordering::Relaxed);
+        self.note_move();
         self.turns.book(disk, bytes, self.rate(), now)
     }
 }
@@ -71,7 +76,7 @@ mod tests {
         assert_eq!(book(1, 500_000, 10), at(10), "another disk");
         assert_eq!(book(0, 1_000, 5_000), at(5_000), "it was idle");
         assert_eq!(book(0, 1_000, 5_000), at(5_001));
-        assert!(pace.was_taken() && !pace.was_taken());
+        assert!(pace.has_moved() && !pace.has_moved());
         pace.set(500_000);
         assert_eq!(book(1, 500_000, 9_000), at(9_000));
         assert_eq!(book(1, 1, 9_000), at(10_000), "half as fast");

@@ -35,12 +35,17 @@ impl DataService {
     /// Those that are served, and those that are out: nothing is to be written to these.
     fn disks(&self) -> Vec<DiskStatus> {
         let incoming = &self.node.incoming;
+        let (work_bytes_per_second, move_per_mille) = {
+            let courtesy = self.node.courtesy();
+            (courtesy.repair_rate(), courtesy.per_mille())
+        };
         let served = |(disk, store): (&DiskId, &Store)| {
             let waiting = incoming.waiting(*disk);
             DiskStatus {
                 copied_bytes: incoming.copied_bytes(*disk),
                 move_bytes_per_second: self.node.config.move_bytes_per_second,
-                work_bytes_per_second: self.node.pace.rate(),
+                work_bytes_per_second,
+                move_per_mille,
                 waiting_groups: waiting.into_iter().map(|group| group.0).collect(),
                 ..status(store)
             }

@@ -7,8 +7,8 @@ use ashlar_host::{Clock, Monotonic, PaceLimits};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{CELL_BYTES_MAX, EXTENT_BYTES_MAX, Epoch, Profile, bug};
 use ashlar_wire::shard::{
-    BadShardRequest, CRC_HEADER, ERROR_HEADER, LENGTH_HEADER, SHARD_ROUTE, ShardFacts, ShardPath,
-    ShardRefusal, format_crc, parse_crc,
+    BACKGROUND_HEADER, BadShardRequest, CRC_HEADER, ERROR_HEADER, LENGTH_HEADER, SHARD_ROUTE,
+    ShardFacts, ShardPath, ShardRefusal, format_crc, parse_crc,
 };
 use axum::Router;
 use axum::body::Body;
@@ -332,7 +332,11 @@ async fn get(
     let first_end = piece_end(&wanted);
     let asked = node.host.clock.now();
     let first = store.read(key, wanted.start, first_end - wanted.start).await?;
-    node.waiting.took(Awaited::Read, node.host.clock.now() - asked);
+    if request.headers().contains_key(BACKGROUND_HEADER) {
+        node.pace.note_move();
+    } else {
+        node.waiting.took(Awaited::Read, node.host.clock.now() - asked);
+    }
     metrics::counter!("ashlar_shard_requests_total", "operation" => "get").increment(1);
     metrics::counter!("ashlar_shard_bytes_total", "operation" => "get")
         .increment(wanted.end - wanted.start);

@@ -427,18 +427,34 @@ async fn a_ping_says_how_the_disks_are() {
     assert_eq!(reply.disks[0].disk, fixture.disk.0.to_be_bytes()[..]);
 }
 
-/// A node that has just started does not know yet how long its clients usually wait: it begins slowly.
+/// Else a rebuild would yield to itself, on a cluster that nobody uses.
 #[tokio::test]
-async fn a_ping_says_how_fast_work_may_come_now_beside_what_is_configured() {
+async fn moves_yield_to_the_reads_of_clients_and_not_to_their_own() {
     let dir = tempfile::tempdir().unwrap();
     let paced =
         DataConfig { move_bytes_per_second: 8 << 20, ..config(vec![dir.path().to_owned()]) };
     let node = DataNode::start(Host::real(), paced).await.unwrap();
-    let service = crate::DataService::new(node, Arc::new(Queue(None)));
-    let reply =
-        service.ping(tonic::Request::new(PingRequest::default())).await.unwrap().into_inner();
-    let disk = &reply.disks[0];
-    assert_eq!((disk.move_bytes_per_second, disk.work_bytes_per_second), (8 << 20, 1 << 20));
+    node.set_map(some_map());
+    let fixture = Fixture { node: node.clone(), disk: node.disks()[0].id, dir };
+    assert_eq!(fixture.put(1, bytes(100)).await.status(), StatusCode::OK);
+    let service = crate::DataService::new(node.clone(), Arc::new(Queue(None)));
+    let said_after_reads = async |header: &str| {
+        for _ in 0..20 {
+            let read = Request::get(fixture.path(1).to_string()).header(header, "1");
+            let answer = fixture.send(read.body(Body::empty()).unwrap()).await;
+            assert_eq!(answer.status(), StatusCode::OK);
+        }
+        node.let_clients_go_first();
+        let reply = service.ping(tonic::Request::new(PingRequest::default())).await.unwrap();
+        let disk = &reply.get_ref().disks[0];
+        (disk.move_bytes_per_second, disk.work_bytes_per_second, disk.move_per_mille)
+    };
+    let background = ashlar_wire::shard::BACKGROUND_HEADER;
+    assert_eq!(said_after_reads(background).await, (8 << 20, 8 << 20, None));
+    assert_eq!(node.copies_at_once(None), 4);
+    assert_eq!(said_after_reads("of-a-client").await, (8 << 20, 8 << 20, Some(125)));
+    assert_eq!(said_after_reads(background).await, (8 << 20, 1 << 20, Some(125)));
+    assert_eq!([None, Some(1), Some(0)].map(|margin| node.copies_at_once(margin)), [1, 1, 4]);
 }
 
 #[tokio::test]

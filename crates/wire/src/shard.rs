@@ -29,6 +29,8 @@ pub const CRC_HEADER: &str = "x-ashlar-crc";
 pub const ERROR_HEADER: &str = "x-ashlar-error";
 /// The length of the whole shard, on the answer to a GET.
 pub const LENGTH_HEADER: &str = "x-ashlar-length";
+/// On a GET for which no client waits; its value means nothing. A node of an earlier release takes it for a client's.
+pub const BACKGROUND_HEADER: &str = "x-ashlar-background";
 
 /// Text that is not what its name says.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
