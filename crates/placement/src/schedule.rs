@@ -12,7 +12,8 @@ use ashlar_types::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Slots that a disk is behind its share before data moves for it. New tables of small clusters are further off than a
-/// whole slot or two, and that is no reason to copy; once something moves, all is evened out.
+/// whole slot or two, and that is no reason to copy. As long as a slot moves for the balance, others follow until all is even.
+/// Small ones arrive before the next begins: then less than this may be left, and the groups that are appended next make it up.
 const UNEVEN_SLOTS: f64 = 6.0;
 
 /// How many slots one disk gives and takes at once.

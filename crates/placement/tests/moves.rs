@@ -256,6 +256,30 @@ fn a_new_disk_gets_its_share_once_it_takes_shards() {
     assert!(has.abs_diff(share) <= 6, "{has} of {share}");
 }
 
+/// As while clients go first: each has arrived before the next begins.
+#[test]
+fn slots_that_move_one_by_one_leave_new_disks_little_behind_and_appended_groups_make_it_up() {
+    let (mut map, node) = (demo(), ashlar_types::NodeId(9));
+    add_node(&mut map, node, "zone 0");
+    let new = [(); 2].map(|()| add_disk(&mut map, node, 4));
+    let mut was_more_wanted = false;
+    while let Some(&step) = schedule(&map, MoveLimits::default(), &all_there()).first() {
+        begin(&mut map, step);
+        was_more_wanted = !schedule(&map, MoveLimits::default(), &all_there()).is_empty();
+        map.groups.values_mut().for_each(switch);
+    }
+    assert!(!are_moves_left(&map));
+    assert!(was_more_wanted, "so who decides from the map before the last begins one more");
+    let behind = |map: &ClusterMap| {
+        let in_zone = map.disks.values().filter(|disk| map.nodes[&disk.node].zone == "zone 0");
+        let share = in_zone.map(|disk| homes_on(map, disk.id)).sum::<usize>() / 6;
+        new.map(|disk| share.saturating_sub(homes_on(map, disk)))
+    };
+    assert!(behind(&map).iter().all(|slots| *slots < 2 * 6), "of two tables: {:?}", behind(&map));
+    let map = planned(map);
+    assert!(behind(&map).iter().all(|slots| *slots <= 2), "{:?}", behind(&map));
+}
+
 /// What they have is written again under the wide code: copied before, it would be written twice. But where there is no
 /// room, nothing can be written again.
 #[test]

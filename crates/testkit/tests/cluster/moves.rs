@@ -97,15 +97,17 @@ fn out_of_place(cluster: &TestCluster, map: &ClusterMap) -> Vec<String> {
     wrong
 }
 
-/// Waits until every shard is where the map says and nowhere else: nothing missing, nothing left behind.
-async fn all_in_place(cluster: &TestCluster, map: &ClusterMap) {
+/// Waits until every shard is where the map says and nowhere else: nothing missing, nothing left behind. The map is that of the
+/// moment: one without a move need not be the last, because the next one may have been decided from the map before it.
+async fn all_in_place(cluster: &TestCluster) {
+    let wrong = async || out_of_place(cluster, &map_of(cluster).await);
     let placing = async {
-        while !out_of_place(cluster, map).is_empty() {
+        while !wrong().await.is_empty() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
     if tokio::time::timeout(Duration::from_secs(90), placing).await.is_err() {
-        panic!("{:#?}", out_of_place(cluster, map));
+        panic!("{:#?}", wrong().await);
     }
 }
 
@@ -197,7 +199,7 @@ async fn d4_a_disk_that_is_gone_is_rebuilt_elsewhere() {
 
     let map = settled(&cluster, |map| is_empty(map, gone)).await;
     assert_eq!(map.disks[&gone].state, DiskState::Dead);
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
     // what has all of its six shards survives two more nodes
     for other in others {
@@ -232,7 +234,7 @@ async fn d4_a_node_that_comes_back_while_what_it_had_is_rebuilt_is_in_nobodys_wa
 
     let map = settled(&cluster, |map| lost.iter().all(|disk| is_empty(map, *disk))).await;
     assert!(lost.iter().all(|disk| map.disks[disk].state == DiskState::Dead));
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     cluster.power_off_one(others[0], CutStyle::DropAll).await.unwrap();
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
@@ -263,7 +265,7 @@ async fn data_moves_to_a_new_node_while_it_is_used() {
     assert!(taken > 60, "the new node took {taken} slots");
     assert!(changed * 100 <= taken * 105, "{changed} slots moved to give {taken}");
     assert!(held.iter().all(|bytes| *bytes > 0));
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
 
@@ -281,7 +283,7 @@ async fn d4_what_a_disk_that_takes_no_writes_has_moves_elsewhere() {
     let map = settled(&cluster, |map| is_empty(map, bad)).await;
     assert_eq!(map.disks[&bad].state, DiskState::Suspect);
     ledger.join(load.end().await);
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 
     // mended, and its node started again: it is used again
@@ -339,7 +341,7 @@ async fn l1_a_disk_is_emptied_also_if_one_to_which_its_slots_move_takes_no_write
     assert_ne!(group.homes[usize::from(step.slot.0)], bad, "it has arrived where it cannot");
     let map = settled(&cluster, |map| is_empty(map, drained) && is_empty(map, bad)).await;
     assert_eq!(map.disks[&bad].state, DiskState::Suspect);
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
 
@@ -363,7 +365,7 @@ async fn a_directory_that_is_added_to_a_node_is_a_new_disk_at_its_next_start() {
     assert_eq!((disk.node, disk.state, disk.incarnation), (id, DiskState::Healthy, 1));
     assert_eq!(map.disks.len(), before.disks.len() + 1);
     assert_eq!(map.nodes.len(), before.nodes.len(), "it is the same node");
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 
     // it is remembered: the next start finds the same disks
@@ -415,9 +417,9 @@ async fn d4_disks_are_replaced_while_their_node_runs_and_nothing_is_lost() {
     let again = replace(&member(&cluster), disks[0], directory).await.unwrap();
     assert_eq!((again.new, again.change.done), (Some(new), true), "said again (C7)");
     let emptied = |map: &ClusterMap| is_empty(map, disks[0]) && !is_empty(map, new);
-    let map = settled(&cluster, emptied).await;
+    settled(&cluster, emptied).await;
     ledger.join(load.end().await);
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert!(change(&cluster, &disks[..1], DiskStep::Remove).await.done);
     let closed = async {
         while disks_of(&cluster, node).contains(&disks[0]) {
@@ -439,8 +441,8 @@ async fn d4_disks_are_replaced_while_their_node_runs_and_nothing_is_lost() {
     assert!(replaced.change.done && replaced.way_out == WayOut::Lost, "{replaced:?}");
     let second = replaced.new.unwrap();
     let rebuilt = |map: &ClusterMap| is_empty(map, disks[1]) && !is_empty(map, second);
-    let map = settled(&cluster, rebuilt).await;
-    all_in_place(&cluster, &map).await;
+    settled(&cluster, rebuilt).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
 
@@ -506,7 +508,7 @@ async fn l1_a_cluster_heals_itself_again_when_more_was_lost_than_it_survives() {
     wipe(&mut cluster, &[next]).await;
     let map = settled(&cluster, |map| is_empty(map, next)).await;
     assert_eq!(map.disks[&next].state, DiskState::Dead);
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
 
@@ -572,9 +574,9 @@ async fn a_disk_is_added_while_its_node_runs_and_stays_through_a_restart() {
     let Addition::Added(new) = added else { panic!("{added:?}") };
     let again = add(&member(&cluster), id, directory, false).await.unwrap();
     assert_eq!(again, Addition::WasThere(new), "said again (C7)");
-    let map = settled(&cluster, |map| !is_empty(map, new)).await;
+    settled(&cluster, |map| !is_empty(map, new)).await;
     ledger.join(load.end().await);
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
 
     cluster.power_off_one(node, CutStyle::DropAll).await.unwrap();
     let away = add(&member(&cluster), id, directory, false).await.unwrap_err().to_string();
@@ -641,7 +643,7 @@ async fn a_node_is_drained_to_empty_under_load() {
         drained.slots
     );
     assert!(moved as u64 * 100 <= drained.slots * 105, "{moved} slots moved");
-    all_in_place(&cluster, &map).await;
+    all_in_place(&cluster).await;
     for &disk in &disks {
         assert_eq!(data_bytes(&cluster, disk), 0, "nothing is left behind");
     }
@@ -672,7 +674,7 @@ async fn whoever_is_killed_meanwhile_the_slots_arrive() {
         cluster.power_off_one(victim, CutStyle::Torn { seed: 7 }).await.unwrap();
         cluster.start_all().await.unwrap();
     }
-    let map = settled(&cluster, |map| is_empty(map, disk)).await;
-    all_in_place(&cluster, &map).await;
+    settled(&cluster, |map| is_empty(map, disk)).await;
+    all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
