@@ -27,7 +27,7 @@ pub(crate) async fn measure(demo: &Demo, objects: u64, usual: Duration) -> Resul
     let directory = node.dirs.last().context("it has disks")?;
 
     let traffic = Traffic::start(client).await?;
-    tokio::time::sleep(usual).await;
+    look_on(&desk, usual).await?;
     traffic.turn(Time::Between);
     let lost = desk.disk_in(directory).await?;
     desk.unplug(node).await?;
@@ -83,6 +83,16 @@ async fn fill(client: &Client, objects: u64) -> Result<()> {
     };
     let report = workload::run(client.clone(), plan).await?;
     ensure!(report.errors == 0, "filling the cluster: {:?}", report.first_error);
+    Ok(())
+}
+
+/// Looks at the disks as often as while data moves: each look is a process that asks every node, and clients feel that too.
+async fn look_on(desk: &Desk, length: Duration) -> Result<()> {
+    let began = Instant::now();
+    while began.elapsed() < length {
+        desk.disks().await?;
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
     Ok(())
 }
 

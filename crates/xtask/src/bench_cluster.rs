@@ -123,7 +123,7 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
     writeln!(
         page,
         "\n## A cluster on a bad day\n\nWritten by `cargo xtask bench cluster`. A demo whose nodes are processes of their own, internal TLS off. Eight readers and four writers of \
-         objects of 128 KiB work before and meanwhile, and pause after each request; every byte that they read is compared. The lost disk had {:.0} MB in {} slots; {} others \
+         objects of 128 KiB work before and meanwhile, and pause after each request; every byte that they read is compared, and `ashlar disk ls` runs twice a second before a move as during it. The lost disk had {:.0} MB in {} slots; {} others \
          had shards from which it could be computed. It is computed no faster than clients bear.\n",
         at(run, "/rebuild/lost_bytes") / 1e6,
         at(run, "/rebuild/slots"),
