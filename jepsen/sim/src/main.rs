@@ -29,6 +29,10 @@ use tokio::runtime::{Builder, RngSeed};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
+/// With the system's allocator a seventh of a run is spent in it. Nothing of a run depends on addresses.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The exit code of a run that found something.
 const FOUND: u8 = 3;
 
