@@ -35,10 +35,10 @@ const ROUND_EVERY: Duration = Duration::from_millis(500);
 const URGENT_ROUND_EVERY: Duration = Duration::from_millis(100);
 /// Moves that begin in one round: each is an entry of the root.
 const BEGUN_AT_ONCE: usize = 64;
-/// While clients go first a round begins one move, and rests for this divided by the thousandths that they leave to moves: a
-/// third of a second at most. What a small slot costs is its two maps, which no limit in bytes holds back; one that takes
+/// While clients go first a round begins one move, and rests for this divided by the thousandths that they leave to moves:
+/// half a second at most. What a small slot costs is its two maps, which no limit in bytes holds back; one that takes
 /// minutes loses nothing by it.
-const REST_AT_A_THOUSANDTH: Duration = Duration::from_secs(40);
+const REST_AT_A_THOUSANDTH: Duration = Duration::from_secs(64);
 
 /// What nodes have last said of their disks, and what is paused.
 struct Known<'a>(&'a Client, &'a Work);
@@ -447,7 +447,7 @@ mod tests {
     fn d4_slots_begin_as_slowly_as_clients_need_unless_their_group_survives_nothing_more() {
         let mut jobs = [Job { margin: Some(1), ..Job::new(Cause::of(WorkKind::Rebuild)) }];
         let rest = |left| rest_for_clients(&jobs, &|_| false, left).unwrap().as_millis();
-        assert_eq!([0, 125, 250, 999].map(rest), [500, 320, 160, 100]);
+        assert_eq!([0, 125, 250, 999].map(rest), [500, 500, 256, 100]);
         jobs[0].margin = Some(0);
         assert_eq!(rest_for_clients(&jobs, &|_| false, 125), None);
         assert!(rest_for_clients(&jobs, &|_| true, 125).is_some(), "it does not move");
