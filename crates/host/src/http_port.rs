@@ -51,7 +51,7 @@ pub struct HttpPort {
     pub writes: Option<PaceLimits>,
     /// How long open requests get when the node stops.
     pub drain: Duration,
-    /// HTTP/2 beside HTTP/1.1.
+    /// HTTP/2 beside HTTP/1.1. Its answers have no `date`.
     pub http2: Option<Http2>,
 }
 
@@ -254,6 +254,8 @@ fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExe
     builder
         .http2()
         .timer(timer)
+        // hyper takes it from the real clock, and HPACK makes its length depend on that: a simulated run would too
+        .auto_date_header(false)
         .initial_stream_window_size(http2.stream_window_bytes)
         .initial_connection_window_size(http2.connection_window_bytes)
         .max_frame_size(http2.frame_bytes)

@@ -62,6 +62,7 @@ async fn speaks_both(dialer: &Dialer, address: &str) {
     let channel = dialer.channel(address, Class::Bulk);
     let pong =
         DataClient::new(channel).ping(PingRequest::default()).await.expect("a member is served");
+    assert_eq!(pong.metadata().get("date"), None, "nothing in it is of the real clock");
     assert_eq!(pong.into_inner().node, 7);
     for bytes in [1, 100_000] {
         let answer = dialer.http1(address, shard(bytes)).await.expect("a member is served");
