@@ -45,6 +45,9 @@ const FIXED_AS_DRAWN: [u64; 7] = [
 /// Those that found something where disks are lost and nodes join while other things strike.
 const FIXED_WITH_LOSSES: [u64; 5] = [51_000_022, 51_000_030, 51_000_224, 51_000_242, 51_000_301];
 
+/// Those that found something as all seeds are drawn now.
+const FIXED_AS_THEY_ARE: [u64; 1] = [1_812_083_113_108];
+
 /// The older ones mean the runs that they were before nodes joined.
 const AS_BEFORE: &str = "--no-spares";
 
@@ -126,6 +129,7 @@ impl Simulation {
             group(&FIXED, &[AS_BEFORE]),
             group(&FIXED_AS_DRAWN, &[BEFORE_LOSSES]),
             group(&FIXED_WITH_LOSSES, &BEFORE_SLOWNESS),
+            group(&FIXED_AS_THEY_ARE, &[]),
             group(&fresh(base, FRESH), &[]),
             group(&fresh(base + FRESH, FRESH_WITH_MAPS), &["--kept-maps"]),
         ];

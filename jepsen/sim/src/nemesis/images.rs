@@ -183,16 +183,20 @@ impl Nemesis {
     }
 
     /// What is below a directory of a machine now. Then it is started anew, and works for a while: what comes back later is
-    /// older than what the cluster knows. `None`: it was not ready again in time.
+    /// older than what the cluster knows. `None`: it was not ready again in time, or without a disk that is in the image. Of
+    /// one that was lost just then the cluster has heard nothing newer.
     async fn image(&self, index: usize, below: &Path) -> Option<DiskImage> {
         let mut machine = self.world.take(index)?;
+        let disk = machine.served_disks().into_iter().find(|(dir, _)| dir == below);
         machine.kill().await;
         let image = machine.host.disk().image(below);
         self.world.start_held(index, &mut machine).await;
         self.world.give_back(index, machine);
         let is_ready = self.gets_ready(index).await;
+        let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
+        let is_newer = is_ready && disk.is_none_or(|disk| served.contains(&disk));
         self.rest(500, 3_000).await;
-        is_ready.then_some(image)
+        is_newer.then_some(image)
     }
 
     /// Puts what is wrong below a directory, until that is noticed or for a while; then puts back what was there. `notices`
