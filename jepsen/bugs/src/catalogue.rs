@@ -109,7 +109,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a command that is sent again is applied again",
         breaks: "C2",
         faults: "partition,storm",
-        seed: Seed::Known(2),
+        seed: Seed::Known(21),
         units: Units::Fail("catalog: a_resend_is_answered_without_being_applied_again"),
     },
     Bug {
@@ -185,7 +185,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a missing shard is said to be rebuilt although nothing was written",
         breaks: "D4",
         faults: "kill,slow-disk",
-        seed: Seed::Known(1),
+        seed: Seed::Known(2),
         units: Units::Pass("a repair has no test below that of a whole cluster"),
     },
     Bug {
@@ -237,7 +237,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what was overwritten is collected while somebody still reads it",
         breaks: "D2",
         faults: "slow-reader",
-        seed: Seed::Known(1),
+        seed: Seed::Known(4),
         units: Units::Pass("the wait is tested, not that anybody waits"),
     },
     Bug {
@@ -277,7 +277,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a slot comes back to a disk that still has what was deleted while it was away",
         breaks: "D3",
         faults: "drain",
-        seed: Seed::Known(299),
+        seed: Seed::Known(53),
         units: Units::Fail(
             "node: d3_what_was_deleted_while_a_slot_was_away_does_not_come_back_with_it",
         ),
@@ -287,7 +287,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a snapshot names the entry that is applied when it is written, and not that of its rows",
         breaks: "R8",
         faults: "kill-builder",
-        seed: Seed::Known(1),
+        seed: Seed::Known(2),
         units: Units::Fail("meta: r8_a_snapshot_is_of_the_moment_at_which_it_was_begun"),
     },
     Bug {
@@ -381,7 +381,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what is given up is abandoned under a number of its own, also where it was applied",
         breaks: "D2",
         faults: "hang-up",
-        seed: Seed::Known(193),
+        seed: Seed::Known(2),
         units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
@@ -397,7 +397,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a record does not say which shards of it were not stored",
         breaks: "D1",
         faults: "kill,slow-disk",
-        seed: Seed::Known(81),
+        seed: Seed::Known(2),
         units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
@@ -493,7 +493,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a small shard is served without a look at its checksum",
         breaks: "D5",
         faults: "rot-all",
-        seed: Seed::Known(119),
+        seed: Seed::Known(2),
         units: Units::Fail("store: a_damaged_block_is_never_served_and_can_be_written_again"),
     },
     Bug {
@@ -527,7 +527,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the log answers in a file whose name is not on stable storage",
         breaks: "R5",
         faults: "power-all",
-        seed: Seed::Known(26),
+        seed: Seed::Known(1),
         units: Units::Fail("wal: after_any_cut_the_log_is_a_prefix_of_what_was_submitted"),
     },
     Bug {
@@ -575,7 +575,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what is written while a split is prepared is missing in its sums",
         breaks: "R4",
         faults: "split",
-        seed: Seed::Known(2),
+        seed: Seed::Known(1),
         units: Units::Fail("catalog: a_prepared_split_goes_on_while_the_range_takes_keys"),
     },
     Bug {
