@@ -1,9 +1,9 @@
-//! Measures what it costs to look for bugs: the simulation, as the tests build it, and the checkers of a release build.
+//! Measures what it costs to look for bugs: the simulation, as a full run builds it, and the checkers of a release build.
 
 use crate::bench::{append, described, facts, write_page};
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::sim::{Length, sweep};
-use crate::stages::{build, cargo};
+use crate::sim::{Length, Program, sweep};
+use crate::stages::cargo;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -38,12 +38,12 @@ const ROWS: [Row; 8] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    build("ashlar-sim")?;
+    Program::Optimised.build()?;
     cargo("build --release -p ashlar-check --example million")?;
     let mut line = facts()?;
     line["jepsen"] = json!(true);
     let seeds: Vec<u64> = SEEDS.collect();
-    let found = sweep(&seeds, &[], Length::Whole)?;
+    let found = sweep(Program::Optimised, &seeds, &[], Length::Whole)?;
     ensure!(found.bad.is_empty(), "a run that finds something measures nothing: {:?}", found.bad);
     line["simulation"] = json!({
         "seeds": seeds.len(),
@@ -62,7 +62,7 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
     let Some(run) = lines.iter().rev().find(|run| run["jepsen"] == true) else { return Ok(()) };
     writeln!(
         page,
-        "\n## Simulation and checkers\n\nWritten by `cargo xtask bench jepsen`. {} seeds of the simulation, built as for the tests; histories by {} clients, a fiftieth of the writes of \
+        "\n## Simulation and checkers\n\nWritten by `cargo xtask bench jepsen`. {} seeds of the simulation, built as for a full run; histories by {} clients, a fiftieth of the writes of \
          unknown outcome, judged on one core with at most {} MiB.\n",
         at(run, "/simulation/seeds"),
         at(run, "/keys_1/clients"),

@@ -10,7 +10,7 @@
 
 use crate::bench::facts;
 use crate::chaos::{self, RELEASE};
-use crate::sim::Length;
+use crate::sim::{Length, OPTIMISED, Program};
 use crate::stages::{build, cargo};
 use crate::tally::{self, Hunted, Next, PAGE, RUNS, SEARCHED_MAX};
 use anyhow::{Context, Result, bail, ensure};
@@ -101,7 +101,7 @@ fn play(piece: &str, end: Option<Instant>) -> Result<u64> {
     if !WITH_SEEDS.contains(&piece) || !crate::sim::can_stand_behind() {
         return note(piece, what_comes_of(piece, &tree, end)?, facts, &tree);
     }
-    build("ashlar-sim")?;
+    Program::Optimised.build()?;
     let (came, seeds) = crate::sim::beside(
         || what_comes_of(piece, &tree, end),
         |length| simulated(SEEDS_MAX, length),
@@ -122,7 +122,7 @@ fn what_comes_of(piece: &str, tree: &str, end: Option<Instant>) -> Result<Came> 
     let missing = if end.is_some() { tally::missing_on(tree, piece)? } else { 0.0 };
     match piece {
         "sim" => {
-            build("ashlar-sim")?;
+            Program::Optimised.build()?;
             let length = Duration::from_secs(60 * piece_minutes(end.map(minutes_until)));
             simulated(enough(missing, SEEDS_MAX), Length::Until(Instant::now() + length))
         }
@@ -185,13 +185,14 @@ fn simulated(seeds_max: u64, length: Length<'_>) -> Result<Came> {
     // in half of the pieces what a node has of its map outlives a crash, as on a disk
     let maps = if (base / SEEDS_MAX).is_multiple_of(2) { " --kept-maps" } else { "" };
     let more: Vec<&str> = maps.split_whitespace().collect();
-    let sweep = crate::sim::sweep(&seeds, &more, length)?;
+    let sweep = crate::sim::sweep(Program::Optimised, &seeds, &more, length)?;
     let count = |prefix: &str| -> u64 {
         let fitting = sweep.struck.iter().filter(|(name, _)| name.starts_with(prefix));
         fitting.map(|(_, count)| count).sum()
     };
+    let command = format!("cargo xtask sim {OPTIMISED} --base {base} --seeds {}", sweep.seeds);
     Ok(vec![
-        ("command", json!(format!("cargo xtask sim --base {base} --seeds {}{maps}", sweep.seeds))),
+        ("command", json!(command + maps)),
         ("seed", json!(base)),
         ("count", json!(sweep.seeds)),
         ("minutes", json!(rounded(sweep.real_seconds / 60.0))),

@@ -1,7 +1,7 @@
 //! Makes a seed smaller that finds something: one fault or kind of work after the other is left out, while the same is found.
 //! What is left is what the finding needs; the line that repeats it is printed.
 
-use crate::sim::{End, PROGRAM, output, start};
+use crate::sim::{End, Program, output};
 use anyhow::Result;
 use std::fs;
 
@@ -9,8 +9,8 @@ use std::fs;
 const RUNS_MAX: usize = 60;
 
 /// Leaves out of a run whatever its finding does not need. `more`: the other arguments of the run.
-pub(crate) fn shrink(seed: u64, more: &[&str]) -> Result<()> {
-    let mut runs = Runs { seed, more, done: 0 };
+pub(crate) fn shrink(program: Program, seed: u64, more: &[&str]) -> Result<()> {
+    let mut runs = Runs { program, seed, more, done: 0 };
     let whole = runs.run(&[])?;
     let Some(finding) = whole.findings.first().cloned() else {
         println!("seed {seed} finds nothing: there is nothing to make smaller");
@@ -43,12 +43,13 @@ pub(crate) fn shrink(seed: u64, more: &[&str]) -> Result<()> {
         left.join(", "),
         runs.done
     );
-    println!("{PROGRAM} --seed {seed} {}", runs.arguments(&without).join(" "));
+    println!("{} --seed {seed} {}", program.path(), runs.arguments(&without).join(" "));
     Ok(())
 }
 
 /// Runs of one seed.
 struct Runs<'a> {
+    program: Program,
     seed: u64,
     more: &'a [&'a str],
     done: usize,
@@ -75,7 +76,7 @@ impl Runs<'_> {
         self.done += 1;
         let arguments = self.arguments(without);
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let end = start(self.seed, &arguments)?.wait()?;
+        let end = self.program.start(self.seed, &arguments)?.wait()?;
         Ok(Said::parse(&fs::read_to_string(output(self.seed))?).at(end))
     }
 }

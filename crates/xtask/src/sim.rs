@@ -1,5 +1,5 @@
-//! Simulated runs, one process a seed, two at a time: `cargo xtask sim [--seed N | --seeds N [--base B]] [--shrink]`. All other
-//! arguments are for the runs themselves, as `--kept-maps`.
+//! Simulated runs, one process a seed, two at a time: `cargo xtask sim [--seed N | --seeds N [--base B]] [--optimised]
+//! [--shrink]`. All other arguments are for the runs themselves, as `--kept-maps`.
 //!
 //! Each process has a bound of real time, because a run that hangs is a finding. One that stands behind other work has none
 //! until that is done. Those that find something print what and the line that replays it; with `--shrink`, also the smallest
@@ -12,7 +12,6 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-pub(crate) const PROGRAM: &str = "target/debug/ashlar-sim";
 const DIR: &str = "target/jepsen/sim";
 /// No seed takes a tenth of it on an idle machine.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -25,37 +24,60 @@ const MANY_SEEDS: usize = 200;
 /// in all of these once in 100,000 sweeps.
 const SURE_RUNS: u64 = 40;
 
-/// Seeds that found a bug once, and some that are only different: all of them run in every test.
-const FIXED: [u64; 25] = [
-    1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 3033, 5012, 5023, 8283,
-    88052,
-];
+/// Seeds that found a bug once: all of them run in every test. They lie with the harness, so that one more begins no new full
+/// run.
+const FIXED: &str = "jepsen/sim/seeds.txt";
+/// Run twice in every test: one with a few faults, and one with many.
+const REPEATED: [u64; 2] = [1, 51_000_022];
+/// Asks for [`Program::Optimised`].
+pub(crate) const OPTIMISED: &str = "--optimised";
 
-/// The same, as they are drawn since nodes join.
-const FIXED_AS_DRAWN: [u64; 7] = [
-    111,
-    147_807_773_071,
-    203_650_162_136,
-    479_150_643_176,
-    1_693_171_083_072,
-    3_721_641_934_109,
-    3_721_641_934_112,
-];
+/// A build of the simulation. A seed is the same run in both.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Program {
+    /// Made of what the tests are made of, so that it costs them next to nothing.
+    #[default]
+    OfTests,
+    /// By the profile `sweep`: a build of its own, which pays where thousands of seeds are run. It has the seeded bugs, each
+    /// off unless it is named.
+    Optimised,
+}
 
-/// Those that found something where disks are lost and nodes join while other things strike.
-const FIXED_WITH_LOSSES: [u64; 5] = [51_000_022, 51_000_030, 51_000_224, 51_000_242, 51_000_301];
+impl Program {
+    pub(crate) fn path(self) -> &'static str {
+        match self {
+            Self::OfTests => "target/debug/ashlar-sim",
+            Self::Optimised => "target/sweep/ashlar-sim",
+        }
+    }
 
-/// Those that found something as all seeds are drawn now.
-const FIXED_AS_THEY_ARE: [u64; 1] = [1_812_083_113_108];
+    pub(crate) fn build(self) -> Result<()> {
+        match self {
+            Self::OfTests => crate::stages::build("ashlar-sim"),
+            Self::Optimised => {
+                crate::stages::cargo("build --profile sweep -p ashlar-sim --features seeded-bugs")
+            }
+        }
+    }
 
-/// The older ones mean the runs that they were before nodes joined.
-const AS_BEFORE: &str = "--no-spares";
+    pub(crate) fn start(self, seed: u64, more: &[&str]) -> Result<Running> {
+        self.start_by(Command::new(self.path()), seed, more)
+    }
 
-/// And those after them what they were before disks were lost.
-const BEFORE_LOSSES: &str = "--no-losses";
-
-/// And the last ones what they were before machines were slow.
-const BEFORE_SLOWNESS: [&str; 2] = ["--without", "slow-node"];
+    fn start_by(self, mut command: Command, seed: u64, more: &[&str]) -> Result<Running> {
+        fs::create_dir_all(DIR)?;
+        let file = fs::File::create(output(seed))?;
+        let child = command
+            .args(["--seed", &seed.to_string()])
+            .args(more)
+            .env_remove(crate::survey::VARIABLE)
+            .stdout(Stdio::from(file.try_clone()?))
+            .stderr(Stdio::from(file))
+            .spawn()
+            .with_context(|| format!("{}: build it first", self.path()))?;
+        Ok(Running { seed, child, began: Instant::now(), is_behind: false, cpu_seconds: 0.0 })
+    }
+}
 
 /// What `cargo xtask sim` was asked.
 pub(crate) fn run(args: &[String]) -> Result<()> {
@@ -64,7 +86,9 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         let text = at.map(|at| args.get(at + 1).with_context(|| format!("{name} needs a number")));
         text.transpose()?.map(|text| text.parse().with_context(|| name.to_owned())).transpose()
     };
-    crate::stages::build("ashlar-sim")?;
+    let has = |flag: &str| args.iter().any(|arg| arg == flag);
+    let program = if has(OPTIMISED) { Program::Optimised } else { Program::OfTests };
+    program.build()?;
     let seeds = match number("--seed")? {
         Some(seed) => vec![seed],
         None => {
@@ -74,10 +98,10 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         }
     };
     let more = for_runs(args);
-    let found = sweep(&seeds, &more, Length::Whole)?;
-    if args.iter().any(|arg| arg == "--shrink") {
+    let found = sweep(program, &seeds, &more, Length::Whole)?;
+    if has("--shrink") {
         for &seed in &found.bad {
-            crate::shrink::shrink(seed, &more)?;
+            crate::shrink::shrink(program, seed, &more)?;
         }
     }
     judge(&found)
@@ -91,7 +115,7 @@ fn for_runs(args: &[String]) -> Vec<&str> {
             "--seed" | "--seeds" | "--base" => {
                 args.next();
             }
-            "--shrink" => {}
+            "--shrink" | OPTIMISED => {}
             _ => more.push(arg),
         }
     }
@@ -109,30 +133,50 @@ pub(crate) struct Simulation {
 }
 
 /// Seeds whose runs have the same arguments, and what those have come to so far.
+#[derive(Default)]
 struct Group {
     seeds: Vec<u64>,
-    more: &'static [&'static str],
+    more: Vec<String>,
     sweep: Sweep,
+    /// What those have said that found something: the same seed in another group writes over it.
+    said: String,
+}
+
+impl Group {
+    /// Reads a line of [`FIXED`]: seeds, and behind them the arguments of their runs.
+    fn parse(line: &str) -> Result<Self> {
+        let words = line.split_whitespace();
+        let seeds: Vec<u64> = words.clone().map_while(|word| word.parse().ok()).collect();
+        let more: Vec<String> = words.skip(seeds.len()).map(str::to_owned).collect();
+        let is_good = !seeds.is_empty() && more.first().is_none_or(|word| word.starts_with("--"));
+        ensure!(is_good, "a line of {FIXED} has seeds, then options; this has not: {line}");
+        Ok(Self { seeds, more, ..Self::default() })
+    }
+
+    fn go_on(&mut self, length: Length<'_>) -> Result<()> {
+        let more: Vec<&str> = self.more.iter().map(String::as_str).collect();
+        self.sweep.go_on(&self.seeds, &more, length, |said| self.said.push_str(said))
+    }
+}
+
+/// The groups that the text of [`FIXED`] names.
+fn fixed(text: &str) -> Result<Vec<Group>> {
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(Group::parse).collect()
 }
 
 impl Simulation {
     /// Before any of it has run.
     pub(crate) fn of_this_tree() -> Result<Self> {
         let base = base_of_the_tree()?;
-        let group = |seeds: &[u64], more: &'static [&'static str]| Group {
-            seeds: seeds.to_vec(),
-            more,
-            sweep: Sweep::default(),
+        let fresh = |from: u64, count: u64, more: &[&str]| Group {
+            seeds: (from..from + count).collect(),
+            more: more.iter().map(|&word| word.to_owned()).collect(),
+            ..Group::default()
         };
-        let fresh = |from: u64, count: u64| (from..from + count).collect::<Vec<_>>();
-        let groups = vec![
-            group(&FIXED, &[AS_BEFORE]),
-            group(&FIXED_AS_DRAWN, &[BEFORE_LOSSES]),
-            group(&FIXED_WITH_LOSSES, &BEFORE_SLOWNESS),
-            group(&FIXED_AS_THEY_ARE, &[]),
-            group(&fresh(base, FRESH), &[]),
-            group(&fresh(base + FRESH, FRESH_WITH_MAPS), &["--kept-maps"]),
-        ];
+        let mut groups = fixed(&fs::read_to_string(FIXED).context(FIXED)?)?;
+        groups.push(fresh(base, FRESH, &[]));
+        groups.push(fresh(base + FRESH, FRESH_WITH_MAPS, &["--kept-maps"]));
         Ok(Self { groups })
     }
 
@@ -144,7 +188,7 @@ impl Simulation {
         let (done, seeds) = beside(work, |length| {
             for group in &mut self.groups {
                 if !length.is_over() {
-                    group.sweep.go_on(&group.seeds, group.more, length, |_| Ok(()))?;
+                    group.go_on(length)?;
                 }
             }
             Ok(())
@@ -156,36 +200,15 @@ impl Simulation {
 
     /// Runs what is left, and tells what all have come to.
     pub(crate) fn finish(self) -> Result<()> {
-        for Group { seeds, more, mut sweep } in self.groups {
-            sweep.bad.iter().try_for_each(|&seed| show(seed))?;
-            sweep.go_on(&seeds, more, Length::Whole, show)?;
-            sweep.tell();
-            judge(&sweep)?;
+        for mut group in self.groups {
+            group.go_on(Length::Whole)?;
+            print!("{}", group.said);
+            group.sweep.tell();
+            judge(&group.sweep)?;
         }
-        under_other_faults()?;
-        // one with a few faults, and one with many; they write over what the same seeds have said before
-        [FIXED[0], FIXED_WITH_LOSSES[0]].into_iter().try_for_each(repeats)?;
+        REPEATED.into_iter().try_for_each(repeats)?;
         finds_lies()
     }
-}
-
-/// Runs that found a bug once, under faults that their seeds do not draw by themselves.
-const UNDER: [(u64, &str); 4] = [
-    (
-        4,
-        "partition,storm,rot-log,full-disk,drain,merge,move-replica,lose-node,rare-turns,swap-disks,hanging-disk",
-    ),
-    (84, "split,merge,kill"),
-    (229, "power-one,power-mid-write,partition,failed-sync,rot-log"),
-    (465_502_447_045, "power-one,power-some,partition,slow-disk,full-disk"),
-];
-
-fn under_other_faults() -> Result<()> {
-    for (seed, faults) in UNDER {
-        start(seed, &["--faults", faults])?.wait_clean()?;
-        println!("seed {seed} under {faults}: clean");
-    }
-    Ok(())
 }
 
 /// Seeds that differ from change to change, and are the same whenever the same tree is tested: nobody gets another verdict
@@ -226,10 +249,6 @@ pub(crate) fn output(seed: u64) -> String {
     format!("{DIR}/{seed}.txt")
 }
 
-pub(crate) fn start(seed: u64, more: &[&str]) -> Result<Running> {
-    start_by(Command::new(PROGRAM), seed, more)
-}
-
 /// Begins a program behind all other processes: it gets what these leave of the processors.
 fn behind(program: &str) -> Command {
     let mut command = Command::new("chrt");
@@ -244,19 +263,6 @@ pub(crate) fn can_stand_behind() -> bool {
         println!("SKIP seeds behind other work: `chrt -i 0 true` fails here");
     }
     can
-}
-
-fn start_by(mut command: Command, seed: u64, more: &[&str]) -> Result<Running> {
-    fs::create_dir_all(DIR)?;
-    let file = fs::File::create(output(seed))?;
-    let child = command
-        .args(["--seed", &seed.to_string()])
-        .args(more)
-        .stdout(Stdio::from(file.try_clone()?))
-        .stderr(Stdio::from(file))
-        .spawn()
-        .with_context(|| format!("{PROGRAM}: build it first"))?;
-    Ok(Running { seed, child, began: Instant::now(), is_behind: false, cpu_seconds: 0.0 })
 }
 
 /// How a run ended.
@@ -287,10 +293,10 @@ impl Running {
     }
 
     /// Begins it again, no more behind others: from now on it has to end in time.
-    fn begin_again(self, more: &[&str]) -> Result<Self> {
+    fn begin_again(self, program: Program, more: &[&str]) -> Result<Self> {
         let seed = self.seed;
         drop(self);
-        start(seed, more)
+        program.start(seed, more)
     }
 
     /// Waits for its end.
@@ -341,14 +347,14 @@ impl Length<'_> {
     }
 
     /// Begins a seed as it is to be begun now.
-    fn start(self, seed: u64, more: &[&str]) -> Result<Running> {
+    fn start(self, program: Program, seed: u64, more: &[&str]) -> Result<Running> {
         match self {
             Self::Beside(_) if !self.is_over() => {
-                let mut run = start_by(behind(PROGRAM), seed, more)?;
+                let mut run = program.start_by(behind(program.path()), seed, more)?;
                 run.is_behind = true;
                 Ok(run)
             }
-            Self::Whole | Self::Until(_) | Self::Beside(_) => start(seed, more),
+            Self::Whole | Self::Until(_) | Self::Beside(_) => program.start(seed, more),
         }
     }
 }
@@ -380,6 +386,7 @@ impl Drop for Over<'_> {
 /// What many seeds have come to.
 #[derive(Default)]
 pub(crate) struct Sweep {
+    program: Program,
     /// So many were run.
     pub(crate) seeds: usize,
     /// Those that found something.
@@ -394,13 +401,13 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// Runs those of the seeds that have not been run yet, and hands over each that finds something.
+    /// Runs those of the seeds that have not been run yet, and hands over what each says that finds something.
     fn go_on(
         &mut self,
         seeds: &[u64],
         more: &[&str],
         length: Length<'_>,
-        found: impl Fn(u64) -> Result<()>,
+        mut found: impl FnMut(&str),
     ) -> Result<()> {
         let (began, mut running) = (Instant::now(), Vec::<Running>::new());
         loop {
@@ -409,7 +416,7 @@ impl Sweep {
                 && let Some(&seed) = seeds.get(self.seeds)
                 && is_time_for(self.seeds, is_over)
             {
-                running.push(length.start(seed, more)?);
+                running.push(length.start(self.program, seed, more)?);
                 self.seeds += 1;
             }
             if running.is_empty() {
@@ -423,11 +430,13 @@ impl Sweep {
                 }
                 match end {
                     // whether it would ever have ended is only seen where it need not wait for others
-                    None if run.is_behind && is_over => going.push(run.begin_again(more)?),
+                    None if run.is_behind && is_over => {
+                        going.push(run.begin_again(self.program, more)?)
+                    }
                     None => going.push(run),
                     Some(End::Clean) => {}
                     Some(End::Found | End::Hung) => {
-                        found(run.seed)?;
+                        found(&fs::read_to_string(output(run.seed))?);
                         self.bad.push(run.seed);
                     }
                 }
@@ -483,17 +492,16 @@ fn judge(found: &Sweep) -> Result<()> {
 }
 
 /// Runs the seeds one after another, and prints what those say that find something. Where its length is over none is begun.
-pub(crate) fn sweep(seeds: &[u64], more: &[&str], length: Length<'_>) -> Result<Sweep> {
-    let mut sweep = Sweep::default();
-    sweep.go_on(seeds, more, length, show)?;
+pub(crate) fn sweep(
+    program: Program,
+    seeds: &[u64],
+    more: &[&str],
+    length: Length<'_>,
+) -> Result<Sweep> {
+    let mut sweep = Sweep { program, ..Sweep::default() };
+    sweep.go_on(seeds, more, length, |said| println!("{said}"))?;
     sweep.tell();
     Ok(sweep)
-}
-
-/// Prints what a run has said.
-fn show(seed: u64) -> Result<()> {
-    println!("{}", fs::read_to_string(output(seed))?);
-    Ok(())
 }
 
 /// Whether one more seed may begin. The first one always does: a sweep of none says nothing.
@@ -535,7 +543,10 @@ fn simulated_seconds(seed: u64) -> f64 {
 fn repeats(seed: u64) -> Result<()> {
     let traces = ["first", "second"].map(|name| format!("{DIR}/{seed}-{name}.trace"));
     for trace in &traces {
-        start(seed, &["--trace", trace])?.wait_clean().with_context(|| trace.clone())?;
+        Program::OfTests
+            .start(seed, &["--trace", trace])?
+            .wait_clean()
+            .with_context(|| trace.clone())?;
     }
     let [first, second] = traces.map(fs::read);
     let (first, second) = (first?, second?);
@@ -549,7 +560,7 @@ fn finds_lies() -> Result<()> {
     for lie in ["wal", "shards"] {
         let mut found = None;
         for seed in LIE_SEEDS {
-            if start(seed, &["--lie", lie, AS_BEFORE])?.wait()? == End::Found {
+            if Program::OfTests.start(seed, &["--lie", lie, "--no-spares"])?.wait()? == End::Found {
                 found = Some(seed);
                 break;
             }
@@ -562,7 +573,7 @@ fn finds_lies() -> Result<()> {
     Ok(())
 }
 
-/// Runs in which the power of all machines is cut, the likeliest first.
+/// Runs in which the power of all machines is cut, as they were before nodes joined; the likeliest first.
 const LIE_SEEDS: [u64; 5] = [9, 16, 7, 5, 2];
 
 #[cfg(test)]
@@ -585,7 +596,7 @@ mod tests {
     fn a_sweep_goes_on_behind_the_seeds_that_have_been_run() {
         let mut sweep = Sweep { seeds: 2, bad: vec![8], real_seconds: 1.0, ..Sweep::default() };
         // there is no program here: to begin a seed would be an error
-        sweep.go_on(&[7, 8], &[], Length::Whole, |seed| bail!("{seed} again")).unwrap();
+        sweep.go_on(&[7, 8], &[], Length::Whole, |said| panic!("again: {said}")).unwrap();
         assert_eq!((sweep.seeds, &sweep.bad[..]), (2, &[8][..]));
         assert!(sweep.real_seconds >= 1.0);
     }
@@ -628,8 +639,18 @@ mod tests {
     }
 
     #[test]
+    fn a_line_of_fixed_seeds_has_their_options_behind_them() {
+        let groups = fixed("# why\n\n7 8 --faults kill\n9\n").unwrap();
+        let read: Vec<_> = groups.iter().map(|one| (&one.seeds[..], one.more.join(" "))).collect();
+        assert_eq!(read, [(&[7, 8][..], "--faults kill".to_owned()), (&[9], String::new())]);
+        for line in ["--faults kill", "7 8x 9"] {
+            assert!(fixed(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
     fn what_is_not_for_the_sweep_is_for_its_runs() {
-        let args = ["--seeds", "9", "--faults", "kill", "--shrink", "--kept-maps", "--base", "7"];
+        let args = ["--seeds", "9", "--faults", "kill", "--shrink", "--kept-maps", OPTIMISED];
         let args = args.map(str::to_owned);
         assert_eq!(for_runs(&args), ["--faults", "kill", "--kept-maps"]);
     }
@@ -642,6 +663,7 @@ mod tests {
             BTreeMap::from(counts.map(|(name, count)| (name.to_owned(), count)))
         };
         let mut sweep = Sweep {
+            program: Program::OfTests,
             seeds: MANY_SEEDS,
             bad: Vec::new(),
             real_seconds: 1.0,

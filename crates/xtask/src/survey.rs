@@ -21,12 +21,12 @@ const KEPT: &str = "target/jepsen/bugs/tests.jsonl";
 /// What those tests have said that failed.
 const OUTPUT: &str = "target/jepsen/bugs/ordinary";
 /// Names the bug that is on (`ashlar_types::seeded`).
-const VARIABLE: &str = "ASHLAR_SEEDED_BUG";
+pub(crate) const VARIABLE: &str = "ASHLAR_SEEDED_BUG";
 /// In its place: none is, and a process says to which ones its code comes.
 const SURVEY: &str = "?";
 const COMES_TO: &str = "comes to seeded bug ";
-/// As many as the test harness runs at once on two cores.
-const AT_ONCE: usize = 2;
+/// As many as `cargo xtask test` runs at once on two cores: most wait for clusters.
+const AT_ONCE: u32 = 4;
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// No test takes so long without a bug.
 const PATIENCE: Duration = Duration::from_secs(900);
@@ -105,7 +105,7 @@ pub(crate) fn that_come_to<'a>(tests: &'a [Test], bug: &str) -> Vec<&'a Test> {
 pub(crate) fn cost(tests: &[&Test]) -> Duration {
     let together: Duration = tests.iter().map(|test| test.known.took).sum();
     let longest = tests.iter().map(|test| test.known.took).max().unwrap_or_default();
-    longest.max(together / 2)
+    longest.max(together / AT_ONCE)
 }
 
 /// The first of these tests that fails with this bug, if any does.
@@ -130,7 +130,7 @@ fn run<'a>(
     let mut waiting = tests.iter().copied();
     let mut running: Vec<Running<'a>> = Vec::new();
     loop {
-        while running.len() < AT_ONCE
+        while running.len() < AT_ONCE as usize
             && let Some(test) = waiting.next()
         {
             running.push(test.start(bug)?);
@@ -316,7 +316,7 @@ mod tests {
         };
         assert_eq!(of("x"), ["wal: c", "wal: a"]);
         assert_eq!(of("z"), Vec::<String>::new());
-        assert_eq!(cost(&that_come_to(&tests, "x")), Duration::from_secs(9), "two run at once");
+        assert_eq!(cost(&that_come_to(&tests, "x")), Duration::from_secs(9), "they run at once");
     }
 
     #[test]
