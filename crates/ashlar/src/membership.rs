@@ -174,7 +174,7 @@ impl MembershipService {
             region: self.region.clone(),
             ..JoinReply::default()
         };
-        if let Some(authority) = &self.authority {
+        if let Some(authority) = self.authority.as_ref().filter(|_| self.tls) {
             let signed = authority.sign(csr_pem, &node.to_string());
             reply.certificate_pem =
                 signed.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -258,10 +258,11 @@ pub(crate) async fn join(
     } else {
         Dialer::new(host.clone(), &Security::Plain)
     };
-    let (key, csr_pem) = signing_request()?;
+    // only where it is used: its length is left to a chance that is not the host's, and so would be a simulated run
+    let (key, csr_pem) = config.internal.tls.then(signing_request).transpose()?.unzip();
     let request = JoinRequest {
         token: token.reveal(),
-        csr_pem,
+        csr_pem: csr_pem.unwrap_or_default(),
         name: config.name(),
         zone: config.zone.clone(),
         address: address.to_owned(),
@@ -283,7 +284,7 @@ pub(crate) async fn join(
     };
     let cluster: [u8; 16] =
         reply.cluster.as_ref().try_into().context("the member's answer has no cluster id")?;
-    if config.internal.tls {
+    if let Some(key) = key {
         let (authority_pem, certificate_pem) = (reply.ca_pem, reply.certificate_pem);
         dir.set_credentials(&Credentials { authority_pem, certificate_pem, key })?;
     }

@@ -16,6 +16,8 @@ mod nemesis;
 mod options;
 mod record;
 mod run;
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod standstill;
 mod world;
 
 use anyhow::{Context, Result};
@@ -24,7 +26,6 @@ use options::{Fault, Options, Part, Work};
 use run::{Lie, Outcome};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Instant;
 use tokio::runtime::{Builder, RngSeed};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -119,7 +120,6 @@ fn main() -> Result<ExitCode> {
     if let Some(level) = &args.log {
         print_log(level);
     }
-    let began = Instant::now();
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -133,7 +133,7 @@ fn main() -> Result<ExitCode> {
         std::fs::write(path, outcome.history.to_lines())
             .context("the history cannot be written")?;
     }
-    tell(&outcome, began);
+    tell(&outcome);
     #[cfg(feature = "seeded-bugs")]
     println!("it came to the seeded bug {} times", ashlar_types::seeded::made());
     if outcome.is_good() {
@@ -191,7 +191,7 @@ impl FormatTime for VirtualTime {
     }
 }
 
-fn tell(outcome: &Outcome, began: Instant) {
+fn tell(outcome: &Outcome) {
     for finding in &outcome.findings {
         println!("found {}: {}", finding.invariant, finding.what);
     }
@@ -203,6 +203,5 @@ fn tell(outcome: &Outcome, began: Instant) {
     }
     let struck = outcome.struck.iter().map(|(name, count)| format!("{name} {count}"));
     println!("struck: {}", struck.collect::<Vec<_>>().join(", "));
-    let (real, simulated) = (began.elapsed().as_secs_f64(), outcome.virtual_time.as_secs_f64());
-    println!("{}; {simulated:.1} simulated s in {real:.2} s", outcome.report);
+    println!("{}; {:.1} simulated s", outcome.report, outcome.virtual_time.as_secs_f64());
 }
