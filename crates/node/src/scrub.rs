@@ -25,7 +25,7 @@ const STEP_BYTES: u64 = 4 << 20;
 /// not wait.
 const STEP_EVERY_MIN: Duration = Duration::from_millis(20);
 const STEP_EVERY_MAX: Duration = Duration::from_secs(30);
-/// Shards healed after one step.
+/// Shards that are tried before the disk rests. Where none of them is healed, the others wait for the next step.
 const HEALED_AT_ONCE: usize = 16;
 
 /// Gives bytes of a shard that are lost here, from other shards of its extent.
@@ -133,7 +133,21 @@ impl DataNode {
         step.is_pass_end
     }
 
+    /// Goes on while the damage gets less: steps may be half a minute apart, and what is damaged has no margin to wait with. It
+    /// rests as long as it has worked, because clients want the disk, too.
     pub(crate) async fn heal_disk(&self, store: &Store, source: &dyn ColumnSource) {
+        let clock = &self.host.clock;
+        loop {
+            let (began, before) = (clock.now(), store.scrub_progress().damaged);
+            self.heal_some(store, source).await;
+            if !(1..before).contains(&store.scrub_progress().damaged) {
+                return;
+            }
+            clock.sleep(clock.now() - began).await;
+        }
+    }
+
+    async fn heal_some(&self, store: &Store, source: &dyn ColumnSource) {
         if !store.usage().writable {
             return;
         }

@@ -52,6 +52,23 @@ async fn d5_what_nobody_can_heal_keeps_no_other_shard_from_being_healed() {
     fleet.stop().await;
 }
 
+/// L1: sixteen were healed with each step, and the steps of a disk that holds little are half a minute apart.
+#[tokio::test]
+async fn l1_all_that_is_known_to_be_damaged_is_healed_behind_one_step() {
+    const DAMAGED: u64 = 50;
+    let fleet = Arc::new(Fleet::start(Profile::RS_2_1, 3).await);
+    for counter in 1..=DAMAGED {
+        fleet.put_extent(counter, 100).await;
+        fleet.rot(0, counter, SLOT, 7).await;
+    }
+    let store = fleet.store(fleet.disks[0]);
+    assert_eq!(store.damaged_shards().len() as u64, DAMAGED);
+    let others = Others { fleet: fleet.clone(), lost_up_to: extent(0) };
+    fleet.nodes[0].heal_disk(&store, &others).await;
+    assert_eq!(store.damaged_shards(), []);
+    fleet.stop().await;
+}
+
 #[tokio::test]
 async fn d4_shards_that_are_damaged_in_different_blocks_heal_each_other() {
     const LENGTH: usize = 600_000;
