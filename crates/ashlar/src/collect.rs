@@ -209,6 +209,9 @@ impl Collector {
         let mut awaited: Vec<Awaited> = gateways
             .map(|node| Awaited { node: node.id, address: node.address.clone(), mark: None })
             .collect();
+        if awaited.len() > 1 && bug!("grace-of-one-gateway") {
+            awaited.truncate(1);
+        }
         loop {
             let asked = awaited.iter().map(|gateway| self.client.reads_of(&gateway.address));
             let answers = join_all(asked).await;
@@ -331,6 +334,9 @@ impl Collector {
     /// Asks all of these nodes; gives the extents of which they may still have something.
     async fn ask_all(&mut self, queue: &Queue, mut shards: ShardsByNode) -> Vec<ExtentId> {
         let mut left = pass_over(&mut shards, &self.away, self.host.clock.now());
+        if !left.is_empty() && bug!("passed-over-is-gone") {
+            left.clear();
+        }
         let chunks = shards.iter().flat_map(|(&node, shards)| {
             shards.chunks(COLLECT_SHARDS_MAX).map(move |chunk| (node, chunk))
         });

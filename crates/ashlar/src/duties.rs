@@ -15,7 +15,7 @@ use ashlar_node::{DataNode, DiskCondition};
 use ashlar_placement::Settings;
 use ashlar_types::{
     ClusterMap, Disk, DiskId, Epoch, NodeId, PlacementDiff, Profile, RangeId, RangeQuery, Role,
-    RootAnswer, RootCommand, RootOp, RootQuery, RootRefusal,
+    RootAnswer, RootCommand, RootOp, RootQuery, RootRefusal, bug,
 };
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,6 +108,9 @@ impl Duties {
         while self.waits(POLL_EVERY).await {
             let boot = told.take().unwrap_or_else(|| self.boot(&identity, &address));
             match self.client.send_root(&boot).await {
+                Err(Failure::Root(RootRefusal::StaleDisk(_))) if bug!("refused-disk-is-served") => {
+                    break;
+                }
                 // an old image, or a clone: the node's other disks are as good as before
                 Err(Failure::Root(refusal @ RootRefusal::StaleDisk(disk))) if self.has(disk) => {
                     self.put_out(disk, &refusal.to_string()).await;
@@ -214,6 +217,7 @@ impl Duties {
             self.readiness.bear("metadata", heard == Heard::Most);
             (pause, look) = match heard {
                 Heard::All | Heard::Most => (CHECK_EVERY, Some(look.map_or(0, |look| look + 1))),
+                Heard::TooFew if look.is_some() && bug!("never-ready-again") => return,
                 Heard::TooFew => (POLL_EVERY, None),
             };
         }

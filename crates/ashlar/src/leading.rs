@@ -42,7 +42,7 @@ impl Leading {
         }
         let mut ranges = self.client.ranges_now().await?;
         ranges.retain(|range| led.contains(&range.id));
-        if bug!("no-duties-behind-a-split") {
+        if ranges.iter().any(|range| range.epoch != Epoch(1)) && bug!("no-duties-behind-a-split") {
             ranges.retain(|range| range.epoch == Epoch(1));
         }
         Ok(ranges)

@@ -21,7 +21,7 @@ use ashlar_host::{Host, Monotonic};
 use ashlar_placement::{MoveLimits, Outlook, Reach, Settings, extend_beside, outlook};
 use ashlar_types::{
     ClusterMap, Disk, DiskId, DiskState, Job, Margin, PgId, PlacementGroup, RootOp, Slot, SlotMove,
-    WorkKind,
+    WorkKind, bug,
 };
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +107,9 @@ impl Mover {
             // one look at the clock for all that follows: a standstill behind it makes nothing look older
             let now = self.host.clock.now();
             let Some(since) = watch.look(now, self.leading.root()) else {
+                if !arrivals.0.is_empty() && bug!("moves-end-with-the-lead") {
+                    return;
+                }
                 writes = Writes::default();
                 beginnings = Beginnings::default();
                 arrivals = Arrivals::default();

@@ -55,6 +55,7 @@ impl Repairer {
             self.host.clock.sleep(pause).await;
             let (job, all_answer) = match self.round(&mut meter).await {
                 Ok(done) => done,
+                Err(_) if bug!("repair-ends-at-a-failure") => return,
                 Err(failure) => {
                     tracing::debug!(%failure, "the repair index could not be worked off now");
                     pause = (pause * 2).min(ROUND_EVERY_MAX);
@@ -171,6 +172,7 @@ impl Repairer {
         let (id, short) = (missing.extent.id, missing.extent.missing.count());
         let rebuilt = match self.client.rebuild(&missing).await {
             Ok(rebuilt) => rebuilt,
+            Err(_) if bug!("failed-rebuild-counts") => missing.extent.missing,
             Err(failure) => {
                 metrics::counter!("ashlar_repair_failed_total").increment(1);
                 tracing::warn!(extent = %id, %failure, "an extent that misses shards cannot be repaired now");

@@ -17,6 +17,7 @@ use ashlar_placement::{
 };
 use ashlar_types::{
     ClusterMap, Node, NodeId, RangeId, RangeReplicas, ReplicaDirectory, ReplicaMove, Role, RootOp,
+    bug,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,6 +64,7 @@ impl Replicator {
                     self.look_for_unknown(&directory);
                     self.leading.meta.note_directory(&directory.ranges);
                 }
+                Err(_) if bug!("directory-followed-no-more") => return,
                 Err(failure) => {
                     tracing::debug!(%failure, "the root does not say who holds which range");
                 }

@@ -70,8 +70,8 @@ impl Step<'_, '_> {
                 _ => Err(refusal.into()),
             };
         }
-        if bug!("the-later-clock-wins")
-            && let Some(row) = current.as_ref().filter(|row| row.modified_ms > op.modified_ms)
+        if let Some(row) = current.as_ref().filter(|row| row.modified_ms > op.modified_ms)
+            && bug!("the-later-clock-wins")
         {
             return Ok(written(row, versioning));
         }

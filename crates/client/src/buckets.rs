@@ -9,7 +9,7 @@ use ashlar_host::Monotonic;
 use ashlar_types::{
     Applied, Bucket, BucketId, BucketName, BucketState, Epoch, Interval, KeyPoint,
     REFUSED_BUCKETS_APPLY_VERSION, RangeAnswer, RangeOp, RangeQuery, Refusal, RootAnswer,
-    RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal, Versioning,
+    RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal, Versioning, bug,
 };
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -144,6 +144,11 @@ impl Client {
             created_ms: self.0.host.clock.wall_ms(),
         };
         let asked = self.0.host.clock.now();
+        if let Some(known) = self.0.buckets.recall(name, asked)
+            && bug!("name-is-taken-in-memory")
+        {
+            return Err(Failure::BucketExists(Box::new(known)));
+        }
         match self.0.root(op).await {
             Ok(RootOutcome::Bucket(bucket)) => {
                 self.0.buckets.remember(&bucket, asked);
@@ -161,7 +166,10 @@ impl Client {
     pub async fn bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         match self.0.buckets.recall(name, self.0.host.clock.now()) {
             Some(bucket) if !self.0.host.random.rarely("bucket-forgotten") => Ok(Some(bucket)),
-            _ => self.0.fetch_bucket(name).await,
+            _ => match self.0.fetch_bucket(name).await {
+                Err(Failure::Unavailable { .. }) if bug!("silent-root-has-no-bucket") => Ok(None),
+                fetched => fetched,
+            },
         }
     }
 

@@ -11,8 +11,8 @@ use crate::session::OpenSeq;
 use crate::{Client, Failure};
 use ashlar_host::TaskKind;
 use ashlar_types::{
-    Abandon, Applied, BucketId, Caller, Command, CommandReply, Content, Interval, KeyPoint,
-    Outcome, RangeId, RangeOp, Refusal, bug, decode, encode,
+    Abandon, Applied, BucketId, Caller, Command, CommandReply, Content, Generation, Interval,
+    KeyPoint, Outcome, RangeId, RangeOp, Refusal, bug, decode, encode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -91,6 +91,9 @@ impl Claim {
         }
         if bug!("given-up-under-another-number") {
             self.seq = self.seq.session.open_seq();
+        }
+        if self.base.is_some() && bug!("abandoned-at-the-first-range") {
+            self.at = KeyPoint::new(self.at.bucket, []);
         }
         let tasks = self.inner.host.tasks.clone();
         let abandoning = async move {
@@ -197,7 +200,19 @@ impl Inner {
             let sent = self.call(Target::In(at, range), Verb::Execute, body, attempt).await;
             match sent {
                 Ok(answered) => {
-                    let (reply, _) = self.read_reply(&answered)?;
+                    let (mut reply, _) = self.read_reply(&answered)?;
+                    if attempt.maybe_received
+                        && matches!(reply.outcome, Outcome::Refused(Refusal::ConditionFailed))
+                        && let RangeOp::Put(put) = &command.op
+                        && bug!("refused-resend-has-won")
+                    {
+                        reply.outcome = Outcome::Applied(Applied::Written {
+                            generation: Generation(0),
+                            etag: put.etag,
+                            modified_ms: put.modified_ms,
+                            checksums: put.checksums.clone(),
+                        });
+                    }
                     return Ok((reply, Base { range, index }, command.op));
                 }
                 Err(Unanswered::Moved) => {}
@@ -310,7 +325,12 @@ impl Client {
             let (reply, base, sent_op) =
                 inner.send_command(seq, at, op, base, &mut attempt).await?;
             op = sent_op;
+            let is_delete_in_doubt = attempt.maybe_received && matches!(op, RangeOp::Delete(_));
             let refusal = match reply.outcome {
+                Outcome::Applied(_) if is_delete_in_doubt && bug!("deleted-again-to-be-sure") => {
+                    (claim.seq, attempt.maybe_received) = (claim.seq.session.open_seq(), false);
+                    continue;
+                }
                 // the log does not know this one: an earlier send may still arrive, and write again what was deleted since (C6)
                 Outcome::Applied(_) if reply.index == 0 && attempt.maybe_received => {
                     let why = "the same was done before, and may be done once more";

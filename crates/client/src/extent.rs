@@ -611,7 +611,10 @@ impl ExtentWriter {
     /// What the record is to name.
     fn stored(&self) -> Extent {
         assert!(self.acked() >= self.needed(), "D1: {} is not safe", self.id);
-        let missing = if bug!("short-and-not-noted") { SlotSet::EMPTY } else { self.unacked() };
+        let mut missing = self.unacked();
+        if !missing.is_empty() && bug!("short-and-not-noted") {
+            missing = SlotSet::EMPTY;
+        }
         if !missing.is_empty() {
             metrics::counter!("ashlar_client_short_extents_total").increment(1);
         }

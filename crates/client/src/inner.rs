@@ -15,7 +15,7 @@ use ashlar_host::{Host, Monotonic, TaskKind, Turns};
 use ashlar_placement::Chooser;
 use ashlar_types::{
     ApplyVersions, BUCKET_PROFILES_APPLY_VERSION, ClusterMap, DiskId, Epoch, ReplicaDirectory,
-    RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, SessionId, decode, encode,
+    RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, SessionId, bug, decode, encode,
 };
 use ashlar_wire::Dialer;
 use bytes::Bytes;
@@ -159,7 +159,14 @@ impl Inner {
     pub(crate) async fn send_root(&self, command: &RootCommand) -> Result<RootOutcome, Failure> {
         let mut attempt = Attempt::new(self);
         let body = Bytes::from(encode(command));
-        let answered = self.call(Target::Root, Verb::Execute, body, &mut attempt).await;
+        let mut answered = self.call(Target::Root, Verb::Execute, body, &mut attempt).await;
+        if attempt.maybe_received
+            && matches!(command.op, RootOp::CreateBucket { .. })
+            && bug!("made-again-under-another-nonce")
+        {
+            let anew = Bytes::from(encode(&self.root_command(command.op.clone())));
+            answered = Box::pin(self.call(Target::Root, Verb::Execute, anew, &mut attempt)).await;
+        }
         let answered = answered.map_err(|unanswered| attempt.give_up(unanswered.to_string()))?;
         match decode::<RootOutcome>(&answered.body) {
             Ok(RootOutcome::Refused(refusal)) => Err(Failure::Root(refusal)),

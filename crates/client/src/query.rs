@@ -4,7 +4,7 @@ use crate::call::{Attempt, Target, Verb};
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::{
-    Epoch, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, RangeQuery, decode, encode,
+    Epoch, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, RangeQuery, bug, decode, encode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -25,6 +25,12 @@ impl Inner {
             let sent = self.host.clock.now();
             let body = Bytes::from(encode(&query));
             let answered = self.call(Target::At(at), Verb::Query, body, &mut attempt).await;
+            if answered.is_err()
+                && matches!(query, RangeQuery::Object { .. } | RangeQuery::Version { .. })
+                && bug!("unanswered-is-no-such-key")
+            {
+                return Err(Failure::Query(QueryRefusal::NoSuchKey));
+            }
             let answered =
                 answered.map_err(|unanswered| Failure::unavailable(unanswered.to_string()))?;
             // a read has no effect that could be unknown

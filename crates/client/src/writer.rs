@@ -26,7 +26,7 @@ use crate::{Client, Failure};
 use ashlar_erasure::Geometry;
 use ashlar_types::{
     BucketId, Content, EXTENT_BYTES_MAX, Extent, ExtentId, INLINE_BYTES_MAX, PgId, PlacementGroup,
-    Profile,
+    Profile, bug,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,7 @@ pub struct ObjectWriter {
     /// Since the last extent that ended well.
     failures: u32,
     failed_groups: BTreeSet<PgId>,
-    _memory: OwnedSemaphorePermit,
+    memory: OwnedSemaphorePermit,
 }
 
 /// The extent that is being written.
@@ -111,7 +111,7 @@ impl Client {
             unnamed: BTreeMap::new(),
             failures: 0,
             failed_groups: BTreeSet::new(),
-            _memory: memory,
+            memory,
         })
     }
 }
@@ -382,6 +382,14 @@ impl Drop for ObjectWriter {
         let Some(seq) = self.seq.take() else {
             return;
         };
+        if self.written == 0 && self.length > 0 && bug!("unused-writer-keeps-its-memory") {
+            let all = self.memory.num_permits();
+            self.memory.split(all).into_iter().for_each(OwnedSemaphorePermit::forget);
+        }
+        let is_sent = self.written == self.length && self.failures == 0;
+        if is_sent && !self.unnamed.is_empty() && bug!("sent-and-not-abandoned") {
+            self.unnamed.clear();
+        }
         let mut content = std::mem::take(&mut self.content);
         content.extents.extend(std::mem::take(&mut self.unnamed).into_values());
         drop(Ticket::new(self.inner.clone(), seq, self.bucket, content));

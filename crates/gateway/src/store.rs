@@ -434,7 +434,13 @@ impl<C: Cluster> Store<C> {
         let query = self.query(&place.bucket, place.key.as_str().as_bytes(), |bucket, at| {
             read_query(bucket, at, version, span)
         });
-        let (bucket, answer) = query.await?;
+        let (bucket, answer) = match query.await {
+            Err(outside @ Failure::SpanOutside { .. }) if bug!("refused-read-stays-open") => {
+                let _never_closed = std::mem::ManuallyDrop::new(read);
+                return Err(outside);
+            }
+            answered => answered?,
+        };
         let (record, version, pieces, from, to) = match answer {
             RangeAnswer::Object { record, from, to, pieces } => (record, None, pieces, from, to),
             RangeAnswer::Version { record, version, from, to, pieces } => {
@@ -480,6 +486,9 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
+        if bug!("bucket-looked-up-in-memory") {
+            return self.bucket_seen(name).await;
+        }
         self.bucket_now(name).await
     }
 
@@ -492,8 +501,8 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn put(&self, mut put: PutObject, body: Upload) -> Result<Written, Failure> {
-        if bug!("judged-before-the-proposal")
-            && put.condition == WriteCondition::Absent
+        if put.condition == WriteCondition::Absent
+            && bug!("judged-before-the-proposal")
             && matches!(self.get(&put.place, None, Span::Nothing).await, Err(Failure::NoSuchKey))
         {
             put.condition = WriteCondition::Always;

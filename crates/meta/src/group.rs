@@ -78,6 +78,11 @@ fn busy(retry_after_ms: u32, reason: impl Into<String>) -> NotDone {
     NotDone::Busy { retry_after_ms, reason: reason.into() }
 }
 
+/// What a read is told by a leader that too few have answered.
+pub(crate) fn no_quorum() -> NotDone {
+    busy(RETRY_LATER_MS, "no quorum answers")
+}
+
 /// A command's way: whoever gives up first decides whether it was proposed.
 const QUEUED: u8 = 0;
 const PROPOSED: u8 = 1;
@@ -328,15 +333,17 @@ impl Group {
     /// been torn together: then nobody has a tail that was synced, and waiting would wait for ever. One that has begun anew
     /// waits all the same: nobody needs its vote before it has what was committed without it (`members`).
     pub(crate) fn allow_votes(&self) {
-        let is_lame = bug!("torn-and-never-votes-again") && self.health == GroupHealth::TornTail;
+        let is_torn = self.health == GroupHealth::TornTail;
+        let is_lame = || is_torn && bug!("torn-and-never-votes-again");
         let is_promised = || self.host.clock.now() < self.lease_end;
         let has_forgotten = || has_forgotten(&self.state, self.anew_at);
-        if is_lame || self.may_vote() || is_promised() || has_forgotten() {
+        if self.may_vote() || is_promised() || has_forgotten() || is_lame() {
             return;
         }
         if !self.may_vote.swap(true, Ordering::Relaxed) {
-            self.raft.runtime_config().elect(true);
-            if self.health == GroupHealth::TornTail {
+            let is_shy = is_torn && bug!("torn-and-never-stands-again");
+            self.raft.runtime_config().elect(!is_shy);
+            if is_torn {
                 self.note_mended();
             }
             tracing::info!(range = %self.range, "may vote again");
@@ -355,7 +362,7 @@ impl Group {
     pub(crate) fn begins_with_snapshot(&self) -> bool {
         let has_nothing =
             || self.state.newest().is_none() && matches!(self.state.applied(), Ok(None) | Err(_));
-        self.anew_at.is_some() && !bug!("anew-from-the-first-entry") && has_nothing()
+        self.anew_at.is_some() && has_nothing() && !bug!("anew-from-the-first-entry")
     }
 
     /// Whether an entry that a leader counts on may have been acknowledged by a former life of this replica. Leaders forget how far
@@ -590,9 +597,15 @@ async fn confirm_reads(raft: Raft, mut queue: mpsc::Receiver<ReadDone>, policy: 
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE_READS_MAX).await > 0 {
         let result = confirm(&raft, node, policy.clone()).await;
+        if result.is_ok() && !queue.is_empty() && bug!("late-read-rides-along") {
+            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
+        }
         for done in waiting.drain(..) {
             // a reader that is gone wants no answer
             drop(done.send(result.clone()));
+        }
+        if result.is_err_and(|why| why == no_quorum()) && bug!("no-quorum-ends-the-reads") {
+            return;
         }
     }
 }
@@ -603,9 +616,7 @@ async fn confirm(raft: &Raft, node: NodeId, policy: ReadPolicy) -> Result<u64, N
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
             Err(forward(node, to.leader_id, to.reason))
         }
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-            Err(busy(RETRY_LATER_MS, "no quorum answers"))
-        }
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(no_quorum()),
         // a read does nothing: its end is never unknown
         Err(RaftError::Fatal(_)) => Err(busy(RETRY_LATER_MS, "the range is stopped on this node")),
     }

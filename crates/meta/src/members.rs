@@ -289,7 +289,8 @@ fn due_change(inner: &Inner, group: &Group) -> Option<Due> {
         voters: members.voter_ids().collect(),
         learners: members.learner_ids().collect(),
         caught_up: members.learner_ids().filter(caught_up).collect(),
-        has_first_entry: metrics.purged.is_none() && !bug!("anew-from-the-first-entry"),
+        has_first_entry: metrics.purged.is_none()
+            && (members.learner_ids().next().is_none() || !bug!("anew-from-the-first-entry")),
         empty: members
             .learner_ids()
             .filter(|id| progress.get(id).copied().flatten().is_none())

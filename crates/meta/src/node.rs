@@ -22,7 +22,7 @@ use crate::boots::{Boot, Boots};
 use crate::breakage::Breakage;
 use crate::codec::{log_id_bytes, read_log_id, read_vote};
 use crate::directory::Directory;
-use crate::group::{Group, NotDone};
+use crate::group::{Group, NotDone, no_quorum};
 use crate::heartbeats;
 use crate::keeper;
 use crate::ledger::{CommandResult, Proposal, Reader, Unanswered, Versions};
@@ -1156,7 +1156,10 @@ impl Opening {
             let before = purged.max(created.first()).map(|id| id.index);
             let last = state.last.map(|(index, _)| index).max(before);
             match read_applied(&*view, created.range()) {
-                Ok((applied, _)) => applied.map(|id| id.index) <= last,
+                Ok((applied, _)) => {
+                    applied.map(|id| id.index) <= last
+                        || (state.health == GroupHealth::Sound && bug!("map-ahead-of-a-sound-log"))
+                }
                 Err(_) => false,
             }
         })
@@ -1290,10 +1293,12 @@ impl Inner {
             let made = self.make_room(range, &join.estate.range).await;
             made.map_err(|reason| NotDone::Busy { retry_after_ms: 50, reason })?;
         }
-        let is_early =
-            bug!("acknowledged-before-commit") && matches!(command.op, RangeOp::Delete(_));
+        let is_delete = matches!(command.op, RangeOp::Delete(_));
         let done = group.propose(epoch, Proposal::Range(Box::new(command)), bytes).await;
-        if is_early && matches!(done, Err(NotDone::Unknown(_))) {
+        if is_delete
+            && matches!(done, Err(NotDone::Unknown(_)))
+            && bug!("acknowledged-before-commit")
+        {
             let outcome = Outcome::Applied(Applied::Deleted { existed: true });
             return Ok(CommandReply { index: 0, outcome });
         }
@@ -1375,7 +1380,7 @@ impl Inner {
         let group = self.group_at(range, epoch)?;
         let page = group.load.note_read(epoch, &query);
         let blocks = is_long(&query);
-        let unasked = bug!("read-unconfirmed") || (bug!("list-unconfirmed") && blocks);
+        let unasked = bug!("read-unconfirmed") || (blocks && bug!("list-unconfirmed"));
         let confirmed = if unasked { 0 } else { group.confirm_read().await? };
         let state = group.state.clone();
         let read = move || read_at(&state, confirmed, epoch, |range| range.query(&query));
@@ -1408,7 +1413,11 @@ impl Inner {
 
     pub(crate) async fn root_query(&self, query: RootQuery) -> Result<RootAnswer, NotDone> {
         let group = self.group_at(RangeId::ROOT, Epoch(0))?;
-        group.confirm_read().await?;
+        match group.confirm_read().await {
+            Err(why) if why == no_quorum() && bug!("root-answers-without-quorum") => {}
+            Err(why) => return Err(why),
+            Ok(_) => {}
+        }
         let answer = reader_of(&group.state)?.root(&query).map_err(|error| view_failed(&error));
         group.gate.pass(&*self.host.clock).await;
         answer

@@ -22,7 +22,9 @@ use crate::raft::{
 use crate::room::SHORT_OF_ROOM;
 use crate::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
 use ashlar_host::{Clock, Monotonic, TaskKind};
-use ashlar_types::{Epoch, NodeId, RangeDescriptor, RangeId, RootQuery, Versioned, decode, encode};
+use ashlar_types::{
+    Epoch, NodeId, RangeDescriptor, RangeId, RootQuery, Versioned, bug, decode, encode,
+};
 use ashlar_wire::proto::metadata_reply::Result as ReplyResult;
 use ashlar_wire::proto::{
     Busy, CutPart, CutStep, Frame, HandOverReply, HandOverRequest, LeadersReply, LeadersRequest,
@@ -309,7 +311,8 @@ async fn answer_beat(
     append: AppendEntriesRequest<Types>,
 ) -> Option<HeartbeatAnswer> {
     let (place, result) = hear(group.clone(), place, append).await?;
-    if has_lost(&group, &result) {
+    let is_of_deposed = result.is_err() && !is_conflict(&result);
+    if has_lost(&group, &result) || (is_of_deposed && bug!("refused-heartbeat-is-a-loss")) {
         node.note_forgetful(&group);
     }
     (!is_conflict(&result)).then_some((place, result))

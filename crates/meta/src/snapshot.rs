@@ -701,7 +701,8 @@ impl Snapshots {
         let at = |error| SnapshotError::Disk(path.clone(), error);
         if verified.path != path {
             self.disk.rename(&verified.path, &path).map_err(at)?;
-            if !bug!("snapshot-name-without-sync") {
+            let is_hasty = verified.is_received() && bug!("received-name-without-sync");
+            if !is_hasty && !bug!("snapshot-name-without-sync") {
                 self.disk.sync_dir(&self.directory).map_err(at)?;
             }
         }
@@ -736,7 +737,9 @@ impl Snapshots {
     /// What a leader sent is all there: syncs it, and verifies it.
     pub(crate) fn received(&self, incoming: Incoming) -> Result<SnapshotFile, SnapshotError> {
         let Incoming { file, name } = incoming;
-        file.sync_data().map_err(|error| SnapshotError::Disk(name.path.clone(), error))?;
+        if !bug!("received-snapshot-without-sync") {
+            file.sync_data().map_err(|error| SnapshotError::Disk(name.path.clone(), error))?;
+        }
         let mut verified = SnapshotFile::open(&*self.disk, &name.path, self.range)?;
         verified.received = Some(name);
         Ok(verified)

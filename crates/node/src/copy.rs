@@ -30,7 +30,7 @@ use ashlar_types::{
     Cause, ClusterMap, DiskId, ExtentId, LISTED_SHARDS_MAX, ListShards, ListedShard, Margin, PgId,
     PlacementGroup, SessionId, ShardsListed, Slot, SlotMove, bug,
 };
-use ashlar_wire::shard::{ShardFacts, ShardPath};
+use ashlar_wire::shard::{ShardFacts, ShardPath, ShardRefusal};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
@@ -888,6 +888,9 @@ impl Moving<'_> {
         if let Some(home) = first {
             match self.bytes_of_home(home, extent, span.clone()).await {
                 Ok(bytes) => return Ok(bytes),
+                Err(ShardError::Refused(ShardRefusal::Io)) if bug!("unread-at-home-is-gone") => {
+                    return Err(BringError::Gone { is_certain, why: "its home refuses it".into() });
+                }
                 Err(error) => is_certain &= error.is_certain(),
             }
         }

@@ -8,7 +8,7 @@
 use crate::DataNode;
 use crate::copy::BLOCK_BYTES;
 use ashlar_client::{Client, Column, Failure};
-use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
+use ashlar_store::{Damage, SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{DiskId, Slot, WorkKind, bug};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -128,6 +128,12 @@ impl DataNode {
         self.scrubbed.lock().unwrap_or_else(PoisonError::into_inner).add(now, step.verified_bytes);
         for (key, damage) in &step.found {
             tracing::error!(%disk, extent = %key.extent, slot = key.slot.0, ?damage, "the scrub found damage");
+            if *damage == Damage::Unreadable && bug!("unreadable-is-dropped") {
+                drop(store.delete(*key).await);
+            }
+            if *damage == Damage::Unreadable && bug!("scrub-ends-with-a-failed-read") {
+                std::future::pending::<()>().await;
+            }
         }
         self.heal_disk(store, source).await;
         step.is_pass_end

@@ -189,7 +189,7 @@ async fn put_small(
     incoming.check(meta.length, length, crc)?;
     let came = incoming.clock.now();
     let stored = store.put_small(meta, content).await;
-    if !bug!("acknowledged-although-refused") {
+    if stored.is_err() && !bug!("acknowledged-although-refused") {
         stored?;
     }
     Ok(Stored { crc, length, came })
@@ -214,7 +214,11 @@ async fn put_large(
     let came = incoming.clock.now();
     let (crc, length) = (writer.finish().await?, writer.received());
     incoming.check(meta.length, length, crc)?;
-    Ok(Stored { crc: writer.commit().await?.crc, length, came })
+    let crc = match writer.commit().await {
+        Err(StoreError::NotWritable) if bug!("written-is-committed") => crc,
+        committed => committed?.crc,
+    };
+    Ok(Stored { crc, length, came })
 }
 
 /// How long a body may send nothing in the middle of a cell. Its gateway has all of that, or has lost its power without a word; and

@@ -45,6 +45,7 @@ use crate::segment::Segment;
 use crate::small::Chore;
 use crate::store::{Core, StoreConfig};
 use crate::{ShardKey, StoreError};
+use ashlar_types::bug;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -669,10 +670,12 @@ pub(crate) fn judge(
     let entry = core.index.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
     let place = entry.as_ref().map(|entry| (entry.segment.header.generation, entry.offset));
     match entry.filter(|_| place == Some((generation, offset))) {
-        Some(entry) => {
-            let bytes = entry.read_unverified()?;
-            Ok(Some(Act::Move { entry, bytes }))
-        }
+        Some(entry) => match entry.read_unverified() {
+            Err(StoreError::Io(_)) if bug!("compacted-without-the-unread") => {
+                Ok(Some(Act::Bury(entry.meta)))
+            }
+            bytes => Ok(Some(Act::Move { entry, bytes: bytes? })),
+        },
         None => Ok(None),
     }
 }

@@ -431,7 +431,7 @@ impl Sweep {
                 match end {
                     // whether it would ever have ended is only seen where it need not wait for others
                     None if run.is_behind && is_over => {
-                        going.push(run.begin_again(self.program, more)?)
+                        going.push(run.begin_again(self.program, more)?);
                     }
                     None => going.push(run),
                     Some(End::Clean) => {}

@@ -17,7 +17,7 @@ use ashlar_client::{Client, Failure, LivingSessions, LossAnswer};
 use ashlar_host::Host;
 use ashlar_types::{
     BucketId, ClusterMap, DiskId, Extent, ExtentId, ExtentOwner, HeldContent, InventoryEntry,
-    KeyPoint, MarkLost, NodeId, ObjectId, Orphan, PgId, RangeDescriptor, RangeId, SessionId,
+    KeyPoint, MarkLost, NodeId, ObjectId, Orphan, PgId, RangeDescriptor, RangeId, SessionId, bug,
 };
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -198,6 +198,12 @@ impl<'a> Pass<'a> {
     async fn mark_lost(&self, owner: &ExtentOwner, extent: &Extent) -> bool {
         let slots = self.disks.lost_of(extent);
         if slots.is_empty() {
+            return true;
+        }
+        if matches!(owner, ExtentOwner::Version { .. }) && bug!("loss-of-a-version-not-told") {
+            return true;
+        }
+        if extent.profile.data == 1 && bug!("loss-of-a-copy-not-told") {
             return true;
         }
         let lost = MarkLost { owner: owner.clone(), extent: extent.clone(), slots };
