@@ -18,7 +18,7 @@ use crate::machine::State;
 use crate::members::{is_alone, is_joint, members};
 use crate::network::Peers;
 use crate::node::Inner;
-use ashlar_types::{Agreement, RangeId, ReplicaReport, bug};
+use ashlar_types::{Agreement, RangeId, ReplicaReport};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -325,9 +325,7 @@ async fn gather(inner: &Inner, group: &Group, voters: BTreeSet<u64>) -> Heard {
         let (peer, indices) = (peers.peer(voter), indices.clone());
         async move { (voter, peer.ask_hashes(indices, ANSWER_PATIENCE).await) }
     });
-    let began = inner.host.clock.now();
     let answers = join_all(asked).await;
-    let is_late = inner.host.clock.now() - began >= ANSWER_PATIENCE;
     let mut heard = Heard { voters, copies: BTreeSet::new(), said: Said::new() };
     let mut take = |node: u64, Witness { marks, is_copy }: Witness| {
         for (index, hash) in marks {
@@ -340,10 +338,6 @@ async fn gather(inner: &Inner, group: &Group, voters: BTreeSet<u64>) -> Heard {
     for (voter, answer) in answers {
         match answer {
             Ok(witness) => take(voter, witness),
-            Err(_) if is_late && bug!("late-hash-is-zero") => {
-                let marks = indices.iter().map(|&index| (index, 0)).collect();
-                take(voter, Witness { marks, is_copy: false });
-            }
             Err(why) => {
                 tracing::debug!(range = %group.range, voter, why, "no state hash to compare");
             }

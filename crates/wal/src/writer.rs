@@ -251,14 +251,7 @@ impl Writer {
         batch.finish(&header);
         let file = self.current.as_ref().expect("the first batch takes a file");
         let file = Arc::clone(&file.file);
-        match batch.write(&*file, offset) {
-            Err(error) if !is_full(&error) && bug!("short-write-of-the-log-counts") => {}
-            Err(error) if !is_full(&error) && bug!("short-write-closes-the-log") => {
-                self.shared.lock().closing = true;
-                return Err(error);
-            }
-            written => written?,
-        }
+        batch.write(&*file, offset)?;
         let is_vote = |item: &Item| matches!(item, Item::Record { record: Record::Vote(_), .. });
         if !bug!("vote-without-sync") || !items.iter().all(is_vote) {
             self.sync(&*file)?;
@@ -345,8 +338,7 @@ impl Writer {
         metrics::counter!("ashlar_wal_failures_total").increment(1);
         let error = WalError::Failed { reason: error.to_string() };
         let mut state = self.shared.lock();
-        let is_untold = state.closing && bug!("short-write-closes-the-log");
-        state.failed = (!is_untold).then(|| error.clone());
+        state.failed = Some(error.clone());
         state.closing = true;
         let waiting: Vec<Queued> = state.queue.drain(..).collect();
         drop(state);
@@ -357,11 +349,6 @@ impl Writer {
             done(Err(error.clone()));
         }
     }
-}
-
-/// Whether a write has failed for lack of room.
-fn is_full(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::StorageFull
 }
 
 /// The zeroing worker: keeps the spares complete, once the writer has used a part of its file. It tries that once for each file.

@@ -3,6 +3,7 @@
 //! Some are broken for a moment only, or show in what was there before: [`watch`] looks at the nodes while faults strike, and
 //! [`Seen`] compares in the end.
 
+pub(crate) mod arrived;
 pub(crate) mod d1;
 pub(crate) mod d2;
 pub(crate) mod d3;

@@ -1,7 +1,7 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket};
-use crate::invariants::{Seen, d1, d3, d4, d7, l1, r4, watch, whole};
+use crate::invariants::{Seen, arrived, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
 use crate::nemesis::Nemesis;
@@ -96,6 +96,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         r4::check(&world, &recorder, &options).await;
         whole::check(&world, &recorder).await;
         d3::check(&world, &recorder, &options).await;
+        arrived::check(&world, &recorder).await;
     }
     is_over.store(true, Ordering::Relaxed);
     supervisor.await?;
