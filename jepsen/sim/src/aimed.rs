@@ -12,7 +12,7 @@
 //! | `return-slots` (`returns`) | disks that drop a slot which is on its way back |
 //! | `cut-voter` | votes that are given before they are durable |
 //! | `kill-builder` (`builder`) | snapshots that have other rows than those of the entry that they name |
-//! | `kill-filled` (`filled`) | what is left of the old rows of a replica that gets a snapshot, and of the snapshot |
+//! | `kill-filled`, `cut-filled` (`filled`) | what is left of the old rows of a replica that gets a snapshot, and of the snapshot |
 //! | `cut-map` (`map`) | rows of a map that do not come and go with the name of their entry |
 //! | `kill-heir` (`heir`) | keys of a range that has ended, where a replica of it is left |
 //! | `lone-disk` (`lone`) | shards that are counted and were refused, or are not durable, or are too few |
@@ -42,7 +42,7 @@ mod twice;
 
 pub(crate) use alone::{late_leader, lone_leader};
 pub(crate) use builder::kill_builder;
-pub(crate) use filled::kill_filled;
+pub(crate) use filled::end_filled;
 pub(crate) use garbage::keep_garbage_waiting;
 pub(crate) use given_up::give_up_move;
 pub(crate) use heir::kill_heir;

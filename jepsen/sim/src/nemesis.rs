@@ -80,6 +80,7 @@ fn field(fault: Fault) -> Field {
         | Fault::CutMap
         | Fault::KillBuilder
         | Fault::KillFilled
+        | Fault::CutFilled
         | Fault::LoneLeader
         | Fault::LateLeader
         | Fault::TearTails
@@ -231,8 +232,8 @@ impl Nemesis {
             Fault::KillBuilder => {
                 aimed::kill_builder(&self.world, &self.recorder, &self.options).await;
             }
-            Fault::KillFilled => {
-                aimed::kill_filled(&self.world, &self.recorder, &self.options).await;
+            Fault::KillFilled | Fault::CutFilled => {
+                aimed::end_filled(&self.world, &self.recorder, &self.options, fault).await;
             }
             Fault::LoneLeader => {
                 aimed::lone_leader(&self.world, &self.recorder, &self.options).await;

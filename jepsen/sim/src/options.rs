@@ -44,6 +44,8 @@ pub(crate) enum Fault {
     KillBuilder,
     /// Whoever has just been filled by a snapshot is killed. No seed draws it.
     KillFilled,
+    /// The same, but it loses its power. No seed draws it.
+    CutFilled,
     /// All others of a range die, and come back to its leader, which has commands in its log. No seed draws it.
     LoneLeader,
     /// All others of a range die, and have another leader when the old one comes back with commands in its log. No seed draws it.
@@ -147,7 +149,7 @@ impl Fault {
 
     /// Whether it waits for snapshots each time that it strikes.
     fn needs_snapshots(&self) -> bool {
-        matches!(self, Self::KillHeir | Self::KillBuilder | Self::KillFilled)
+        matches!(self, Self::KillHeir | Self::KillBuilder | Self::KillFilled | Self::CutFilled)
     }
 
     /// Whether shards may be missing afterwards that others of their extents make up for.
@@ -178,6 +180,7 @@ impl Fault {
             | Self::CutMap
             | Self::KillBuilder
             | Self::KillFilled
+            | Self::CutFilled
             | Self::LoneLeader
             | Self::LateLeader
             | Self::TearTails

@@ -1,5 +1,5 @@
-//! A replica lacks what no log has any more, so that its leader fills it with a snapshot, and its node is killed right behind that
-//! (C6, R4, R8).
+//! A replica lacks what no log has any more, so that its leader fills it with a snapshot, and its node is killed right behind that,
+//! or loses its power (C6, R4, R8).
 //!
 //! The rows of the snapshot take the place of all that the replica had: what has been removed meanwhile may not stay. And its log
 //! goes on behind them: until it writes a snapshot of its own, the one that came is all that it has of before.
@@ -7,14 +7,15 @@
 //! 1. A node that follows is cut off. An object is deleted, and another one is written again and again, until the logs of all
 //!    others begin behind what that node has.
 //! 2. It hears them again, and is filled. All its rows are counted.
-//! 3. It is killed. Before it hears of others, who would fill it once more, it has to have the whole range.
+//! 3. It dies. Before it hears of others, who would fill it once more, it has to have the whole range.
 
 use super::{TICK, cut_off, follower, standing};
 use crate::client::{Client, Etags};
 use crate::invariants::{d7, r8, standings};
-use crate::options::Options;
+use crate::options::{Fault, Options};
 use crate::record::Recorder;
 use crate::world::World;
+use ashlar_host::CutStyle;
 use ashlar_types::RangeId;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,25 +28,32 @@ const LARGE_BYTES: usize = 8_000;
 /// How long the cluster may take for a step.
 const STEP_MAX: Duration = Duration::from_secs(15);
 
-/// See the module.
-pub(crate) async fn kill_filled(world: &World, recorder: &Recorder, options: &Options) {
+/// See the module. `fault` says how it dies.
+pub(crate) async fn end_filled(
+    world: &World,
+    recorder: &Recorder,
+    options: &Options,
+    fault: Fault,
+) {
+    let is_cut = fault == Fault::CutFilled;
     let at = recorder.now_us();
     let key = format!("removed-{at:012}");
-    let strike = recorder.strike("kill-filled", key.clone());
+    let strike = recorder.strike(if is_cut { "cut-filled" } else { "kill-filled" }, key.clone());
     let mut writer = Client::new(WRITER, world, recorder, &Etags::default(), options.seed);
-    match fill_and_kill(world, recorder, options, &mut writer, &key).await {
+    match fill_and_end(world, recorder, options, &mut writer, &key, is_cut).await {
         Ok(came) => recorder.healed(strike, at, &came),
         Err(why) => recorder.missed(strike, why),
     }
 }
 
-/// What came of it; an error says why nobody was killed.
-async fn fill_and_kill(
+/// What came of it; an error says why nobody died.
+async fn fill_and_end(
     world: &World,
     recorder: &Recorder,
     options: &Options,
     writer: &mut Client,
     key: &str,
+    is_cut: bool,
 ) -> Result<String, &'static str> {
     if !writer.put_of(0, key, SMALL_BYTES).await {
         return Err("the object was not written");
@@ -61,7 +69,12 @@ async fn fill_and_kill(
         return Err("the replica got no snapshot");
     }
     d7::check_node(world, recorder, node - 1);
-    if !world.kill(node - 1).await {
+    let was_up = if is_cut {
+        world.cut(node - 1, CutStyle::DropAll).await
+    } else {
+        world.kill(node - 1).await
+    };
+    if !was_up {
         return Err("its node was down, or somebody works on the machine");
     }
     cut_off(world, node);

@@ -23,6 +23,7 @@ fn keeps_disks(fault: &Fault) -> bool {
             | Fault::CutMap
             | Fault::KillBuilder
             | Fault::KillFilled
+            | Fault::CutFilled
             | Fault::LoneLeader
             | Fault::LateLeader
             | Fault::TearTails

@@ -25,6 +25,7 @@ fn keeps_replicas(fault: &Fault) -> bool {
             | Fault::CutMap
             | Fault::KillBuilder
             | Fault::KillFilled
+            | Fault::CutFilled
             | Fault::LoneLeader
             | Fault::LateLeader
             | Fault::Pause
