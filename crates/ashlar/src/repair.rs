@@ -55,7 +55,6 @@ impl Repairer {
             self.host.clock.sleep(pause).await;
             let (job, all_answer) = match self.round(&mut meter).await {
                 Ok(done) => done,
-                Err(_) if bug!("repair-ends-at-a-failure") => return,
                 Err(failure) => {
                     tracing::debug!(%failure, "the repair index could not be worked off now");
                     pause = (pause * 2).min(ROUND_EVERY_MAX);

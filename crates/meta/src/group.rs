@@ -597,9 +597,6 @@ async fn confirm_reads(raft: Raft, mut queue: mpsc::Receiver<ReadDone>, policy: 
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE_READS_MAX).await > 0 {
         let result = confirm(&raft, node, policy.clone()).await;
-        if result.is_ok() && !queue.is_empty() && bug!("late-read-rides-along") {
-            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
-        }
         for done in waiting.drain(..) {
             // a reader that is gone wants no answer
             drop(done.send(result.clone()));

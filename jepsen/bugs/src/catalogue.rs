@@ -695,26 +695,6 @@ pub const CATALOGUE: &[Bug] = &[
         units: Units::Pass("the gateway's tests have one client at a time"),
     },
     Bug {
-        id: "short-write-of-the-log-counts",
-        what: "a batch of the log of which the disk has taken only a part counts as written",
-        breaks: "R5",
-        faults: "tear-tails,power-all",
-        seed: Seed::Sought(&[]),
-        units: Units::Pass(
-            "no test lets a write of the log end short: there it is lost, or the disk is full",
-        ),
-    },
-    Bug {
-        id: "short-write-closes-the-log",
-        what: "behind a short write the log takes nothing more, and does not say that it has failed",
-        breaks: "L1",
-        faults: "tear-tails",
-        seed: Seed::Known(1),
-        units: Units::Pass(
-            "tests fail the log by a sync or by a full disk, never by a short write",
-        ),
-    },
-    Bug {
         id: "torn-and-never-stands-again",
         what: "a replica whose tail was torn votes again, and never stands for election by itself",
         breaks: "L1",
@@ -738,7 +718,7 @@ pub const CATALOGUE: &[Bug] = &[
         id: "received-snapshot-without-sync",
         what: "a snapshot that a leader has sent is installed before it is on stable storage",
         breaks: "R8",
-        faults: "kill-filled,power-all",
+        faults: "cut-filled",
         seed: Seed::Sought(&[]),
         units: Units::Pass("no test cuts the power of a replica that has just been filled"),
     },
@@ -746,7 +726,7 @@ pub const CATALOGUE: &[Bug] = &[
         id: "received-name-without-sync",
         what: "the name of a snapshot that a leader has sent is not synced before the log is purged",
         breaks: "R8",
-        faults: "kill-filled,power-all",
+        faults: "cut-filled",
         seed: Seed::Sought(&[]),
         units: Units::Pass("no test cuts the power of a replica that has just been filled"),
     },
@@ -757,16 +737,6 @@ pub const CATALOGUE: &[Bug] = &[
         faults: "partition-leader",
         seed: Seed::Known(1),
         units: Units::Pass("the test of a minority ends before the others are back"),
-    },
-    Bug {
-        id: "late-read-rides-along",
-        what: "reads that come while a leader is being confirmed are served by that confirmation",
-        breaks: "R11",
-        faults: "lister,pause",
-        seed: Seed::Sought(&[]),
-        units: Units::Pass(
-            "it takes a leader that is replaced between the answers of a quorum and its own",
-        ),
     },
     Bug {
         id: "root-answers-without-quorum",
@@ -786,16 +756,6 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(1),
         units: Units::Pass(
             "leaders are killed in tests, or hand over: none goes on to beat when it is deposed",
-        ),
-    },
-    Bug {
-        id: "late-hash-is-zero",
-        what: "a voter that does not say its state hash in time counts as one whose hash is zero",
-        breaks: "R4",
-        faults: "partition",
-        seed: Seed::Known(1),
-        units: Units::Pass(
-            "nodes that are away in tests refuse at once: it takes a majority that is silent for seconds",
         ),
     },
     Bug {
@@ -964,16 +924,6 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(1),
         units: Units::Pass(
             "it takes a range that is silent for all the patience of a call, and a node that outlives that",
-        ),
-    },
-    Bug {
-        id: "repair-ends-at-a-failure",
-        what: "the duty of repair ends with the first round in which the root does not answer",
-        breaks: "L1",
-        faults: "lose-node,pause,partition --versions",
-        seed: Seed::Sought(&[]),
-        units: Units::Pass(
-            "it takes a leader that does not reach the root for long, and has something to repair afterwards",
         ),
     },
     Bug {
