@@ -381,7 +381,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what is given up is abandoned under a number of its own, also where it was applied",
         breaks: "D2",
         faults: "hang-up",
-        seed: Seed::Known(2),
+        seed: Seed::Known(3),
         units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
@@ -719,7 +719,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a snapshot that a leader has sent is installed before it is on stable storage",
         breaks: "R8",
         faults: "cut-filled",
-        seed: Seed::Sought(&[]),
+        seed: Seed::Known(1),
         units: Units::Pass("no test cuts the power of a replica that has just been filled"),
     },
     Bug {
@@ -727,7 +727,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the name of a snapshot that a leader has sent is not synced before the log is purged",
         breaks: "R8",
         faults: "cut-filled",
-        seed: Seed::Sought(&[]),
+        seed: Seed::Known(1),
         units: Units::Pass("no test cuts the power of a replica that has just been filled"),
     },
     Bug {
