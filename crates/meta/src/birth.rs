@@ -11,7 +11,8 @@
 //! | a node without metadata, from a backup (`docs/adr/0024`) | [`Restored`]: its operator has put a snapshot there |
 //!
 //! None of them is in a message that a handler gets, so no message makes a replica: one for a range that is not here is
-//! refused. A range that the root's directory gives this node, and that is not here, comes as a damaged one does.
+//! refused. A range that the root's directory gives this node, and that is not here, comes as a damaged one does; but where the
+//! log shows that it never was here ([`Created::is_witness_of`]), nobody has to take it out first.
 
 use crate::backup::Restored;
 use crate::codec::{
@@ -29,6 +30,10 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
+
+/// In place of the index at which a replica was taken out: it begins at nothing, and has had no former life. No removal is the
+/// first entry of a log.
+pub(crate) const NEVER_HERE: u64 = 0;
 
 /// What a replica of this node began with: read in its log, or just written there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +80,14 @@ impl Created {
     /// it may have acknowledged and voted what it does not know any more.
     pub(crate) fn anew_at(&self) -> Option<u64> {
         self.anew_at
+    }
+
+    /// Whether this node's log is older than a range, and has forgotten nothing since: then it knows the range if that was ever
+    /// here. A range has its first key for life, so one whose first key this replica began with is younger than it; and a log that
+    /// loses anything has its replicas begin anew.
+    pub(crate) fn is_witness_of(&self, range: &RangeDescriptor) -> bool {
+        let has_forgotten = self.anew_at.is_some_and(|anew_at| anew_at != NEVER_HERE);
+        !has_forgotten && self.descriptor.interval.contains(&range.interval.start)
     }
 
     pub(crate) fn range(&self) -> RangeId {

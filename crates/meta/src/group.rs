@@ -4,6 +4,7 @@
 //! the same way: a round that begins after a read arrived serves it. A proposal ends in one of four ways, and they are
 //! never folded into each other (C7): done, surely not made (busy, leader, epoch, no room), unknown.
 
+use crate::birth::NEVER_HERE;
 use crate::codec::{batch_operation, read_vote};
 use crate::cut::Gate;
 use crate::ledger::{CommandResult, Proposal, batch_bytes, split};
@@ -446,7 +447,7 @@ impl Group {
 /// less in its log it would vote for anybody; also for a node that was away while members came and went, and that takes the two
 /// of them for a majority still: they would commit over what was acknowledged (R1, R5).
 fn has_forgotten(state: &State, anew_at: Option<u64>) -> bool {
-    let Some(anew_at) = anew_at else { return false };
+    let Some(anew_at) = anew_at.filter(|&anew_at| anew_at != NEVER_HERE) else { return false };
     let stored = state.wal.state(state.range);
     let purged = stored.purged.map(|(upto, _)| upto);
     stored.last.map(|(last, _)| last).max(purged) < Some(anew_at)

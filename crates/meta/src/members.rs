@@ -157,6 +157,10 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
     finish(raft).await?;
     let now = members(raft);
     if now.membership().voter_ids().any(|id| id == node) {
+        // one that has missed the split begins with a snapshot, too
+        if has_nothing(raft, node) {
+            renew_snapshot(group).await?;
+        }
         return Ok(RefillAnswer::Voter);
     }
     if now.membership().learner_ids().any(|id| id == node) {
@@ -167,15 +171,7 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
         // what has just split off serves before it has one
         return Err("its first snapshot is still being written".to_owned());
     }
-    if group.state.needs_snapshot() {
-        // behind an older one come the entries of the last merge and of the split that followed. Where the range has taken keys
-        // and given them away again, they are another one's on that node, which would be in the way of that merge for ever (L1)
-        // it is asked twice a second, and on a full disk each try writes until no room is left
-        if group.state.may_build() {
-            raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
-        }
-        return Err("a snapshot is taken first: the newest one is of an earlier epoch".to_owned());
-    }
+    renew_snapshot(group).await?;
     if has_first_entry && !bug!("anew-from-the-first-entry") {
         // before it is added: what a learner is being sent is not purged
         lose_first_entry(group).await?;
@@ -185,6 +181,27 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
     added.map_err(|error| format!("it was not added: {error}"))?;
     tracing::info!(node, "a replica begins anew, as a learner");
     Err("it was added, and is being caught up".to_owned())
+}
+
+/// Whether this leader knows of no entry that a member has.
+fn has_nothing(raft: &Raft, node: u64) -> bool {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.replication.as_ref().and_then(|progress| *progress.get(&node)?).is_none()
+}
+
+/// Asks for a snapshot with which an empty replica can begin; an error says that there is none yet.
+async fn renew_snapshot(group: &Group) -> Result<(), String> {
+    if group.state.needs_snapshot() {
+        // behind an older one come the entries of the last merge and of the split that followed. Where the range has taken keys
+        // and given them away again, they are another one's on that node, which would be in the way of that merge for ever (L1)
+        // it is asked twice a second, and on a full disk each try writes until no room is left
+        if group.state.may_build() {
+            group.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
+        }
+        return Err("a snapshot is taken first: the newest one is of an earlier epoch".to_owned());
+    }
+    Ok(())
 }
 
 /// Whether the directory gives a range to a node. Where the directory does not know the range, what the range began with counts.

@@ -19,10 +19,13 @@
 //!
 //! A replica whose snapshot cannot be read is not damaged, as far as anybody knows. It stays a member, and is read again after a pause.
 //!
+//! A replica that has missed the split that made its range has acknowledged nothing. It stays a voter, and begins empty at once, as one
+//! that lags: so the range does not need both others for it (L1).
+//!
 //! What it leaves out: two damaged replicas of three. Their removal needs a quorum that is not there, so they stay as they
 //! are and say so.
 
-use crate::birth::{Created, Origin};
+use crate::birth::{Created, NEVER_HERE, Origin};
 use crate::codec::RefillAnswer;
 use crate::group::Group;
 use crate::members::{CHANGE_PATIENCE, is_alone, members};
@@ -128,8 +131,8 @@ impl Damaged {
     }
 }
 
-/// That the others have taken this node's replica out of the members, as their leader has answered it here. Only what asks
-/// makes one.
+/// That the others have taken this node's replica out of the members, as their leader has answered it here; or that there
+/// never was one to take out. Only [`refill`] makes one.
 pub(crate) struct Removal {
     descriptor: RangeDescriptor,
     origin: Option<Origin>,
@@ -259,7 +262,12 @@ async fn refill(inner: &Arc<Inner>, replica: Damaged) {
         let waits = "what it was a part of is behind the split here, and goes first";
         return inner.note_standing(range, waits.to_owned());
     }
-    let standing = match ask(inner, &replica.descriptor, false).await {
+    let answer = if !leaves && inner.has_missed_split(&replica) {
+        Ok(RefillAnswer::Removed { vote: Vote::new(0, inner.node.0), confirmed: NEVER_HERE })
+    } else {
+        ask(inner, &replica.descriptor, false).await
+    };
+    let standing = match answer {
         Ok(RefillAnswer::Removed { vote, confirmed }) => {
             let Damaged { descriptor, origin, .. } = replica;
             let removal = Removal { descriptor, origin, vote, confirmed };

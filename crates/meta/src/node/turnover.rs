@@ -392,6 +392,17 @@ impl Inner {
         damaged.get(&range).is_some_and(is_it)
     }
 
+    /// Whether a replica is not here because what it was a part of has got a snapshot of behind the split, and for no other reason.
+    pub(crate) fn has_missed_split(&self, replica: &Damaged) -> bool {
+        let known = self.wal.state(replica.descriptor.id);
+        if replica.reason != Reason::Damaged || known.created.is_some() || known.dropped {
+            return false;
+        }
+        let parent = replica.origin.as_ref().filter(|origin| self.group(origin.parent).is_some());
+        let parent = parent.and_then(|origin| Created::stored(&self.wal, origin.parent).ok()?);
+        parent.is_some_and(|parent| parent.is_witness_of(&replica.descriptor))
+    }
+
     /// Whether the log has a replica of a range.
     pub(crate) fn is_stored(&self, range: RangeId) -> bool {
         self.wal.state(range).created.is_some()

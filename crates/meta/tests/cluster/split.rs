@@ -334,6 +334,40 @@ async fn a_replica_that_was_away_applies_the_split_from_the_log_or_gets_the_chil
     }
 }
 
+/// L1: it counted as damaged in the child, too, and the only whole replica had no quorum with which to refill either.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn l1_a_voter_that_has_missed_a_split_helps_to_refill_a_damaged_one() {
+    let mut cluster = with_keys(4096).await;
+    cluster.converge().await;
+    cluster.kill(NodeId(3)).await;
+    cluster.split("m").await;
+    let split = cluster.nodes.keys().filter_map(|&node| cluster.status(node, RANGE).applied).max();
+    let mut count = 0;
+    while cluster.nodes.keys().any(|&node| cluster.status(node, RANGE).purged <= split) {
+        cluster.put_into(RANGE, "b", count).await;
+        cluster.put_into(CHILD, "y", count).await;
+        count += 1;
+        assert!(count < 20_000, "the log is never purged");
+    }
+    cluster.put_into(CHILD, "x", 7).await;
+    cluster.kill(NodeId(2)).await;
+    cluster.damage_log(NodeId(2));
+    // nobody leads when they come back
+    cluster.kill(NodeId(1)).await;
+    cluster.boot(NodeId(2)).await;
+    assert!(cluster.nodes[&NodeId(2)].meta.descriptor(CHILD).is_none(), "it has lost the child");
+    cluster.boot(NodeId(1)).await;
+    cluster.boot(NodeId(3)).await;
+    for node in [NodeId(3), NodeId(2)] {
+        cluster.takes_in(node, &[RANGE, CHILD]).await;
+    }
+    cluster.child_runs_everywhere().await;
+    assert_eq!(cluster.get_of(CHILD, "x").await, Some(7));
+    has_all_keys_on_their_sides(&cluster).await;
+    cluster.both_sides_converge().await;
+    cluster.stop_all().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_is_killed_around_the_split_and_the_next_one_goes_on() {
     let mut cluster = with_keys(64 << 20).await;
