@@ -430,9 +430,9 @@ impl Inner {
     }
 
     /// A range of the directory that names this node. Where it is not here, this replica of its parent has got a snapshot of
-    /// behind the split, or the node has lost it: whether it had voted in it is not known here. So it is out of the members
-    /// first, like a damaged one, and begins anew (R5, R7). One after the other, in the order of keys: what a range was a
-    /// part of is refilled, or has made it, before.
+    /// behind the split, or the node has lost it and may have voted in it. Unless the log shows the first
+    /// ([`Self::has_missed_split`]), it is out of the members first, like a damaged one, and begins anew (R5, R7). One after the
+    /// other, in the order of keys: what a range was a part of is refilled, or has made it, before.
     pub(super) fn note_lacking(&self, one: &RangeReplicas) {
         // the directory may have been heard before a range ended
         if self.has_ended() || self.has_made_room(one.range.id) {
