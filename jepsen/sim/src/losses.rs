@@ -3,7 +3,7 @@
 
 use crate::machines::Process;
 use crate::world::{World, within};
-use ashlar::disk_replace;
+use ashlar::disk_replace::{self, WayOut};
 use ashlar::operator::Member;
 use ashlar_client::Failure;
 use ashlar_types::{DiskId, DiskState, RootOp};
@@ -34,6 +34,10 @@ pub(crate) async fn replace(world: &World, asked: usize) -> Result<(), String> {
         disk_replace::replace(&member, disk, &place).await
     });
     match within(PATIENCE, replacing).await {
+        // the operator knows better: what is lost cannot be emptied
+        Some(Ok(done)) if done.change.done && done.way_out == WayOut::Emptied => {
+            Err("an older image of it was taken for the disk".to_owned())
+        }
         Some(Ok(done)) if done.change.done => {
             world.set_lost(None);
             Ok(())
