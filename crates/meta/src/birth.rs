@@ -457,6 +457,20 @@ mod tests {
     }
 
     #[test]
+    fn r5_a_witness_of_a_range_had_its_first_key_and_has_forgotten_nothing() {
+        let beginning_at = |key: &[u8]| {
+            let interval = Interval { start: KeyPoint::new(BucketId(2), key), end: None };
+            RangeDescriptor { id: RangeId(9), interval, ..descriptor() }
+        };
+        let with = |anew_at| Created { anew_at, ..began_in_parent() };
+        for whole in [with(None), with(Some(NEVER_HERE))] {
+            assert!(whole.is_witness_of(&beginning_at(b"m")));
+            assert!(!whole.is_witness_of(&beginning_at(b"a")), "that may be older than it");
+        }
+        assert!(!with(Some(1)).is_witness_of(&beginning_at(b"m")), "it has begun anew");
+    }
+
+    #[test]
     fn parents_come_before_their_children_whatever_their_ids_are() {
         let part = |id: u64, parent: Option<u64>| {
             let mut created = began_in_parent();

@@ -430,6 +430,42 @@ async fn r7_a_wiped_node_that_replays_a_split_makes_no_child_whose_votes_it_has_
     cluster.stop_all().await;
 }
 
+/// R5, R7: to the directory it looks like one that has missed the split, but it may have acknowledged and voted in the child.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r5_a_wiped_node_does_not_take_itself_for_one_that_has_missed_the_split() {
+    let mut cluster = with_keys(64 << 20).await;
+    cluster.split("m").await;
+    cluster.child_runs_everywhere().await;
+    cluster.kill(NodeId(3)).await;
+    cluster.host.disk.remove_dir_all(&cluster.dir(NodeId(3))).expect("wiped");
+    cluster.boot(NodeId(3)).await;
+    cluster
+        .wait("the parent is past the split here", |cluster| {
+            let here = cluster.nodes[&NodeId(3)].meta.descriptor(RANGE);
+            here.is_some_and(|here| here.epoch == LATER)
+        })
+        .await;
+    let directory = cluster.directory(&[RANGE, CHILD]);
+    // nobody is left who could take it out
+    cluster.kill(NodeId(1)).await;
+    cluster.kill(NodeId(2)).await;
+    cluster
+        .wait("it says that the child waits for the others", |cluster| {
+            let meta = &cluster.nodes[&NodeId(3)].meta;
+            meta.note_directory(&directory);
+            assert!(meta.descriptor(CHILD).is_none(), "it would vote for anybody");
+            let waits = |replica: &DamagedRange| replica.standing.contains("quorum");
+            meta.damaged().iter().any(|replica| replica.range == CHILD && waits(replica))
+        })
+        .await;
+    cluster.boot(NodeId(1)).await;
+    cluster.boot(NodeId(2)).await;
+    cluster.takes_in(NodeId(3), &[RANGE, CHILD]).await;
+    cluster.child_runs_everywhere().await;
+    has_all_keys_on_their_sides(&cluster).await;
+    cluster.stop_all().await;
+}
+
 /// What was a part of the child.
 pub(super) const GRANDCHILD: RangeId = RangeId(51);
 const LATEST: Epoch = Epoch(3);
