@@ -17,7 +17,7 @@ use crate::network::FRAME_BYTES_MAX;
 use crate::node::Inner;
 use crate::raft::{
     AppendEntriesRequest, BoxStream, Entry, EntryPayload, Snapshot, SnapshotMeta,
-    StreamAppendError, StreamAppendResult, Types,
+    StreamAppendError, StreamAppendResult, Types, WatchReceiver,
 };
 use crate::room::SHORT_OF_ROOM;
 use crate::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
@@ -144,6 +144,7 @@ impl raft_server::Raft for RaftService {
             first: Some(message),
             frames,
             commits: commits.clone(),
+            is_over: false,
         };
         let appends = futures::stream::unfold(inbound, |mut inbound| async move {
             inbound.next().await.map(|append| (append, inbound))
@@ -363,11 +364,16 @@ struct Inbound {
     frames: Streaming<Frame>,
     /// What the leader had committed in its own term, for each request that is not answered yet.
     commits: Arc<Mutex<VecDeque<Option<u64>>>>,
+    /// Entries came that cannot be taken yet, and so cannot those behind them.
+    is_over: bool,
 }
 
 impl Inbound {
     /// The next append. A stream that breaks, or says anything else, ends: the sender begins another one.
     async fn next(&mut self) -> Option<AppendEntriesRequest<Types>> {
+        if self.is_over {
+            return None;
+        }
         let message = match self.first.take() {
             Some(message) => message,
             None => {
@@ -378,7 +384,7 @@ impl Inbound {
                 self.service.open(frame).await.ok()?.2
             }
         };
-        let Message::Append(append) = message else { return None };
+        let Message::Append(mut append) = message else { return None };
         if append.prev_log_id.is_none()
             && !append.entries.is_empty()
             && self.group.begins_with_snapshot()
@@ -386,23 +392,38 @@ impl Inbound {
             tracing::debug!(range = %self.group.range, "a replica that begins anew waits for a snapshot");
             return None;
         }
-        for entry in &append.entries {
-            let Some(ended) = joined_by_entry(entry) else { continue };
-            // a leader that does not know yet how far this log goes sends entries again. There was room when this one came
-            // first; what has split off since may have the keys, and would be in its way for ever (L1)
-            if has_had(&self.group.state.wal, self.group.range, entry.log_id) {
-                continue;
-            }
-            if let Err(why) = self.service.0.make_room(self.group.range, &ended).await {
-                tracing::debug!(range = %self.group.range, ended = %ended.id, why, "its keys are not taken yet");
+        if !make_room_for(&self.service.0, &self.group, &append.entries).await {
+            // that this log ends before them is answered all the same: only so a leader learns that it has to send a snapshot (L1).
+            // That they follow on it is not: the library would send them again without a pause
+            let last = self.group.raft.metrics().borrow_watched().last_log_index;
+            if append.prev_log_id.map(|before| before.index) <= last {
                 return None;
             }
+            append.entries.clear();
+            self.is_over = true;
         }
         self.group.note_append();
         let commit = own_commit(&append);
         self.commits.lock().unwrap_or_else(PoisonError::into_inner).push_back(commit);
         Some(append)
     }
+}
+
+/// Whether the keys that these entries take are free on this node.
+async fn make_room_for(inner: &Inner, group: &Group, entries: &[Entry]) -> bool {
+    for entry in entries {
+        let Some(ended) = joined_by_entry(entry) else { continue };
+        // a leader that does not know yet how far this log goes sends entries again. There was room when this one came
+        // first; what has split off since may have the keys, and would be in its way for ever (L1)
+        if has_had(&group.state.wal, group.range, entry.log_id) {
+            continue;
+        }
+        if let Err(why) = inner.make_room(group.range, &ended).await {
+            tracing::debug!(range = %group.range, ended = %ended.id, why, "its keys are not taken yet");
+            return false;
+        }
+    }
+    true
 }
 
 fn joined_by_entry(entry: &Entry) -> Option<RangeDescriptor> {

@@ -166,7 +166,7 @@ async fn r4_c6_a_replica_that_was_away_or_lost_its_view_brings_nothing_of_an_end
 /// It is opened no more, and begins anew with what it was born with: a snapshot of before the merge would do for that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_begins_anew_where_its_range_has_taken_keys_and_split_them_off_again() {
-    let mut cluster = Cluster::start_with(3, 16 << 10).await;
+    let cluster = Cluster::start_with(3, 16 << 10).await;
     cluster.open_bucket().await;
     cluster.raise().await;
     let snapshots = |cluster: &Cluster| -> Vec<Option<u64>> {
@@ -183,10 +183,31 @@ async fn l1_a_replica_begins_anew_where_its_range_has_taken_keys_and_split_them_
     cluster.join_child(estate).await;
     cluster.is_merged(4).await;
     cluster.part_again().await;
-    let leader = cluster.leader(RANGE).expect("it has answered");
-    let node = cluster.voters.iter().copied().find(|&node| node != leader).expect("three");
     let is_of_before = |snapshot: &Option<u64>| *snapshot < before;
     assert!(snapshots(&cluster).iter().all(is_of_before), "whoever leads has one of before");
+    a_follower_begins_anew_beside_the_second_child(cluster).await;
+}
+
+/// Whoever leads finds out that a replica is empty by sending it entries, and that of the merge may be among them. It was given no
+/// answer for that, and so sent no snapshot.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn l1_an_empty_replica_says_so_also_to_entries_with_a_merge_that_it_cannot_take() {
+    let cluster = Cluster::start(3).await;
+    cluster.open_bucket().await;
+    cluster.raise().await;
+    cluster.put("a", 1).await;
+    cluster.part().await;
+    let estate = cluster.end_child().await;
+    cluster.child_has_left().await;
+    cluster.join_child(estate).await;
+    cluster.is_merged(4).await;
+    cluster.part_again().await;
+    a_follower_begins_anew_beside_the_second_child(cluster).await;
+}
+
+async fn a_follower_begins_anew_beside_the_second_child(mut cluster: Cluster) {
+    let leader = cluster.leader(RANGE).expect("it has answered");
+    let node = cluster.voters.iter().copied().find(|&node| node != leader).expect("three");
     cluster.kill(node).await;
     let mark = cluster.dir(node).join("distrusted-1");
     cluster.host.disk.replace(&mark, b"a test says so").expect("written");
