@@ -18,7 +18,8 @@ use crate::world::World;
 use ashlar::node::RunningNode;
 use ashlar_client::{Client, Failure};
 use ashlar_host::{
-    CutStyle, Disk as _, DiskPace, Fault as WentWrong, Life, Operation, Passage, Trouble, Weather,
+    CutStyle, Disk as _, DiskPace, Fault as WentWrong, Life, Operation, Passage, SimDisk, Trouble,
+    Weather,
 };
 use ashlar_placement::LeaderStep;
 use ashlar_types::{
@@ -130,6 +131,14 @@ fn field(fault: Fault) -> Field {
         | Fault::CloneNode
         | Fault::SlowNode => Field::Machines,
     }
+}
+
+/// Makes a disk so large that so many bytes are free.
+fn leave_room(disk: &SimDisk, free_bytes: u64) {
+    // one that holds more than its capacity does not say how much
+    disk.set_capacity(None);
+    let used = disk.usage(Path::new("/")).map_or(0, |usage| usage.total_bytes - usage.free_bytes);
+    disk.set_capacity(Some(used + free_bytes));
 }
 
 /// How many slots have their home on a disk, and do not leave it.
@@ -633,9 +642,7 @@ impl Nemesis {
         let strike = self.recorder.strike("full-disk", Self::name(index));
         let at = self.recorder.now_us();
         let disk = &self.world.hardware(index).disk;
-        let used =
-            disk.usage(Path::new("/")).map_or(0, |usage| usage.total_bytes - usage.free_bytes);
-        disk.set_capacity(Some(used + SPARE_BYTES));
+        leave_room(disk, SPARE_BYTES);
         self.rest(1_000, 8_000).await;
         disk.set_capacity(None);
         self.world.restart_failed(index).await;

@@ -3,11 +3,11 @@
 //! A machine is taken out of the world while what it has is wrong, so that nobody else starts it then. What the cluster must
 //! do with such a disk or node is to notice it, and to refuse it or take it as new; meanwhile clients go on.
 
-use super::Nemesis;
+use super::{Nemesis, SPARE_BYTES, leave_room};
 use crate::invariants::r10;
 use crate::losses::Lost;
 use crate::machines::Machine;
-use ashlar_host::{Disk as _, DiskImage};
+use ashlar_host::{Disk as _, DiskImage, SimDisk};
 use ashlar_types::{ClusterMap, DiskId, NodeId};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -215,11 +215,11 @@ impl Nemesis {
         let at = self.recorder.now_us();
         machine.kill().await;
         let right = machine.host.disk().image(below);
-        machine.host.disk().put_image(below, &wrong);
+        exchange(machine.host.disk(), below, &wrong);
         let came = self.stand(index, &mut machine, name, below, notices).await;
         self.rest(0, 2_000).await;
         machine.kill().await;
-        machine.host.disk().put_image(below, &right);
+        exchange(machine.host.disk(), below, &right);
         self.world.start_held(index, &mut machine).await;
         self.world.give_back(index, machine);
         self.recorder.healed(strike, at, &came);
@@ -283,6 +283,17 @@ impl Nemesis {
     }
 }
 
+/// Puts an image in the place of another one. All directories of a simulated machine share their room, but a disk that is
+/// plugged in brings its own: a larger one does not take what a full machine has left, without which no node starts.
+fn exchange(disk: &SimDisk, below: &Path, image: &DiskImage) {
+    let free_bytes = || disk.usage(below).map_or(0, |usage| usage.free_bytes);
+    let left = free_bytes().min(SPARE_BYTES);
+    disk.put_image(below, image);
+    if free_bytes() < left {
+        leave_room(disk, left);
+    }
+}
+
 fn is_of(map: &ClusterMap, disk: DiskId, node: NodeId) -> bool {
     map.disks.get(&disk).is_some_and(|disk| disk.node == node)
 }
@@ -296,4 +307,31 @@ fn is_out(machine: &Machine, dir: &Path) -> bool {
 fn is_refused(machine: &Machine, _: &Path) -> bool {
     let reasons = machine.node().map(|node| node.not_ready().join("; ")).unwrap_or_default();
     ["old image", "the cluster refuses this node"].iter().any(|why| reasons.contains(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_host::Disk;
+
+    fn with_a_file(dir: &Path, bytes: u64) -> SimDisk {
+        let disk = SimDisk::new();
+        disk.create_dir_all(dir).expect("made");
+        let content = vec![1; usize::try_from(bytes).expect("small")];
+        (&disk as &dyn Disk).replace(&dir.join("file"), &content).expect("written");
+        disk
+    }
+
+    #[test]
+    fn a_larger_image_takes_nothing_of_what_a_full_machine_has_left() {
+        let dir = Path::new("/disk-1");
+        let larger = with_a_file(dir, 1 << 20).image(dir);
+        let (full, roomy) = (with_a_file(dir, 10), with_a_file(dir, 10));
+        leave_room(&full, 4096);
+        let size = roomy.usage(dir).expect("known").total_bytes;
+        exchange(&full, dir, &larger);
+        exchange(&roomy, dir, &larger);
+        assert_eq!(full.usage(dir).expect("known").free_bytes, 4096);
+        assert_eq!(roomy.usage(dir).expect("known").total_bytes, size, "it gets no bound by that");
+    }
 }
