@@ -995,6 +995,18 @@ async fn l1_a_follower_whose_last_entries_have_rotted_is_refilled_by_the_same_le
     is_refilled(cluster).await;
 }
 
+/// That a follower has applied an entry does not say that its leader has heard so. That the two alone have committed it does.
+async fn put_on_the_word_of_the_third(cluster: &mut Cluster) {
+    let other = match cluster.leader(RANGE) {
+        Some(NodeId(1)) => NodeId(2),
+        Some(NodeId(2)) => NodeId(1),
+        leader => panic!("who led while the third was away leads on, not {leader:?}"),
+    };
+    cluster.kill(other).await;
+    cluster.put("on its word", 101).await;
+    cluster.boot(other).await;
+}
+
 /// It is too young to be known for one by its incarnation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r5_an_image_of_a_follower_begins_anew_where_it_lacks_what_that_had_acknowledged() {
@@ -1006,6 +1018,7 @@ async fn r5_an_image_of_a_follower_begins_anew_where_it_lacks_what_that_had_ackn
     for number in 0..20 {
         cluster.put(&format!("later-{number}"), number).await;
     }
+    put_on_the_word_of_the_third(&mut cluster).await;
     cluster.converge().await;
     let begun_with = cluster.status(NodeId(3), RANGE).snapshot;
     assert_eq!(begun_with, None, "whoever was only away goes on with what it has");
