@@ -208,7 +208,11 @@ impl FakeCluster {
             ClusterMap { epoch: Epoch(5), wide: Some(Profile::RS_4_2), ..ClusterMap::default() };
         for id in (1..=6).chain([11, 12]) {
             let listener = host.network.listen("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap().to_string();
+            let address = match dead.contains(&id) {
+                // the port that it gives back may go to any other listener: so low a one is handed to none
+                true => format!("127.0.0.1:{id}"),
+                false => listener.local_addr().unwrap().to_string(),
+            };
             let roles = if id < 10 { vec![Role::Data] } else { vec![Role::Meta] };
             let name = format!("n{id}");
             let node =
