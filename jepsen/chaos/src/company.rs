@@ -3,6 +3,10 @@
 //! One lists the bucket without end, while another adds members to a set: nobody ever deletes one, nor what was filled in
 //! before, so whatever a list has shown has to be in all that follow. One reads again what was filled in, which is older than
 //! every fault. And some write, list, read and remove versions by their ids, in a history of their own.
+//!
+//! All these ask the gateways by turns, as the mix does: where one is cut off they all wait for it within a moment. So each
+//! gateway has two **residents**, a writer and a reader of the same one object, who ask no other. Then one side of a partition
+//! goes on writing what the other side is asked for, and a stale answer there would be seen (C2).
 
 use anyhow::{Context, Result, ensure};
 use ashlar_check::{Report, judge};
@@ -20,6 +24,8 @@ const MEMBERS: u32 = 200;
 /// Objects that keep versions, and clients that share them.
 const VERSIONED: u64 = 3;
 const KEEPERS: u64 = 2;
+/// The object of all residents.
+const OF_RESIDENTS: &str = "residents";
 /// Between two calls of a client: the load is that of the mix.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Attempts at something that must succeed on a healed cluster.
@@ -51,12 +57,17 @@ impl Company {
         for number in 0..KEEPERS {
             clients.push(tokio::spawn(keep(versions.another(), number, stop.clone())));
         }
+        for resident in recorder.one_at_each_gateway() {
+            let key = vec![OF_RESIDENTS.to_owned()];
+            clients.push(tokio::spawn(read(resident.another(), key, stop.clone())));
+            clients.push(tokio::spawn(write(resident, stop.clone())));
+        }
         Self { stop, clients, versions }
     }
 
-    /// Every key that may be in the set.
-    pub(crate) fn members() -> impl Iterator<Item = String> {
-        (0..MEMBERS).map(member)
+    /// Every key that they may write in the bucket of the mix.
+    pub(crate) fn keys() -> impl Iterator<Item = String> {
+        members().chain([OF_RESIDENTS.to_owned()])
     }
 
     /// Calls them back, and asks for every version a last time; what the history of the versions comes to.
@@ -78,6 +89,11 @@ impl Company {
     }
 }
 
+/// Every key that may be in the set.
+fn members() -> impl Iterator<Item = String> {
+    (0..MEMBERS).map(member)
+}
+
 /// Spread over the key space, as ranges are.
 fn member(number: u32) -> String {
     let letter = u8::try_from(number % 26).unwrap_or_default();
@@ -90,7 +106,7 @@ fn versioned(number: u64) -> String {
 
 /// Adds one member after another, each until that is acknowledged.
 async fn add(recorder: Recorder, every: Duration, stop: Arc<AtomicBool>) {
-    for key in Company::members() {
+    for key in members() {
         while !stop.load(Ordering::Relaxed) && recorder.put_small(&key).await != Outcome::Applied {
             tokio::time::sleep(PAUSE).await;
         }
@@ -110,12 +126,19 @@ async fn list(recorder: Recorder, stop: Arc<AtomicBool>) {
     }
 }
 
-async fn read(recorder: Recorder, filled: Vec<String>, stop: Arc<AtomicBool>) {
-    for key in filled.iter().cycle() {
+async fn read(recorder: Recorder, keys: Vec<String>, stop: Arc<AtomicBool>) {
+    for key in keys.iter().cycle() {
         if stop.load(Ordering::Relaxed) {
             return;
         }
         let _recorded = recorder.get(key).await;
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn write(recorder: Recorder, stop: Arc<AtomicBool>) {
+    while !stop.load(Ordering::Relaxed) {
+        recorder.put_small(OF_RESIDENTS).await;
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -174,7 +197,7 @@ mod tests {
 
     #[test]
     fn members_have_keys_of_their_own_all_over_the_key_space() {
-        let keys: BTreeSet<String> = Company::members().collect();
+        let keys: BTreeSet<String> = members().collect();
         assert_eq!(keys.len(), usize::try_from(MEMBERS).unwrap());
         let letters: BTreeSet<Option<char>> = keys.iter().map(|key| key.chars().next()).collect();
         assert_eq!(letters.len(), 26);

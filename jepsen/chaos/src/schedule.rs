@@ -174,7 +174,7 @@ pub(crate) async fn play(order: &Order, place: &Place) -> Result<String> {
     let stock = if kinds.is_empty() { None } else { StockSdk::start(&cluster, place)? };
     let mut keys: Vec<String> = bulk_keys().chain(Workload::keys()).collect();
     let company = versions.map(|versions| {
-        keys.extend(Company::members());
+        keys.extend(Company::keys());
         Company::start(&recorder, versions, bulk_keys().collect(), order.length)
     });
     let played = under_load(order, place, &kinds, &mut cluster, &recorder).await;

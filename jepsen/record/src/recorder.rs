@@ -41,6 +41,8 @@ pub struct Recorder {
     bucket: &'static str,
     number: u64,
     turn: Arc<AtomicUsize>,
+    /// The one gateway that it asks; none: all by turns.
+    home: Option<usize>,
     shared: Arc<Shared>,
 }
 
@@ -104,7 +106,14 @@ impl Recorder {
             out,
             told: Mutex::default(),
         };
-        Self { client, bucket, number: 0, turn: Arc::default(), shared: Arc::new(shared) }
+        Self {
+            client,
+            bucket,
+            number: 0,
+            turn: Arc::default(),
+            home: None,
+            shared: Arc::new(shared),
+        }
     }
 
     /// Another client that records into the same history.
@@ -112,6 +121,12 @@ impl Recorder {
         let number = self.shared.clients.fetch_add(1, Ordering::Relaxed);
         let turn = usize::try_from(number).unwrap_or_default();
         Self { number, turn: Arc::new(AtomicUsize::new(turn)), ..self.clone() }
+    }
+
+    /// Another client for each gateway, which asks no other one unless its own is taken out. Who asks them by turns soon waits for
+    /// one that is cut off, and leaves the others without work.
+    pub fn one_at_each_gateway(&self) -> impl Iterator<Item = Self> {
+        (0..self.client.gateways()).map(|gateway| Self { home: Some(gateway), ..self.another() })
     }
 
     /// Nobody asks this gateway from now on, as when an operator takes it out of the balancer; `None`: all are asked.
@@ -472,7 +487,7 @@ impl Recorder {
     fn next_gateway(&self) -> usize {
         let out = self.shared.out.load(Ordering::Relaxed);
         let next = || self.turn.fetch_add(1, Ordering::Relaxed) % self.client.gateways();
-        match next() {
+        match self.home.filter(|home| *home != out).unwrap_or_else(next) {
             gateway if gateway == out => next(),
             gateway => gateway,
         }
@@ -609,6 +624,7 @@ fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ashlar_load::Credentials;
 
     #[test]
     fn elements_come_in_the_order_of_the_answer() {
@@ -616,6 +632,21 @@ mod tests {
         assert_eq!(elements(xml, "Key").collect::<Vec<_>>(), ["b", "a/1"]);
         assert_eq!(elements(xml, "IsTruncated").next(), Some("true"));
         assert_eq!(elements(xml, "ETag").next(), None);
+    }
+
+    #[test]
+    fn a_client_at_a_gateway_asks_no_other_one_until_its_own_is_taken_out() {
+        let nobody =
+            Credentials { access_key: "a".into(), secret_key: "s".into(), region: "r".into() };
+        let gateways = ["http://127.0.0.1:1", "http://127.0.0.1:2"].map(str::to_owned);
+        let out = Arc::new(AtomicUsize::new(NONE_OUT));
+        let recorder = Recorder::of(Client::new(&gateways, nobody), BUCKET, Instant::now(), out);
+        let residents: Vec<Recorder> = recorder.one_at_each_gateway().collect();
+        let asked = |client: &Recorder| [(); 3].map(|()| client.next_gateway());
+        assert_eq!(asked(&recorder), [0, 1, 0]);
+        assert_eq!(residents.iter().map(asked).collect::<Vec<_>>(), [[0; 3], [1; 3]]);
+        recorder.take_out(Some(0));
+        assert_eq!(residents.iter().map(asked).collect::<Vec<_>>(), [[1; 3], [1; 3]]);
     }
 
     /// A read as the checker judges it, of an object that was written twice.
