@@ -85,7 +85,7 @@ struct Written {
     /// Shards on disks that were no place of their slot any more when it was deleted, and had not given it up yet.
     left: Vec<(Slot, DiskId)>,
     /// The slot of one of these came back there before it was given up, and its home was lost: then it is kept. Or one of
-    /// these has never been a home of the slot, and may be kept.
+    /// these has never been a home of the slot, and may be kept. Or a shard was copied from a disk that was lost by then.
     is_kept: bool,
 }
 
@@ -196,6 +196,20 @@ impl Model {
         // what delays it is part of the game
         drop(self.fleet.copy(step).await);
         self.is_retargeted &= self.fleet.group().moving.is_some();
+        self.note_copied_from_lost(group.homes[usize::from(slot.0)], step);
+    }
+
+    /// Nothing is deleted on a lost disk. If that still answers, a target that has not heard of the loss copies all that it has.
+    fn note_copied_from_lost(&mut self, home: DiskId, step: SlotMove) {
+        let known = self.fleet.nodes[self.fleet.node_of(step.to)].map();
+        if !self.fleet.is_lost(home) || !known.is_read(home) {
+            return;
+        }
+        for written in self.extents.iter_mut().filter(|written| written.state == State::Deleted) {
+            let key = ShardKey { extent: extent(written.counter), slot: step.slot };
+            let has = |disk| self.fleet.store(disk).contains(key);
+            written.is_kept |= has(home) && has(step.to);
+        }
     }
 
     /// What nobody but a lost target had is not at the home, so that the slot cannot go back before it is computed anew.
@@ -355,6 +369,34 @@ async fn play(profile: Profile, steps: Vec<Step>) {
 fn run(profile: Profile, steps: Vec<Step>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(play(profile, steps));
+}
+
+/// Whether the target of a slot has a shard of an extent that was deleted when the slot's home had been lost.
+async fn is_copied_from_a_lost_home(target_hears_of_the_loss: bool) -> bool {
+    let (home, target) = (2, 4);
+    let mut steps = vec![Step::Begin { writer: 0 }];
+    steps.extend(vec![Step::Send { extent: 0 }; 3]);
+    steps.push(Step::BeginMove { slot: 2, to: target });
+    steps.extend((0..NODES).map(|node| Step::NodeLearns { node }));
+    steps.extend([Step::Lose { node: home }, Step::Delete { extent: 0 }]);
+    steps.extend(target_hears_of_the_loss.then_some(Step::NodeLearns { node: target }));
+    steps.push(Step::Copy);
+    let mut model = Model::start(Profile::RS_2_1).await;
+    for step in &steps {
+        model.take(step).await;
+    }
+    model.rest().await;
+    let is_copied = model.fleet.has(model.fleet.disks[target], 0, Slot(2)).await;
+    assert_eq!(model.extents[0].is_kept, is_copied, "the model excuses this, and no more");
+    model.fleet.stop().await;
+    is_copied
+}
+
+/// No range names such a shard, so no object comes back with it. It is left for the audit (ADR 12).
+#[tokio::test]
+async fn c6_what_was_deleted_is_copied_from_a_lost_home_only_by_who_has_not_heard_of_the_loss() {
+    assert!(is_copied_from_a_lost_home(false).await);
+    assert!(!is_copied_from_a_lost_home(true).await);
 }
 
 proptest! {
