@@ -26,3 +26,7 @@ mod single;
 mod splits;
 mod syncs;
 mod upgrade;
+
+/// With the system's allocator a seventh of these tests is spent in it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

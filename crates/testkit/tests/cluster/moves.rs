@@ -2,6 +2,7 @@
 //! is killed meanwhile, all of it is readable, and in the end every shard is where the map says, and nowhere else.
 
 use crate::common::{BUCKET, Ledger, Load, client_of, member};
+use ashlar::config::NodeConfig;
 use ashlar::disk_add::{Addition, add};
 use ashlar::disk_change::{ChangeDisks, DiskStep, DisksChange};
 use ashlar::disk_replace::{WayOut, foresee, replace};
@@ -165,6 +166,12 @@ fn load(cluster: &TestCluster) -> Load {
     Load::start(2, |number, stop| use_it(client_of(cluster), format!("u{number}"), stop))
 }
 
+/// Where moves yield to clients, two slots begin in a second: minutes, through all of which the clients keep a processor busy.
+/// One test waits for that. In the others many slots move at once while they are written.
+fn without_yielding(config: &mut NodeConfig) {
+    config.data.move_bytes_per_second = 0;
+}
+
 fn moved_slots(before: &ClusterMap, after: &ClusterMap) -> usize {
     let changed = before.groups.iter().map(|(id, group)| {
         let homes = group.homes.iter().zip(&after.groups[id].homes);
@@ -241,7 +248,7 @@ async fn d4_a_node_that_comes_back_while_what_it_had_is_rebuilt_is_in_nobodys_wa
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_moves_to_a_new_node_while_it_is_used() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(without_yielding).await.unwrap();
     let mut ledger = fill(&cluster).await;
     let zone = cluster.nodes()[0].config().zone.clone();
     let before = map_of(&cluster).await;
@@ -271,8 +278,12 @@ async fn data_moves_to_a_new_node_while_it_is_used() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d4_what_a_disk_that_takes_no_writes_has_moves_elsewhere() {
-    let mut cluster =
-        TestCluster::demo_with(|config| config.meta.disk_suspect_after_seconds = 3).await.unwrap();
+    let mut cluster = TestCluster::demo_with(|config| {
+        without_yielding(config);
+        config.meta.disk_suspect_after_seconds = 3;
+    })
+    .await
+    .unwrap();
     let mut ledger = fill(&cluster).await;
     let (node, _) = roles(&cluster);
     let bad = disks_of(&cluster, node)[0];
@@ -388,7 +399,7 @@ pub(crate) fn disks_of(cluster: &TestCluster, node: usize) -> Vec<DiskId> {
 /// One disk is replaced while its node serves it, into another directory; a second one is lost, and replaced where it was.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d4_disks_are_replaced_while_their_node_runs_and_nothing_is_lost() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(without_yielding).await.unwrap();
     let mut ledger = fill(&cluster).await;
     let (node, _) = roles(&cluster);
     let disks = disks_of(&cluster, node);
@@ -550,7 +561,8 @@ async fn c7_a_replacement_goes_on_from_a_disk_of_which_the_cluster_has_not_heard
     assert_eq!(replaced.new, Some(untold));
 }
 
-/// It takes its share of what there is, is there after a power cut, and is added once however often that is said.
+/// It takes its share of what there is, while moves yield to clients; it is there after a power cut, and is added once however
+/// often that is said.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_is_added_while_its_node_runs_and_stays_through_a_restart() {
     let mut cluster = TestCluster::demo().await.unwrap();
@@ -623,7 +635,7 @@ async fn what_would_break_a_promise_is_not_drained() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_drained_to_empty_under_load() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(without_yielding).await.unwrap();
     let mut ledger = fill(&cluster).await;
     let (node, _) = roles(&cluster);
     let disks = disks_of(&cluster, node);
