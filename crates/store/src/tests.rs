@@ -98,17 +98,37 @@ async fn assert_reads(store: &Store, counter: u64, length: usize) {
     assert_eq!(bytes, Ok(content(counter, length)), "shard {counter} of {length}");
 }
 
-/// A copy of a disk as it lies there now: what a process that dies now leaves.
+/// A copy of a disk as it lies there now: what a process that dies now leaves. Its store lives, and gives segments back
+/// meanwhile: only what two looks in a row have seen alike has been there at one moment.
 fn copy_dir(from: &Path, to: &Path) {
     let disk: &'static dyn Disk = &RealDisk;
-    disk.create_dir_all(to).unwrap();
-    for path in disk.list(from).unwrap() {
-        let target = to.join(path.file_name().unwrap());
-        match disk.list(&path) {
-            Ok(_) => copy_dir(&path, &target),
-            Err(_) => disk.replace(&target, &disk.read(&path).unwrap()).unwrap(),
+    let seen_twice = |_| look_at(from).filter(|seen| look_at(from).as_ref() == Some(seen));
+    let seen = (0..1000).find_map(seen_twice).expect("a store that nobody uses comes to rest");
+    for (path, content) in seen {
+        let target = to.join(path.strip_prefix(from).unwrap());
+        match content {
+            None => disk.create_dir_all(&target).unwrap(),
+            Some(bytes) => disk.replace(&target, &bytes).unwrap(),
         }
     }
+}
+
+/// A directory and all below it, files with their bytes; `None`: a file has gone meanwhile.
+fn look_at(dir: &Path) -> Option<BTreeMap<PathBuf, Option<Vec<u8>>>> {
+    let disk: &'static dyn Disk = &RealDisk;
+    let mut seen = BTreeMap::from([(dir.to_owned(), None)]);
+    for path in disk.list(dir).unwrap() {
+        if disk.list(&path).is_ok() {
+            seen.extend(look_at(&path)?);
+            continue;
+        }
+        let bytes = match disk.read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            read => read.unwrap(),
+        };
+        seen.insert(path, Some(bytes));
+    }
+    Some(seen)
 }
 
 fn segments(dir: &Path, class: &str) -> Vec<PathBuf> {
