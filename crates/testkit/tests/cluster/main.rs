@@ -27,6 +27,6 @@ mod splits;
 mod syncs;
 mod upgrade;
 
-/// With the system's allocator a seventh of these tests is spent in it.
+/// With the system's allocator a tenth of the longest of these tests is spent in it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
