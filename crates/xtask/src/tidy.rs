@@ -2,10 +2,12 @@
 //!
 //! Every crate has a README; no file in the repository exceeds 1 MiB, but for histories of the last full run, which have a
 //! bound together; nothing is left to do in code; every format page is named by the code that tests its bytes; no path
-//! of one particular machine is written down; every page of the book is in its summary.
+//! of one particular machine is written down; every page of the book is in its summary; no debug assertion is written where
+//! the profiles leave it out.
 
 use crate::full_run::{KEPT, KEPT_BYTES_MAX};
 use anyhow::{Context, Result, ensure};
+use cargo_metadata::{MetadataCommand, Package};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -16,6 +18,9 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const UNFINISHED: [&str; 2] = [concat!("todo", "!("), concat!("unimplemented", "!(")];
 const MACHINE_PATHS: [&str; 3] =
     [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
+const DEBUG_ASSERTION: &str = concat!("debug_", "assert");
+/// In these, debug assertions are off but for the crates that they name.
+const PROFILES_OF_TESTS: [&str; 2] = ["dev", "sweep"];
 
 /// Fails with every finding.
 pub(crate) fn check() -> Result<()> {
@@ -28,6 +33,7 @@ pub(crate) fn check() -> Result<()> {
     findings.extend(crates_without_readme(&files));
     findings.extend(formats_without_test(&files));
     findings.extend(pages_without_summary(&files));
+    findings.extend(assertions_left_out(&files)?);
     ensure!(findings.is_empty(), "{}", findings.join("; "));
     Ok(())
 }
@@ -106,9 +112,55 @@ fn pages_without_summary(files: &[String]) -> Vec<String> {
         .collect()
 }
 
+fn assertions_left_out(files: &[String]) -> Result<Vec<String>> {
+    let manifest = fs::read_to_string("Cargo.toml").context("reading Cargo.toml")?;
+    let workspace = MetadataCommand::new().no_deps().exec()?;
+    let asserts = |file: &&String| {
+        file.ends_with(".rs")
+            && fs::read_to_string(file).is_ok_and(|text| text.contains(DEBUG_ASSERTION))
+    };
+    let mut findings = Vec::new();
+    for file in files.iter().filter(asserts) {
+        let path = workspace.workspace_root.join(file);
+        let is_home = |package: &&Package| {
+            package.manifest_path.parent().is_some_and(|home| path.starts_with(home))
+        };
+        let Some(Package { name, .. }) = workspace.packages.iter().find(is_home) else { continue };
+        let off = PROFILES_OF_TESTS.iter().filter(|profile| !asserts_in(&manifest, profile, name));
+        findings.extend(off.map(|profile| {
+            format!(
+                "{file} has a debug assertion that never runs: add `{name} = {{ debug-assertions = true }}` to [profile.{profile}.package]"
+            )
+        }));
+    }
+    Ok(findings)
+}
+
+/// Whether a profile of the manifest switches debug assertions on for a package.
+fn asserts_in(manifest: &str, profile: &str, package: &str) -> bool {
+    let (head, key) = (format!("[profile.{profile}.package]"), format!("{package} = "));
+    let table = manifest.lines().skip_while(|line| *line != head).skip(1);
+    table
+        .take_while(|line| !line.starts_with('['))
+        .any(|line| line.starts_with(&key) && line.contains("debug-assertions = true"))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::judge;
+    use super::{asserts_in, judge};
+
+    #[test]
+    fn assertions_are_on_only_for_the_package_and_the_profile_that_say_so() {
+        let manifest = "[profile.dev.package]\n\
+            a = { debug-assertions = true }\n\
+            b = { opt-level = 0 }\n\
+            cc = { debug-assertions = true }\n\
+            [profile.sweep.package]\n\
+            b = { debug-assertions = true }\n";
+        let on = |profile| ["a", "b", "c"].map(|package| asserts_in(manifest, profile, package));
+        assert_eq!(on("dev"), [true, false, false]);
+        assert_eq!(on("sweep"), [false, true, false]);
+    }
 
     #[test]
     fn a_finding_names_its_file_and_reason() {
