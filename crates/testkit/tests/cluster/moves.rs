@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// Some hundred slots move, one entry of the root at their beginning and one at their end; two cores for all.
 const MOVED_WITHIN: Duration = Duration::from_secs(240);
+/// Every size by both users, several times.
+const WRITTEN_MIN: usize = 30;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) fn running(cluster: &TestCluster) -> &ashlar_client::Client {
@@ -148,7 +150,9 @@ async fn use_it(client: S3, prefix: String, stop: Arc<AtomicBool>) -> Ledger {
         }
         let gateway = number % 2;
         let key = format!("{prefix}/{number:05}");
-        let len = [30 << 10, 200 << 10, 2 << 20][number % 3];
+        // the disks are memory: with every third a large one, a drain fills gigabytes
+        let len =
+            if number % 13 == 2 { 2 << 20 } else { [30 << 10, 30 << 10, 200 << 10][number % 3] };
         ledger.put(&client, gateway, &key, Content::of_key(&key, 0, len)).await;
         if number % 5 == 4 {
             let key = format!("{prefix}/{:05}", number - 2);
@@ -157,13 +161,21 @@ async fn use_it(client: S3, prefix: String, stop: Arc<AtomicBool>) -> Ledger {
         if number % 16 == 15 {
             assert_eq!(ledger.losses_of(&client, 4).await, Vec::<String>::new());
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     ledger
 }
 
 fn load(cluster: &TestCluster) -> Load {
     Load::start(2, |number, stop| use_it(client_of(cluster), format!("u{number}"), stop))
+}
+
+/// Ends a load that was begun just before the moves. Moves that have met next to no write show nothing.
+async fn written_meanwhile(load: Load) -> Ledger {
+    let written = load.end().await;
+    let objects = written.acknowledged();
+    assert!(objects >= WRITTEN_MIN, "only {objects} objects were written while slots moved");
+    written
 }
 
 /// Where moves yield to clients, two slots begin in a second: minutes, through all of which the clients keep a processor busy.
@@ -258,7 +270,7 @@ async fn data_moves_to_a_new_node_while_it_is_used() {
     let disks: Vec<DiskId> =
         cluster.nodes()[new].running().unwrap().data().unwrap().stores().keys().copied().collect();
     let map = settled(&cluster, |map| disks.iter().all(|disk| !is_empty(map, *disk))).await;
-    ledger.join(load.end().await);
+    ledger.join(written_meanwhile(load).await);
     let changed = moved_slots(&before, &map);
     let taken = before
         .groups
@@ -293,7 +305,7 @@ async fn d4_what_a_disk_that_takes_no_writes_has_moves_elsewhere() {
     cluster.nodes()[node].disk().fail_syncs(Some(&dir));
     let map = settled(&cluster, |map| is_empty(map, bad)).await;
     assert_eq!(map.disks[&bad].state, DiskState::Suspect);
-    ledger.join(load.end().await);
+    ledger.join(written_meanwhile(load).await);
     all_in_place(&cluster).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 
@@ -429,7 +441,7 @@ async fn d4_disks_are_replaced_while_their_node_runs_and_nothing_is_lost() {
     assert_eq!((again.new, again.change.done), (Some(new), true), "said again (C7)");
     let emptied = |map: &ClusterMap| is_empty(map, disks[0]) && !is_empty(map, new);
     settled(&cluster, emptied).await;
-    ledger.join(load.end().await);
+    ledger.join(written_meanwhile(load).await);
     all_in_place(&cluster).await;
     assert!(change(&cluster, &disks[..1], DiskStep::Remove).await.done);
     let closed = async {
@@ -587,7 +599,7 @@ async fn a_disk_is_added_while_its_node_runs_and_stays_through_a_restart() {
     let again = add(&member(&cluster), id, directory, false).await.unwrap();
     assert_eq!(again, Addition::WasThere(new), "said again (C7)");
     settled(&cluster, |map| !is_empty(map, new)).await;
-    ledger.join(load.end().await);
+    ledger.join(written_meanwhile(load).await);
     all_in_place(&cluster).await;
 
     cluster.power_off_one(node, CutStyle::DropAll).await.unwrap();
@@ -647,7 +659,7 @@ async fn a_node_is_drained_to_empty_under_load() {
     let drained = change(&cluster, &disks, DiskStep::Drain).await;
     assert!(drained.done, "{drained:?}");
     let map = settled(&cluster, |map| disks.iter().all(|disk| is_empty(map, *disk))).await;
-    ledger.join(load.end().await);
+    ledger.join(written_meanwhile(load).await);
     let moved = moved_slots(&before, &map);
     let copied = member(&cluster).overview().await.unwrap().copied_bytes();
     println!(
