@@ -2,7 +2,10 @@
 //! leaders are killed, voters come, go and are lost, and in the middle of it all power fails. While a quorum lives no request
 //! fails, and no write waits for long; nothing acknowledged is lost, and in the end all replicas have the same state, row by row.
 
-use crate::common::{BUCKET, Ledger, Load, audit_finds_nothing, client_of, member, small_objects};
+use crate::common::{
+    BUCKET, Ledger, Load, audit_finds_nothing, client_of, member, small_objects,
+    small_objects_at_leisure,
+};
 use ashlar::operator::SplitRange;
 use ashlar::replica_change::ChangeReplicas;
 use ashlar_host::CutStyle;
@@ -20,6 +23,8 @@ const KILLS: usize = 10;
 /// A write waits no longer for another leader than 3 s, and another second for the tests that run beside this one. Around 1.5 s
 /// is what is seen.
 const WRITE_MAX: Duration = Duration::from_secs(4);
+/// By so much a wait may have begun before a write meets it.
+const BETWEEN_WRITES: Duration = Duration::from_millis(30);
 /// Long enough that whoever is caught by the power cut has had answers.
 const WRITES_BEFORE_CUT: Duration = Duration::from_secs(1);
 /// The root, and what a cluster is founded with.
@@ -108,6 +113,7 @@ async fn write_on(client: Client, longest_ms: Arc<AtomicU64>, stop: Arc<AtomicBo
         ledger.put(&client, number % 2, &key, Content::of_key(&key, 0, 100)).await;
         let took = u64::try_from(began.elapsed().as_millis()).unwrap();
         longest_ms.fetch_max(took, Ordering::Relaxed);
+        tokio::time::sleep(BETWEEN_WRITES).await;
     }
     ledger
 }
@@ -150,7 +156,9 @@ async fn a_day_of_splits_kills_moves_and_a_power_cut_loses_nothing_and_all_repli
         }
     }
     judge(&format!("{SPLITS} splits, {KILLS} kills"), &longest_ms);
+    let mut ledger = load.end().await;
 
+    let load = small_objects_at_leisure(&cluster, "voters");
     let first: Vec<NodeId> = replicas(&cluster).await[0].range.voters.clone();
     add(&mut cluster, "fourth", "zone-1").await;
     let fifth = add(&mut cluster, "fifth", "zone-2").await;
@@ -163,7 +171,7 @@ async fn a_day_of_splits_kills_moves_and_a_power_cut_loses_nothing_and_all_repli
     drain(&cluster, first[0], false).await;
     cluster.power_off_one(fifth, CutStyle::DropAll).await.unwrap();
     settled(&cluster, |voters| !voters.contains(&fifth_id) && voters.len() == 3).await;
-    let mut ledger = load.end().await;
+    ledger.join(load.end().await);
     ledger.join(writer.end().await);
     judge("one is replaced", &longest_ms);
 

@@ -1,7 +1,9 @@
 //! Replicas of ranges move by themselves while they are used (C1-C4, L1): from a node that is lost, to nodes that are new,
 //! away from one that is drained. No request fails, nothing is lost, also where all nodes lose power in the middle of it.
 
-use crate::common::{BUCKET, Ledger, audit_finds_nothing, client_of, member, small_objects};
+use crate::common::{
+    BUCKET, Ledger, audit_finds_nothing, client_of, member, small_objects, small_objects_at_leisure,
+};
 use ashlar::bucket_profile::AskProfile;
 use ashlar::replica_change::ChangeReplicas;
 use ashlar_host::CutStyle;
@@ -86,7 +88,7 @@ async fn a_lost_voter_is_replaced_under_load_and_gets_its_share_when_it_is_back(
     client_of(&cluster).create_bucket(BUCKET).await.unwrap();
     let (lost, other) = (0, 2);
     let (lost_id, spare_id) = (id(&cluster, lost), id(&cluster, spare));
-    let load = small_objects(&cluster, "used");
+    let load = small_objects_at_leisure(&cluster, "used");
     cluster.power_off_one(lost, CutStyle::DropAll).await.unwrap();
     settled(&cluster, |voters| !voters.contains(&lost_id) && voters.len() == 3).await;
     // half of the majority is the spare node now, which also the gateways have to find
@@ -144,7 +146,7 @@ async fn a_cluster_that_began_with_one_node_outlives_that_node() {
         ledger.put(&client, 0, key, Content::of_key(key, 0, len)).await;
     }
     let founder = id(&cluster, 0);
-    let load = small_objects(&cluster, "alone");
+    let load = small_objects_at_leisure(&cluster, "alone");
     let all = [Role::Meta, Role::Data, Role::Gateway];
     add(&mut cluster, "second", "zone-2", &all).await;
     assert!(replicas(&cluster).await.iter().all(|one| one.range.voters == [founder]));

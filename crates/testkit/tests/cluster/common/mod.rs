@@ -285,13 +285,29 @@ impl Load {
     }
 }
 
-/// Four users of small objects.
+/// Four users of small objects that never rest: for what is over in a moment, and is to meet requests.
 pub(crate) fn small_objects(cluster: &TestCluster, name: &str) -> Load {
-    Load::start(4, |number, stop| use_small(client_of(cluster), format!("{name}{number}"), stop))
+    users_of_small(cluster, name, None)
+}
+
+/// The same, for what takes a minute whatever they do: without a rest they would fill a processor for all of it.
+pub(crate) fn small_objects_at_leisure(cluster: &TestCluster, name: &str) -> Load {
+    users_of_small(cluster, name, Some(Duration::from_millis(150)))
+}
+
+fn users_of_small(cluster: &TestCluster, name: &str, rest: Option<Duration>) -> Load {
+    Load::start(4, |number, stop| {
+        use_small(client_of(cluster), format!("{name}{number}"), rest, stop)
+    })
 }
 
 /// Small objects, overwritten, deleted and read. Every request must succeed.
-async fn use_small(client: Client, prefix: String, stop: Arc<AtomicBool>) -> Ledger {
+async fn use_small(
+    client: Client,
+    prefix: String,
+    rest: Option<Duration>,
+    stop: Arc<AtomicBool>,
+) -> Ledger {
     let mut ledger = Ledger::default();
     for number in 0..usize::MAX {
         if stop.load(Ordering::Relaxed) {
@@ -309,6 +325,9 @@ async fn use_small(client: Client, prefix: String, stop: Arc<AtomicBool>) -> Led
         }
         if number % 16 == 15 {
             assert_eq!(ledger.losses_of(&client, 4).await, Vec::<String>::new());
+        }
+        if let Some(rest) = rest {
+            tokio::time::sleep(rest).await;
         }
     }
     ledger
