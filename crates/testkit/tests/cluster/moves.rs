@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// Some hundred slots move, one entry of the root at their beginning and one at their end; two cores for all.
 const MOVED_WITHIN: Duration = Duration::from_secs(240);
-/// Every size by both users, several times.
+/// Of objects that are written while slots move, and kept. Some hundred are seen.
 const WRITTEN_MIN: usize = 30;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
