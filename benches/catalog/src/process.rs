@@ -1,23 +1,18 @@
-//! What this process has cost so far, from `/proc`, and its disk, from `/sys`. Linux only; elsewhere it reads as nothing.
+//! What this process has cost so far, from `/proc`, and its disk, from `/sys`. Linux only.
 
+use procfs::process::Process;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Clock ticks a second in `/proc/self/stat`: USER_HZ is 100 on every Linux architecture that Rust supports.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 /// CPU seconds of all threads, user and system.
 pub fn cpu_seconds() -> f64 {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // counted behind the command's closing parenthesis: a command may contain blanks
-    let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-    fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum::<f64>()
-        / TICKS_PER_SECOND
+    let stat = Process::myself().and_then(|process| process.stat());
+    stat.map_or(0, |stat| stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64
 }
 
 /// Bytes in memory now.
 pub fn resident_bytes() -> u64 {
-    field("/proc/self/status", "VmRSS:") * 1024
+    Process::myself().ok().and_then(|process| process.status().ok()?.vmrss).unwrap_or(0) * 1024
 }
 
 /// Bytes that were given to the disk on which a path lies, by anybody. What waits in memory is written first, so that it counts
@@ -29,18 +24,12 @@ pub fn written_bytes(path: &Path) -> u64 {
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let stat = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat"));
     let written = stat.ok().and_then(|stat| written_by(&stat));
-    written.unwrap_or_else(|| field("/proc/self/io", "write_bytes:"))
+    written.or_else(|| Some(Process::myself().ok()?.io().ok()?.write_bytes)).unwrap_or(0)
 }
 
 /// The seventh number of a disk's `stat`: units of 512 bytes, however long its sectors are.
 fn written_by(stat: &str) -> Option<u64> {
     stat.split_whitespace().nth(6)?.parse::<u64>().ok()?.checked_mul(512)
-}
-
-fn field(file: &str, name: &str) -> u64 {
-    let text = std::fs::read_to_string(file).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-    line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
 /// Bytes that the files below a directory take on its disk.

@@ -8,9 +8,10 @@ use anyhow::{Context, Result};
 use ashlar_load::latency::Latencies;
 use ashlar_load::{Call, Client, Content, Payload, Trouble, Verifier};
 use http::Method;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
@@ -104,8 +105,8 @@ impl Traffic {
 }
 
 impl Shared {
-    fn seen(&self) -> std::sync::MutexGuard<'_, [Seen; TIMES]> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn seen(&self) -> parking_lot::MutexGuard<'_, [Seen; TIMES]> {
+        self.seen.lock()
     }
 
     async fn read(self: Arc<Self>) {

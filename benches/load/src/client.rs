@@ -3,8 +3,8 @@
 //! One request is one attempt at one gateway (C7): nothing is retried here. Connections are kept alive, one pool a
 //! client. A call that names no gateway goes to the next one in turn.
 
-use crate::content::{Content, Verifier};
-use crate::sign::{self, Credentials, Signed};
+use crate::content::{BLOCK_BYTES, Content, Verifier};
+use crate::sign::{self, Credentials, DayKey, Head, Signer};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
@@ -19,8 +19,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Blocks in which content is generated and sent.
-const BLOCK_BYTES: usize = 256 * 1024;
 /// A request that takes longer is given up, with its outcome unknown. Beyond any gap that the contract allows.
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -44,7 +42,9 @@ pub struct Call<'a> {
     key: &'a str,
     query: Vec<(&'a str, &'a str)>,
     headers: Vec<(&'static str, String)>,
+    signed_header: Option<(&'static str, &'a str)>,
     payload: Payload,
+    payload_hash: &'a str,
     gateway: Option<usize>,
     deadline: Duration,
 }
@@ -58,7 +58,9 @@ impl<'a> Call<'a> {
             key,
             query: Vec::new(),
             headers: Vec::new(),
+            signed_header: None,
             payload: Payload::Empty,
+            payload_hash: "UNSIGNED-PAYLOAD",
             gateway: None,
             deadline: DEADLINE,
         }
@@ -80,6 +82,18 @@ impl<'a> Call<'a> {
     pub fn payload(mut self, payload: Payload) -> Self {
         self.payload = payload;
         self
+    }
+
+    /// Sets the one additional header that the signature covers.
+    pub(crate) fn signed_header(mut self, name: &'static str, value: &'a str) -> Self {
+        self.signed_header = Some((name, value));
+        self
+    }
+
+    /// Sets a body that the signature covers. `sha256` is its digest in hexadecimal.
+    pub(crate) fn signed_payload(mut self, bytes: Bytes, sha256: &'a str) -> Self {
+        self.payload_hash = sha256;
+        self.payload(Payload::Bytes(bytes))
     }
 
     /// Through the gateway of this number.
@@ -183,6 +197,8 @@ pub struct Client {
 struct Inner {
     hosts: Vec<String>,
     credentials: Credentials,
+    /// For the day on which the client was created.
+    key: DayKey,
     http: legacy::Client<HttpConnector, Stream>,
     next: AtomicUsize,
 }
@@ -200,7 +216,8 @@ impl Client {
             .iter()
             .map(|endpoint| endpoint.trim_start_matches("http://").trim_end_matches('/').to_owned())
             .collect();
-        Self { inner: Arc::new(Inner { hosts, credentials, http, next: AtomicUsize::new(0) }) }
+        let key = DayKey::new(&credentials, &amz_date());
+        Self { inner: Arc::new(Inner { hosts, credentials, key, http, next: AtomicUsize::new(0) }) }
     }
 
     /// How many gateways it knows.
@@ -276,7 +293,7 @@ impl Client {
     async fn open(&self, call: Call<'_>) -> Result<Response<Incoming>, Trouble> {
         let turn = call.gateway.unwrap_or_else(|| self.inner.next.fetch_add(1, Ordering::Relaxed));
         let host = &self.inner.hosts[turn % self.inner.hosts.len()];
-        let request = signed(host, &self.inner.credentials, call);
+        let request = signed(host, &self.inner, call);
         self.inner.http.request(request).await.map_err(|error| trouble(&error))
     }
 
@@ -349,32 +366,34 @@ fn trouble(error: &legacy::Error) -> Trouble {
     if error.is_connect() { Trouble::Refused(text) } else { Trouble::Cut(text) }
 }
 
-fn signed(host: &str, credentials: &Credentials, call: Call<'_>) -> Request<Stream> {
-    let amz_date = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+fn amz_date() -> String {
+    jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
+}
+
+fn signed(host: &str, client: &Inner, call: Call<'_>) -> Request<Stream> {
+    let amz_date = amz_date();
     let path = sign::path(call.bucket, call.key);
     let query = sign::query(&call.query);
-    let payload = "UNSIGNED-PAYLOAD";
-    let covered = Signed {
-        method: call.method.as_str(),
-        host,
-        path: &path,
-        query: &query,
-        amz_date: &amz_date,
-        payload,
-    };
-    let authorization = sign::authorization(credentials, &covered);
+    let payload = call.payload_hash;
+    let mut headers =
+        vec![("host", host), ("x-amz-date", &amz_date), ("x-amz-content-sha256", payload)];
+    headers.extend(call.signed_header);
+    let head = Head { method: call.method.as_str(), path: &path, headers: &headers, payload };
+    let authorization = client
+        .key
+        .signer(&client.credentials.access_key, &amz_date)
+        .unwrap_or_else(|| Signer::new(&client.credentials, &amz_date))
+        .authorization(&head, &query);
     let uri = if query.is_empty() {
         format!("http://{host}{path}")
     } else {
         format!("http://{host}{path}?{query}")
     };
-    let mut request = Request::builder()
-        .method(call.method)
-        .uri(uri)
-        .header("host", host)
-        .header("x-amz-date", amz_date)
-        .header("x-amz-content-sha256", payload)
-        .header("authorization", authorization);
+    let mut request =
+        Request::builder().method(call.method).uri(uri).header("authorization", authorization);
+    for (name, value) in headers {
+        request = request.header(name, value);
+    }
     for (name, value) in call.headers {
         request = request.header(name, value);
     }

@@ -5,6 +5,13 @@
 //! write's differs in its first word: an offset is part of each word's hash.
 
 use bytes::Bytes;
+use std::sync::LazyLock;
+
+/// Content is sent in blocks of this size.
+pub(crate) const BLOCK_BYTES: usize = 256 * 1024;
+
+/// The source of all pooled content; small enough to stay in the CPU cache.
+static POOL: LazyLock<Bytes> = LazyLock::new(|| Content::new(1, 2 * BLOCK_BYTES as u64).bytes());
 
 /// Bytes of one word.
 const WORD_BYTES: u64 = 8;
@@ -14,12 +21,13 @@ const WORD_BYTES: u64 = 8;
 pub struct Content {
     seed: u64,
     len: u64,
+    pooled: bool,
 }
 
 impl Content {
     /// The content of `len` bytes that belongs to `seed`.
     pub fn new(seed: u64, len: u64) -> Self {
-        Self { seed, len }
+        Self { seed, len, pooled: false }
     }
 
     /// The content of `len` bytes of the object `key` in the run `seed`.
@@ -27,7 +35,20 @@ impl Content {
         let hash = key.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
-        Self { seed: mix(hash), len }
+        Self::new(mix(hash), len)
+    }
+
+    /// Content for benchmarks, which is sent and compared without being generated. Each block is a slice of one shared
+    /// buffer, at an offset that depends on the seed and the block's position. It does not start with its seed.
+    pub(crate) fn pooled(self) -> Self {
+        Self { pooled: true, ..self }
+    }
+
+    /// Pooled content from `offset` to the end of its block.
+    fn pooled_from(&self, offset: u64) -> &'static [u8] {
+        let in_block = |n: u64| usize::try_from(n % BLOCK_BYTES as u64).expect("less than a block");
+        let start = in_block(u64::from_le_bytes(self.word(1 + offset / BLOCK_BYTES as u64)));
+        &POOL[start + in_block(offset)..start + BLOCK_BYTES]
     }
 
     /// The seed.
@@ -48,6 +69,11 @@ impl Content {
     /// The bytes `[offset, offset + len)`, cut at the end of the content.
     pub fn slice(&self, offset: u64, len: usize) -> Bytes {
         let left = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
+        if self.pooled
+            && let Some(bytes) = self.pooled_from(offset).get(..len.min(left))
+        {
+            return Bytes::from_static(bytes);
+        }
         let mut block = vec![0; len.min(left)];
         self.fill(offset, &mut block);
         Bytes::from(block)
@@ -59,7 +85,20 @@ impl Content {
     }
 
     /// Writes the bytes from `offset` on into `block`.
-    fn fill(&self, offset: u64, block: &mut [u8]) {
+    fn fill(&self, mut offset: u64, mut block: &mut [u8]) {
+        if !self.pooled {
+            return self.generate(offset, block);
+        }
+        while !block.is_empty() {
+            let source = self.pooled_from(offset);
+            let (head, rest) = block.split_at_mut(source.len().min(block.len()));
+            head.copy_from_slice(&source[..head.len()]);
+            offset += head.len() as u64;
+            block = rest;
+        }
+    }
+
+    fn generate(&self, offset: u64, block: &mut [u8]) {
         let skew = usize::try_from(offset % WORD_BYTES).expect("below eight");
         let head = if skew == 0 { 0 } else { (8 - skew).min(block.len()) };
         let (first, rest) = block.split_at_mut(head);
@@ -113,17 +152,26 @@ impl Verifier {
     }
 
     /// Takes the next block; an error names the first offset of the block that differs.
-    pub fn take(&mut self, block: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, mut block: &[u8]) -> Result<(), String> {
         if block.len() as u64 > self.end - self.at {
             return Err(format!("more bytes than the {} expected", self.end));
         }
-        self.scratch.resize(block.len(), 0);
-        self.content.fill(self.at, &mut self.scratch);
-        if self.scratch != block {
-            let differs = self.scratch.iter().zip(block).take_while(|(a, b)| a == b).count();
-            return Err(format!("wrong byte at offset {}", self.at + differs as u64));
+        while !block.is_empty() {
+            let expected = if self.content.pooled {
+                self.content.pooled_from(self.at)
+            } else {
+                self.scratch.resize(block.len(), 0);
+                self.content.generate(self.at, &mut self.scratch);
+                &self.scratch
+            };
+            let (head, rest) = block.split_at(expected.len().min(block.len()));
+            if !expected.starts_with(head) {
+                let differs = expected.iter().zip(head).take_while(|(a, b)| a == b).count();
+                return Err(format!("wrong byte at offset {}", self.at + differs as u64));
+            }
+            self.at += head.len() as u64;
+            block = rest;
         }
-        self.at += block.len() as u64;
         Ok(())
     }
 
@@ -149,6 +197,19 @@ mod tests {
             assert_eq!(content.slice(offset as u64, len), whole[offset..end], "{offset}+{len}");
         }
         assert_eq!(whole[..8], 7u64.to_le_bytes());
+    }
+
+    #[test]
+    fn pooled_content_depends_on_seed_and_position() {
+        let content = Content::new(7, 600_000).pooled();
+        let mut bytes = content.bytes().to_vec();
+        let check = |from, bytes: &[u8]| Verifier::range(content, from, 600_000).take(bytes);
+        assert_eq!(content.slice(599_000, 5000), bytes[599_000..]);
+        assert_eq!(check(13, &bytes[13..]), Ok(()));
+        assert!(check(0, &bytes[BLOCK_BYTES..]).is_err());
+        assert!(check(0, &Content::new(8, 600_000).pooled().bytes()).is_err());
+        bytes[550_000] ^= 1;
+        assert_eq!(check(0, &bytes), Err("wrong byte at offset 550000".into()));
     }
 
     #[test]

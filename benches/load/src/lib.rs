@@ -14,10 +14,11 @@ pub mod content;
 pub mod counters;
 pub mod demo;
 pub mod latency;
+mod multipart;
 pub mod process;
-pub mod sign;
 pub mod workload;
 
+pub use ashlar_sign as sign;
 pub use client::{Answer, Call, Client, Outcome, Payload, Trouble};
 pub use content::{Content, Verifier};
 pub use demo::Demo;

@@ -4,10 +4,14 @@
 
 use anyhow::{Context, Result, bail};
 use ashlar_load::demo::Demo;
-use ashlar_load::workload::{self, Mode, Plan, Report};
+use ashlar_load::workload::{self, Mode, Options, Plan, Report};
 use ashlar_load::{Client, Credentials};
 use clap::Parser;
 use std::path::PathBuf;
+use tokio::runtime::Builder;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// An S3 load generator whose every byte can be verified.
 #[derive(Parser)]
@@ -50,7 +54,19 @@ struct Args {
     /// Objects prepared for get, stat, list, delete and mixed.
     #[arg(long, default_value_t = 1000)]
     objects: u64,
-    /// Compare every byte that is read.
+    /// Read ranges of this size instead of whole objects.
+    #[arg(long, value_parser = parse_size)]
+    range: Option<u64>,
+    /// Write multipart uploads with signed parts of this size.
+    #[arg(long, value_parser = parse_size)]
+    part_size: Option<u64>,
+    /// Prefix of all keys; by default a new one.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Use the objects of an earlier run with the same prefix, size and seed.
+    #[arg(long, requires = "prefix")]
+    prepared: bool,
+    /// Compare every byte that is read. After put, read back the first object.
     #[arg(long)]
     verify: bool,
     /// Bucket, created when missing.
@@ -64,9 +80,17 @@ struct Args {
     json: bool,
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
+fn main() -> Result<()> {
+    // Half of the cores are left to a server on the same machine.
+    let threads = std::thread::available_parallelism()?.get() / 2;
+    let runtime = match threads {
+        0 | 1 => Builder::new_current_thread().enable_all().build()?,
+        _ => Builder::new_multi_thread().worker_threads(threads).enable_all().build()?,
+    };
+    runtime.block_on(run(Args::parse()))
+}
+
+async fn run(args: Args) -> Result<()> {
     let Target { client, pids, admin } = target(&args)?;
     let plan = Plan {
         mode: args.mode,
@@ -81,7 +105,9 @@ async fn main() -> Result<()> {
         pids,
         admin,
     };
-    let report = workload::run(client, plan).await?;
+    let Args { range, part_size, prefix, prepared, .. } = args;
+    let options = Options { range, part_size, prefix, prepared };
+    let report = workload::run_with(client, plan, options).await?;
     if args.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {

@@ -8,14 +8,18 @@ use crate::client::{Call, Client, Payload, Trouble};
 use crate::content::{Content, Verifier};
 use crate::counters::Counters;
 use crate::latency::Latencies;
+use crate::multipart::Multipart;
 use crate::process;
 use anyhow::{Context, Result, bail};
 use futures::future::join_all;
 use http::Method;
 use serde::Serialize;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+const PAGE_KEYS: u32 = 1000;
 
 /// What is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -60,6 +64,19 @@ pub struct Plan {
     pub pids: Vec<u32>,
     /// Admin ports, one a process, where it is counted what puts write and sync.
     pub admin: Vec<String>,
+}
+
+/// Optional variations of a plan.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// GET reads ranges of this many bytes.
+    pub range: Option<u64>,
+    /// PUT is a multipart upload with signed parts of this many bytes.
+    pub part_size: Option<u64>,
+    /// The prefix of all keys. By default each run has its own.
+    pub prefix: Option<String>,
+    /// An earlier run with the same prefix, size and seed has prepared the objects.
+    pub prepared: bool,
 }
 
 /// What was measured.
@@ -111,6 +128,8 @@ struct Run {
     /// Operations begun: its value names the operation.
     begun: AtomicU64,
     prefix: String,
+    range: Option<u64>,
+    multipart: Option<Multipart>,
 }
 
 /// One worker's result.
@@ -124,14 +143,23 @@ struct Tally {
 
 /// Prepares and runs a plan.
 pub async fn run(client: Client, plan: Plan) -> Result<Report> {
+    run_with(client, plan, Options::default()).await
+}
+
+/// Like [`run`], with options.
+pub async fn run_with(client: Client, plan: Plan, options: Options) -> Result<Report> {
     if plan.seconds.is_none() && plan.count.is_none() {
         bail!("a run needs an end: give --seconds or --count");
     }
-    client.create_bucket(&plan.bucket).await.context("creating the bucket of the run")?;
-    // A fresh prefix a run, so that runs do not overwrite each other's objects.
-    let prefix = format!("run-{}-{}", jiff::Timestamp::now().as_millisecond(), plan.seed);
-    let mut run = Run { client, plan, started: Instant::now(), begun: AtomicU64::new(0), prefix };
-    prepare(&run).await.context("preparing the objects that the run reads")?;
+    let prepared = options.prepared;
+    let mut run = Run::new(client, plan, options)?;
+    if !prepared {
+        run.client
+            .create_bucket(&run.plan.bucket)
+            .await
+            .context("creating the bucket of the run")?;
+        prepare(&run).await.context("preparing the objects that the run reads")?;
+    }
     let counted = Counters::read(&run.plan.admin).await.context("reading the counters")?;
     run.started = Instant::now();
     let cpu_before = process::cpu_seconds(&run.plan.pids);
@@ -140,6 +168,9 @@ pub async fn run(client: Client, plan: Plan) -> Result<Report> {
     let seconds = run.started.elapsed().as_secs_f64();
     let cpu = process::cpu_seconds(&run.plan.pids) - cpu_before;
     let counters = Counters::read(&run.plan.admin).await.context("reading the counters again")?;
+    if run.plan.mode == Mode::Put && run.plan.verify && tally.errors == 0 && tally.bytes > 0 {
+        run.get(&run.new_key(0), 0).await.context("reading back the first object")?;
+    }
     Ok(report(&run.plan, tally, seconds, (cpu, counters.since(counted))))
 }
 
@@ -199,6 +230,33 @@ async fn prepare(run: &Run) -> Result<()> {
 }
 
 impl Run {
+    fn new(client: Client, plan: Plan, options: Options) -> Result<Self> {
+        let Options { range, part_size, prefix, .. } = options;
+        if range.is_some_and(|range| range == 0 || range > plan.size) {
+            bail!("--range must be between 1 and --size");
+        }
+        let multipart = match part_size {
+            Some(bytes) => {
+                let bytes =
+                    NonZeroUsize::new(bytes.try_into()?).context("--part-size must not be 0")?;
+                Some(Multipart::new(Content::new(plan.seed, plan.size).pooled(), bytes))
+            }
+            None => None,
+        };
+        let prefix = prefix.unwrap_or_else(|| {
+            format!("run-{}-{}", jiff::Timestamp::now().as_millisecond(), plan.seed)
+        });
+        Ok(Self {
+            client,
+            plan,
+            started: Instant::now(),
+            begun: AtomicU64::new(0),
+            prefix,
+            range,
+            multipart,
+        })
+    }
+
     /// The number of the next operation, or none when the run is over.
     fn next(&self) -> Option<u64> {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
@@ -213,16 +271,16 @@ impl Run {
         // A stride that is prime to any count of objects visits all of them, in an order that no cache foresees.
         let object = number.wrapping_mul(7_368_787) % self.plan.objects.max(1);
         match self.plan.mode {
-            Mode::Put => self.put(&format!("{}/new/{number:010}", self.prefix)).await,
-            Mode::Get => self.get(&self.prepared_key(object)).await,
+            Mode::Put => self.put(&self.new_key(number)).await,
+            Mode::Get => self.get(&self.prepared_key(object), number).await,
             Mode::Stat => self.stat(&self.prepared_key(object)).await,
             Mode::List => self.list(object).await,
             Mode::Delete => self.delete(&self.prepared_key(number)).await,
             Mode::Mixed => match number % 10 {
-                0 | 1 => self.put(&format!("{}/new/{number:010}", self.prefix)).await,
+                0 | 1 => self.put(&self.new_key(number)).await,
                 2 => self.stat(&self.prepared_key(object)).await,
                 3 => self.list(object).await,
-                _ => self.get(&self.prepared_key(object)).await,
+                _ => self.get(&self.prepared_key(object), number).await,
             },
         }
     }
@@ -231,26 +289,48 @@ impl Run {
         format!("{}/old/{number:010}", self.prefix)
     }
 
+    fn new_key(&self, number: u64) -> String {
+        format!("{}/new/{number:010}", self.prefix)
+    }
+
+    fn content(&self, key: &str) -> Content {
+        match &self.multipart {
+            Some(multipart) => multipart.content,
+            None => Content::of_key(key, self.plan.seed, self.plan.size).pooled(),
+        }
+    }
+
     async fn put(&self, key: &str) -> Result<u64, Trouble> {
-        let content = Content::of_key(key, self.plan.seed, self.plan.size);
-        let call =
-            Call::new(Method::PUT, &self.plan.bucket, key).payload(Payload::Content(content));
-        self.client.expect(call).await?;
+        if let Some(multipart) = &self.multipart {
+            Box::pin(multipart.upload(&self.client, &self.plan.bucket, key)).await?;
+        } else {
+            // hyper would omit the length of an empty body.
+            let call = Call::new(Method::PUT, &self.plan.bucket, key)
+                .header("content-length", self.plan.size.to_string());
+            self.client.expect(call.payload(Payload::Content(self.content(key)))).await?;
+        }
         Ok(self.plan.size)
     }
 
-    async fn get(&self, key: &str) -> Result<u64, Trouble> {
-        let call = Call::new(Method::GET, &self.plan.bucket, key);
+    /// Reads the object, or a range whose unaligned offset depends on the operation's `number`.
+    async fn get(&self, key: &str, number: u64) -> Result<u64, Trouble> {
+        let mut call = Call::new(Method::GET, &self.plan.bucket, key);
+        let length = self.range.unwrap_or(self.plan.size);
+        let from = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (self.plan.size - length + 1);
+        if self.range.is_some() {
+            call = call.header("range", format!("bytes={from}-{}", from + length - 1));
+        }
         if self.plan.verify {
-            let content = Content::of_key(key, self.plan.seed, self.plan.size);
-            self.client.verify(call, Verifier::whole(content)).await?;
-            return Ok(self.plan.size);
+            self.client
+                .verify(call, Verifier::range(self.content(key), from, from + length))
+                .await?;
+            return Ok(length);
         }
         let bytes = self.client.drain(call).await?;
-        if bytes == self.plan.size {
+        if bytes == length {
             return Ok(bytes);
         }
-        Err(Trouble::WrongBytes(format!("{bytes} bytes instead of {}", self.plan.size)))
+        Err(Trouble::WrongBytes(format!("{bytes} bytes instead of {length}")))
     }
 
     async fn stat(&self, key: &str) -> Result<u64, Trouble> {
@@ -258,16 +338,24 @@ impl Run {
         Ok(0)
     }
 
-    /// One page that starts at an object; it must begin behind that object.
+    /// Lists a page, which is full if there are enough objects, and checks its length and both ends.
     async fn list(&self, object: u64) -> Result<u64, Trouble> {
-        let after = self.prepared_key(object);
+        let length = self.plan.objects.min(PAGE_KEYS.into());
+        let first = object % (self.plan.objects - length + 1);
+        let after =
+            first.checked_sub(1).map(|number| self.prepared_key(number)).unwrap_or_default();
         let prefix = format!("{}/old/", self.prefix);
-        let page = self.client.list_page(&self.plan.bucket, &prefix, &after, 1000).await?;
-        let expected = (object + 1 < self.plan.objects).then(|| self.prepared_key(object + 1));
-        if page.first() == expected.as_ref() {
+        let page = self.client.list_page(&self.plan.bucket, &prefix, &after, PAGE_KEYS).await?;
+        let ends = page.first().cloned().zip(page.last().cloned());
+        let expected =
+            (length > 0).then(|| (self.prepared_key(first), self.prepared_key(first + length - 1)));
+        if page.len() as u64 == length && ends == expected {
             return Ok(0);
         }
-        Err(Trouble::WrongBytes(format!("the page after {after} begins with {:?}", page.first())))
+        Err(Trouble::WrongBytes(format!(
+            "the page after {after:?} has {} keys: {ends:?}",
+            page.len()
+        )))
     }
 
     async fn delete(&self, key: &str) -> Result<u64, Trouble> {

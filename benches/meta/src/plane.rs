@@ -8,9 +8,10 @@ use ashlar_types::{
     RangeQuery, Refusal, Role,
 };
 use ashlar_wire::{Dialer, Security};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const VOTERS: u64 = 3;
@@ -48,13 +49,13 @@ impl Plane {
     }
 
     fn metas(&self) -> Vec<Arc<MetaNode>> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         nodes.values().map(|running| running.meta.clone()).collect()
     }
 
     /// The node that leads a range, as far as its own word goes.
     fn leader(&self, range: RangeId) -> Option<(NodeId, Arc<MetaNode>)> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         let leads = |node: NodeId, running: &Running| {
             let status = running.meta.status();
             status.iter().any(|group| group.range == range && group.leader == Some(node))
@@ -97,7 +98,7 @@ impl Plane {
     pub(crate) async fn kill_leader(&self, range: RangeId) -> Result<()> {
         let (leader, _) = self.leader(range).context("the range has a leader")?;
         let killed = {
-            let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut nodes = self.nodes.lock();
             nodes.remove(&leader).context("it runs")?
         };
         killed.serving.abort();
@@ -109,7 +110,7 @@ impl Plane {
     /// Ends all nodes.
     pub(crate) async fn stop(&self) {
         let nodes = {
-            let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut nodes = self.nodes.lock();
             std::mem::take(&mut *nodes)
         };
         for running in nodes.into_values() {
@@ -153,11 +154,9 @@ async fn start(
     let host = host.clone().with_own_shutdown();
     let listener = host.network.listen("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
-    book.lock().unwrap_or_else(PoisonError::into_inner).insert(node, address);
+    book.lock().insert(node, address);
     let known = book.clone();
-    let addresses = Arc::new(move |node: NodeId| {
-        known.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
-    });
+    let addresses = Arc::new(move |node: NodeId| known.lock().get(&node).cloned());
     let config = MetaConfig { node, dir, ..MetaConfig::default() };
     let dialer = Dialer::new(host.clone(), &Security::Plain);
     let beginning = Beginning::Founder(formation);

@@ -6,6 +6,8 @@ use anyhow::Result;
 use ashlar_host::Host;
 use ashlar_store::{Store, StoreConfig};
 use bytes::Bytes;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 use std::sync::Arc;
@@ -62,7 +64,11 @@ async fn measure_one(dir: &Path, percent: u64, dying: Dying, turns: u64) -> Resu
     let (store, _) = open(&host, config).await?;
     let (shards, bytes) = (DISK_BYTES * percent / 100 / SPAN_BYTES, content(SHARD_BYTES));
     put(&store, 0, shards, &bytes).await?;
-    let living = Living { shards: (0..shards).map(Some).collect(), dead: 0, state: 1 };
+    let living = Living {
+        shards: (0..shards).map(Some).collect(),
+        dead: 0,
+        random: ChaCha8Rng::seed_from_u64(1),
+    };
     let mut churn = Churn { store, bytes, dying, living, next: shards };
     // at first there is room that was never used, and what lies together is of one age: that says nothing of later
     churn.replace(turns * shards).await?;
@@ -119,7 +125,7 @@ async fn put(store: &Store, first: u64, count: u64, bytes: &Bytes) -> Result<()>
 struct Living {
     shards: Vec<Option<u64>>,
     dead: usize,
-    state: u64,
+    random: ChaCha8Rng,
 }
 
 impl Living {
@@ -147,10 +153,6 @@ impl Living {
     }
 
     fn next(&mut self) -> usize {
-        self.state ^= self.state << 13;
-        self.state ^= self.state >> 7;
-        self.state ^= self.state << 17;
-        // the low half is as good as all of it, and fits
-        usize::try_from(self.state & 0xffff_ffff).unwrap_or_default()
+        self.random.next_u32() as usize
     }
 }

@@ -6,6 +6,8 @@ use ashlar_host::Host;
 use ashlar_store::{Owner, ShardKey, ShardMeta, Store, StoreConfig};
 use ashlar_types::{BucketId, ClusterId, Epoch, ExtentId, NodeId, PgId, Profile, SessionId, Slot};
 use bytes::Bytes;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,16 +41,8 @@ pub(crate) fn meta(counter: u64, length: u64) -> ShardMeta {
 
 /// Bytes that nothing compresses.
 pub(crate) fn content(length: usize) -> Bytes {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()
-    };
-    let mut bytes: Vec<u8> =
-        std::iter::repeat_with(next).take(length.div_ceil(8)).flatten().collect();
-    bytes.truncate(length);
+    let mut bytes = vec![0; length];
+    ChaCha8Rng::seed_from_u64(0).fill_bytes(&mut bytes);
     bytes.into()
 }
 

@@ -1,11 +1,23 @@
-//! The admin port: health, metrics, the node's own facts and history, as plain HTTP for operators' tools.
-//!
-//! It shows; it changes nothing. It carries no secret, and listens where the configuration says, by default on loopback.
+//! The admin port: health checks and metrics, which need no key, the authenticated admin API, and the web console.
 
+mod api;
+mod call;
+mod console;
+mod metric_help;
 mod metrics_page;
+mod port;
 mod readiness;
+mod registry;
 mod routes;
+mod traffic;
 
+pub use api::Api;
+pub use call::Call;
+pub use console::{Console, LocalGateway};
+pub use metric_help::{MetricHelp, metric_help};
 pub use metrics_page::install_recorder;
+pub use port::CurrentTls;
 pub use readiness::Readiness;
-pub use routes::{AdminState, NodeFacts, serve};
+pub use registry::Routes;
+pub use routes::{AdminState, NodeFacts, serve, serve_with};
+pub use traffic::Traffic;

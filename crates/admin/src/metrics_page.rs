@@ -30,6 +30,7 @@ pub fn install_recorder() -> PrometheusHandle {
             .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS)
             .expect("a constant list of buckets that is not empty");
         let recorder = builder.build_recorder();
+        crate::metric_help::describe_all(&recorder);
         let handle = recorder.handle();
         // another recorder can only be there where a test has installed its own: then the page stays empty
         if metrics::set_global_recorder(recorder).is_err() {
@@ -42,8 +43,13 @@ pub fn install_recorder() -> PrometheusHandle {
 
 /// The sum of a series over its labels; `None`: nothing was counted yet.
 pub(crate) fn sum(page: &str, name: &str) -> Option<f64> {
+    sum_where(page, name, "")
+}
+
+/// The sum over the series whose labels contain the text `labels`.
+pub(crate) fn sum_where(page: &str, name: &str, labels: &str) -> Option<f64> {
     let value = |line: &str| {
-        let rest = line.strip_prefix(name)?;
+        let rest = line.strip_prefix(name).filter(|rest| rest.contains(labels))?;
         (rest.starts_with(' ') || rest.starts_with('{')).then_some(())?;
         rest.rsplit(' ').next()?.parse::<f64>().ok()
     };

@@ -1,12 +1,14 @@
 //! Whether a node is ready, and if not, why not: named conditions, each owned by whoever knows it.
 
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The conditions of a node. Cheap to clone. With no condition named, it is not ready.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
     conditions: Arc<Mutex<BTreeMap<&'static str, Option<String>>>>,
+    cause: Arc<Mutex<Option<String>>>,
     borne: Arc<Mutex<BTreeSet<&'static str>>>,
     remarks: Arc<Mutex<BTreeMap<&'static str, String>>>,
 }
@@ -15,13 +17,13 @@ impl Readiness {
     /// Says of one condition that it holds, or why it does not.
     pub fn set(&self, condition: &'static str, holds: bool, reason: &str) {
         let reason = (!holds).then(|| reason.to_owned());
-        self.conditions.lock().unwrap_or_else(PoisonError::into_inner).insert(condition, reason);
+        self.conditions.lock().insert(condition, reason);
     }
 
     /// Says whether clients may be sent here although a condition does not hold. Where it holds on no node, a balancer that went by it would
     /// send nobody anywhere.
     pub fn bear(&self, condition: &'static str, is_borne: bool) {
-        let mut borne = self.borne.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut borne = self.borne.lock();
         if is_borne {
             borne.insert(condition);
         } else {
@@ -31,8 +33,8 @@ impl Readiness {
 
     /// Whether clients may be sent here: each condition holds, or is borne.
     pub fn serves(&self) -> bool {
-        let conditions = self.conditions.lock().unwrap_or_else(PoisonError::into_inner);
-        let borne = self.borne.lock().unwrap_or_else(PoisonError::into_inner);
+        let conditions = self.conditions.lock();
+        let borne = self.borne.lock();
         let may =
             |(name, reason): (&&str, &Option<String>)| reason.is_none() || borne.contains(*name);
         !conditions.is_empty() && conditions.iter().all(may)
@@ -40,7 +42,7 @@ impl Readiness {
 
     /// Says something that people should look at, although the node serves; `None`: no more.
     pub fn remark(&self, subject: &'static str, text: Option<String>) {
-        let mut remarks = self.remarks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut remarks = self.remarks.lock();
         match text {
             Some(text) => remarks.insert(subject, text),
             None => remarks.remove(subject),
@@ -49,23 +51,30 @@ impl Readiness {
 
     /// What people should look at.
     pub fn remarks(&self) -> Vec<String> {
-        let remarks = self.remarks.lock().unwrap_or_else(PoisonError::into_inner);
+        let remarks = self.remarks.lock();
         remarks.iter().map(|(subject, text)| format!("{subject}: {text}")).collect()
     }
 
     /// Whether all conditions hold.
     pub fn is_ready(&self) -> bool {
-        let conditions = self.conditions.lock().unwrap_or_else(PoisonError::into_inner);
+        let conditions = self.conditions.lock();
         !conditions.is_empty() && conditions.values().all(Option::is_none)
+    }
+
+    /// Sets the probable cause of unmet conditions. It is listed first among the reasons and does not affect readiness.
+    pub fn set_cause(&self, cause: Option<String>) {
+        *self.cause.lock() = cause;
     }
 
     /// Why it is not ready.
     pub fn reasons(&self) -> Vec<String> {
-        let conditions = self.conditions.lock().unwrap_or_else(PoisonError::into_inner);
+        let conditions = self.conditions.lock();
         let told = |(name, reason): (&&str, &Option<String>)| {
             reason.as_ref().map(|why| format!("{name}: {why}"))
         };
-        conditions.iter().filter_map(told).collect()
+        let unmet: Vec<String> = conditions.iter().filter_map(told).collect();
+        let cause = self.cause.lock().clone().filter(|_| !unmet.is_empty());
+        cause.into_iter().chain(unmet).collect()
     }
 }
 

@@ -2,8 +2,9 @@
 
 use crate::Readiness;
 use crate::metrics_page::{MAIN_SERIES, install_recorder, sum};
+use crate::port::{self, CurrentTls};
 use ashlar_catalog::MapError;
-use ashlar_host::{Greeted, Host, HttpPort, Listener, PaceLimits, TaskKind, serve_http};
+use ashlar_host::{Host, Listener, TaskKind};
 use ashlar_map::History;
 use ashlar_types::{ClusterId, NodeId, Role};
 use axum::extract::{Query, State};
@@ -11,8 +12,6 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use futures::future::BoxFuture;
-use hyper_util::service::TowerToHyperService;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -23,20 +22,6 @@ use std::time::Duration;
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 /// The history has a point a minute.
 const COUNTS_A_SAMPLE: u32 = 12;
-const PORT: HttpPort = HttpPort {
-    name: "admin",
-    connections_max: 128,
-    handshake: Duration::from_secs(10),
-    head: Duration::from_secs(10),
-    buffer_bytes: 64 * 1024,
-    writes: Some(PaceLimits {
-        stall: Duration::from_secs(10),
-        grace: Duration::from_secs(10),
-        rate_min: 1024,
-    }),
-    drain: Duration::from_secs(1),
-    http2: None,
-};
 const EVENTS_DEFAULT: usize = 100;
 const EVENTS_MAX: usize = 1000;
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -97,7 +82,7 @@ impl AdminState {
             let kept =
                 sum(&page, name).map_or(Ok(()), |value| self.history.record(name, now, value));
             if let Err(error) = kept {
-                tracing::warn!(%error, "a sample could not be kept");
+                tracing::warn!(%error, "cannot write the metric history; check the node directory");
             }
         }
     }
@@ -115,11 +100,13 @@ fn open_history(host: &Host, dir: &Path, incarnation: u64) -> Result<History, Ma
     };
     ashlar_map::open_noted(disk, dir, || {
         let opened = match has_ended_a_start {
-            true => Err(MapError::Failed("the last start has ended at it".to_owned())),
+            true => Err(MapError::Failed(
+                "the previous start crashed while opening the metric history".to_owned(),
+            )),
             false => open(),
         };
         opened.or_else(|error| {
-            tracing::warn!(%error, "the node's history is damaged and begins anew");
+            tracing::warn!(%error, "the metric history is damaged and has been reset");
             if disk.exists(dir) {
                 let removed = disk.remove_dir_all(dir);
                 removed.map_err(|error| MapError::Failed(format!("history: {error}")))?;
@@ -131,16 +118,20 @@ fn open_history(host: &Host, dir: &Path, incarnation: u64) -> Result<History, Ma
 
 /// Serves until shutdown is requested.
 pub async fn serve(host: Host, listener: Box<dyn Listener>, state: AdminState) {
+    serve_with(host, listener, state, Router::new(), None).await;
+}
+
+/// Like [`serve`], with further routes and optional HTTPS.
+pub async fn serve_with(
+    host: Host,
+    listener: Box<dyn Listener>,
+    state: AdminState,
+    routes: Router,
+    tls: Option<CurrentTls>,
+) {
     let sampler =
         host.tasks.spawn(TaskKind::Background("history"), Box::pin(sample_for_ever(state.clone())));
-    let router = router(state);
-    let greet = move |stream, _| {
-        let service = TowerToHyperService::new(router.clone());
-        let greeted: BoxFuture<'static, _> =
-            Box::pin(async move { Ok(Greeted { stream, service, life: None }) });
-        greeted
-    };
-    serve_http(host, listener, PORT, greet).await;
+    port::serve(host, listener, router(state).merge(routes), tls).await;
     sampler.join().await;
 }
 

@@ -9,6 +9,8 @@ use crate::config::{
     AdminConfig, AuditSection, DataSection, Founder, Founding, InternalConfig, MetaSection,
     NodeConfig, RANGES_DEFAULT, S3Config,
 };
+pub use crate::demo_facts::{DemoFacts, DemoNode};
+pub use crate::identity::root_key;
 use crate::identity::{NodeDir, RootKey};
 use crate::node::RunningNode;
 use crate::process;
@@ -16,7 +18,6 @@ use anyhow::{Context, Result, bail};
 use ashlar_host::Host;
 use ashlar_types::{ClusterId, Role};
 use ashlar_wire::Authority;
-use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -47,78 +48,13 @@ pub struct DemoWish {
     pub engine: String,
 }
 
-/// What `<dir>/demo.json` tells.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct DemoFacts {
-    /// The S3 ports of all gateways.
-    pub endpoints: Vec<String>,
-    /// The admin ports of all nodes, in their order.
-    pub admin: Vec<String>,
-    /// The root access key.
-    pub access_key: String,
-    /// Its secret.
-    pub secret_key: String,
-    /// The region.
-    pub region: String,
-    /// The nodes.
-    pub nodes: Vec<DemoNode>,
-    /// Whether each node is a process of its own.
-    pub processes: bool,
-}
-
-/// A node of the demo.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct DemoNode {
-    /// Its name.
-    pub name: String,
-    /// Its zone.
-    pub zone: String,
-    /// Its roles.
-    pub roles: Vec<Role>,
-    /// Its process; 0: it does not run.
-    pub pid: u32,
-    /// Its directories: its own, then its disks.
-    pub dirs: Vec<PathBuf>,
-    /// Its configuration.
-    pub config: PathBuf,
-}
-
-impl DemoFacts {
-    fn path(dir: &Path) -> PathBuf {
-        dir.join("demo.json")
-    }
-
-    /// Reads what a demo has left in its directory.
-    pub fn load(host: &Host, dir: &Path) -> Result<Self> {
-        let path = Self::path(dir);
-        let bytes = host.disk.read(&path);
-        let bytes = bytes.with_context(|| {
-            format!("there is no demo in {}: start one, or name its --dir", dir.display())
-        })?;
-        serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", path.display()))
-    }
-
-    /// Tells other shells.
-    pub fn save(&self, host: &Host, dir: &Path) -> Result<()> {
-        host.disk.replace_private(&Self::path(dir), &serde_json::to_vec_pretty(self)?)?;
-        Ok(())
-    }
-
-    /// The node of a name.
-    pub fn node_mut(&mut self, name: &str) -> Result<&mut DemoNode> {
-        let names: Vec<String> = self.nodes.iter().map(|node| node.name.clone()).collect();
-        let found = self.nodes.iter_mut().find(|node| node.name == name);
-        found.with_context(|| format!("there is no node '{name}': there are {}", names.join(", ")))
-    }
-}
-
 /// Lays the demo out in its directory, or finds it there.
 pub async fn lay_out(host: &Host, wish: &DemoWish) -> Result<DemoFacts> {
     if host.disk.exists(&DemoFacts::path(&wish.dir)) {
         let mut facts = DemoFacts::load(host, &wish.dir)?;
         if let Some(node) = facts.nodes.iter().find(|node| process::runs(node.pid, &node.config)) {
             bail!(
-                "a demo runs in {} already ({} is process {}): stop it first",
+                "a demo is already running in {} ({} is process {}): stop it first",
                 wish.dir.display(),
                 node.name,
                 node.pid
@@ -128,31 +64,18 @@ pub async fn lay_out(host: &Host, wish: &DemoWish) -> Result<DemoFacts> {
         facts.processes = wish.processes;
         return Ok(facts);
     }
+    let root_key = RootKey::from_env_or_random(host)?;
     host.disk
         .create_dir_all(&wish.dir)
-        .with_context(|| format!("cannot make the directory {}", wish.dir.display()))?;
+        .with_context(|| format!("cannot create the directory {}", wish.dir.display()))?;
     let configs = configurations(host, wish).await?;
     let authority = Authority::create()?;
-    let root_key = root_key(host);
     for config in &configs {
         equip(host, config, &authority, &root_key)?;
     }
     let facts = facts_of(&configs, &root_key, wish);
     facts.save(host, &wish.dir)?;
     Ok(facts)
-}
-
-/// The root key from the environment, or a random one.
-pub fn root_key(host: &Host) -> RootKey {
-    told_root_key().unwrap_or_else(|| RootKey::generate(host))
-}
-
-/// The root key from the environment.
-pub(crate) fn told_root_key() -> Option<RootKey> {
-    match (std::env::var("ASHLAR_ROOT_ACCESS_KEY"), std::env::var("ASHLAR_ROOT_SECRET_KEY")) {
-        (Ok(access_key), Ok(secret_key)) => Some(RootKey { access_key, secret_key }),
-        _ => None,
-    }
 }
 
 async fn configurations(host: &Host, wish: &DemoWish) -> Result<Vec<NodeConfig>> {
@@ -210,6 +133,7 @@ fn node_config(
         s3: S3Config {
             listen: format!("127.0.0.1:{s3_port}"),
             domains: vec!["localhost".to_owned()],
+            website_domains: vec!["s3-website.localhost".to_owned()],
             ..S3Config::default()
         },
         admin: AdminConfig { listen: format!("127.0.0.1:{admin}"), ..AdminConfig::default() },
@@ -307,7 +231,7 @@ impl Demo {
             for node in &mut facts.nodes {
                 // a start that is broken off leaves none behind
                 let child = process::spawn(&node.config, false)?;
-                node.pid = child.id().context("the node ended at once")?;
+                node.pid = child.id().context("the node exited immediately")?;
                 children.push(child);
             }
             facts.save(host, &wish.dir)?;
@@ -380,12 +304,12 @@ pub fn kill(host: &Host, dir: &Path, name: &str) -> Result<()> {
     let mut facts = DemoFacts::load(host, dir)?;
     if !facts.processes {
         bail!(
-            "all nodes of this demo share one process: start it with --processes to pull one's plug"
+            "all nodes of this demo share one process: start it with --processes to kill single nodes"
         );
     }
     let node = facts.node_mut(name)?;
     if !process::runs(node.pid, &node.config) {
-        bail!("{name} does not run");
+        bail!("{name} is not running");
     }
     process::kill(node.pid)?;
     node.pid = 0;
@@ -400,10 +324,10 @@ pub async fn start_node(host: &Host, dir: &Path, name: &str) -> Result<DemoNode>
     let admin = position.and_then(|at| facts.admin.get(at).cloned());
     let node = facts.node_mut(name)?;
     if process::runs(node.pid, &node.config) {
-        bail!("{name} runs already, as process {}", node.pid);
+        bail!("{name} is already running as process {}", node.pid);
     }
     let child = process::spawn(&node.config, true)?;
-    node.pid = child.id().context("the node ended at once")?;
+    node.pid = child.id().context("the node exited immediately")?;
     let started = node.clone();
     facts.save(host, dir)?;
     drop(lock);

@@ -101,8 +101,8 @@ impl Step<'_, '_> {
             }
             for (row, value) in rows {
                 let upload: UploadRow = decode(&value)?;
-                let (object_key, _) =
-                    key::split(&row).ok_or(CatalogError::Inconsistent("an upload row's key"))?;
+                let (object_key, _) = key::split(&row)
+                    .ok_or(CatalogError::Inconsistent("malformed key in an upload row"))?;
                 let at = KeyPoint::new(bucket, object_key);
                 self.end_upload(&at, upload.upload, upload.record.generation)?;
             }

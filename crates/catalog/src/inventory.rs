@@ -9,10 +9,9 @@
 
 use crate::CatalogError;
 use crate::key::{self, family};
+use crate::manifest::Wanted;
 use crate::merged::Versions;
-use crate::row::{
-    ExtentRow, ManifestRow, ObjectContent, ObjectRow, PartRow, UploadStateRow, VersionRow,
-};
+use crate::row::{ExtentRow, ObjectContent, ObjectRow, PartRow, UploadStateRow, VersionRow};
 use crate::txn::Txn;
 use ashlar_types::{
     ExtentId, ExtentOwner, Generation, HeldContent, InventoryEntry, InventoryPosition, KeyPoint,
@@ -181,10 +180,7 @@ impl<'a, 'v> Page<'a, 'v> {
         begun: u16,
     ) -> Result<Option<InventoryPosition>, CatalogError> {
         let missing = |what| move || CatalogError::Inconsistent(what);
-        let manifest: ManifestRow = self
-            .txn
-            .get(&key::manifest(at, object))?
-            .ok_or_else(missing("an object's manifest is missing"))?;
+        let manifest = self.txn.manifest_pages(at, object, Wanted::All)?;
         let (mut parts, mut weight, mut given) = (Vec::new(), 0, begun);
         for part in manifest.parts.iter().filter(|part| part.number > begun) {
             if weight >= self.room {
@@ -275,7 +271,7 @@ fn behind(mut row: Vec<u8>) -> Vec<u8> {
 }
 
 fn part_name(behind: &[u8]) -> Result<(UploadId, u16), CatalogError> {
-    let bad = || CatalogError::Inconsistent("the key of a part's row");
+    let bad = || CatalogError::Inconsistent("malformed key in a part row");
     let (upload, number) = behind.split_at_checked(16).ok_or_else(bad)?;
     let upload = u128::from_be_bytes(upload.try_into().map_err(|_| bad())?);
     let number = u16::from_be_bytes(number.try_into().map_err(|_| bad())?);

@@ -175,6 +175,11 @@ pub(crate) fn manifest(at: &KeyPoint, object: ObjectId) -> Vec<u8> {
     behind_key(family::MANIFEST, at, &[&object.0.to_be_bytes()])
 }
 
+/// The page of a manifest that ends with this part number.
+pub(crate) fn manifest_page(at: &KeyPoint, object: ObjectId, last: u16) -> Vec<u8> {
+    behind_key(family::MANIFEST, at, &[&object.0.to_be_bytes(), &last.to_be_bytes()])
+}
+
 /// The start of the extent rows of a content.
 pub(crate) fn extents(at: &KeyPoint, object: ObjectId) -> Vec<u8> {
     behind_key(family::EXTENTS, at, &[&object.0.to_be_bytes()])
@@ -298,7 +303,7 @@ pub(crate) fn point_of(row: &[u8]) -> Result<(KeyPoint, &[u8]), CatalogError> {
     let bucket = row.get(1..9).and_then(read_u64);
     match (bucket, split(row)) {
         (Some(bucket), Some((key, behind))) => Ok((KeyPoint::new(BucketId(bucket), key), behind)),
-        _ => Err(CatalogError::Inconsistent("the key of an object's row")),
+        _ => Err(CatalogError::Inconsistent("malformed key in an object row")),
     }
 }
 

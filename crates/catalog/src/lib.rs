@@ -9,12 +9,16 @@
 //!
 //! What it leaves out: replication (crate `meta`).
 
+mod attributes;
 mod bucket;
 mod content;
 mod deleted;
 mod inventory;
 mod key;
+mod lifecycle;
 mod list;
+mod lock;
+mod manifest;
 mod map;
 mod merge;
 mod merged;
@@ -32,12 +36,13 @@ mod root;
 mod row;
 mod split;
 mod step;
+mod storage_class;
 mod txn;
 mod upload;
 mod versions;
 mod weigh;
 
-use ashlar_types::ApplyVersions;
+pub use ashlar_types::KNOWN_VERSIONS;
 pub use key::{KeySpan, is_scanned, system_key, unscanned_rows};
 pub use map::{MapError, OrderedMap, View, Visit, Writes};
 pub use merge::{ended_intervals, joined_row, object_intervals};
@@ -51,9 +56,6 @@ pub use restored::{Restoration, is_read_to_restore, restore_range, restore_root}
 pub use root::{Root, root_export, root_owned_intervals};
 pub use weigh::{Weight, weigh};
 
-/// The newest versions of apply that this binary knows.
-pub const KNOWN_VERSIONS: ApplyVersions = ApplyVersions { root: 6, ranges: 6 };
-
 /// The state could not be read or is not understood. Never the same on every replica: this replica stops, drops its view
 /// and the [`Range`] or [`Root`] that failed, and rebuilds them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,15 +64,15 @@ pub enum CatalogError {
     #[error(transparent)]
     Map(#[from] MapError),
     /// A row is damaged, or was written by a newer binary.
-    #[error("a row of the catalog is not readable: {0}")]
+    #[error("cannot decode a metadata row: {0}")]
     Row(#[from] ashlar_types::DecodeError),
     /// Rows contradict each other.
-    #[error(
-        "the catalog contradicts itself: {0}; rebuild this replica from a snapshot and the log"
-    )]
+    #[error("inconsistent metadata: {0}; rebuild this replica from a snapshot and the log")]
     Inconsistent(&'static str),
     /// The log asks for a version of apply that this binary lacks.
-    #[error("what it holds is applied by version {found}, this binary knows {known}: upgrade it")]
+    #[error(
+        "the metadata uses apply version {found}, but this binary supports only {known}: upgrade it"
+    )]
     ApplyVersion {
         /// The version asked for.
         found: u32,

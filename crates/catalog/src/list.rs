@@ -5,12 +5,12 @@
 
 use crate::key::{self, family};
 use crate::merged::{Found, Versions};
-use crate::row::{MarkerRow, VersionRow};
+use crate::row::{MarkerRow, ObjectRow, VersionRow, summary};
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan, View};
 use ashlar_types::{
-    BucketId, Interval, KeyPoint, ListVersions, PAGE_ENTRIES_MAX, Page, VersionEntry, VersionName,
-    bug, common_prefix,
+    AttributeKind, Attributes, BucketId, Interval, KeyPoint, ListEntry, ListVersions,
+    PAGE_ENTRIES_MAX, Page, PageWith, VersionEntry, VersionName, bug, common_prefix, decode,
 };
 use std::ops::ControlFlow;
 
@@ -57,9 +57,9 @@ impl Walk<'_> {
     pub(crate) fn page<T>(
         &self,
         start: Option<Vec<u8>>,
-        mut entry: impl FnMut(Row<'_>) -> Result<T, CatalogError>,
+        mut entry: impl FnMut(Row<'_>) -> Result<(T, Attributes), CatalogError>,
         rolled_up: impl Fn(Vec<u8>) -> T,
-    ) -> Result<Page<T>, CatalogError> {
+    ) -> Result<PageWith<T>, CatalogError> {
         let mut page = Page { entries: Vec::new(), more: false };
         let limit = self.limit.min(PAGE_ENTRIES_MAX) as usize;
         let (least, end) = self.bounds();
@@ -75,12 +75,12 @@ impl Walk<'_> {
                     return ControlFlow::Break(());
                 }
                 let Some((key, _)) = key::split(row) else {
-                    failed = Some(CatalogError::Inconsistent("a listed row's key"));
+                    failed = Some(CatalogError::Inconsistent("malformed key in a listed row"));
                     return ControlFlow::Break(());
                 };
                 if let Some(rolled) = self.common_prefix(&key) {
                     next = key::successor(&key::point(self.family, self.bucket, rolled));
-                    page.entries.push(rolled_up(rolled.to_vec()));
+                    page.entries.push((rolled_up(rolled.to_vec()), Attributes::default()));
                     return ControlFlow::Break(());
                 }
                 match entry(Row { key, value }) {
@@ -127,13 +127,29 @@ pub(crate) const UPLOADS: u8 = family::UPLOAD;
 /// The family in which older versions are listed.
 pub(crate) const VERSIONS: u8 = family::VERSION;
 
+/// The entry of a current object. Rows of formats 1 and 2 have no attributes, so only their summary
+/// is decoded.
+pub(crate) fn object_entry(
+    Row { key, value }: Row<'_>,
+    kinds: &[AttributeKind],
+) -> Result<(ListEntry, Attributes), CatalogError> {
+    let attributes = match value {
+        [3..=u8::MAX, ..] if !kinds.is_empty() => {
+            decode::<ObjectRow>(value)?.attributes.select(kinds)
+        }
+        _ => Attributes::default(),
+    };
+    Ok((ListEntry::Key { key, summary: summary(value)? }, attributes))
+}
+
 /// A page of versions: what `currents` and `olders` walk over, merged.
 pub(crate) fn version_page(
     txn: &Txn<'_>,
     currents: &Walk<'_>,
     olders: &Walk<'_>,
     list: &ListVersions,
-) -> Result<Page<VersionEntry>, CatalogError> {
+    kinds: &[AttributeKind],
+) -> Result<PageWith<VersionEntry>, CatalogError> {
     let mut page = Page { entries: Vec::new(), more: false };
     let limit = list.limit.min(PAGE_ENTRIES_MAX) as usize;
     let Some(mut versions) = versions_behind(txn, currents, olders, list)?.filter(|_| limit > 0)
@@ -148,13 +164,13 @@ pub(crate) fn version_page(
         }
         if let Some(rolled) = currents.common_prefix(&found.at.key) {
             versions.skip_prefix(list.bucket, rolled);
-            page.entries.push(VersionEntry::CommonPrefix(rolled.to_vec()));
+            page.entries.push((VersionEntry::CommonPrefix(rolled.to_vec()), Attributes::default()));
             continue;
         }
         let is_first = last_key.as_ref() != Some(&found.at);
         let latest = is_first && is_latest(txn, &found, list)?;
         last_key = Some(found.at.clone());
-        page.entries.push(version_entry(found, latest));
+        page.entries.push(version_entry(found, latest, kinds));
     }
     Ok(page)
 }
@@ -198,15 +214,19 @@ fn is_latest(txn: &Txn<'_>, found: &Found, list: &ListVersions) -> Result<bool, 
     Ok(is_newest && txn.current(&found.at)?.is_none())
 }
 
-fn version_entry(found: Found, latest: bool) -> VersionEntry {
+fn version_entry(
+    found: Found,
+    latest: bool,
+    kinds: &[AttributeKind],
+) -> (VersionEntry, Attributes) {
     let (key, version) = (found.at.key, found.row.name());
     match found.row {
         VersionRow::Marker(MarkerRow { modified_ms, .. }) => {
-            VersionEntry::Marker { key, version, latest, modified_ms }
+            (VersionEntry::Marker { key, version, latest, modified_ms }, Attributes::default())
         }
-        VersionRow::Object(row) => {
-            let summary = row.summary();
-            VersionEntry::Object { key, version, latest, summary }
+        VersionRow::Object(mut row) => {
+            let attributes = std::mem::take(&mut row.attributes).select(kinds);
+            (VersionEntry::Object { key, version, latest, summary: row.summary() }, attributes)
         }
     }
 }

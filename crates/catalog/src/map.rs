@@ -10,10 +10,10 @@ use std::ops::ControlFlow;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MapError {
     /// It may do the same later: for want of memory or of open files, for instance.
-    #[error("the ordered map failed: {0}")]
+    #[error("the metadata key-value store failed: {0}")]
     Failed(String),
     /// It has lost rows, or takes no more of them: the map is to be thrown away and rebuilt.
-    #[error("the ordered map is broken: {0}")]
+    #[error("the metadata key-value store is corrupt: {0}")]
     Broken(String),
 }
 

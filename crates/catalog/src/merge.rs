@@ -233,7 +233,7 @@ pub(crate) fn state(
     descriptor: &RangeDescriptor,
 ) -> Result<MergeState, CatalogError> {
     let id = descriptor.id;
-    let missing = || CatalogError::Inconsistent("a row of a range's head is missing");
+    let missing = || CatalogError::Inconsistent("a range state row is missing");
     let head: HeadRow = txn.get(&key::state(id, HEAD_FIELD))?.ok_or_else(missing)?;
     let floor: FloorRow = txn.get(&key::state(id, FLOOR_FIELD))?.ok_or_else(missing)?;
     let splits: SplitRow = txn.get(&key::state(id, SPLIT_FIELD))?.unwrap_or_default();

@@ -4,8 +4,8 @@ use crate::row::{ObjectContent, ObjectRow, PartRow};
 use crate::step::{Step, Stop};
 use crate::{CatalogError, key};
 use ashlar_types::{
-    Applied, Delete, Etag, ExtentOwner, KeyPoint, Put, Redescribe, Refusal, RequestToken,
-    Versioning, WriteCondition, bug, decode,
+    Applied, Attributes, Delete, Etag, ExtentOwner, KeyPoint, Put, Redescribe, Refusal,
+    RequestToken, Versioning, WriteCondition, bug, decode,
 };
 
 /// Whether a condition lets a write pass.
@@ -57,9 +57,10 @@ impl Step<'_, '_> {
         self.txn.current(at)
     }
 
-    pub(crate) fn put(&mut self, op: &Put) -> Result<Applied, Stop> {
+    pub(crate) fn put(&mut self, op: &Put, attributes: &Attributes) -> Result<Applied, Stop> {
         let (versioning, slice) = self.admit_growth(&op.at, op.bucket_epoch)?;
-        let size = Self::measure(&op.content)?;
+        let size =
+            attributes.plain_size(Self::measure(&op.content)?).ok_or(Refusal::Unsupported)?;
         let current = self.current(&op.at)?;
         if let Err(refusal) = judge(&op.condition, current.as_ref()) {
             return match current {
@@ -75,6 +76,7 @@ impl Step<'_, '_> {
         {
             return Ok(written(row, versioning));
         }
+        self.check_new_version(&op.at, attributes, versioning)?;
         let replaced = self.replaced_bytes(&op.at, slice, current.as_ref(), versioning)?;
         self.judge_growth(op.at.bucket, slice, replaced, size)?;
         let generation = self.next_generation();
@@ -98,6 +100,8 @@ impl Step<'_, '_> {
             description: op.description.clone(),
             content: ObjectContent::Plain(content),
             has_id: versioning == Versioning::On,
+            revision: 0,
+            attributes: self.start_retention(attributes.clone(), op.modified_ms),
         };
         self.take_place(&op.at, &row)?;
         Ok(written(&row, versioning))
@@ -135,6 +139,7 @@ impl Step<'_, '_> {
             return self.deleted_before(op, current.as_ref())?.ok_or_else(|| refusal.into());
         }
         if versioning != Versioning::Off {
+            self.check_new_version(&op.at, &Attributes::default(), versioning)?;
             return self.mark_deleted(op, current, versioning);
         }
         let existed = current.is_some();
@@ -149,7 +154,12 @@ impl Step<'_, '_> {
         Ok(Applied::Deleted { existed })
     }
 
-    pub(crate) fn redescribe(&mut self, op: &Redescribe) -> Result<Applied, Stop> {
+    /// Keeps the attributes unless new ones are given.
+    pub(crate) fn redescribe(
+        &mut self,
+        op: &Redescribe,
+        attributes: Option<&Attributes>,
+    ) -> Result<Applied, Stop> {
         let versioning = self.admit(&op.at, op.bucket_epoch)?;
         let Some(mut row) = self.current(&op.at)? else { return Err(Refusal::NoSuchKey.into()) };
         // a version that is kept is never changed: whoever reads it again learns that, and copies it
@@ -165,11 +175,18 @@ impl Step<'_, '_> {
                 false => Err(refusal.into()),
             };
         }
+        if attributes.is_some_and(|new| new.encryption() != row.attributes.encryption()) {
+            return Err(Refusal::Unsupported.into());
+        }
+        self.check_new_version(&op.at, attributes.unwrap_or(&row.attributes), versioning)?;
         row.generation = self.next_generation();
         row.modified_ms = op.modified_ms;
         row.description = op.description.clone();
         row.checksums = op.checksums.clone();
         row.token = op.token;
+        if let Some(attributes) = attributes {
+            row.attributes.clone_from(attributes);
+        }
         self.txn.put(key::current(&op.at), &row);
         Ok(written(&row, versioning))
     }
@@ -185,11 +202,7 @@ impl Step<'_, '_> {
         match &row.content {
             ObjectContent::Plain(content) => self.free(at, row.object, content),
             ObjectContent::Parts(upload) => {
-                let manifest = key::manifest(at, row.object);
-                if self.txn.get_bytes(&manifest)?.is_none() {
-                    return Err(CatalogError::Inconsistent("an object's manifest is missing"));
-                }
-                self.txn.remove(manifest);
+                self.txn.remove_manifest(at, row.object)?;
                 self.free_parts(at, *upload)
             }
         }

@@ -107,7 +107,7 @@ pub(crate) fn divide_slice(
     let idle = held
         .checked_sub(kept)
         .and_then(|rest| rest.checked_sub(taken))
-        .ok_or(CatalogError::Inconsistent("a bucket has more than its slice"))?;
+        .ok_or(CatalogError::Inconsistent("a bucket exceeds the range's share of its quota"))?;
     let of_right = taken + idle / 2;
     let with = |bytes| KnownBucket {
         slice: Some(Slice { bytes: Some(bytes), ..slice }),

@@ -12,10 +12,11 @@ use crate::split::{AtEnd, BEFORE_BIRTH, is_of};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, KNOWN_VERSIONS, KeySpan, View, Writes};
+use ashlar_types::lock::LockCheck;
 use ashlar_types::{
-    Abandon, Applied, ApplyVersions, Batch, Caller, Command, Content, Extent, ExtentId, Generation,
-    Orphan, Outcome, Ownership, RangeDescriptor, RangeId, RangeOp, Refusal, SlotSet, bug, decode,
-    encode,
+    Abandon, Applied, ApplyVersions, Attributes, Batch, Caller, Command, Content, Extent, ExtentId,
+    Generation, Orphan, Outcome, Ownership, RangeDescriptor, RangeId, RangeOp, Refusal,
+    RefusalClass, SlotSet, bug, decode, encode,
 };
 use std::ops::ControlFlow;
 
@@ -102,7 +103,7 @@ impl Range {
         known: u32,
     ) -> Result<Option<Self>, CatalogError> {
         let txn = Txn::new(view);
-        let missing = || CatalogError::Inconsistent("a row of a range's head is missing");
+        let missing = || CatalogError::Inconsistent("a range state row is missing");
         let Some(descriptor) = descriptor_in(view, id)? else { return Ok(None) };
         let head: HeadRow = txn.get(&key::state(id, HEAD_FIELD))?.ok_or_else(missing)?;
         let floor: FloorRow = txn.get(&key::state(id, FLOOR_FIELD))?.ok_or_else(missing)?;
@@ -282,7 +283,7 @@ impl Range {
         let outcome = self.judged(txn, (index, members_change), caller, &command.op)?;
         if let Outcome::Refused(refusal) = &outcome
             && let Some(content) = command.op.content()
-            && frees_extents(refusal)
+            && refusal.class() == RefusalClass::Final
             && !bug!("refused-and-forgotten")
         {
             self.step(txn).discard_all(content);
@@ -331,15 +332,31 @@ impl Range {
         op: &RangeOp,
     ) -> Result<Applied, Stop> {
         match op {
-            RangeOp::Put(op) => self.step(txn).put(op),
+            RangeOp::Put(op) => self.step(txn).put(op, &Attributes::default()),
+            RangeOp::PutWith(op, attributes) => self.step(txn).put(op, attributes),
             RangeOp::Delete(op) => self.step(txn).delete(op),
-            RangeOp::DeleteVersion(op) => self.step(txn).delete_version(op),
+            RangeOp::DeleteVersion(op) => self.step(txn).delete_version(op, LockCheck::default()),
+            RangeOp::DeleteVersionWith(op, check) => self.step(txn).delete_version(op, *check),
+            RangeOp::Lifecycle(batch) => self.step(txn).lifecycle(batch),
             RangeOp::ChangeSlice(step) => self.step(txn).change_slice(step),
-            RangeOp::CreateUpload(op) => self.step(txn).create_upload(op),
+            RangeOp::CreateUpload(op) => self.step(txn).create_upload(op, &Attributes::default()),
+            RangeOp::CreateUploadWith(op, attributes) => {
+                self.step(txn).create_upload(op, attributes)
+            }
             RangeOp::PutPart(op) => self.step(txn).put_part(op),
-            RangeOp::CompleteUpload(op) => self.step(txn).complete_upload(op),
+            RangeOp::CompleteUpload(op) => self.step(txn).complete_upload(op, None),
+            RangeOp::CompleteUploadWith(op, default) => {
+                self.step(txn).complete_upload(op, Some(*default))
+            }
             RangeOp::AbortUpload(op) => self.step(txn).abort_upload(op),
-            RangeOp::Redescribe(op) => self.step(txn).redescribe(op),
+            RangeOp::Redescribe(op) => self.step(txn).redescribe(op, None),
+            RangeOp::RedescribeWith(op, attributes) => {
+                self.step(txn).redescribe(op, Some(attributes))
+            }
+            RangeOp::ChangeAttribute(op) => {
+                self.step(txn).change_attribute(op, LockCheck::default())
+            }
+            RangeOp::ChangeRetention(op, check) => self.step(txn).change_attribute(op, *check),
             RangeOp::Abandon(op) => self.abandon(txn, caller, op),
             RangeOp::SetBucket(row) => self.step(txn).set_bucket(row),
             RangeOp::FenceBucket { bucket, epoch } => self.step(txn).fence_bucket(*bucket, *epoch),
@@ -444,7 +461,7 @@ impl Range {
             let (Some(at_ms), Some(expired)) =
                 (row.get(9..17).and_then(key::read_u64), row.get(17..))
             else {
-                return Err(CatalogError::Inconsistent("an expiry row's key"));
+                return Err(CatalogError::Inconsistent("malformed key in an expiry row"));
             };
             if at_ms > self.head.time_ms {
                 self.head.next_expiry_ms = at_ms;
@@ -482,45 +499,7 @@ fn recalled(op: &RangeOp, outcome: Outcome) -> Outcome {
 
 /// Whether a caller gets no second chance under this seq.
 fn is_final(outcome: &Outcome) -> bool {
-    !matches!(
-        outcome,
-        Outcome::Refused(
-            Refusal::BucketEpoch { .. } | Refusal::OutsideRange | Refusal::NoRoom { .. }
-        )
-    )
-}
-
-/// Whether the extents of a refused command are garbage: surely its own, and never to be named again.
-fn frees_extents(refusal: &Refusal) -> bool {
-    match refusal {
-        Refusal::BucketEpoch { .. }
-        | Refusal::OutsideRange
-        | Refusal::NoRoom { .. }
-        | Refusal::ForeignExtent
-        | Refusal::SessionFenced
-        | Refusal::Forgotten
-        | Refusal::Abandoned => false,
-        Refusal::ConditionFailed
-        | Refusal::NoSuchKey
-        | Refusal::NoSuchUpload
-        | Refusal::PartsChanged
-        | Refusal::ObjectChanged
-        | Refusal::BucketFenced
-        | Refusal::BucketNotEmpty
-        | Refusal::Unsupported
-        | Refusal::NotMissing
-        | Refusal::ExtentChanged
-        | Refusal::TooFewLeft
-        | Refusal::SessionLives
-        | Refusal::ExtentNamed
-        | Refusal::Splitting
-        | Refusal::NotPrepared
-        | Refusal::BadSplitPoint
-        | Refusal::MembersChanging
-        | Refusal::StaleStep
-        | Refusal::RangeInUse(_)
-        | Refusal::NotNeighbours => true,
-    }
+    !matches!(outcome, Outcome::Refused(refusal) if refusal.class() == RefusalClass::Retryable)
 }
 
 /// What is known of an extent without a record: enough to find its shards.

@@ -2,22 +2,25 @@
 
 use crate::content::Pieces;
 use crate::key::{self, family};
-use crate::list::{OBJECTS, Row, UPLOADS, VERSIONS, Walk, version_page};
+use crate::list::{OBJECTS, Row, UPLOADS, VERSIONS, Walk, object_entry, version_page};
+use crate::manifest::{PartWindow, Wanted};
 use crate::merged::{Found, Versions};
 use crate::object::{is_own_success, written};
 use crate::range::{HEAD_FIELD, SPLIT_FIELD};
 use crate::row::{
-    ExtentRow, HeadRow, KnownBucket, ManifestRow, MarkerRow, MissingRow, ObjectContent, ObjectRow,
-    PartRow, ResultRow, SplitRow, UploadRow, UploadStateRow, UsageRow, VersionRow, summary,
+    Completed, ExtentRow, HeadRow, KnownBucket, MarkerRow, MissingRow, ObjectContent, ObjectRow,
+    PartRow, ResultRow, SplitRow, UploadRow, UploadStateRow, UsageRow, VersionRow,
 };
 use crate::txn::Txn;
-use crate::{CatalogError, KeySpan, View, descriptor_in, inventory};
+use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
 use ashlar_types::{
-    Applied, BucketId, BucketShare, BucketState, COLLECT_SHARDS_MAX, Command, CommandReply, Epoch,
-    ExtentId, Generation, KeyPoint, ListEntry, ListObjects, ListVersions, MissingExtent, ObjectId,
-    Outcome, PAGE_ENTRIES_MAX, PIECES_MAX, PartRecord, PartSummary, Piece, PutPart, QueryRefusal,
-    RangeAnswer, RangeDescriptor, RangeId, RangeOp, RangeQuery, Span, SplitState, UploadEntry,
-    UploadId, VersionName, bug, decode,
+    Applied, AttributeKind, Attributes, BucketId, BucketShare, BucketState, COLLECT_SHARDS_MAX,
+    ChangeAttribute, Command, CommandReply, Epoch, ExtentId, Generation, KeyPoint, ListEntry,
+    ListObjects, ListVersions, ListWith, ListedPage, ListedRows, MissingExtent, ObjectAnswer,
+    ObjectId, ObjectRecord, Outcome, PAGE_ENTRIES_MAX, PIECES_MAX, PageWith, PartRecord, Piece,
+    PutPart, QueryRefusal, RangeAnswer, RangeDescriptor, RangeId, RangeOp, RangeQuery, Span,
+    SplitState, UploadEntry, UploadId, UploadRecord, VersionEntry, VersionName, Versioning, bug,
+    decode,
 };
 use std::ops::ControlFlow;
 
@@ -81,9 +84,12 @@ impl<'a> RangeReader<'a> {
             }
         }
         let (at, token, etag) = match &command.op {
-            RangeOp::Put(op) => (&op.at, op.token, Some(op.etag)),
-            RangeOp::Redescribe(op) => (&op.at, op.token, None),
+            RangeOp::Put(op) | RangeOp::PutWith(op, _) => (&op.at, op.token, Some(op.etag)),
+            RangeOp::Redescribe(op) | RangeOp::RedescribeWith(op, _) => (&op.at, op.token, None),
             RangeOp::PutPart(op) => return self.recall_part(op),
+            RangeOp::ChangeAttribute(op) | RangeOp::ChangeRetention(op, _) => {
+                return self.recall_attribute(op);
+            }
             // no other write says whose request it is
             _ => return Ok(None),
         };
@@ -91,9 +97,30 @@ impl<'a> RangeReader<'a> {
             self.inside(at).is_ok() && is_own_success(Some(row), token, etag.unwrap_or(row.etag))
         };
         let Some(row) = self.txn.current(at)?.filter(is_own) else { return Ok(None) };
+        self.recalled(at, |versioning| written(&row, versioning))
+    }
+
+    /// An attribute change that is already in effect needs no log entry.
+    fn recall_attribute(&self, op: &ChangeAttribute) -> Result<Option<CommandReply>, CatalogError> {
+        if self.inside(&op.at).is_err() {
+            return Ok(None);
+        }
+        match attributes::target(op, self.txn.version(&op.at, op.version)?) {
+            Ok(row) if attributes::is_in_effect(op, &row) => {
+                self.recalled(&op.at, |versioning| attributes::changed(&row, versioning))
+            }
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
+
+    fn recalled(
+        &self,
+        at: &KeyPoint,
+        applied: impl FnOnce(Versioning) -> Applied,
+    ) -> Result<Option<CommandReply>, CatalogError> {
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), at.bucket))?;
         Ok(known.map(|known| {
-            let outcome = Outcome::Applied(written(&row, known.row.versioning));
+            let outcome = Outcome::Applied(applied(known.row.versioning));
             CommandReply { index: 0, outcome }
         }))
     }
@@ -108,8 +135,10 @@ impl<'a> RangeReader<'a> {
         let state: Option<UploadStateRow> = self.txn.get(&key::upload_state(&op.at, op.upload))?;
         let Some((generation, _)) = state.and_then(|state| state.open()) else { return Ok(None) };
         let row: Option<PartRow> = self.txn.get(&key::part(&op.at, op.upload, op.number))?;
-        let wanted = (op.content.length(), op.etag, &op.checksums);
-        let is_same = |part: &PartRecord| (part.size, part.etag, &part.checksums) == wanted;
+        let size =
+            self.txn.upload_row(&op.at, generation)?.attributes.plain_size(op.content.length());
+        let wanted = (size, op.etag, &op.checksums);
+        let is_same = |part: &PartRecord| (Some(part.size), part.etag, &part.checksums) == wanted;
         Ok(row.map(|row| row.record).filter(is_same).map(|part| {
             let PartRecord { etag, modified_ms, checksums, .. } = part;
             let written = Applied::Written { generation, etag, modified_ms, checksums };
@@ -122,12 +151,20 @@ impl<'a> RangeReader<'a> {
             RangeQuery::Object { at, bucket_epoch, span } => {
                 self.inside(at)?;
                 self.admit(at.bucket, *bucket_epoch)?;
-                self.object(at, *span)
+                Ok(self.object(at, self.current(at)?, None, *span, Wanted::All)?.0.into())
+            }
+            RangeQuery::ObjectSpan { at, bucket_epoch, is_versioned, version, span } => {
+                self.inside(at)?;
+                self.admit(at.bucket, *bucket_epoch)?;
+                self.object_span(at, *is_versioned, *version, *span)
             }
             RangeQuery::Pieces { at, object, from, to } => {
                 self.more_pieces(at, *object, *from, *to)
             }
-            RangeQuery::List(list) => self.list(list),
+            RangeQuery::List(list) => {
+                Ok(RangeAnswer::Page(self.list(list, &[])?.without_attributes()))
+            }
+            RangeQuery::ListWith(list) => self.list_with(list).map(RangeAnswer::Listed),
             RangeQuery::ListUploads {
                 bucket,
                 bucket_epoch,
@@ -137,10 +174,9 @@ impl<'a> RangeReader<'a> {
                 after_upload,
                 limit,
             } => {
-                self.overlapping(*bucket)?;
-                self.admit(*bucket, *bucket_epoch)?;
                 let walk = self.walk(UPLOADS, *bucket, prefix, delimiter.as_deref(), *limit);
-                self.uploads(&walk, after_key, *after_upload)
+                let page = self.uploads(&walk, *bucket_epoch, after_key, *after_upload, &[])?;
+                Ok(RangeAnswer::Uploads(page.without_attributes()))
             }
             RangeQuery::Upload { at, upload, after, limit } => {
                 self.inside(at)?;
@@ -180,12 +216,20 @@ impl<'a> RangeReader<'a> {
                 let asked = (after.as_ref(), *limit);
                 Ok(inventory::page(&self.txn, &self.descriptor, version, asked)?)
             }
+            RangeQuery::StorageClasses(owners) => {
+                owners.first().map_or(Ok(()), |first| self.inside(first.at()))?;
+                let inside = owners.iter().take_while(|owner| self.inside(owner.at()).is_ok());
+                let page = inside.take(PAGE_ENTRIES_MAX as usize);
+                Ok(RangeAnswer::StorageClasses(crate::storage_class::of_owners(&self.txn, page)?))
+            }
             RangeQuery::SplitState => Ok(RangeAnswer::SplitState(self.split_state()?)),
             RangeQuery::Middle => Ok(RangeAnswer::Middle(self.middle()?)),
             RangeQuery::Version { at, bucket_epoch, version, span } => {
                 self.inside(at)?;
                 self.admit(at.bucket, *bucket_epoch)?;
-                self.version(at, *version, *span)
+                let row = self.version_row(at, *version)?;
+                let version = Some(row.name());
+                Ok(self.object(at, row, version, *span, Wanted::All)?.0.into())
             }
             RangeQuery::VersionPieces { at, version, object, from, to } => {
                 self.inside(at)?;
@@ -193,10 +237,12 @@ impl<'a> RangeReader<'a> {
                 if row.object != *object {
                     return Err(QueryRefusal::NoSuchVersion.into());
                 }
-                let parts = self.parts_of(at, &row)?;
+                let parts = self.txn.part_window(at, &row, Wanted::StoredBytes(*from, *to))?;
                 Ok(RangeAnswer::Pieces(self.pieces(at, &row, &parts, *from, *to)?))
             }
-            RangeQuery::ListVersions(list) => self.list_versions(list),
+            RangeQuery::ListVersions(list) => {
+                Ok(RangeAnswer::Versions(self.list_versions(list, &[])?.without_attributes()))
+            }
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
                 Ok(RangeAnswer::MergeState(Box::new(state)))
@@ -211,7 +257,7 @@ impl<'a> RangeReader<'a> {
     /// As the view has it: what answers reads keeps no head of its own.
     fn head(&self) -> Result<HeadRow, CatalogError> {
         let head: Option<HeadRow> = self.txn.get(&key::state(self.id(), HEAD_FIELD))?;
-        head.ok_or(CatalogError::Inconsistent("a row of a range's head is missing"))
+        head.ok_or(CatalogError::Inconsistent("a range state row is missing"))
     }
 
     fn inside(&self, at: &KeyPoint) -> Result<(), QueryRefusal> {
@@ -238,53 +284,55 @@ impl<'a> RangeReader<'a> {
         }
     }
 
-    fn object(&self, at: &KeyPoint, span: Span) -> Result<RangeAnswer, Stop> {
-        let row = self.current(at)?;
-        let parts = self.parts_of(at, &row)?;
-        let (from, to) = resolve(span, row.size, &parts)?;
-        let pieces = self.pieces(at, &row, &parts, from, to)?;
-        Ok(RangeAnswer::Object { record: Box::new(row.into_record(parts)), from, to, pieces })
-    }
-
-    fn version(
+    fn object_span(
         &self,
         at: &KeyPoint,
+        is_versioned: bool,
         version: Option<VersionName>,
         span: Span,
     ) -> Result<RangeAnswer, Stop> {
-        let row = self.version_row(at, version)?;
-        let parts = self.parts_of(at, &row)?;
-        let (from, to) = resolve(span, row.size, &parts)?;
-        let pieces = self.pieces(at, &row, &parts, from, to)?;
-        let version = row.name();
-        let record = Box::new(row.into_record(parts));
-        Ok(RangeAnswer::Version { record, version, from, to, pieces })
+        let row = if is_versioned { self.version_row(at, version)? } else { self.current(at)? };
+        let version = is_versioned.then(|| row.name());
+        if matches!(row.content, ObjectContent::Plain(_)) {
+            return Ok(self.object(at, row, version, span, Wanted::All)?.0.into());
+        }
+        let wanted = if let Span::Part(number) = span {
+            Wanted::Number(number)
+        } else {
+            let (from, to) = resolve(span, &row, &PartWindow::default())?;
+            Wanted::Bytes(from, to)
+        };
+        let (object, stored) = self.object(at, row, version, span, wanted)?;
+        Ok(RangeAnswer::ObjectSpan { object: Box::new(object), stored })
+    }
+
+    /// The object with its `wanted` parts, and the stored bytes of the span.
+    fn object(
+        &self,
+        at: &KeyPoint,
+        mut row: ObjectRow,
+        version: Option<VersionName>,
+        span: Span,
+        wanted: Wanted,
+    ) -> Result<(ObjectAnswer, (u64, u64)), Stop> {
+        let parts = self.txn.part_window(at, &row, wanted)?;
+        let (from, to) = resolve(span, &row, &parts)?;
+        let stored = parts.stored_span(&row, (from, to));
+        let pieces = self.pieces(at, &row, &parts, stored.0, stored.1)?;
+        let (revision, attributes) = (row.revision, std::mem::take(&mut row.attributes));
+        let record = Box::new(row.into_record(parts.into_parts()));
+        Ok((ObjectAnswer { record, version, from, to, pieces, revision, attributes }, stored))
     }
 
     /// A version that is an object; `None`: the newest.
     fn version_row(&self, at: &KeyPoint, version: Option<VersionName>) -> Result<ObjectRow, Stop> {
-        let current = self.txn.current(at)?;
-        let (found, absent) = match version {
-            None => (current, QueryRefusal::NoSuchKey),
-            Some(name) => (current.filter(|row| row.name() == name), QueryRefusal::NoSuchVersion),
-        };
-        if let Some(row) = found {
-            return Ok(row);
-        }
-        let older = match version {
-            None => self.txn.newest_older(at)?,
-            Some(name) => self.txn.older(at, name)?,
-        };
-        match older {
+        match self.txn.version(at, version)? {
+            Some(VersionRow::Object(row)) => Ok(row),
             Some(VersionRow::Marker(MarkerRow { version, modified_ms, .. })) => {
                 Err(QueryRefusal::DeleteMarker { version, modified_ms }.into())
             }
-            Some(VersionRow::Object(row)) if version.is_some() => Ok(row),
-            Some(VersionRow::Object(_)) => {
-                let behind = "an older version is the newest, and not the current object";
-                Err(Stop::Failed(CatalogError::Inconsistent(behind)))
-            }
-            None => Err(absent.into()),
+            None if version.is_some() => Err(QueryRefusal::NoSuchVersion.into()),
+            None => Err(QueryRefusal::NoSuchKey.into()),
         }
     }
 
@@ -300,7 +348,7 @@ impl<'a> RangeReader<'a> {
         if row.object != object {
             return Err(QueryRefusal::NoSuchKey.into());
         }
-        let parts = self.parts_of(at, &row)?;
+        let parts = self.txn.part_window(at, &row, Wanted::StoredBytes(from, to))?;
         Ok(RangeAnswer::Pieces(self.pieces(at, &row, &parts, from, to)?))
     }
 
@@ -309,67 +357,92 @@ impl<'a> RangeReader<'a> {
         row.ok_or_else(|| QueryRefusal::NoSuchKey.into())
     }
 
-    fn parts_of(&self, at: &KeyPoint, row: &ObjectRow) -> Result<Vec<PartSummary>, CatalogError> {
-        match row.content {
-            ObjectContent::Plain(_) => Ok(Vec::new()),
-            ObjectContent::Parts(_) => {
-                let manifest: Option<ManifestRow> = self.txn.get(&key::manifest(at, row.object))?;
-                let manifest = manifest
-                    .ok_or(CatalogError::Inconsistent("an object's manifest is missing"))?;
-                Ok(manifest.parts)
-            }
-        }
-    }
-
     fn pieces(
         &self,
         at: &KeyPoint,
         row: &ObjectRow,
-        parts: &[PartSummary],
+        window: &PartWindow,
         from: u64,
         to: u64,
     ) -> Result<Vec<Piece>, CatalogError> {
         let mut pieces = Pieces::new(from, to, PIECES_MAX);
         match &row.content {
             ObjectContent::Plain(content) => {
-                pieces.content(&self.txn, at, row.object, content, 0, row.size)?;
+                pieces.content(
+                    &self.txn,
+                    at,
+                    row.object,
+                    content,
+                    0,
+                    row.attributes.stored_length(row.size),
+                )?;
             }
             ObjectContent::Parts(upload) => {
-                let mut base = 0_u64;
-                for part in parts {
-                    if pieces.wants(base, part.size) && !pieces.full() {
+                let mut base = window.start.stored_offset;
+                for part in &window.parts {
+                    let length = row.attributes.stored_length(part.size);
+                    if pieces.wants(base, length) && !pieces.full() {
                         let row: PartRow = self
                             .txn
                             .get(&key::part(at, *upload, part.number))?
                             .ok_or(CatalogError::Inconsistent("an object's part is missing"))?;
                         let object = row.record.object;
-                        pieces.content(&self.txn, at, object, &row.content, base, part.size)?;
+                        pieces.content(&self.txn, at, object, &row.content, base, length)?;
                     }
-                    base = base.saturating_add(part.size);
+                    base = base.saturating_add(length);
                 }
             }
         }
         Ok(pieces.found)
     }
 
-    fn list(&self, list: &ListObjects) -> Result<RangeAnswer, Stop> {
+    fn list_with(&self, ListWith { keys, rows, kinds }: &ListWith) -> Result<ListedPage, Stop> {
+        let ListObjects { bucket, bucket_epoch, prefix, delimiter, after, limit } = keys.clone();
+        match *rows {
+            ListedRows::Objects => self.list(keys, kinds).map(ListedPage::Objects),
+            ListedRows::Versions(after_version) => {
+                let list = ListVersions {
+                    bucket,
+                    bucket_epoch,
+                    prefix,
+                    delimiter,
+                    after,
+                    after_version,
+                    limit,
+                };
+                self.list_versions(&list, kinds).map(ListedPage::Versions)
+            }
+            ListedRows::Uploads(upload) => {
+                let walk = self.walk(UPLOADS, bucket, &prefix, delimiter.as_deref(), limit);
+                self.uploads(&walk, bucket_epoch, &after, upload, kinds).map(ListedPage::Uploads)
+            }
+        }
+    }
+
+    fn list(
+        &self,
+        list: &ListObjects,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Stop> {
         self.overlapping(list.bucket)?;
         self.admit(list.bucket, list.bucket_epoch)?;
         let delimiter = list.delimiter.as_deref();
         let walk = self.walk(OBJECTS, list.bucket, &list.prefix, delimiter, list.limit);
-        let entry =
-            |found: Row<'_>| Ok(ListEntry::Key { summary: summary(found.value)?, key: found.key });
         let start = walk.start_behind(&list.after);
-        Ok(RangeAnswer::Page(walk.page(start, entry, ListEntry::CommonPrefix)?))
+        Ok(walk.page(start, |row| object_entry(row, kinds), ListEntry::CommonPrefix)?)
     }
 
-    fn list_versions(&self, list: &ListVersions) -> Result<RangeAnswer, Stop> {
+    fn list_versions(
+        &self,
+        list: &ListVersions,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Stop> {
         self.overlapping(list.bucket)?;
         self.admit(list.bucket, list.bucket_epoch)?;
         let delimiter = list.delimiter.as_deref();
         let walk = |family| self.walk(family, list.bucket, &list.prefix, delimiter, list.limit);
         let (currents, olders) = (walk(OBJECTS), walk(VERSIONS));
-        Ok(RangeAnswer::Versions(version_page(&self.txn, &currents, &olders, list)?))
+        Ok(version_page(&self.txn, &currents, &olders, list, kinds)?)
     }
 
     /// An upload that has ended since cannot tell how old it was: then the uploads of its key are given again from the
@@ -377,9 +450,13 @@ impl<'a> RangeReader<'a> {
     fn uploads(
         &self,
         walk: &Walk<'_>,
+        bucket_epoch: Epoch,
         after_key: &[u8],
         after_upload: Option<UploadId>,
-    ) -> Result<RangeAnswer, Stop> {
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Stop> {
+        self.overlapping(walk.bucket)?;
+        self.admit(walk.bucket, bucket_epoch)?;
         let start = match after_upload {
             None => walk.start_behind(after_key),
             Some(upload) => {
@@ -395,9 +472,11 @@ impl<'a> RangeReader<'a> {
         };
         let entry = |found: Row<'_>| {
             let row: UploadRow = decode(found.value)?;
-            Ok(UploadEntry::Upload { key: found.key, upload: row.upload, record: row.record })
+            let entry =
+                UploadEntry::Upload { key: found.key, upload: row.upload, record: row.record };
+            Ok((entry, row.attributes.select(kinds)))
         };
-        Ok(RangeAnswer::Uploads(walk.page(start, entry, UploadEntry::CommonPrefix)?))
+        Ok(walk.page(start, entry, UploadEntry::CommonPrefix)?)
     }
 
     fn upload_generation(
@@ -425,24 +504,13 @@ impl<'a> RangeReader<'a> {
     ) -> Result<RangeAnswer, Stop> {
         let generation = match self.txn.get(&key::upload_state(at, upload))? {
             None => return Err(QueryRefusal::NoSuchUpload.into()),
-            Some(UploadStateRow::Completed(done) | UploadStateRow::CompletedVersion(done)) => {
-                let completed = Some(Box::new(done.object));
-                let record = done.upload;
-                return Ok(RangeAnswer::Upload {
-                    record,
-                    parts: Vec::new(),
-                    more: false,
-                    completed,
-                });
-            }
+            Some(UploadStateRow::Completed(done)) => return self.completed(at, *done, false),
+            Some(UploadStateRow::CompletedVersion(done)) => return self.completed(at, *done, true),
             Some(UploadStateRow::Open(generation) | UploadStateRow::Counted { generation, .. }) => {
                 generation
             }
         };
-        let UploadRow { record, .. } = self
-            .txn
-            .get(&key::upload(at, generation))?
-            .ok_or(CatalogError::Inconsistent("an open upload has no row by age"))?;
+        let UploadRow { record, attributes, .. } = self.txn.upload_row(at, generation)?;
         let limit = limit.min(PAGE_ENTRIES_MAX) as usize;
         let all = key::parts(at, upload);
         let from = after.checked_add(1).map(|number| key::part(at, upload, number));
@@ -454,7 +522,15 @@ impl<'a> RangeReader<'a> {
         rows.truncate(limit);
         let part = |(_, value): &(Vec<u8>, Vec<u8>)| decode(value).map(|row: PartRow| row.record);
         let parts = rows.iter().map(part).collect::<Result<_, _>>()?;
-        Ok(RangeAnswer::Upload { record, parts, more, completed: None })
+        Ok(upload_answer(record, (parts, more), None, attributes))
+    }
+
+    fn completed(&self, at: &KeyPoint, done: Completed, has_id: bool) -> Result<RangeAnswer, Stop> {
+        let attributes = match self.txn.version(at, Some(done.name(has_id)))? {
+            Some(VersionRow::Object(row)) if row.object == done.object.object => row.attributes,
+            _ => Attributes::default(),
+        };
+        Ok(upload_answer(done.upload, (Vec::new(), false), Some(Box::new(done.object)), attributes))
     }
 
     fn share(&self, bucket: BucketId) -> Result<BucketShare, CatalogError> {
@@ -534,7 +610,7 @@ impl<'a> RangeReader<'a> {
     /// What a row of usage counts, unless its bucket is the other side's of a split.
     fn objects_of(&self, row: &[u8], value: &[u8]) -> Result<u64, CatalogError> {
         let bucket = row.get(9..).and_then(key::read_u64).map(BucketId);
-        let bucket = bucket.ok_or(CatalogError::Inconsistent("the key of a usage row"))?;
+        let bucket = bucket.ok_or(CatalogError::Inconsistent("malformed key in a usage row"))?;
         let is_here = self.descriptor.interval.overlaps_bucket(bucket);
         if is_here { Ok(decode::<UsageRow>(value)?.objects) } else { Ok(0) }
     }
@@ -598,8 +674,22 @@ impl<'a> RangeReader<'a> {
     }
 }
 
+/// Chooses the oldest variant that can hold the answer.
+fn upload_answer(
+    record: UploadRecord,
+    (parts, more): (Vec<PartRecord>, bool),
+    completed: Option<Box<ObjectRecord>>,
+    attributes: Attributes,
+) -> RangeAnswer {
+    if attributes.is_empty() {
+        return RangeAnswer::Upload { record, parts, more, completed };
+    }
+    RangeAnswer::UploadWith { record: Box::new(record), parts, more, completed, attributes }
+}
+
 /// The bytes of a span: first, and first behind.
-fn resolve(span: Span, size: u64, parts: &[PartSummary]) -> Result<(u64, u64), QueryRefusal> {
+fn resolve(span: Span, row: &ObjectRow, parts: &PartWindow) -> Result<(u64, u64), QueryRefusal> {
+    let size = row.size;
     let outside = QueryRefusal::SpanOutside { size };
     match span {
         Span::Nothing => Ok((0, 0)),
@@ -610,17 +700,7 @@ fn resolve(span: Span, size: u64, parts: &[PartSummary]) -> Result<(u64, u64), Q
         Span::From(first) if first < size => Ok((first, size)),
         Span::Last(count) if count > 0 && size > 0 => Ok((size.saturating_sub(count), size)),
         Span::Between { .. } | Span::From(_) | Span::Last(_) => Err(outside),
-        Span::Part(1) if parts.is_empty() => Ok((0, size)),
-        Span::Part(number) => {
-            let mut from = 0_u64;
-            for part in parts {
-                let behind = from.saturating_add(part.size);
-                if part.number == number {
-                    return Ok((from, behind));
-                }
-                from = behind;
-            }
-            Err(QueryRefusal::NoSuchPart)
-        }
+        Span::Part(1) if matches!(row.content, ObjectContent::Plain(_)) => Ok((0, size)),
+        Span::Part(number) => parts.span_of(number).ok_or(QueryRefusal::NoSuchPart),
     }
 }

@@ -131,7 +131,7 @@ impl Rows {
     fn take(&mut self, row: &[u8], value: &[u8]) -> Result<(), CatalogError> {
         self.rows += 1;
         self.sum.take(row, value)?;
-        let malformed = || CatalogError::Inconsistent("the key of a row");
+        let malformed = || CatalogError::Inconsistent("malformed row key");
         let number = |from: usize| row.get(from..from + 8).and_then(key::read_u64).map(BucketId);
         let found = counted(row, value)?;
         if found != UsageRow::default() {

@@ -113,7 +113,7 @@ impl Step<'_, '_> {
         id: ExtentId,
         extent: &Extent,
     ) -> Result<(), CatalogError> {
-        let lost = || CatalogError::Inconsistent("the owner of an extent does not name it");
+        let lost = || CatalogError::Inconsistent("an extent is not referenced by its owner");
         match owner {
             ExtentOwner::Object { at, object } => {
                 let mut record = self.txn.current(at)?.ok_or_else(lost)?;

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 
 /// The most results kept for a session: four times what a gateway may have under way.
 const RESULTS_PER_SESSION_MAX: usize = 16 * 1024;
-const WITHOUT_ROW: &str = "a remembered result has no row";
+const WITHOUT_ROW: &str = "a recorded command result has no row";
 
 /// What the table says of a command before it is applied.
 pub(crate) enum Admission {
@@ -68,7 +68,7 @@ impl RetryTable {
     fn load_row(&mut self, row: &[u8], value: &[u8]) -> Result<(), CatalogError> {
         let ids = (row.get(9..17).and_then(key::read_u64), row.get(17..).and_then(key::read_u64));
         let (Some(session), Some(seq)) = ids else {
-            return Err(CatalogError::Inconsistent("a result row's key"));
+            return Err(CatalogError::Inconsistent("malformed key in a result row"));
         };
         let row: ResultRow = decode(value)?;
         let session = self.sessions.entry(SessionId(session)).or_default();

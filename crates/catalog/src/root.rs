@@ -8,12 +8,12 @@ use crate::range::export_intervals;
 use crate::txn::{Txn, row_hash};
 use crate::{CatalogError, KNOWN_VERSIONS, KeySpan, View, Writes};
 use ashlar_types::{
-    Applied, ApplyVersions, Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketState,
-    ClusterId, ClusterMap, Disk, DiskId, DiskState, Epoch, Estate, Interval, KeptFrom, KeyPoint,
-    LivingSession, Node, NodeId, PAGE_ENTRIES_MAX, Pauses, PlacementDiff, PlacementGroup, Profile,
-    RangeDescriptor, RangeId, ReplicaMove, Role, RootAnswer, RootBatch, RootCommand, RootOp,
-    RootOutcome, RootQuery, RootRefusal, SessionId, SplitDone, Versioned, Versioning, decode,
-    encode,
+    Applied, ApplyVersions, Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketSetting,
+    BucketState, ClusterId, ClusterMap, Disk, DiskId, DiskState, Epoch, Estate, Interval, KeptFrom,
+    KeyPoint, LivingSession, Node, NodeId, PAGE_ENTRIES_MAX, Pauses, PlacementDiff, PlacementGroup,
+    Profile, RangeDescriptor, RangeId, ReplicaMove, Role, RootAnswer, RootBatch, RootCommand,
+    RootOp, RootOutcome, RootQuery, RootRefusal, SessionId, SettingKind, SplitDone, Versioned,
+    Versioning, decode, encode,
 };
 pub(crate) use profiles::{GroupFloorRow, ProfileRow};
 use serde::{Deserialize, Serialize};
@@ -21,12 +21,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+mod identities;
 mod merges;
+mod metering;
 mod pauses;
 mod profiles;
 mod quotas;
+mod removals;
 mod replicas;
 mod restored;
+mod settings;
 
 /// How many answers are remembered: minutes of the root's traffic.
 const ANSWERS_KEPT: usize = 4096;
@@ -56,10 +60,16 @@ mod field {
     pub(super) const SPARED: u8 = 14;
     pub(super) const KEPT_GARBAGE: u8 = 15;
     pub(super) const ENDED: u8 = 16;
+    pub(super) const REMOVAL: u8 = 17;
     pub(super) const QUOTA: u8 = 20;
+    pub(super) const USAGE: u8 = 21;
+    pub(super) const USAGE_REPORT: u8 = 22;
     pub(super) const PROFILE: u8 = 30;
     pub(super) const GROUP_FLOOR: u8 = 31;
     pub(super) const PAUSES: u8 = 32;
+    pub(super) const SETTING: u8 = 33;
+    pub(super) const IDENTITY: u8 = 40;
+    pub(super) const JOURNAL: u8 = 41;
     pub(super) const HASH: u8 = 255;
 }
 
@@ -147,8 +157,11 @@ pub struct Root {
     map: Arc<ClusterMap>,
     buckets: BTreeMap<String, Bucket>,
     bucket_ids: BTreeSet<BucketId>,
+    identities: identities::Identities,
     /// Of buckets that have one, or had.
     quotas: BTreeMap<BucketId, BucketQuota>,
+    /// Only buckets that have settings.
+    settings: BTreeMap<BucketId, BTreeMap<SettingKind, BucketSetting>>,
     ranges: BTreeMap<RangeId, RangeDescriptor>,
     /// Replicas that move, by range: one of each.
     moves: BTreeMap<RangeId, ReplicaMove>,
@@ -169,6 +182,8 @@ pub struct Root {
     spared: SessionId,
     /// What is freed behind these stays on the disks.
     kept: Vec<KeptFrom>,
+    metering: metering::Metering,
+    removals: BTreeSet<ashlar_types::Removal>,
     /// Work that stands still, by kind; also pauses that have ended by themselves.
     pauses: Pauses,
     /// By which the cluster applies.
@@ -318,12 +333,18 @@ impl Root {
             RootQuery::ReplicasUnless(known) => self.replicas_unless(*known),
             RootQuery::ApplyVersions => RootAnswer::ApplyVersions(self.versions),
             RootQuery::Quota(bucket) => RootAnswer::Quota(self.quota(*bucket)),
+            RootQuery::Setting { name, bucket, kind } => {
+                RootAnswer::Setting(self.setting(name, *bucket, *kind))
+            }
             RootQuery::Time => RootAnswer::Time(self.head.time_ms),
+            RootQuery::Journal(query) => RootAnswer::Journal(self.journal_query(query)),
             RootQuery::Spared => RootAnswer::Spared(self.spared),
             RootQuery::KeptGarbage => RootAnswer::KeptGarbage(self.kept.clone()),
             RootQuery::Estate(range) => {
                 RootAnswer::Estate(self.ended.get(range).cloned().flatten())
             }
+            RootQuery::DailyUsage { after } => RootAnswer::DailyUsage(self.metering.page(after)),
+            RootQuery::Removals => RootAnswer::Removals(self.removals.iter().copied().collect()),
             RootQuery::Pauses => RootAnswer::Pauses(self.pauses_now()),
         }
     }
@@ -359,7 +380,9 @@ impl Root {
             map: Arc::default(),
             buckets: BTreeMap::new(),
             bucket_ids: BTreeSet::new(),
+            identities: identities::Identities::default(),
             quotas: BTreeMap::new(),
+            settings: BTreeMap::new(),
             ranges: BTreeMap::new(),
             moves: BTreeMap::new(),
             root_voters: None,
@@ -372,6 +395,8 @@ impl Root {
             nonces: BTreeMap::new(),
             spared: SessionId(0),
             kept: Vec::new(),
+            metering: metering::Metering::default(),
+            removals: BTreeSet::new(),
             pauses: Pauses::default(),
             versions: ApplyVersions::FIRST,
             known: KNOWN_VERSIONS.root,
@@ -381,7 +406,7 @@ impl Root {
     }
 
     fn load_row(&mut self, row: &[u8], value: &[u8]) -> Result<(), CatalogError> {
-        let malformed = || CatalogError::Inconsistent("a root row's key");
+        let malformed = || CatalogError::Inconsistent("malformed key in a root row");
         let [_, field, id @ ..] = row else { return Err(malformed()) };
         let short = || key::read_u64(id).ok_or_else(malformed);
         if replicas::is_of_directory(row) {
@@ -436,7 +461,13 @@ impl Root {
             }
             field::GROUP_FLOOR => map.group_floor = decode::<GroupFloorRow>(value)?.0,
             field::KEPT_GARBAGE => self.kept = decode::<KeptGarbageRow>(value)?.0,
+            field::SETTING => self.load_setting(row, value)?,
+            field::USAGE | field::USAGE_REPORT => self.metering.load(row, value)?,
+            field::REMOVAL => {
+                self.removals.insert(decode(value)?);
+            }
             field::PAUSES => self.pauses = decode(value)?,
+            field::IDENTITY | field::JOURNAL => self.identities.load(row, value)?,
             field::SPARED => self.spared = decode::<SparedRow>(value)?.0,
             field::ROOT_VOTERS => self.root_voters = Some(decode::<RootVotersRow>(value)?.0),
             field::SESSION_FLOOR => self.session_floor = decode::<SessionFloorRow>(value)?.0,
@@ -500,6 +531,10 @@ impl Root {
             }
             RootOp::SetDiskState { disk, state } => self.set_disk_state(txn, *disk, *state),
             RootOp::Place(diff) => self.place(txn, diff),
+            RootOp::CreateBucketWith { name, bucket, owner, created_ms, settings } => {
+                self.create_bucket(txn, name, *bucket, owner, *created_ms)?;
+                self.store_initial_settings(txn, name, *bucket, settings)
+            }
             RootOp::CreateBucket { name, bucket, owner, created_ms } => {
                 self.create_bucket(txn, name, *bucket, owner, *created_ms)
             }
@@ -541,14 +576,21 @@ impl Root {
             RootOp::SetVersioning { name, bucket, versioning } => {
                 self.set_versioning(txn, name, *bucket, *versioning)
             }
+            RootOp::ChangeSetting { name, bucket, change } => {
+                self.change_setting(txn, name, *bucket, change)
+            }
             RootOp::EndRange(estate) => self.end_range(txn, estate),
             RootOp::Merge(merged) => self.merge(txn, merged),
+            RootOp::Identity(op) => self.identity_op(txn, op),
             RootOp::AddDisk(disk) => self.add_disk(txn, disk),
             RootOp::SetQuota { name, bucket, after, limit } => {
                 self.set_quota(txn, name, *bucket, *after, *limit)
             }
             RootOp::SetProfile { name, bucket, profile, base, added } => {
                 self.set_profile(txn, (name, *bucket), *profile, *base, added)
+            }
+            RootOp::SetClassProfile { class, profile, base, added } => {
+                self.set_class_profile(txn, *class, *profile, *base, added)
             }
             RootOp::StrikeOffGroups(groups) => self.strike_off_groups(txn, groups),
             RootOp::BeginSliceStep { bucket, after, at, change } => {
@@ -567,6 +609,11 @@ impl Root {
                 self.keep_garbage(txn, kept);
                 Ok(done())
             }
+            RootOp::RecordUsage(report) => {
+                self.metering.record(txn, report);
+                Ok(done())
+            }
+            RootOp::ScheduleRemoval(removal) => self.schedule_removal(txn, *removal),
             RootOp::PauseWork { kind, for_ms, all } => {
                 self.pause_work(txn, *kind, *for_ms, *all);
                 Ok(done())
@@ -598,12 +645,12 @@ impl Root {
         id: BucketId,
         versioning: Versioning,
     ) -> Judged {
-        let mut bucket = self.bucket(name, id)?;
-        if !bucket.is_open() {
-            return Err(RootRefusal::BucketBusy);
-        }
+        let mut bucket = self.open_bucket(name, id)?;
         if versioning == Versioning::Off || bucket.row.versioning == versioning {
             return Ok(RootOutcome::Bucket(bucket));
+        }
+        if self.setting(name, id, SettingKind::ObjectLock)?.is_some() {
+            return Err(RootRefusal::LockNeedsVersioning);
         }
         bucket.row.versioning = versioning;
         Ok(self.turn_bucket(txn, bucket, BucketState::Open))
@@ -781,6 +828,7 @@ impl Root {
             return Err(RootRefusal::DiskInUse(id));
         }
         let disk = Disk { state, ..known.clone() };
+        self.end_removals_of(txn, &disk);
         put_disk(txn, &disk);
         self.change_map().disks.insert(id, disk);
         Ok(done())
@@ -877,10 +925,7 @@ impl Root {
 
     /// A second begin is told to wait; its gateway may go on with the first one's epoch. A resend is known by its nonce.
     fn delete_begin(&mut self, txn: &mut Txn<'_>, name: &BucketName, id: BucketId) -> Judged {
-        let bucket = self.bucket(name, id)?;
-        if !bucket.is_open() {
-            return Err(RootRefusal::BucketBusy);
-        }
+        let bucket = self.open_bucket(name, id)?;
         Ok(self.turn_bucket(txn, bucket, BucketState::Fenced))
     }
 
@@ -902,6 +947,7 @@ impl Root {
         self.bucket_ids.remove(&id);
         self.remove_quota(txn, id);
         self.remove_profile(txn, id);
+        self.remove_settings(txn, id);
         txn.remove(row_key(field::BUCKET, name.as_str().as_bytes()));
         Ok(done())
     }
@@ -926,6 +972,11 @@ impl Root {
     fn bucket(&self, name: &BucketName, id: BucketId) -> Result<Bucket, RootRefusal> {
         let known = self.buckets.get(name.as_str()).filter(|known| known.row.bucket == id);
         known.cloned().ok_or(RootRefusal::NoSuchBucket)
+    }
+
+    /// The bucket, unless it is being deleted.
+    fn open_bucket(&self, name: &BucketName, id: BucketId) -> Result<Bucket, RootRefusal> {
+        Some(self.bucket(name, id)?).filter(Bucket::is_open).ok_or(RootRefusal::BucketBusy)
     }
 
     fn turn_bucket(

@@ -6,13 +6,13 @@
 use crate::CatalogError;
 use crate::key::{self, family};
 use ashlar_types::{
-    BucketId, BucketRow, Checksum, DecodeError, Description, Etag, Extent, ExtentOwner, Generation,
-    KeyPoint, MergeDone, ObjectId, ObjectRecord, Outcome, PartRecord, PartSummary, RangeDescriptor,
-    RequestToken, SessionId, SliceChanged, SplitAt, SplitDone, Summary, UploadId, UploadRecord,
-    VersionId, VersionName, Versioned, decode, encode,
+    Attributes, BucketId, BucketRow, Checksum, DecodeError, Description, Etag, Extent, ExtentOwner,
+    Generation, KeyPoint, MergeDone, ObjectGuard, ObjectId, ObjectRecord, Outcome, PartRecord,
+    PartSummary, RangeDescriptor, RequestToken, SessionId, SliceChanged, SplitAt, SplitDone,
+    Summary, UploadId, UploadRecord, VersionId, VersionName, Versioned, decode, encode,
 };
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// How many extents a record names itself, and how many one extent row names: a row stays around 3 KiB.
 pub(crate) const EXTENTS_PER_ROW: usize = 64;
@@ -39,8 +39,9 @@ pub(crate) enum ObjectContent {
 
 /// `c`: the current object of a key; in `v`, an older version. The fields of [`SummaryRow`] come first.
 ///
-/// Format 1 is the version `null`, format 2 one that has an id: their fields are the same.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Format 1 is the version `null`, format 2 one that has an id: their fields are the same, and end
+/// with `content`. Format 3 has all fields; it is used only if the object has or had attributes.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct ObjectRow {
     pub(crate) size: u64,
     pub(crate) modified_ms: u64,
@@ -51,26 +52,56 @@ pub(crate) struct ObjectRow {
     pub(crate) token: Option<RequestToken>,
     pub(crate) description: Description,
     pub(crate) content: ObjectContent,
-    /// Whether it has a version id: the format says it.
-    #[serde(skip, default = "written_by_format_2")]
+    /// Whether it has a version id.
     pub(crate) has_id: bool,
+    /// Counts attribute changes. The generation cannot, because it is part of the version id.
+    pub(crate) revision: u64,
+    pub(crate) attributes: Attributes,
 }
 
-fn written_by_format_2() -> bool {
-    true
+// postcard writes a struct and nested tuples alike: as the fields in order.
+impl Serialize for ObjectRow {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let summary = (self.size, self.modified_ms, self.etag, &self.checksums);
+        let rest = (self.object, self.generation, self.token, &self.description, &self.content);
+        if self.version() < 3 {
+            return (summary, rest).serialize(serializer);
+        }
+        (summary, rest, self.has_id, self.revision, &self.attributes).serialize(serializer)
+    }
 }
 
 impl Versioned for ObjectRow {
     const NAME: &'static str = "object row";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn version(&self) -> u8 {
+        if self.revision > 0 || !self.attributes.is_empty() {
+            return 3;
+        }
         if self.has_id { 2 } else { 1 }
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        let read = || whole::<Self>(Self::NAME, version, body);
-        (version == 1).then(|| read().map(|row| Self { has_id: false, ..row }))
+        matches!(version, 1 | 2).then(|| {
+            let (summary, rest) = whole(Self::NAME, version, body)?;
+            let SummaryRow { size, modified_ms, etag, checksums } = summary;
+            let (object, generation, token, description, content) = rest;
+            Ok(Self {
+                size,
+                modified_ms,
+                etag,
+                checksums,
+                object,
+                generation,
+                token,
+                description,
+                content,
+                has_id: version == 2,
+                revision: 0,
+                attributes: Attributes::default(),
+            })
+        })
     }
 }
 
@@ -83,7 +114,7 @@ fn whole<T: DeserializeOwned>(
     let malformed = |detail: String| DecodeError::Malformed { name, version, detail };
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(malformed(format!("{} bytes too many", rest.len()))),
+        Ok((_, rest)) => Err(malformed(format!("{} unexpected trailing bytes", rest.len()))),
         Err(error) => Err(malformed(error.to_string())),
     }
 }
@@ -112,6 +143,10 @@ impl ObjectRow {
     /// Which version of its key it is.
     pub(crate) fn name(&self) -> VersionName {
         name_of(self.has_id, self.generation, self.object)
+    }
+
+    pub(crate) fn guard(&self) -> ObjectGuard {
+        ObjectGuard { object: self.object, generation: self.generation, revision: self.revision }
     }
 
     /// The record, with the parts that the manifest lists.
@@ -154,8 +189,8 @@ pub(crate) fn summary(row: &[u8]) -> Result<Summary, CatalogError> {
             detail,
         })
     };
-    let [1 | 2, body @ ..] = row else {
-        return Err(malformed("neither format 1 nor 2".to_owned()));
+    let [1..=3, body @ ..] = row else {
+        return Err(malformed("unsupported row format".to_owned()));
     };
     let (row, _rest) = postcard::take_from_bytes::<SummaryRow>(body)
         .map_err(|error| malformed(error.to_string()))?;
@@ -215,7 +250,7 @@ impl VersionRow {
         match value {
             [OLDER_OBJECT, row @ ..] => Ok(Self::Object(decode(row)?)),
             [MARKER, row @ ..] => Ok(Self::Marker(decode(row)?)),
-            _ => Err(CatalogError::Inconsistent("the kind of a version's row")),
+            _ => Err(CatalogError::Inconsistent("unknown kind of version row")),
         }
     }
 
@@ -272,10 +307,32 @@ pub(crate) struct ExtentsRow {
     pub(crate) extents: Vec<Extent>,
 }
 
-/// `m`: the parts of a completed object.
+/// `m`: the parts of a completed object, or a page of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ManifestRow {
     pub(crate) parts: Vec<PartSummary>,
+}
+
+/// `m`, format 2: the index of a manifest that is stored in pages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ManifestIndexRow {
+    /// The position after each page.
+    pub(crate) ends: Vec<PartStart>,
+}
+
+impl Versioned for ManifestIndexRow {
+    const NAME: &'static str = "manifest index row";
+    const VERSION: u8 = 2;
+}
+
+/// A boundary between two parts of an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct PartStart {
+    /// The number of the preceding part, or 0.
+    pub(crate) after: u16,
+    pub(crate) offset: u64,
+    /// Differs from `offset` if the object is encrypted.
+    pub(crate) stored_offset: u64,
 }
 
 /// `p`: a part, of an open upload or of an object.
@@ -286,10 +343,28 @@ pub(crate) struct PartRow {
 }
 
 /// `u`: an open upload.
+///
+/// Format 1: without attributes. Format 2: with them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UploadRow {
     pub(crate) upload: UploadId,
     pub(crate) record: UploadRecord,
+    #[serde(skip_serializing_if = "Attributes::is_empty")]
+    pub(crate) attributes: Attributes,
+}
+
+impl Versioned for UploadRow {
+    const NAME: &'static str = "upload row";
+    const VERSION: u8 = 2;
+
+    fn version(&self) -> u8 {
+        if self.attributes.is_empty() { 1 } else { 2 }
+    }
+
+    fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
+        let row = |(upload, record)| Self { upload, record, attributes: Attributes::default() };
+        (version == 1).then(|| whole(Self::NAME, version, body).map(row))
+    }
 }
 
 /// `w`: what became of an upload id.
@@ -531,7 +606,6 @@ rows! {
     ExtentsRow: "extents row",
     ManifestRow: "manifest row",
     PartRow: "part row",
-    UploadRow: "upload row",
     UploadStateRow: "upload state row",
     ExtentRow: "extent row",
     MissingRow: "missing row",

@@ -83,7 +83,7 @@ impl Side {
     fn wants(&self, row: &[u8], value: &[u8]) -> Result<bool, CatalogError> {
         // a resend comes to the side where its key is now: both have all results
         if row[0] == family::RESULT {
-            return Ok(true);
+            return Ok(!bug!("child-without-results"));
         }
         belongs(&self.right, row, value)
     }
@@ -109,13 +109,15 @@ fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<bool, Catalo
         family::BUCKET | family::USAGE => Ok(interval.overlaps_bucket(bucket_of(row)?)),
         family::EXPIRY => Ok(row.get(17..).is_some_and(|expires| is_of(interval, expires))),
         family::REPAIR => Ok(interval.contains(decode::<MissingRow>(value)?.owner.at())),
-        _ => Err(CatalogError::Inconsistent("a row that says nothing of keys")),
+        _ => {
+            Err(CatalogError::Inconsistent("a row cannot be assigned to either side of the split"))
+        }
     }
 }
 
 fn bucket_of(row: &[u8]) -> Result<BucketId, CatalogError> {
     let bucket = row.get(9..17).and_then(key::read_u64);
-    bucket.map(BucketId).ok_or(CatalogError::Inconsistent("the key of a bucket's row"))
+    bucket.map(BucketId).ok_or(CatalogError::Inconsistent("malformed key in a bucket row"))
 }
 
 /// What usage changes by: objects, their bytes, and those of parts of open uploads.
@@ -138,7 +140,7 @@ fn count_object(
         return Ok(());
     }
     let bucket = row.get(1..9).and_then(key::read_u64);
-    let bucket = bucket.ok_or(CatalogError::Inconsistent("the key of an object's row"))?;
+    let bucket = bucket.ok_or(CatalogError::Inconsistent("malformed key in an object row"))?;
     let changes = usages.entry(BucketId(bucket)).or_default();
     for (sum, by) in changes.iter_mut().zip(change_by(&found, sign)) {
         *sum += by;

@@ -1,10 +1,17 @@
 //! Tests of the state machine: stories, a model, the root, and the bytes of format 1.
 
+mod attributes;
 mod audit;
 mod deleted;
+mod encryption;
 mod format;
+mod identities;
 mod interval;
+mod lifecycle;
+mod lock;
+mod manifest;
 mod merge;
+mod metering;
 mod model;
 mod old_entries;
 mod pages;
@@ -12,12 +19,16 @@ mod pauses;
 mod profiles;
 mod quota;
 mod recode;
+mod removals;
 mod restored;
 mod root;
 mod root_model;
 mod scripts;
+mod settings;
 mod split;
+mod stored_messages;
 mod stories;
 pub(crate) mod support;
 mod version_bytes;
 mod versions;
+mod web;

@@ -9,15 +9,17 @@
 
 use crate::object::{is_own_success, judge, written};
 use crate::row::{
-    Completed, ManifestRow, ObjectContent, ObjectRow, PartRow, Slice, UnusedPartsRow, UploadRow,
-    UploadStateRow,
+    Completed, ObjectContent, ObjectRow, PartRow, Slice, UnusedPartsRow, UploadRow, UploadStateRow,
 };
 use crate::step::{Step, Stop};
+use crate::txn::Txn;
 use crate::{CatalogError, key};
+use ashlar_types::lock::DefaultRetention;
 use ashlar_types::{
-    AbortUpload, Applied, CompleteUpload, CreateUpload, ExtentOwner, FREED_PARTS_APPLY_VERSION,
-    Generation, KeyPoint, ObjectId, ObjectRecord, PartRecord, PartSummary, PutPart, Refusal,
-    UploadId, UploadRecord, Versioning, decode, encode,
+    AbortUpload, Applied, Attribute, AttributeChange, AttributeKind, Attributes, CompleteUpload,
+    CreateUpload, ExtentOwner, FREED_PARTS_APPLY_VERSION, Generation, KeyPoint, ObjectId,
+    ObjectRecord, PartRecord, PartSummary, PutPart, Refusal, UploadId, UploadRecord, Versioning,
+    decode, encode,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -31,7 +33,11 @@ const FREED_AT_ONCE: usize = if cfg!(test) { 1 } else { 2048 };
 const PARTS_READ_AT_ONCE: usize = 64;
 
 impl Step<'_, '_> {
-    pub(crate) fn create_upload(&mut self, op: &CreateUpload) -> Result<Applied, Stop> {
+    pub(crate) fn create_upload(
+        &mut self,
+        op: &CreateUpload,
+        attributes: &Attributes,
+    ) -> Result<Applied, Stop> {
         self.admit(&op.at, op.bucket_epoch)?;
         let state = key::upload_state(&op.at, op.upload);
         if self.txn.get_bytes(&state)?.is_some() {
@@ -40,17 +46,20 @@ impl Step<'_, '_> {
         let generation = self.next_generation();
         let record = UploadRecord { generation, ..op.record.clone() };
         self.txn.put(state, &UploadStateRow::Open(generation));
-        self.txn.put(key::upload(&op.at, generation), &UploadRow { upload: op.upload, record });
+        let row = UploadRow { upload: op.upload, record, attributes: attributes.clone() };
+        self.txn.put(key::upload(&op.at, generation), &row);
         Ok(Applied::Done)
     }
 
     pub(crate) fn put_part(&mut self, op: &PutPart) -> Result<Applied, Stop> {
         let (_, slice) = self.admit_growth(&op.at, op.bucket_epoch)?;
-        let size = Self::measure(&op.content)?;
+        let stored = Self::measure(&op.content)?;
         if !(1..=PART_NUMBER_MAX).contains(&op.number) {
             return Err(Refusal::Unsupported.into());
         }
         let upload = self.open_upload(&op.at, op.upload)?;
+        let attributes = self.txn.upload_row(&op.at, upload.0)?.attributes;
+        let size = attributes.plain_size(stored).ok_or(Refusal::Unsupported)?;
         let row = key::part(&op.at, op.upload, op.number);
         self.count_part(op, slice, upload, size)?;
         let generation = self.next_generation();
@@ -81,7 +90,12 @@ impl Step<'_, '_> {
         })
     }
 
-    pub(crate) fn complete_upload(&mut self, op: &CompleteUpload) -> Result<Applied, Stop> {
+    /// `default` is the bucket's default retention now; it may have been set after the upload began.
+    pub(crate) fn complete_upload(
+        &mut self,
+        op: &CompleteUpload,
+        default: Option<DefaultRetention>,
+    ) -> Result<Applied, Stop> {
         let (versioning, slice) = self.admit_growth(&op.at, op.bucket_epoch)?;
         let (generation, counted) = match self.txn.get(&key::upload_state(&op.at, op.upload))? {
             Some(UploadStateRow::Open(generation)) => (generation, 0),
@@ -102,16 +116,20 @@ impl Step<'_, '_> {
             };
         }
         let unused = self.match_parts(op)?;
-        let upload: UploadRow = self.upload_row(&op.at, generation)?;
+        let mut upload: UploadRow = self.txn.upload_row(&op.at, generation)?;
+        if let (Some(default), None) = (default, upload.attributes.get(AttributeKind::Retention)) {
+            upload.attributes.change(AttributeChange::Put(Attribute::DefaultRetention(default)));
+        }
         let size = size_of(op)?;
+        self.check_new_version(&op.at, &upload.attributes, versioning)?;
         let replaced = self.replaced_bytes(&op.at, slice, current.as_ref(), versioning)?;
         self.judge_growth(op.at.bucket, slice, replaced.saturating_add(counted), size)?;
         self.count_parts(op.at.bucket, counted, 0)?;
-        let row = self.completed_object(op, size, &upload.record, versioning);
+        let row = self.completed_object(op, size, &upload, versioning);
         self.make_way(&op.at, current, versioning)?;
         self.free_unused(&op.at, op.upload, &unused)?;
         let parts: Vec<PartSummary> = op.parts.iter().map(|(part, _)| part.clone()).collect();
-        self.txn.put(key::manifest(&op.at, op.object), &ManifestRow { parts });
+        self.put_manifest(&op.at, &row, parts);
         self.take_place(&op.at, &row)?;
         self.txn.remove(key::upload(&op.at, generation));
         let answer = written(&row, versioning);
@@ -299,12 +317,6 @@ impl Step<'_, '_> {
         Ok(bytes)
     }
 
-    fn upload_row(&self, at: &KeyPoint, generation: Generation) -> Result<UploadRow, CatalogError> {
-        self.txn
-            .get(&key::upload(at, generation))?
-            .ok_or(CatalogError::Inconsistent("an open upload has no row by age"))
-    }
-
     /// Judges that the chosen parts are the ones that the gateway read; gives the numbers of those not chosen.
     fn match_parts(&self, op: &CompleteUpload) -> Result<Vec<u16>, Stop> {
         let mut chosen = op.parts.iter().peekable();
@@ -330,7 +342,7 @@ impl Step<'_, '_> {
         &mut self,
         op: &CompleteUpload,
         size: u64,
-        upload: &UploadRecord,
+        upload: &UploadRow,
         versioning: Versioning,
     ) -> ObjectRow {
         ObjectRow {
@@ -341,9 +353,12 @@ impl Step<'_, '_> {
             object: op.object,
             generation: self.next_generation(),
             token: op.token,
-            description: upload.description.clone(),
+            description: upload.record.description.clone(),
             content: ObjectContent::Parts(op.upload),
             has_id: versioning == Versioning::On,
+            revision: 0,
+            attributes: self
+                .start_retention(of_completed(upload.attributes.clone()), op.modified_ms),
         }
     }
 
@@ -358,6 +373,17 @@ impl Step<'_, '_> {
             false => UploadStateRow::Completed(done),
         };
         self.txn.put(state, &done);
+    }
+}
+
+impl Txn<'_> {
+    pub(crate) fn upload_row(
+        &self,
+        at: &KeyPoint,
+        generation: Generation,
+    ) -> Result<UploadRow, CatalogError> {
+        self.get(&key::upload(at, generation))?
+            .ok_or(CatalogError::Inconsistent("an open upload is missing from the upload index"))
     }
 }
 
@@ -395,4 +421,10 @@ fn parts_hash(op: &CompleteUpload) -> u128 {
         bytes.extend_from_slice(&object.0.to_le_bytes());
     }
     xxh3_128(&bytes)
+}
+
+/// The attributes that an object takes from its upload.
+fn of_completed(mut attributes: Attributes) -> Attributes {
+    attributes.change(AttributeChange::Delete(AttributeKind::Initiator));
+    attributes
 }

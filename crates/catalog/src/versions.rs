@@ -8,6 +8,7 @@ use crate::row::{MarkerRow, NullRow, ObjectContent, ObjectRow, VersionRow};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
+use ashlar_types::lock::LockCheck;
 use ashlar_types::{
     Applied, Delete, DeleteVersion, ExtentOwner, Generation, KeyPoint, Refusal, VersionId,
     VersionName, Versioning, bug,
@@ -17,6 +18,27 @@ use xxhash_rust::xxh3::xxh3_64;
 impl Txn<'_> {
     pub(crate) fn current(&self, at: &KeyPoint) -> Result<Option<ObjectRow>, CatalogError> {
         self.get(&key::current(at))
+    }
+
+    /// The named version of a key, or the newest if `name` is `None`.
+    pub(crate) fn version(
+        &self,
+        at: &KeyPoint,
+        name: Option<VersionName>,
+    ) -> Result<Option<VersionRow>, CatalogError> {
+        let is_wanted = |row: &ObjectRow| name.is_none_or(|name| row.name() == name);
+        if let Some(row) = self.current(at)?.filter(is_wanted) {
+            return Ok(Some(VersionRow::Object(row)));
+        }
+        if let Some(name) = name {
+            return self.older(at, name);
+        }
+        match self.newest_older(at)? {
+            Some(VersionRow::Object(_)) => {
+                Err(CatalogError::Inconsistent("the newest version is not the current object"))
+            }
+            marker => Ok(marker),
+        }
     }
 
     /// The row in `v` at a generation.
@@ -214,13 +236,18 @@ impl Step<'_, '_> {
         Ok(Applied::Marked { version })
     }
 
-    pub(crate) fn delete_version(&mut self, op: &DeleteVersion) -> Result<Applied, Stop> {
+    pub(crate) fn delete_version(
+        &mut self,
+        op: &DeleteVersion,
+        check: LockCheck,
+    ) -> Result<Applied, Stop> {
         let at = &op.at;
         if self.admit(at, op.bucket_epoch)? == Versioning::Off {
             return Err(Refusal::Unsupported.into());
         }
         let current = self.txn.current(at)?;
         if let Some(row) = current.as_ref().filter(|row| row.name() == op.version) {
+            self.check_unlocked(&row.attributes, check)?;
             self.next_generation();
             self.end(at, Some(row))?;
             self.txn.remove(key::current(at));
@@ -231,6 +258,9 @@ impl Step<'_, '_> {
         let Some(older) = self.txn.older(at, op.version)? else {
             return Ok(Applied::VersionDeleted { marker: false });
         };
+        if let VersionRow::Object(row) = &older {
+            self.check_unlocked(&row.attributes, check)?;
+        }
         self.next_generation();
         self.end_older(at, &older)?;
         if current.is_none() {

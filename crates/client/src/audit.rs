@@ -68,6 +68,9 @@ pub struct InventoryPage {
 }
 
 impl Client {
+    /// The response header for [`Self::last_audit_of`]. It is outside the report so that older releases can still decode that.
+    pub const AUDIT_FINGERPRINT_HEADER: &str = "ashlar-audit-fingerprint";
+
     /// The sessions that are open.
     pub async fn living_sessions(&self) -> Result<LivingSessions, Failure> {
         match self.root_query(RootQuery::LivingSessions).await? {
@@ -87,7 +90,7 @@ impl Client {
         }
         match self.root_query(RootQuery::Spared).await? {
             RootAnswer::Spared(below) => Ok(below),
-            _ => Err(Failure::other_answer("what is spared")),
+            _ => Err(Failure::other_answer("the audit exemptions")),
         }
     }
 
@@ -99,7 +102,7 @@ impl Client {
         }
         match self.root_query(RootQuery::KeptGarbage).await? {
             RootAnswer::KeptGarbage(kept) => Ok(kept),
-            _ => Err(Failure::other_answer("which garbage is kept")),
+            _ => Err(Failure::other_answer("the garbage retention state")),
         }
     }
 
@@ -174,7 +177,7 @@ impl Client {
             (RangeAnswer::Inventory { entries, next }, range) => {
                 Ok(InventoryPage { range, entries, next })
             }
-            _ => Err(Failure::other_answer("a page of what a range names")),
+            _ => Err(Failure::other_answer("a page of referenced extents")),
         }
     }
 
@@ -192,8 +195,9 @@ impl Client {
             .max_encoding_message_size(INVENTORY_BYTES_MAX);
         let asked = data.inventory(InventoryRequest { body: encode(query).into() });
         let answer = self.0.host.clock.timeout(INVENTORY_PATIENCE, asked).await;
-        let reply =
-            answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
+        let reply = answer
+            .map_err(|late| late.to_string())?
+            .map_err(|status| status.message().to_owned())?;
         decode(&reply.into_inner().body).map_err(|error| error.to_string())
     }
 
@@ -215,12 +219,23 @@ impl Client {
 
     /// The report of the last audit that another node has done, as it encodes it; `None`: it has done none.
     pub async fn audit_report_of(&self, address: &str) -> Result<Option<Bytes>, String> {
+        Ok(self.last_audit_of(address).await?.map(|(report, _)| report))
+    }
+
+    /// As [`Self::audit_report_of`], with the fingerprint of the cluster state that the report describes. Older releases send none.
+    pub async fn last_audit_of(
+        &self,
+        address: &str,
+    ) -> Result<Option<(Bytes, Option<u64>)>, String> {
         let mut other = OperatorClient::new(self.0.dialer.channel(address, Class::Metadata))
             .max_decoding_message_size(INVENTORY_BYTES_MAX);
         let asked = other.audit(AuditRequest { age_ms_max: 0, own: true });
         let answer = self.0.host.clock.timeout(SESSIONS_PATIENCE, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
-        Ok(Some(reply.into_inner().report).filter(|report| !report.is_empty()))
+        let header = reply.metadata().get(Self::AUDIT_FINGERPRINT_HEADER);
+        let fingerprint = header.and_then(|value| value.to_str().ok()?.parse().ok());
+        let report = reply.into_inner().report;
+        Ok((!report.is_empty()).then_some((report, fingerprint)))
     }
 }

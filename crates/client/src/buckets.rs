@@ -1,31 +1,47 @@
 //! Buckets: the root's directory of them, and the walk over the ranges that deletes one.
 //!
-//! A bucket that exists is remembered for a second at most; absence is never remembered, and no more is a deletion that is
+//! A bucket that exists is remembered for a second, or for as long as the root does not answer.
+//! Absence is never remembered, and no more is a deletion that is
 //! under way. That is advice for speed only: each range judges by the epoch of its own row of the bucket.
 
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_host::Monotonic;
 use ashlar_types::{
-    Applied, Bucket, BucketId, BucketName, BucketState, Epoch, Interval, KeyPoint,
+    ApplyVersions, Bucket, BucketId, BucketName, BucketSetting, BucketState, Epoch, KeyPoint,
     REFUSED_BUCKETS_APPLY_VERSION, RangeAnswer, RangeOp, RangeQuery, Refusal, RootAnswer,
     RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal, Versioning, bug,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// How long a bucket is remembered.
 const REMEMBERED_FOR: Duration = Duration::from_secs(1);
-/// At most so many are remembered; then all are forgotten.
+/// The capacity of the cache.
 pub(crate) const REMEMBERED_MAX: usize = 10_000;
 /// Buckets asked for at once.
 const PAGE_BUCKETS: u32 = 1000;
+/// Cache misses beyond this many wait up to [`MISS_WAIT`] for an earlier one to fill the cache.
+const MISSES_MAX: usize = 32;
+const MISS_WAIT: Duration = Duration::from_secs(2);
+/// How long the root may take to refresh an expired entry before that entry is used.
+const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// Buckets that were seen lately.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct BucketCache {
     seen: Mutex<Seen>,
+    misses: Semaphore,
+}
+
+impl Default for BucketCache {
+    fn default() -> Self {
+        Self { seen: Mutex::default(), misses: Semaphore::new(MISSES_MAX) }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -34,19 +50,36 @@ struct Seen {
     names: BTreeMap<BucketId, BucketName>,
 }
 
+impl Seen {
+    /// Ids are random, so evicting the next one is random replacement.
+    fn make_room_for(&mut self, id: BucketId) {
+        if self.names.len() < REMEMBERED_MAX || self.names.contains_key(&id) {
+            return;
+        }
+        let Some((&evicted, _)) = self.names.range(id..).chain(&self.names).next() else { return };
+        if let Some(name) = self.names.remove(&evicted)
+            && self.by_name.get(&name).is_some_and(|(bucket, _)| bucket.row.bucket == evicted)
+        {
+            self.by_name.remove(&name);
+        }
+    }
+}
+
 impl BucketCache {
     fn recall(&self, name: &BucketName, now: Monotonic) -> Option<Bucket> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         let (bucket, when) = seen.by_name.get(name)?;
         // a deletion ends within moments, or is taken back, and then somebody may be using the name again
         (bucket.is_open() && now - *when < REMEMBERED_FOR).then(|| bucket.clone())
     }
 
+    fn recall_expired(&self, name: &BucketName) -> Option<Bucket> {
+        self.seen.lock().by_name.get(name).map(|(bucket, _)| bucket.clone()).filter(Bucket::is_open)
+    }
+
     fn remember(&self, bucket: &Bucket, asked: Monotonic) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.by_name.len() >= REMEMBERED_MAX || seen.names.len() >= REMEMBERED_MAX {
-            *seen = Seen::default();
-        }
+        let mut seen = self.seen.lock();
+        seen.make_room_for(bucket.row.bucket);
         let is_newer = |(known, _): &(Bucket, Monotonic)| {
             known.row.bucket == bucket.row.bucket && known.row.epoch > bucket.row.epoch
         };
@@ -59,12 +92,12 @@ impl BucketCache {
     }
 
     pub(crate) fn forget(&self, name: &BucketName) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         seen.by_name.remove(name);
     }
 
     fn name_of(&self, bucket: BucketId) -> Option<BucketName> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         seen.names.get(&bucket).cloned()
     }
 }
@@ -82,6 +115,46 @@ impl Inner {
             None => self.buckets.forget(name),
         }
         Ok(bucket)
+    }
+
+    /// Falls back on an expired entry, so that an outage of the root does not stop requests to other ranges.
+    async fn refresh_bucket(
+        self: &Arc<Self>,
+        name: &BucketName,
+    ) -> Result<Option<Bucket>, Failure> {
+        let (inner, owned) = (self.clone(), name.clone());
+        let mut fetching = Box::pin(async move { inner.fetch_missed_bucket(&owned).await });
+        let expired = self.buckets.recall_expired(name);
+        if expired.is_none() || bug!("silent-root-has-no-bucket") {
+            return fetching.await;
+        }
+        if self.root_is_down.load(Ordering::Relaxed) {
+            return Ok(expired);
+        }
+        match self.host.clock.timeout(REFRESH_WAIT, &mut fetching).await {
+            Ok(Err(Failure::Unavailable { .. })) => {}
+            Ok(fetched) => return fetched,
+            // A root that is merely slow must still refresh the entry.
+            Err(_) => self.spawn("refresh bucket", async move { drop(fetching.await) }),
+        }
+        self.root_is_down.store(true, Ordering::Relaxed);
+        Ok(expired)
+    }
+
+    /// Handles a cache miss. If every request of a burst queried the root, the responses would expire before they arrived.
+    async fn fetch_missed_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
+        let (clock, misses) = (&self.host.clock, &self.buckets.misses);
+        let mut turn = misses.try_acquire().ok();
+        if turn.is_none() {
+            let arrived = clock.now();
+            turn = clock.timeout(MISS_WAIT, misses.acquire()).await.ok().and_then(Result::ok);
+            if let Some(bucket) = self.buckets.recall(name, arrived) {
+                return Ok(Some(bucket));
+            }
+        }
+        let fetched = self.fetch_bucket(name).await;
+        drop(turn);
+        fetched
     }
 
     /// The bucket of an id, as the root knows it now.
@@ -137,11 +210,24 @@ impl Inner {
 impl Client {
     /// Makes a bucket. [`Failure::BucketExists`] names the one that has the name already.
     pub async fn create_bucket(&self, name: &BucketName, owner: &str) -> Result<Bucket, Failure> {
-        let op = RootOp::CreateBucket {
-            name: name.clone(),
-            bucket: BucketId(self.0.host.random.next_u64()),
-            owner: owner.to_owned(),
-            created_ms: self.0.host.clock.wall_ms(),
+        self.create_bucket_with(name, owner, Vec::new()).await
+    }
+
+    /// Creates a bucket and its settings in one step.
+    pub async fn create_bucket_with(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        settings: Vec<BucketSetting>,
+    ) -> Result<Bucket, Failure> {
+        let (bucket, owner) = (BucketId(self.0.host.random.next_u64()), owner.to_owned());
+        let created_ms = self.0.host.clock.wall_ms();
+        let op = match settings.iter().map(|setting| setting.kind().apply_version()).max() {
+            None => RootOp::CreateBucket { name: name.clone(), bucket, owner, created_ms },
+            Some(root) => {
+                self.0.await_versions(ApplyVersions { root, ..ApplyVersions::FIRST }).await?;
+                RootOp::CreateBucketWith { name: name.clone(), bucket, owner, created_ms, settings }
+            }
         };
         let asked = self.0.host.clock.now();
         if let Some(known) = self.0.buckets.recall(name, asked)
@@ -162,11 +248,11 @@ impl Client {
         }
     }
 
-    /// The bucket of a name: at most a second old where it exists, and never remembered as absent.
+    /// The bucket of a name: at most a second old while the root answers, and never remembered as absent.
     pub async fn bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         match self.0.buckets.recall(name, self.0.host.clock.now()) {
             Some(bucket) if !self.0.host.random.rarely("bucket-forgotten") => Ok(Some(bucket)),
-            _ => match self.0.fetch_bucket(name).await {
+            _ => match self.0.refresh_bucket(name).await {
                 Err(Failure::Unavailable { .. }) if bug!("silent-root-has-no-bucket") => Ok(None),
                 fetched => fetched,
             },
@@ -201,6 +287,16 @@ impl Client {
         let Some(found) = self.0.fetch_bucket(name).await? else {
             return Err(Failure::Root(RootRefusal::NoSuchBucket));
         };
+        self.set_versioning_of(&found, versioning).await
+    }
+
+    /// Like [`Self::set_versioning`], but never affects a later bucket with the same name.
+    pub async fn set_versioning_of(
+        &self,
+        found: &Bucket,
+        versioning: Versioning,
+    ) -> Result<Bucket, Failure> {
+        let name = &found.name;
         self.0.buckets.forget(name);
         let op = RootOp::SetVersioning { name: name.clone(), bucket: found.row.bucket, versioning };
         let RootOutcome::Bucket(bucket) = self.0.root(op).await? else {
@@ -209,7 +305,11 @@ impl Client {
         let set = RangeOp::SetBucket(bucket.row.clone());
         let told = self.for_every_range_of(bucket.row.bucket, &set).await;
         // whoever asks again goes on where this was; a range is told by the next command, too
-        let half = |failure| Failure::unknown(format!("not every range knows it yet: {failure}"));
+        let half = |failure| {
+            Failure::unknown(format!(
+                "the versioning change has not reached every range; repeat the request: {failure}"
+            ))
+        };
         told.map_err(half).map(|()| bucket)
     }
 
@@ -222,6 +322,13 @@ impl Client {
         let Some(found) = self.0.fetch_bucket(name).await? else {
             return Err(Failure::Root(RootRefusal::NoSuchBucket));
         };
+        self.delete_found_bucket(found).await
+    }
+
+    /// Deletes a bucket that [`Self::bucket_now`] has just returned, and never a later one with the
+    /// same name.
+    pub async fn delete_found_bucket(&self, found: Bucket) -> Result<(), Failure> {
+        let name = &found.name.clone();
         self.0.buckets.forget(name);
         let bucket = found.row.bucket;
         let (fenced, done) = match found.row.state {
@@ -253,7 +360,7 @@ impl Client {
         loop {
             let (answer, range) = self.0.query(&at, RangeQuery::Usage { bucket }).await?;
             let RangeAnswer::Usage { objects, .. } = answer else {
-                return Err(Failure::other_answer("what a range has of a bucket"));
+                return Err(Failure::other_answer("a bucket usage query"));
             };
             if objects > 0 {
                 return Ok(true);
@@ -297,7 +404,7 @@ impl Client {
                 let may_have_slices = self.0.may_have_slices(bucket).await;
                 self.0.send_root(done).await?;
                 if may_have_slices && let Err(failure) = self.0.end_slices(bucket).await {
-                    tracing::debug!(%bucket, %failure, "not every range has given up its slice");
+                    tracing::debug!(%bucket, %failure, "could not release the deleted bucket's quota in every range");
                 }
                 Ok(())
             }
@@ -306,7 +413,9 @@ impl Client {
                 Err(Failure::Refused(Refusal::BucketNotEmpty))
             }
             // the deletion has begun, and whoever deletes next goes on where it was
-            Err(failure) => Err(Failure::unknown(format!("the deletion has begun: {failure}"))),
+            Err(failure) => Err(Failure::unknown(format!(
+                "the bucket deletion started but did not finish: {failure}"
+            ))),
         }
     }
 
@@ -330,7 +439,7 @@ impl Client {
     ) -> Result<(), Failure> {
         let roll_back = RootOp::DeleteBucketRollBack { name: name.clone(), bucket, epoch };
         let RootOutcome::Bucket(open) = self.0.root(roll_back).await? else {
-            return Err(Failure::other_answer("taking back the deletion of a bucket"));
+            return Err(Failure::other_answer("rolling back a bucket deletion"));
         };
         // the whole row: one that was not told of the bucket's versioning yet would go by its own for ever. A range that is
         // missed here is told by the next command that meets its old row
@@ -343,19 +452,7 @@ impl Client {
         let mut at = KeyPoint::new(bucket, []);
         loop {
             let (applied, range) = self.0.execute_duty(&at, op.clone()).await?;
-            let reached: Interval = match applied {
-                Applied::Fenced(interval) => interval,
-                Applied::Done
-                | Applied::Written { .. }
-                | Applied::WrittenVersion { .. }
-                | Applied::Deleted { .. }
-                | Applied::Marked { .. }
-                | Applied::VersionDeleted { .. }
-                | Applied::SliceChanged(_)
-                | Applied::Stepped { .. }
-                | Applied::Ended(_) => range,
-            };
-            match reached.end {
+            match applied.into_fenced().unwrap_or(range).end {
                 Some(end) if end.bucket == bucket => at = end,
                 Some(_) | None => return Ok(()),
             }
@@ -416,5 +513,17 @@ mod tests {
         assert_eq!(cache.recall(&open.name, now), None, "this answer was overtaken");
         cache.remember(&bucket(1, 3), now);
         assert_eq!(cache.recall(&open.name, now), Some(bucket(1, 3)), "it was taken back");
+    }
+
+    #[test]
+    fn a_full_cache_evicts_one_bucket_for_each_new_one() {
+        let cache = BucketCache::default();
+        let name = |id| BucketName::parse(&format!("bucket-{id}")).expect("a valid name");
+        let ids = 0..REMEMBERED_MAX as u64 + 10;
+        for id in ids.clone().chain([500]) {
+            cache.remember(&Bucket { name: name(id), ..bucket(id, 1) }, Monotonic::default());
+        }
+        assert!(cache.recall_expired(&name(ids.end - 1)).is_some());
+        assert_eq!(ids.filter_map(|id| cache.recall_expired(&name(id))).count(), REMEMBERED_MAX);
     }
 }

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | body | done |
 //! | leader | ask that node |
+//! | body, relayed by a follower because the leader is unreachable from here | done; probe the voters to notice when that ends |
 //! | epoch | read the range directory again |
 //! | it does not hold the root | ask the next one at once, and this one not soon again: of many nodes few hold it |
 //! | busy, no connection | surely not proposed by this try: wait, ask again; where no leader is known, or he is busy again and again, another node |
@@ -20,17 +21,19 @@ use crate::Failure;
 use crate::inner::Inner;
 use ashlar_host::Monotonic;
 use ashlar_types::{
-    Epoch, KeyPoint, NodeId, RangeDescriptor, RangeId, RootAnswer, RootQuery, decode, encode,
+    Epoch, KNOWN_VERSIONS, KeyPoint, NodeId, RangeDescriptor, RangeId, RootAnswer, RootQuery,
+    decode, encode,
 };
-use ashlar_wire::Class;
 use ashlar_wire::proto::metadata_client::MetadataClient;
 use ashlar_wire::proto::metadata_reply::Result as Reply;
 use ashlar_wire::proto::{MetadataReply, MetadataRequest};
+use ashlar_wire::relay::{self, never_connected};
+use ashlar_wire::{Class, METADATA_REPLY_BYTES_MAX};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Code;
 
 /// A try that takes longer is made elsewhere, also where its node answers others.
@@ -43,6 +46,11 @@ const OVERSLEPT: Duration = Duration::from_millis(250);
 /// The first wait after a failed try; it doubles up to [`WAIT_MAX`].
 const WAIT_MIN: Duration = Duration::from_millis(4);
 const WAIT_MAX: Duration = Duration::from_millis(200);
+/// For this long, a call that finds no leader expects an election to end soon, and waits at most [`ELECTION_POLL`] between tries.
+const ELECTION_TIME: Duration = Duration::from_secs(2);
+const ELECTION_POLL: Duration = Duration::from_millis(64);
+/// A try that takes this long probes the voters, so that the next try can avoid unreachable ones. Longer than a held journal poll.
+const PROBE_AFTER: Duration = Duration::from_millis(700);
 /// So many redirections in a row are followed at once: two nodes may each believe in the other.
 const REDIRECTS_AT_ONCE: u32 = 3;
 /// Who is taken for the leader may be busy for so many tries, which take up to a third of a second; then the others are asked who
@@ -50,8 +58,6 @@ const REDIRECTS_AT_ONCE: u32 = 3;
 const BUSY_TRIES_MAX: u32 = 6;
 /// How long the root may take to say who holds a range of which nobody answers: they may be about to.
 const LOOK_PATIENCE: Duration = Duration::from_millis(500);
-/// Pages, pieces with inline bytes and the cluster map are larger than tonic's default of 4 MiB.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Whom a call is for.
 #[derive(Debug, Clone, Copy)]
@@ -67,7 +73,7 @@ pub(crate) enum Target<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unanswered {
     /// The point is another range's now. None of the tries of this call was answered by it.
-    #[error("the key has gone to another range")]
+    #[error("the key has moved to another metadata range")]
     Moved,
     /// Patience has ended.
     #[error("{0}")]
@@ -96,6 +102,9 @@ pub(crate) struct Attempt {
     pub(crate) maybe_received: bool,
     /// It was refused because the disks of the metadata have no room for it.
     has_no_room: bool,
+    began: Monotonic,
+    /// Addresses to which this call could not connect.
+    refused: BTreeSet<String>,
     wait: Duration,
     redirects: u32,
     /// Tries at which the leader was busy since he was last doubted.
@@ -110,6 +119,13 @@ pub(crate) struct Attempt {
     pub(crate) known_replicas: Option<Bytes>,
 }
 
+/// Where one try is sent.
+struct Route {
+    address: String,
+    /// The node should relay the call if the leader is one of these.
+    unreachable: Vec<String>,
+}
+
 /// An answered call.
 #[derive(Debug)]
 pub(crate) struct Answered {
@@ -120,8 +136,11 @@ pub(crate) struct Answered {
 
 impl Attempt {
     pub(crate) fn new(inner: &Inner) -> Self {
+        let began = inner.host.clock.now();
         Self {
-            deadline: inner.host.clock.now() + inner.config.patience,
+            began,
+            refused: BTreeSet::new(),
+            deadline: began + inner.config.patience,
             maybe_received: false,
             has_no_room: false,
             wait: WAIT_MIN,
@@ -181,7 +200,7 @@ impl Inner {
         body: Bytes,
         attempt: &mut Attempt,
     ) -> Result<Answered, Unanswered> {
-        let mut reason = String::from("no node is known that could be asked");
+        let mut reason = String::from("no metadata node address is known");
         loop {
             let range = match target {
                 Target::Root => None,
@@ -194,7 +213,13 @@ impl Inner {
             {
                 return Err(Unanswered::Moved);
             }
-            let pause = match self.try_once(range.as_deref(), verb, body.clone(), attempt).await {
+            let slot = match verb {
+                Verb::Query => Some(self.query_slot(range.as_deref(), attempt.deadline).await?),
+                Verb::Execute => None,
+            };
+            let next = self.try_once(range.as_deref(), verb, body.clone(), attempt).await;
+            drop(slot);
+            let pause = match next {
                 Next::Done(body) => return Ok(Answered { body, range }),
                 Next::Again => Duration::ZERO,
                 Next::Full(why) => {
@@ -214,7 +239,7 @@ impl Inner {
                 }
                 Next::Refresh(seen) => {
                     Box::pin(self.refresh_directory(seen, attempt.deadline)).await?;
-                    "the range has moved on".clone_into(&mut reason);
+                    "the metadata range has changed".clone_into(&mut reason);
                     WAIT_MIN
                 }
             };
@@ -222,6 +247,18 @@ impl Inner {
                 return Err(reason.into());
             }
         }
+    }
+
+    /// Waits for a turn to read, leaving time for one full try before `deadline`.
+    async fn query_slot(
+        &self,
+        range: Option<&RangeDescriptor>,
+        deadline: Monotonic,
+    ) -> Result<OwnedSemaphorePermit, String> {
+        let (id, clock) = (range.map_or(RangeId::ROOT, |range| range.id), &self.host.clock);
+        let left = deadline - clock.now();
+        let slot = self.queries.enter(id, clock, left - TRY_PATIENCE.min(left / 2)).await;
+        slot.ok_or_else(|| format!("too many reads are waiting for {id}; retry later"))
     }
 
     async fn try_once(
@@ -236,9 +273,9 @@ impl Inner {
             return Next::Refresh(self.host.clock.now());
         }
         let id = range.map_or(RangeId::ROOT, |range| range.id);
-        let Some(address) = self.whom_to_ask(range, attempt) else {
+        let Some(route) = self.whom_to_ask(range, attempt) else {
             self.want_map();
-            return Next::wait("no node is known that could be asked".to_owned());
+            return Next::wait("no metadata node address is known".to_owned());
         };
         let request = MetadataRequest {
             range: id.0,
@@ -248,8 +285,12 @@ impl Inner {
         };
         let sent = self.host.clock.now();
         let patience = self.try_patience(verb, attempt).min(attempt.deadline - sent);
-        let answer = self.await_answer(&address, verb, request, patience).await;
+        let answer = self.await_answer(range, &route, verb, request, patience).await;
         let answer = answer.filter(|_| !self.host.random.rarely("answer-lost"));
+        if let Some(Ok(reply)) = &answer {
+            self.note_reply(range, reply, sent, attempt);
+        }
+        let address = route.address;
         let failed = |attempt: &mut Attempt, why: String| {
             self.directory.set_leader(id, None);
             attempt.turn += 1;
@@ -258,28 +299,37 @@ impl Inner {
         };
         let no_root = |attempt: &mut Attempt| {
             let is_news = self.directory.is_no_root(&address, self.host.clock.now());
-            let next = failed(attempt, "it does not hold the root range".to_owned());
+            let next = failed(attempt, "the node has no replica of the root range".to_owned());
             if is_news { Next::Again } else { next }
         };
         match answer {
             None => {
                 attempt.maybe_received = true;
                 attempt.late = attempt.late.saturating_add(1);
-                failed(attempt, "no answer came in time".to_owned())
+                failed(attempt, "the request timed out".to_owned())
             }
             // it has no such service: seeds are all members, whatever their roles
             Some(Err(status)) if range.is_none() && status.code() == Code::Unimplemented => {
                 no_root(attempt)
             }
             Some(Err(status)) => {
-                attempt.maybe_received |= !never_connected(&status);
+                if never_connected(&status) {
+                    attempt.refused.insert(address.clone());
+                } else {
+                    attempt.maybe_received = true;
+                }
                 failed(attempt, status.message().to_owned())
             }
             Some(Ok(reply)) => match reply.result {
                 Some(Reply::Body(body)) => Next::Done(body),
-                Some(Reply::Leader(0)) => failed(attempt, format!("{id} has no leader now")),
+                Some(Reply::Leader(0)) => failed(
+                    attempt,
+                    format!(
+                        "{id} has no leader; check that a majority of its metadata nodes is running"
+                    ),
+                ),
                 Some(Reply::Leader(node)) if self.is_silent(NodeId(node)) => {
-                    failed(attempt, format!("{id} is led by node {node}, which is silent"))
+                    failed(attempt, format!("the leader of {id}, node {node}, is not responding"))
                 }
                 Some(Reply::Leader(node)) => {
                     self.directory.set_leader(id, Some(NodeId(node)));
@@ -291,7 +341,7 @@ impl Inner {
                         return Next::Again;
                     }
                     attempt.redirects = 0;
-                    failed(attempt, format!("{id} is being sent from node to node"))
+                    failed(attempt, format!("too many leader redirects for {id}"))
                 }
                 Some(Reply::Epoch(_)) if range.is_none() => no_root(attempt),
                 Some(Reply::Epoch(0)) => {
@@ -313,9 +363,28 @@ impl Inner {
                 None => {
                     // an answer of a kind that this binary does not know: the command may have been proposed (C7)
                     attempt.maybe_received = true;
-                    failed(attempt, "the answer is of an unknown kind".to_owned())
+                    failed(attempt, "unknown response type".to_owned())
                 }
             },
+        }
+    }
+
+    /// Adapts later tries to an election or a relay.
+    fn note_reply(
+        &self,
+        range: Option<&RangeDescriptor>,
+        reply: &MetadataReply,
+        sent: Monotonic,
+        attempt: &mut Attempt,
+    ) {
+        if let Some(Reply::Leader(_)) = reply.result {
+            if sent - attempt.began < ELECTION_TIME {
+                // A replica has answered, so there is no reason yet to wait for the root's directory.
+                attempt.in_vain = 0;
+                attempt.wait = attempt.wait.min(ELECTION_POLL);
+            }
+        } else if !reply.leader_address.is_empty() {
+            self.probe(self.candidates(range));
         }
     }
 
@@ -345,7 +414,8 @@ impl Inner {
     /// The answer to one try. `None`: none came in time, or the node is silent.
     async fn await_answer(
         &self,
-        address: &str,
+        range: Option<&RangeDescriptor>,
+        Route { address, unreachable }: &Route,
         verb: Verb,
         request: MetadataRequest,
         patience: Duration,
@@ -353,14 +423,15 @@ impl Inner {
         let (clock, silence) = (&self.host.clock, &self.silence);
         let sent = clock.now();
         // on the heap: nearly every future of a client has one of these in it
-        let mut sending = Box::pin(self.send(address, verb, request));
+        let mut sending = Box::pin(self.send(address, unreachable, verb, request));
         // there was no other to ask
         if silence.is_silent(address, sent) {
             return clock.timeout(patience, sending).await.ok();
         }
-        let mut listening = sent;
+        let (mut listening, mut probe_at) = (sent, Some(sent + PROBE_AFTER));
         loop {
             let look_at = silence.silent_from(address, listening).min(sent + patience);
+            let look_at = probe_at.map_or(look_at, |at| at.min(look_at));
             tokio::select! {
                 biased;
                 answer = &mut sending => return Some(answer),
@@ -368,6 +439,9 @@ impl Inner {
                 () = clock.sleep(look_at - clock.now()) => {}
             }
             let now = clock.now();
+            if probe_at.take_if(|at| now >= *at).is_some() {
+                self.probe(self.candidates(range));
+            }
             if now - look_at > OVERSLEPT {
                 listening = now;
             }
@@ -380,14 +454,27 @@ impl Inner {
     pub(crate) async fn send(
         &self,
         address: &str,
+        unreachable: &[String],
         verb: Verb,
         request: MetadataRequest,
     ) -> Result<MetadataReply, tonic::Status> {
-        let channel = self.dialer.channel(address, Class::Metadata);
-        let mut client = MetadataClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let reply = match verb {
-            Verb::Execute => client.execute(request).await,
-            Verb::Query => client.query(request).await,
+        let node = self.dialer.local(address);
+        let local = node.as_ref().and_then(|node| node.metadata_for(&request));
+        let remote = || {
+            let channel = self.dialer.channel(address, Class::Metadata);
+            MetadataClient::new(channel).max_decoding_message_size(METADATA_REPLY_BYTES_MAX)
+        };
+        let mut request = tonic::Request::new(request);
+        relay::request(request.metadata_mut(), unreachable);
+        if verb == Verb::Query {
+            let version = KNOWN_VERSIONS.ranges.into();
+            request.metadata_mut().insert(ashlar_wire::APPLY_VERSION_HEADER, version);
+        }
+        let reply = match (verb, local) {
+            (Verb::Execute, Some(local)) => local.execute(request).await,
+            (Verb::Query, Some(local)) => local.query(request).await,
+            (Verb::Execute, None) => remote().execute(request).await,
+            (Verb::Query, None) => remote().query(request).await,
         };
         if reply.is_ok() {
             self.silence.heard(address, self.host.clock.now());
@@ -397,39 +484,53 @@ impl Inner {
 
     fn is_silent(&self, node: NodeId) -> bool {
         let (map, now) = (self.map.load(), self.host.clock.now());
-        map.nodes.get(&node).is_some_and(|node| self.silence.is_silent(&node.address, now))
+        map.nodes.get(&node).is_some_and(|node| !self.is_reachable(&node.address, now))
     }
 
-    /// The leader if it is known, else each voter in turn; for the root also the seeds. Silent ones only if all are.
-    fn whom_to_ask(&self, range: Option<&RangeDescriptor>, attempt: &Attempt) -> Option<String> {
-        let (map, now) = (self.map.load(), self.host.clock.now());
-        let address_of = |id: &NodeId| {
-            let known = map.nodes.get(id).map(|node| node.address.clone());
-            known.or_else(|| self.directory.address(*id))
-        };
+    fn is_reachable(&self, address: &str, now: Monotonic) -> bool {
+        !self.silence.is_silent(address, now) && !self.probes.is_unreachable(address, now)
+    }
+
+    /// The leader if it is known and reachable, else each candidate in turn. Silent or unreachable ones only if all are.
+    fn whom_to_ask(&self, range: Option<&RangeDescriptor>, attempt: &Attempt) -> Option<Route> {
+        let now = self.host.clock.now();
         let is_heard = |address: &String| !self.silence.is_silent(address, now);
+        let is_reachable = |address: &String| self.is_reachable(address, now);
         let id = range.map_or(RangeId::ROOT, |range| range.id);
-        let leader = self.directory.leader(id).as_ref().and_then(address_of);
-        if let Some(address) = leader.filter(is_heard) {
-            return Some(address);
+        if let Some(address) = self.directory.leader(id).and_then(|node| self.node_address(node))
+            && is_reachable(&address)
+        {
+            return Some(Route { address, unreachable: Vec::new() });
         }
-        let candidates: BTreeSet<String> = match range {
-            Some(range) => range.voters.iter().filter_map(address_of).collect(),
-            None => {
-                let metas = map
-                    .nodes
-                    .values()
-                    .filter(|node| node.roles.contains(&ashlar_types::Role::Meta));
-                let seeds = self.config.seeds.iter().cloned();
-                let known = metas.map(|node| node.address.clone()).chain(seeds).collect();
-                self.directory.root_among(known, now)
-            }
-        };
-        let heard: BTreeSet<String> =
-            candidates.iter().filter(|address| is_heard(address)).cloned().collect();
-        let asked = if heard.is_empty() { candidates } else { heard };
-        let count = asked.len();
-        (count > 0).then(|| asked.into_iter().nth(attempt.turn % count)).flatten()
+        let (mut asked, mut unreachable): (Vec<_>, Vec<_>) =
+            self.candidates(range).into_iter().partition(is_reachable);
+        if asked.is_empty() {
+            asked.extend(unreachable.iter().filter(|address| is_heard(address)).cloned());
+        }
+        if asked.is_empty() {
+            asked = std::mem::take(&mut unreachable);
+        }
+        unreachable.extend(attempt.refused.iter().cloned());
+        let address = asked.swap_remove(attempt.turn.checked_rem(asked.len())?);
+        Some(Route { address, unreachable })
+    }
+
+    /// The voters of a range. For the root, all metadata nodes and seeds that may hold it.
+    fn candidates(&self, range: Option<&RangeDescriptor>) -> BTreeSet<String> {
+        if let Some(range) = range {
+            return range.voters.iter().filter_map(|node| self.node_address(*node)).collect();
+        }
+        let map = self.map.load();
+        let metas =
+            map.nodes.values().filter(|node| node.roles.contains(&ashlar_types::Role::Meta));
+        let seeds = self.config.seeds.iter().cloned();
+        let known = metas.map(|node| node.address.clone()).chain(seeds).collect();
+        self.directory.root_among(known, self.host.clock.now())
+    }
+
+    fn node_address(&self, node: NodeId) -> Option<String> {
+        let known = self.map.load().nodes.get(&node).map(|node| node.address.clone());
+        known.or_else(|| self.directory.address(node))
     }
 
     /// All that are known to hold a range are away, or say that others lead it: they may have been replaced.
@@ -437,7 +538,7 @@ impl Inner {
         let now = self.host.clock.now();
         let soon = deadline.min(now + LOOK_PATIENCE);
         if let Err(why) = Box::pin(self.refresh_directory(now, soon)).await {
-            tracing::debug!(why, "who holds the range is not known anew");
+            tracing::debug!(why, "cannot refresh the range directory");
         }
     }
 
@@ -451,7 +552,7 @@ impl Inner {
         let left = deadline - self.host.clock.now();
         let waited = self.host.clock.timeout(left, self.directory_refreshed.lock()).await;
         let mut refreshed =
-            waited.map_err(|_| "the range directory was not read in time".to_owned())?;
+            waited.map_err(|_| "timed out reading the range directory".to_owned())?;
         if refreshed.is_some_and(|when| when > seen) {
             return Ok(());
         }
@@ -465,8 +566,10 @@ impl Inner {
                 *refreshed = Some(self.host.clock.now());
                 Ok(())
             }
-            Ok(RootAnswer::NotBootstrapped) => Err("there is no cluster yet".to_owned()),
-            Ok(_) => Err("the range directory was answered by something else".to_owned()),
+            Ok(RootAnswer::NotBootstrapped) => {
+                Err("the cluster is not bootstrapped yet".to_owned())
+            }
+            Ok(_) => Err("unexpected response type for the range directory".to_owned()),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -488,18 +591,6 @@ impl Next {
     fn wait(why: String) -> Self {
         Self::Wait(Duration::ZERO, why)
     }
-}
-
-/// Whether no connection was made, so that nobody can have received the request.
-fn never_connected(status: &tonic::Status) -> bool {
-    let mut error: Option<&(dyn Error + 'static)> = status.source();
-    while let Some(cause) = error {
-        if cause.is::<tonic::ConnectError>() {
-            return true;
-        }
-        error = cause.source();
-    }
-    false
 }
 
 #[cfg(test)]

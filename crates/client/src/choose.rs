@@ -19,8 +19,13 @@ use std::collections::BTreeSet;
 const ROOM_TO_STAND_IN: PerMille = 250;
 
 /// The profiles for an extent of `length` bytes of a bucket, the wanted one first.
-pub(crate) fn profiles(map: &ClusterMap, bucket: BucketId, length: u64) -> Vec<Profile> {
-    let (small, own) = (small_profile(map), map.profiles.get(&bucket).copied());
+fn profiles(
+    map: &ClusterMap,
+    small: Option<Profile>,
+    bucket: BucketId,
+    length: u64,
+) -> Vec<Profile> {
+    let own = map.profiles.get(&bucket).copied();
     let is_small = length <= SMALL_EXTENT_BYTES_MAX;
     let [first, second] = if is_small { [small, map.wide] } else { [map.wide, small] };
     let order = match own {
@@ -42,7 +47,7 @@ fn copies_will_do(small: Option<Profile>, own: Profile) -> bool {
 }
 
 /// The profile of copies with the most of them that has groups.
-fn small_profile(map: &ClusterMap) -> Option<Profile> {
+pub(crate) fn small_profile(map: &ClusterMap) -> Option<Profile> {
     let profiles = map.groups.values().map(|group| group.profile);
     profiles.filter(|profile| map.is_for_small(*profile)).max()
 }
@@ -55,6 +60,11 @@ fn stands_in(profile: Profile, own: Profile, length: u64) -> bool {
 }
 
 impl Inner {
+    /// The profiles for an extent of `length` bytes, in order of preference.
+    pub(crate) fn profiles(&self, map: &ClusterMap, bucket: BucketId, length: u64) -> Vec<Profile> {
+        profiles(map, **self.small_profile.load(), bucket, length)
+    }
+
     /// A group of this very profile all of whose homes take such shards now: for copies, which can wait.
     pub(crate) fn whole_group(
         &self,
@@ -67,6 +77,24 @@ impl Inner {
         let chosen =
             chooser.choose(id, profile, &live, &|disk| self.health.free_per_mille(disk))?;
         chosen.homes.iter().all(|&disk| live(disk)).then(|| chosen.clone())
+    }
+
+    /// A group that was not tried and can store the extent safely without the disks in `avoided`.
+    pub(crate) fn group_without(
+        &self,
+        id: ExtentId,
+        (bucket, length): (BucketId, u64),
+        tried: &BTreeSet<PgId>,
+        avoided: &BTreeSet<DiskId>,
+    ) -> Option<PlacementGroup> {
+        let (map, chooser) = (self.map.load_full(), self.chooser.load_full());
+        let live = |profile, disk| {
+            let shard_bytes = Geometry::for_extent(profile, length).shard_bytes();
+            !avoided.contains(&disk)
+                && self.health.is_writable(&map, disk, shard_bytes)
+                && !self.health.is_starting(&map, disk)
+        };
+        another(&chooser, id, &self.profiles(&map, bucket, length), tried, &live).cloned()
     }
 
     /// The group for a new extent. `tried`: groups that have failed this very content.
@@ -88,7 +116,7 @@ impl Inner {
             self.health.is_writable(&map, disk, shard_bytes)
         };
         let free = |disk| self.health.free_per_mille(disk);
-        let wanted = profiles(&map, bucket, length);
+        let wanted = self.profiles(&map, bucket, length);
         let chosen = if tried.is_empty() {
             let slow = self.health.slow_homes();
             let detours: &[Profile] = if slow.is_empty() { &[] } else { &wanted };
@@ -113,7 +141,10 @@ impl Inner {
         if let Some(group) = chosen {
             return Ok(group.clone());
         }
-        Err(self.given_up(length, "no placement group has enough live homes"))
+        Err(self.given_up(
+            length,
+            "no placement group has enough writable disks; check `ashlar disk ls`",
+        ))
     }
 
     /// What a write comes to for which no group takes an extent of `length` bytes: none has room for that, or it may be tried
@@ -188,7 +219,10 @@ mod tests {
             let group = PlacementGroup { id, profile, epoch: Epoch(1), homes, moving, open: true };
             map.groups.insert(id, group);
         }
-        profiles(&map, BUCKET, length).iter().map(ToString::to_string).collect()
+        profiles(&map, small_profile(&map), BUCKET, length)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]

@@ -7,13 +7,13 @@ use crate::open_reads::{OpenRead, OpenReadNumbers};
 use crate::{Client, Failure};
 use ashlar_types::{
     ClusterMap, CollectOutcome, CollectShards, Extent, ExtentId, Generation, KeyPoint, NodeId,
-    RangeAnswer, RangeDescriptor, RangeOp, RangeQuery, RootAnswer, RootQuery, ShardName,
-    ShardsCollected, decode, encode,
+    RangeAnswer, RangeDescriptor, RangeOp, RangeQuery, ShardName, ShardsCollected, decode, encode,
 };
 use ashlar_wire::Class;
 use ashlar_wire::proto::data_client::DataClient;
 use ashlar_wire::proto::gateway_client::GatewayClient;
 use ashlar_wire::proto::{CollectRequest, OpenReadsRequest};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a gateway may take to say what it reads.
@@ -58,12 +58,18 @@ impl Client {
         map.ok_or_else(|| Failure::other_answer("the cluster map"))
     }
 
-    /// The range directory as the root has it now.
+    /// Like [`Self::map_now`], but the root sends the map only if it is newer than the cached one. For periodic tasks.
+    pub async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, Failure> {
+        let cached = self.map();
+        let newer = self.0.newer_map((cached.epoch.0 > 0).then_some(cached.epoch)).await?;
+        Ok(newer.map_or(cached, Arc::new))
+    }
+
+    /// The range directory as the root has it now. It is transferred only if it has changed.
     pub async fn ranges_now(&self) -> Result<Vec<RangeDescriptor>, Failure> {
-        match self.root_query(RootQuery::Ranges).await? {
-            RootAnswer::Ranges(ranges) => Ok(ranges),
-            _ => Err(Failure::other_answer("the range directory")),
-        }
+        let ranges = self.replicas_now().await?.ranges.into_iter().map(|held| held.range);
+        // The root and merged ranges are listed with an empty interval.
+        Ok(ranges.filter(|range| range.interval.contains(&range.interval.start)).collect())
     }
 
     /// A page of the gc queue of the range that holds `at`.
@@ -77,7 +83,7 @@ impl Client {
             RangeAnswer::Garbage { extents, generation, more } => {
                 Ok(GarbagePage { extents, generation, more })
             }
-            _ => Err(Failure::other_answer("a page of the gc queue")),
+            _ => Err(Failure::other_answer("a page of the garbage queue")),
         }
     }
 
@@ -90,7 +96,7 @@ impl Client {
         let count = extents.len();
         match self.query(at, RangeQuery::AreCollectable { extents }).await? {
             RangeAnswer::AreCollectable(answers) if answers.len() == count => Ok(answers),
-            _ => Err(Failure::other_answer("a question for the gc queue")),
+            _ => Err(Failure::other_answer("the garbage queue")),
         }
     }
 
@@ -115,7 +121,7 @@ impl Client {
         shards: Vec<ShardName>,
     ) -> Result<Vec<CollectOutcome>, String> {
         if self.0.host.random.rarely("collection-unanswered") {
-            return Err(format!("{node} is not asked this time"));
+            return Err(format!("the request to {node} was skipped by fault injection"));
         }
         let map = self.map();
         let address = map.nodes.get(&node).map(|node| node.address.clone());
@@ -131,7 +137,7 @@ impl Client {
             decode(&reply.into_inner().body).map_err(|error| error.to_string())?;
         if collected.outcomes.len() != count {
             return Err(format!(
-                "{node} answered for {} of {count} shards",
+                "{node} returned results for only {} of {count} shards",
                 collected.outcomes.len()
             ));
         }

@@ -110,7 +110,8 @@ impl Other {
         extent: ExtentId,
         span: &Range<u64>,
     ) -> Result<(Slot, Vec<u8>), (bool, String)> {
-        let (mut is_certain, mut why) = (!self.is_partly_away, "its node is away".to_owned());
+        let (mut is_certain, mut why) =
+            (!self.is_partly_away, "the shard's node is offline".to_owned());
         for home in &self.homes {
             let path = ShardPath { disk: home.disk, extent, slot: self.slot };
             match inner.get_shard(home, path, span.clone(), Reader::Background).await {
@@ -139,7 +140,7 @@ impl Inner {
         let ask = |other: Other| other.read(self, column.extent, span);
         let mut asked: FuturesUnordered<_> = others.by_ref().take(needed).map(ask).collect();
         let mut cells = vec![None; usize::from(column.profile.width())];
-        let (mut found, mut unknown, mut why) = (0, 0, String::from("too few homes are left"));
+        let (mut found, mut unknown, mut why) = (0, 0, String::from("too few disks are available"));
         let mut late = self.host.clock.sleep(LATE_AFTER);
         while found < needed && !asked.is_empty() {
             tokio::select! {

@@ -5,8 +5,9 @@
 
 use ashlar_host::Monotonic;
 use ashlar_types::{KeyPoint, NodeId, RangeDescriptor, RangeId};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// So long nobody is asked again who did not hold the root: all others can be asked by then. It may move to him; and a node that
@@ -32,22 +33,22 @@ impl Directory {
         let by_start =
             ranges.into_iter().map(|range| (range.interval.start.clone(), Arc::new(range)));
         let fresh: BTreeMap<_, _> = by_start.collect();
-        *self.ranges.lock().unwrap_or_else(PoisonError::into_inner) = fresh;
+        *self.ranges.lock() = fresh;
     }
 
     /// The range that holds `point`, if it is known.
     pub(crate) fn find(&self, point: &KeyPoint) -> Option<Arc<RangeDescriptor>> {
-        let ranges = self.ranges.lock().unwrap_or_else(PoisonError::into_inner);
+        let ranges = self.ranges.lock();
         let (_, range) = ranges.range(..=point).next_back()?;
         range.interval.contains(point).then(|| range.clone())
     }
 
     pub(crate) fn leader(&self, range: RangeId) -> Option<NodeId> {
-        self.leaders.lock().unwrap_or_else(PoisonError::into_inner).get(&range).copied()
+        self.leaders.lock().get(&range).copied()
     }
 
     pub(crate) fn set_leader(&self, range: RangeId, leader: Option<NodeId>) {
-        let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.leaders.lock();
         match leader {
             Some(node) => leaders.insert(range, node),
             None => leaders.remove(&range),
@@ -56,16 +57,16 @@ impl Directory {
 
     /// Where a leader is that the map does not have.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.addresses.lock().get(&node).cloned()
     }
 
     pub(crate) fn set_address(&self, node: NodeId, address: String) {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).insert(node, address);
+        self.addresses.lock().insert(node, address);
     }
 
     /// A node has said that it does not hold the root. Whether that is news.
     pub(crate) fn is_no_root(&self, address: &str, now: Monotonic) -> bool {
-        let mut strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut strangers = self.strangers.lock();
         let before = strangers.insert(address.to_owned(), now);
         before.is_none_or(|before| now - before >= STRANGE_FOR)
     }
@@ -76,7 +77,7 @@ impl Directory {
         addresses: BTreeSet<String>,
         now: Monotonic,
     ) -> BTreeSet<String> {
-        let strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
+        let strangers = self.strangers.lock();
         let may_hold = |address: &&String| {
             strangers.get(*address).is_none_or(|said| now - *said >= STRANGE_FOR)
         };
@@ -85,12 +86,12 @@ impl Directory {
     }
 
     pub(crate) fn index(&self, range: RangeId) -> u64 {
-        let indexes = self.indexes.lock().unwrap_or_else(PoisonError::into_inner);
+        let indexes = self.indexes.lock();
         indexes.get(&range).copied().unwrap_or(0)
     }
 
     pub(crate) fn saw_index(&self, range: RangeId, index: u64) {
-        let mut indexes = self.indexes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut indexes = self.indexes.lock();
         let known = indexes.entry(range).or_default();
         *known = index.max(*known);
     }

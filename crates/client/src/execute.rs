@@ -11,8 +11,8 @@ use crate::session::OpenSeq;
 use crate::{Client, Failure};
 use ashlar_host::TaskKind;
 use ashlar_types::{
-    Abandon, Applied, BucketId, Caller, Command, CommandReply, Content, Generation, Interval,
-    KeyPoint, Outcome, RangeId, RangeOp, Refusal, bug, decode, encode,
+    Abandon, Applied, ApplyVersions, BucketId, Caller, Command, CommandReply, Content, Generation,
+    Interval, KeyPoint, Outcome, RangeId, RangeOp, Refusal, RefusalClass, bug, decode, encode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const BUCKET_AGREEMENTS_MAX: u32 = 4;
 
 /// The right to one command that names what an [`crate::ObjectWriter`] wrote: it holds the session and the seq. Dropped
 /// unused, what was written is abandoned.
-#[must_use = "what was written is abandoned unless a command is executed with its ticket"]
+#[must_use = "written data is discarded unless a command is executed with its ticket"]
 pub struct Ticket(Option<Claim>);
 
 /// A seq, and the extents for whose end this client answers.
@@ -100,7 +100,7 @@ impl Claim {
             metrics::counter!("ashlar_client_abandoned_total").increment(1);
             let (session, seq) = (self.seq.session.id, self.seq.seq);
             if let Err(failure) = self.send_abandon().await {
-                tracing::warn!(%session, seq, %failure, "what was abandoned is left to the audit");
+                tracing::warn!(%session, seq, %failure, "cannot discard unused extents; the audit will remove them");
             }
         };
         let _abandoning = tasks.spawn(TaskKind::Background("abandon"), Box::pin(abandoning));
@@ -136,34 +136,15 @@ impl Claim {
                     seq.session.fence();
                     return Err(Failure::Refused(refusal));
                 }
-                Refusal::Forgotten
-                | Refusal::ForeignExtent
-                | Refusal::BucketEpoch { .. }
-                | Refusal::NoRoom { .. } => {
-                    return Err(Failure::Refused(refusal));
+                _ => {
+                    return match refusal.class() {
+                        // The result of the command itself, which has dealt with its extents.
+                        RefusalClass::Final | RefusalClass::Abandoned => Ok(()),
+                        RefusalClass::Retryable
+                        | RefusalClass::Indeterminate
+                        | RefusalClass::Foreign => Err(Failure::Refused(refusal)),
+                    };
                 }
-                // what the command itself came to: it has dealt with what it named
-                Refusal::ConditionFailed
-                | Refusal::NoSuchKey
-                | Refusal::NoSuchUpload
-                | Refusal::PartsChanged
-                | Refusal::ObjectChanged
-                | Refusal::BucketFenced
-                | Refusal::BucketNotEmpty
-                | Refusal::Unsupported
-                | Refusal::NotMissing
-                | Refusal::ExtentChanged
-                | Refusal::TooFewLeft
-                | Refusal::SessionLives
-                | Refusal::ExtentNamed
-                | Refusal::Splitting
-                | Refusal::NotPrepared
-                | Refusal::BadSplitPoint
-                | Refusal::MembersChanging
-                | Refusal::StaleStep
-                | Refusal::RangeInUse(_)
-                | Refusal::NotNeighbours
-                | Refusal::Abandoned => return Ok(()),
             }
         }
     }
@@ -270,7 +251,7 @@ impl Inner {
         if attempt.pause(self, Duration::ZERO).await {
             return Ok(());
         }
-        Err(attempt.give_up("no range admits to holding the key".to_owned()))
+        Err(attempt.give_up("no metadata range accepts the key".to_owned()))
     }
 }
 
@@ -283,6 +264,10 @@ impl Client {
         at: &KeyPoint,
         op: RangeOp,
     ) -> Result<Applied, Failure> {
+        let needed = ApplyVersions { ranges: op.apply_version(), ..ApplyVersions::FIRST };
+        if !ApplyVersions::METADATA_ONLY.include(&needed) {
+            Box::pin(self.0.await_versions(needed)).await?;
+        }
         let mut claim = match ticket.and_then(|mut ticket| ticket.0.take()) {
             Some(claim) => claim,
             None => Claim {
@@ -333,7 +318,7 @@ impl Client {
                 }
                 // the log does not know this one: an earlier send may still arrive, and write again what was deleted since (C6)
                 Outcome::Applied(_) if reply.index == 0 && attempt.maybe_received => {
-                    let why = "the same was done before, and may be done once more";
+                    let why = "an identical request was applied earlier, and this one may also be applied";
                     return Err(attempt.give_up(why.to_owned()));
                 }
                 Outcome::Applied(_) => return Ok(reply),
@@ -361,7 +346,8 @@ impl Client {
                 }
                 // this refusal is not remembered by the range: an earlier send may still arrive, and be applied (C7)
                 Refusal::BucketEpoch { .. } if agreements == BUCKET_AGREEMENTS_MAX => {
-                    return Err(attempt.give_up("the bucket changes again and again".to_owned()));
+                    return Err(attempt
+                        .give_up("the bucket changed repeatedly during the request".to_owned()));
                 }
                 Refusal::BucketEpoch { known } => {
                     agreements += 1;
@@ -389,30 +375,16 @@ impl Client {
                     }
                 }
                 Refusal::OutsideRange => inner.follow_range(sent, &mut attempt).await?,
-                Refusal::ConditionFailed
-                | Refusal::NoSuchKey
-                | Refusal::NoSuchUpload
-                | Refusal::PartsChanged
-                | Refusal::ObjectChanged
-                | Refusal::BucketFenced
-                | Refusal::BucketNotEmpty
-                | Refusal::ForeignExtent
-                | Refusal::Abandoned
-                | Refusal::NotMissing
-                | Refusal::ExtentChanged
-                | Refusal::TooFewLeft
-                | Refusal::SessionLives
-                | Refusal::ExtentNamed
-                | Refusal::Splitting
-                | Refusal::NotPrepared
-                | Refusal::BadSplitPoint
-                | Refusal::MembersChanging
-                | Refusal::StaleStep
-                | Refusal::RangeInUse(_)
-                | Refusal::NotNeighbours
-                | Refusal::Unsupported => {
-                    let outcome = Outcome::Refused(refusal);
-                    return Ok(CommandReply { index: reply.index, outcome });
+                _ => {
+                    return match refusal.class() {
+                        RefusalClass::Final | RefusalClass::Abandoned | RefusalClass::Foreign => {
+                            let outcome = Outcome::Refused(refusal);
+                            Ok(CommandReply { index: reply.index, outcome })
+                        }
+                        RefusalClass::Retryable | RefusalClass::Indeterminate => {
+                            Err(attempt.give_up(refusal.to_string()))
+                        }
+                    };
                 }
             }
         }

@@ -4,12 +4,15 @@
 //! while enough others do. Each slot has a queue of two cells, so the slowest live home sets the pace and memory stays
 //! bounded.
 //!
+//! If stalled disks leave a readable extent but no quorum, as any one does with RS(2+1), the first attempt is abandoned just as
+//! early, provided that another group can do without them.
+//!
 //! Where fewer than `acks_min` slots are left, the extent has failed (D1). That is noticed behind a stripe, when all
 //! slots that are left have it: there the extent can be sealed, shorter than it was announced.
 
 use crate::inner::Inner;
 use crate::pool::PooledBuffer;
-use crate::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, whole};
+use crate::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append, whole};
 use crate::stripe;
 use ashlar_erasure::{Codec, Geometry};
 use ashlar_host::Monotonic;
@@ -23,6 +26,7 @@ use futures::future::{AbortHandle, BoxFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
@@ -43,6 +47,8 @@ const LOOKS_MIN: u32 = 6;
 pub(crate) struct ExtentFailed {
     id: ExtentId,
     pub(crate) group: PgId,
+    /// The disks that the next attempt should avoid, if this one was abandoned because they stalled.
+    pub(crate) avoid: BTreeSet<DiskId>,
     acked: usize,
     needed: usize,
     why: String,
@@ -76,6 +82,10 @@ pub(crate) struct ExtentWriter {
     looked: Monotonic,
     /// For how long enough homes have been seen to move.
     others_moved: Duration,
+    /// Whether the write may move to another group instead of waiting for a quorum.
+    may_reroute: bool,
+    /// See [`ExtentFailed::avoid`].
+    avoid: BTreeSet<DiskId>,
 }
 
 /// Which slot, and what its home said.
@@ -124,13 +134,14 @@ impl SlotWriter {
 }
 
 impl ExtentWriter {
-    /// Opens a stream to each live home of `group`.
+    /// Opens a stream to each live home of `group` that is not in `avoided`.
     pub(crate) fn new(
         inner: Arc<Inner>,
         group: PlacementGroup,
         id: ExtentId,
         bucket: BucketId,
         length: u64,
+        avoided: &BTreeSet<DiskId>,
     ) -> Self {
         let geometry = Geometry::for_extent(group.profile, length);
         let now = inner.host.clock.now();
@@ -149,20 +160,28 @@ impl ExtentWriter {
             last_error: None,
             looked: now,
             others_moved: Duration::ZERO,
+            may_reroute: false,
+            avoid: BTreeSet::new(),
             group,
             inner,
         };
-        writer.open_slots();
+        writer.open_slots(avoided);
         writer
     }
 
-    fn open_slots(&mut self) {
+    pub(crate) fn allow_rerouting(&mut self) {
+        self.may_reroute = true;
+    }
+
+    fn open_slots(&mut self, avoided: &BTreeSet<DiskId>) {
         let (map, shard_bytes) = (self.inner.map.load_full(), self.geometry.shard_bytes());
         for slot in self.group.profile.slots() {
             let disk = self.group.written(slot);
             let writable =
                 disk.filter(|&disk| self.inner.health.is_writable(&map, disk, shard_bytes));
-            let home = writable.and_then(|disk| Home::of(&map, disk));
+            let home = writable
+                .filter(|disk| !avoided.contains(disk))
+                .and_then(|disk| Home::of(&map, disk));
             let progress = Progress::new(self.inner.host.clock.clone(), self.room.clone());
             let mut writer = SlotWriter {
                 state: SlotState::Missing,
@@ -213,7 +232,8 @@ impl ExtentWriter {
         // A slow client takes seconds to fill a stripe, and nobody looks at answers meanwhile: a handshake would be late.
         let inner = self.inner.clone();
         let sending = async move {
-            let broken_off = |_| Err(ShardError::Broken("sending was broken off".to_owned()));
+            let broken_off =
+                |_| Err(ShardError::Broken("the shard upload was cancelled".to_owned()));
             inner.aside("shard", sending).await.unwrap_or_else(broken_off)
         };
         writer.abort = Some(self.await_answer(slot, sending));
@@ -228,8 +248,7 @@ impl ExtentWriter {
         let (sending, abort) = futures::future::abortable(sending);
         let index = usize::from(slot.0);
         let answer = sending.map(move |end| {
-            let stalled =
-                || Err(ShardError::Broken("it made no progress while others did".to_owned()));
+            let stalled = || Err(ShardError::Broken("the shard upload stalled".to_owned()));
             (index, end.unwrap_or_else(|_| stalled()))
         });
         self.answers.push(answer.boxed());
@@ -245,6 +264,11 @@ impl ExtentWriter {
     pub(crate) fn left(&self) -> u64 {
         let done = self.stripe * self.geometry.stripe_bytes() + self.filled as u64;
         self.geometry.length().saturating_sub(done)
+    }
+
+    /// The extent's id, if no data node has been contacted for it yet.
+    pub(crate) fn id_if_unsent(&self) -> Option<ExtentId> {
+        (self.stripe == 0).then_some(self.id)
     }
 
     /// Whether its group has a newer epoch by now, or is gone.
@@ -317,11 +341,21 @@ impl ExtentWriter {
         let cells = stripe::cells(&self.codec, buffer, content, cell);
         self.stripe += 1;
         self.filled = 0;
+        self.checksum(&cells);
         if self.geometry.stripes() == 1 {
             self.send_whole(&cells);
             self.take_answers();
         } else {
             self.send_cells(cells).await;
+        }
+    }
+
+    /// Adds a stripe to the checksums of the shards. Copies share one computation.
+    fn checksum(&mut self, cells: &[Bytes]) {
+        let mut shared = None;
+        for (slot, cell) in self.slots.iter_mut().zip(cells) {
+            slot.crc = shared.unwrap_or_else(|| crc_append(slot.crc, cell));
+            shared = (self.group.profile.data == 1).then_some(slot.crc);
         }
     }
 
@@ -339,7 +373,7 @@ impl ExtentWriter {
                 self.slots[index].state = SlotState::Missing;
                 continue;
             };
-            let crc = crc32c::crc32c(cell);
+            let crc = self.slots[index].crc;
             let path = ShardPath { disk: home.disk, extent: self.id, slot };
             let (inner, cell) = (self.inner.clone(), cell.clone());
             let sending = async move {
@@ -358,7 +392,6 @@ impl ExtentWriter {
             };
             let abort = self.await_answer(slot, sending);
             let slot = &mut self.slots[index];
-            slot.crc = crc;
             slot.end();
             slot.abort = Some(abort);
             slot.progress.moved();
@@ -369,9 +402,7 @@ impl ExtentWriter {
     async fn send_cells(&mut self, cells: Vec<Bytes>) {
         let mut waiting: Vec<(usize, Bytes)> = Vec::with_capacity(cells.len());
         for (index, cell) in cells.into_iter().enumerate() {
-            let slot = &mut self.slots[index];
-            if slot.state == SlotState::Open {
-                slot.crc = crc32c::crc32c_append(slot.crc, &cell);
+            if self.slots[index].state == SlotState::Open {
                 waiting.push((index, cell));
             }
         }
@@ -455,7 +486,8 @@ impl ExtentWriter {
         let acked = match answer {
             Ok(crc) if slot.end.get() == Some(&crc) => true,
             Ok(_) => {
-                self.last_error = Some("a home received other bytes than were sent".to_owned());
+                self.last_error =
+                    Some("the data node reported a different shard checksum".to_owned());
                 false
             }
             Err(error) => {
@@ -483,10 +515,12 @@ impl ExtentWriter {
     }
 
     fn failed(&self) -> ExtentFailed {
-        let why = self.last_error.clone().unwrap_or_else(|| "too few homes live".to_owned());
+        let why =
+            self.last_error.clone().unwrap_or_else(|| "too few disks are writable".to_owned());
         ExtentFailed {
             id: self.id,
             group: self.group.id,
+            avoid: self.avoid.clone(),
             acked: self.acked(),
             needed: self.needed(),
             why,
@@ -497,7 +531,11 @@ impl ExtentWriter {
     /// too few move, it may be this node that is slow, or all of them have too much to do: then only those whose nodes answer
     /// no pings, or that have not moved for very long.
     fn give_up_stalled(&mut self, suspects: &[usize]) {
-        let (usual, verb) = (self.patience(), self.inner.config.patience);
+        // The percentiles are costly, and matter only once a slot has waited for the minimum.
+        let minimum = self.inner.config.stall_after_min;
+        let may_stall = suspects.iter().any(|&index| self.idle(index) > minimum);
+        let usual = if may_stall { self.patience() } else { minimum };
+        let verb = self.inner.config.patience;
         // one that had its bad moments, and then acknowledges nothing, is never seen to be faster
         let (patience, very_long) = (usual.min(verb), usual.max(verb));
         let is_stalled = |&index: &usize| {
@@ -507,7 +545,10 @@ impl ExtentWriter {
         // what can no longer be named has only to be readable
         let hopeful = self.hopeful();
         let enough = if hopeful >= self.needed() { self.needed() } else { self.readable() };
-        self.look(hopeful - stalled.len() >= enough, patience / LOOKS_MIN);
+        let moving = hopeful - stalled.len();
+        let may_reroute = self.may_reroute && (self.readable()..enough).contains(&moving);
+        let avoid = may_reroute.then(|| self.avoidable(&stalled)).flatten();
+        self.look(moving >= enough || avoid.is_some(), patience / LOOKS_MIN);
         let map = self.inner.map.load_full();
         let is_down = |index: usize| {
             let disk = self.slots[index].disk;
@@ -521,6 +562,27 @@ impl ExtentWriter {
         };
         let hopeless: Vec<usize> = stalled.iter().copied().filter(is_hopeless).collect();
         hopeless.into_iter().for_each(|index| self.give_up(index));
+        if let Some(avoid) = avoid.filter(|_| self.hopeful() < self.needed()) {
+            self.avoid = avoid;
+        }
+    }
+
+    /// The disks to avoid because of the `stalled` slots, if another group can do without them. A silent node looks like a hung
+    /// disk, so whole nodes are avoided where possible.
+    fn avoidable(&self, stalled: &[usize]) -> Option<BTreeSet<DiskId>> {
+        let map = self.inner.map.load();
+        let is_suspect = |&index: &usize| {
+            stalled.contains(&index) || self.slots[index].state == SlotState::Missing
+        };
+        let suspects = (0..self.slots.len()).filter(is_suspect);
+        let disks: BTreeSet<DiskId> = suspects.filter_map(|index| self.slots[index].disk).collect();
+        let nodes: BTreeSet<_> =
+            disks.iter().filter_map(|disk| Some(map.disks.get(disk)?.node)).collect();
+        let on_nodes = map.disks.values().filter(|disk| nodes.contains(&disk.node));
+        let (extent, tried) = ((self.bucket, self.length()), BTreeSet::from([self.group.id]));
+        [on_nodes.map(|disk| disk.id).collect(), disks]
+            .into_iter()
+            .find(|avoid| self.inner.group_without(self.id, extent, &tried, avoid).is_some())
     }
 
     fn idle(&self, index: usize) -> Duration {
@@ -542,7 +604,7 @@ impl ExtentWriter {
 
     fn give_up(&mut self, index: usize) {
         metrics::counter!("ashlar_client_stalled_slots_total").increment(1);
-        tracing::warn!(extent = %self.id, slot = index, "a stalled home was given up");
+        tracing::warn!(extent = %self.id, slot = index, "cancelled a shard write to a stalled disk");
         let slot = &mut self.slots[index];
         if let Some(disk) = slot.disk {
             self.inner.health.write_given_up(disk, slot.progress.idle());
@@ -552,7 +614,7 @@ impl ExtentWriter {
         }
         slot.cells = None;
         slot.state = SlotState::Missing;
-        self.last_error.get_or_insert_with(|| "a home makes no progress".to_owned());
+        self.last_error.get_or_insert_with(|| "a disk has stalled".to_owned());
     }
 
     /// Four times what the slowest of the homes usually takes: a disk that is busy for all is no stall. It is not measured by

@@ -19,23 +19,23 @@ pub enum Failure {
     #[error("the bucket exists")]
     BucketExists(Box<Bucket>),
     /// Surely not applied: try again later (503).
-    #[error("unavailable, and surely not applied: {reason}")]
+    #[error("the cluster is unavailable and the request was not applied: {reason}")]
     Unavailable {
         /// What was in the way.
         reason: String,
     },
     /// It was sent, and no answer came before the deadline: it happened once or not at all (504).
-    #[error("the outcome is not known: {reason}")]
+    #[error("the request may or may not have been applied: {reason}")]
     Unknown {
         /// What was in the way.
         reason: String,
     },
     /// No open placement group has room, or the metadata has none (507).
-    #[error("no disk has room for this write")]
+    #[error("not enough free disk space for this write; delete objects or add disks")]
     NoSpace,
     /// Fewer than k shards of an extent can be read.
     #[error(
-        "extent {} of {} cannot be read: only {readable} of the {} shards that are needed answer",
+        "extent {} of {} cannot be read: only {readable} of the {} required shards are available; check `ashlar disk ls`",
         extent.id, extent.pg, extent.profile.data
     )]
     Lost {
@@ -45,7 +45,7 @@ pub enum Failure {
         readable: u8,
     },
     /// What was read is not what was written: nothing wrong was handed out.
-    #[error("extent {} does not have the checksum that its record names", extent.id)]
+    #[error("extent {} is corrupt: its checksum does not match the metadata", extent.id)]
     Corrupt {
         /// The extent.
         extent: Box<Extent>,
@@ -54,7 +54,7 @@ pub enum Failure {
     #[error("the length of the content must be known before it is written")]
     LengthRequired,
     /// The content was longer or shorter than was said: nothing was stored.
-    #[error("the content was announced with {announced} bytes, {found} came")]
+    #[error("expected {announced} bytes of content, received {found}")]
     LengthDiffers {
         /// What was said.
         announced: u64,
@@ -63,7 +63,7 @@ pub enum Failure {
     },
     /// A peer answered what this binary cannot read. Where the effect of a command is in doubt, it is
     /// [`Failure::Unknown`] instead.
-    #[error("a peer's answer cannot be read: {detail}")]
+    #[error("invalid response from another node: {detail}")]
     Protocol {
         /// What was wrong.
         detail: String,
@@ -85,7 +85,7 @@ impl Failure {
 
     /// An answer of another kind than the question has.
     pub(crate) fn other_answer(asked: &str) -> Self {
-        Self::protocol(format!("{asked} was answered by something else"))
+        Self::protocol(format!("unexpected response type for {asked}"))
     }
 
     /// Whether it may have been applied.

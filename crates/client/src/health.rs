@@ -6,26 +6,24 @@
 
 use crate::Client;
 use crate::inner::Inner;
+use crate::samples::Samples;
 use ashlar_host::Monotonic;
 use ashlar_types::{ClusterMap, DiskId, Epoch, Node, NodeId, PgId, Role};
 use ashlar_wire::Class;
 use ashlar_wire::proto::data_client::DataClient;
 use ashlar_wire::proto::{PingReply, PingRequest};
+use crossbeam_utils::sync::ShardedLock;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 /// So many pings in a row must fail: a single late one may be our own slowness.
 const PINGS_LOST_MAX: u32 = 2;
 /// A ping that takes longer counts as lost.
 const PING_PATIENCE: Duration = Duration::from_secs(1);
-/// Durations that are kept of each disk.
-const SAMPLES: usize = 128;
-/// Fewer samples say nothing about a percentile.
-const SAMPLES_MIN: usize = 16;
 /// A disk is slow when its reads, or its writes, take so many times what is usual, and this much longer.
 const SLOW_TIMES: u32 = 3;
 const SLOW_BY: Duration = Duration::from_millis(20);
@@ -44,9 +42,9 @@ const AROUND_SHARD_BYTES: u64 = 16 << 10;
 /// A full disk of which its node does not say that it has got room is tried again after so long.
 const FULL_FOR: Duration = Duration::from_secs(10);
 
-/// Beliefs.
+/// Beliefs. Requests take only the shared lock, which is sharded by thread.
 #[derive(Debug, Default)]
-pub(crate) struct Health(Mutex<Beliefs>);
+pub(crate) struct Health(ShardedLock<Beliefs>);
 
 /// Hedges that may still be made, so that they stay a small share of the reads.
 #[derive(Debug)]
@@ -167,42 +165,6 @@ struct Full {
     since: Option<(Monotonic, u64)>,
 }
 
-/// The last durations of something, in microseconds.
-#[derive(Debug, Default)]
-struct Samples {
-    ring: Vec<u32>,
-    next: usize,
-}
-
-impl Samples {
-    fn add(&mut self, took: Duration) {
-        let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
-        if self.ring.len() < SAMPLES {
-            self.ring.push(micros);
-        } else {
-            self.ring[self.next % SAMPLES] = micros;
-        }
-        self.next += 1;
-    }
-
-    fn are_enough(&self) -> bool {
-        self.ring.len() >= SAMPLES_MIN
-    }
-
-    fn percentile(&self, percent: usize) -> Option<Duration> {
-        if self.are_enough() { self.percentile_of_few(percent) } else { None }
-    }
-
-    /// The same, however few there are.
-    fn percentile_of_few(&self, percent: usize) -> Option<Duration> {
-        let last = self.ring.len().checked_sub(1)?;
-        let mut sorted = self.ring.clone();
-        let at = (sorted.len() * percent / 100).min(last);
-        let (_, value, _) = sorted.select_nth_unstable(at);
-        Some(Duration::from_micros(u64::from(*value)))
-    }
-}
-
 impl WritePace {
     /// How long its writes take. Of a slow disk nothing new is learned: what still comes to it are long extents, and these take
     /// longer everywhere. When its time is over it is one like any other, of which nothing is known.
@@ -272,8 +234,12 @@ impl DiskBelief {
 }
 
 impl Health {
-    fn with<T>(&self, look: impl FnOnce(&mut Beliefs) -> T) -> T {
-        look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, look: impl FnOnce(&Beliefs) -> T) -> T {
+        look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Beliefs) -> T) -> T {
+        change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Whether a shard on `disk` may be asked for.
@@ -345,12 +311,12 @@ impl Health {
 
     /// No connection to the node could be made: nothing is tried there until a ping is answered.
     pub(crate) fn refused(&self, node: NodeId) {
-        self.with(|beliefs| beliefs.nodes.entry(node).or_default().refused = true);
+        self.update(|beliefs| beliefs.nodes.entry(node).or_default().refused = true);
     }
 
     /// The disk has refused a shard of this length for want of room: it gets none that is as long until it has got some.
     pub(crate) fn filled(&self, disk: DiskId, shard_bytes: u64) {
-        self.with(|beliefs| {
+        self.update(|beliefs| {
             let disk = beliefs.disks.entry(disk).or_default();
             if !disk.refuses(shard_bytes) {
                 disk.full = Some(Full { from_bytes: shard_bytes, since: None });
@@ -360,16 +326,22 @@ impl Health {
 
     /// The disk takes no writes, until a ping says otherwise.
     pub(crate) fn unwritable(&self, disk: DiskId) {
-        self.with(|beliefs| beliefs.disks.entry(disk).or_default().unwritable = true);
+        self.update(|beliefs| beliefs.disks.entry(disk).or_default().unwritable = true);
+    }
+
+    /// Adds samples to a disk. Only the first call for a disk takes the exclusive lock.
+    fn sample(&self, disk: DiskId, add: impl Fn(&DiskBelief)) {
+        if self.with(|beliefs| beliefs.disks.get(&disk).map(&add)).is_none() {
+            self.update(|beliefs| add(beliefs.disks.entry(disk).or_default()));
+        }
     }
 
     pub(crate) fn read_took(&self, disk: DiskId, took: Duration) {
-        self.with(|beliefs| beliefs.disks.entry(disk).or_default().reads.add(took));
+        self.sample(disk, |disk| disk.reads.add(took));
     }
 
     pub(crate) fn write_took(&self, disk: DiskId, took: Duration) {
-        self.with(|beliefs| {
-            let disk = beliefs.disks.entry(disk).or_default();
+        self.sample(disk, |disk| {
             disk.writes.add(took);
             disk.write_pace.latest.add(took);
         });
@@ -377,7 +349,7 @@ impl Health {
 
     /// A shard was not acknowledged for so long, and is not waited for any more.
     pub(crate) fn write_given_up(&self, disk: DiskId, waited: Duration) {
-        self.with(|beliefs| {
+        self.update(|beliefs| {
             beliefs.disks.entry(disk).or_default().write_pace.latest.add(waited);
         });
     }
@@ -399,7 +371,7 @@ impl Health {
 
     /// Whether a read that does without a slow disk may ask it too. Then it is counted.
     pub(crate) fn may_probe(&self, disk: DiskId) -> bool {
-        self.with(|beliefs| {
+        self.update(|beliefs| {
             let disk = beliefs.disks.entry(disk).or_default();
             let may = disk.probes_left > 0;
             disk.probes_left = disk.probes_left.saturating_sub(1);
@@ -411,13 +383,13 @@ impl Health {
     fn forget_lost(&self, map: &ClusterMap) {
         let is_lost =
             |disk: &DiskId| map.disks.get(disk).is_some_and(|known| !known.state.is_read());
-        self.with(|beliefs| beliefs.disks.retain(|disk, _| !is_lost(disk)));
+        self.update(|beliefs| beliefs.disks.retain(|disk, _| !is_lost(disk)));
     }
 
     /// Compares the disks with each other. Those that are slow count as well: else the next ones would be slow compared with
     /// the rest, and so on. So it is never more than half of them.
     fn compare_reads(&self) {
-        self.with(|beliefs| {
+        self.update(|beliefs| {
             let mut all: Vec<Duration> =
                 beliefs.disks.values_mut().filter_map(DiskBelief::look_at_reads).collect();
             all.sort_unstable();
@@ -438,12 +410,12 @@ impl Health {
 
     /// Who leaves the write set, and who is in it again.
     fn compare_writes(&self, now: Monotonic) {
-        let (before, slow) = self.with(|beliefs| {
+        let (before, slow) = self.update(|beliefs| {
             let slow = Arc::new(beliefs.find_slow_homes(now));
             (std::mem::replace(&mut beliefs.slow_homes, slow.clone()), slow)
         });
         for disk in slow.difference(&before) {
-            tracing::warn!(%disk, "writes to a disk take long: new extents go around it");
+            tracing::warn!(%disk, "disk writes are slow; new extents avoid this disk");
         }
         let count = u32::try_from(slow.len()).unwrap_or(u32::MAX);
         metrics::gauge!("ashlar_client_slow_homes").set(f64::from(count));
@@ -484,7 +456,7 @@ impl Health {
     }
 
     fn pinged(&self, node: NodeId, answer: Option<PingReply>, now: Monotonic) {
-        self.with(|beliefs| {
+        self.update(|beliefs| {
             let was_up = beliefs.is_up(node);
             let belief = beliefs.nodes.entry(node).or_default();
             let Some(answer) = answer else {
@@ -658,6 +630,7 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::samples::{SAMPLES, SAMPLES_MIN};
     use ashlar_types::{Disk, DiskState};
     use ashlar_wire::proto::DiskStatus;
 
@@ -1025,7 +998,7 @@ mod tests {
 
     #[test]
     fn percentiles_need_samples_and_forget_old_ones() {
-        let mut samples = Samples::default();
+        let samples = Samples::default();
         samples.add(Duration::from_secs(9));
         assert_eq!(samples.percentile(99), None);
         for _ in 0..SAMPLES {

@@ -6,6 +6,8 @@ use crate::directory::Directory;
 use crate::health::{Health, Hedges};
 use crate::open_reads::OpenReads;
 use crate::pool::Pool;
+use crate::probes::Probes;
+use crate::query_limit::QueryLimit;
 use crate::quotas::Askers;
 use crate::session::Session;
 use crate::silence::Silence;
@@ -19,9 +21,9 @@ use ashlar_types::{
 };
 use ashlar_wire::Dialer;
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
@@ -37,6 +39,8 @@ const IDLE_BYTES_MAX: u64 = 256 << 20;
 const CONNECTION_BYTES: u64 = 64 << 10;
 /// Between two looks at sessions that may be ended.
 const TIDY_EVERY: Duration = Duration::from_secs(10);
+/// How long writes wait for the replacement of an aged session before they go on using it.
+const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 
 /// What all handles of a client share.
 pub(crate) struct Inner {
@@ -46,6 +50,8 @@ pub(crate) struct Inner {
     pub(crate) map: ArcSwap<ClusterMap>,
     /// The rings of that map.
     pub(crate) chooser: ArcSwap<Chooser>,
+    /// The profile of small extents in `map`. Finding it visits every placement group.
+    pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
     pub(crate) directory: Directory,
     /// When the directory was last read: held while it is being read, so that one reads for all.
     pub(crate) directory_refreshed: AsyncMutex<Option<Monotonic>>,
@@ -54,12 +60,19 @@ pub(crate) struct Inner {
     pub(crate) buckets: BucketCache,
     pub(crate) askers: Askers,
     pub(crate) health: Health,
+    pub(crate) queries: QueryLimit,
     pub(crate) silence: Silence,
+    pub(crate) probes: Arc<Probes>,
+    /// A call to the root has timed out, and it has answered no read since. Requests then avoid it where they can.
+    pub(crate) root_is_down: AtomicBool,
     pub(crate) hedges: Hedges,
     pub(crate) pool: Arc<Pool>,
     pub(crate) reads: Arc<OpenReads>,
     /// Whether the root applies by a version that knows profiles of buckets: never back.
     has_bucket_profiles: AtomicBool,
+    /// A lower bound on the apply versions that the cluster uses.
+    pub(crate) versions_seen: Mutex<ApplyVersions>,
+    pub(crate) majority_clock_ms: AtomicU64,
     map_wanted: Notify,
     map_epoch: watch::Sender<u64>,
     session: AsyncMutex<Option<Arc<Session>>>,
@@ -71,6 +84,8 @@ pub(crate) struct Inner {
     overtaken: Arc<Semaphore>,
     /// What goes to each disk although no client waits for it.
     turns: Turns<DiskId>,
+    /// The highest journal revision known to have reached every node.
+    pub(crate) acknowledged: tokio::sync::Mutex<u64>,
 }
 
 impl Inner {
@@ -82,6 +97,7 @@ impl Inner {
         let memory_pages = memory_pages - overtaken_pages;
         Arc::new(Self {
             map: ArcSwap::default(),
+            small_profile: ArcSwap::default(),
             chooser: ArcSwap::from_pointee(Chooser::new(&ClusterMap::default())),
             directory: Directory::default(),
             directory_refreshed: AsyncMutex::default(),
@@ -89,11 +105,17 @@ impl Inner {
             buckets: BucketCache::default(),
             askers: Askers::default(),
             health: Health::default(),
+            queries: QueryLimit::default(),
             silence: Silence::default(),
+            probes: Arc::default(),
+            root_is_down: AtomicBool::new(false),
             hedges: Hedges::default(),
             pool: Pool::new(config.memory_bytes.min(IDLE_BYTES_MAX)),
             reads: Arc::default(),
             has_bucket_profiles: AtomicBool::new(false),
+            acknowledged: tokio::sync::Mutex::default(),
+            versions_seen: Mutex::new(ApplyVersions::FIRST),
+            majority_clock_ms: AtomicU64::new(0),
             map_wanted: Notify::new(),
             map_epoch: watch::Sender::new(0),
             session: AsyncMutex::default(),
@@ -110,20 +132,26 @@ impl Inner {
 
     /// Starts what runs in the background: it ends with the node, or with the last handle.
     pub(crate) fn start(self: &Arc<Self>) {
-        let spawn = |name, work: BoxFuture<'static, ()>| {
-            let stopped = self.host.shutdown.requested();
-            let until_stopped = async move {
-                tokio::select! {
-                    biased;
-                    () = stopped => {}
-                    () = work => {}
-                }
-            };
-            drop(self.host.tasks.spawn(TaskKind::Background(name), Box::pin(until_stopped)));
+        self.spawn("cluster map", keep_map(Arc::downgrade(self)));
+        self.spawn("disk pings", crate::health::keep_pinging(Arc::downgrade(self)));
+        self.spawn("session ends", keep_tidy(Arc::downgrade(self)));
+    }
+
+    /// Runs `work` in the background until it ends or the node stops.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let (stopped, work) = (self.host.shutdown.requested(), Box::pin(work));
+        let until_stopped = async move {
+            tokio::select! {
+                biased;
+                () = stopped => {}
+                () = work => {}
+            }
         };
-        spawn("cluster map", Box::pin(keep_map(Arc::downgrade(self))));
-        spawn("disk pings", Box::pin(crate::health::keep_pinging(Arc::downgrade(self))));
-        spawn("session ends", Box::pin(keep_tidy(Arc::downgrade(self))));
+        drop(self.host.tasks.spawn(TaskKind::Background(name), Box::pin(until_stopped)));
     }
 
     /// Does `work` by a task of its own, as long as somebody waits for what it makes, however seldom he looks.
@@ -157,7 +185,14 @@ impl Inner {
     }
 
     pub(crate) async fn send_root(&self, command: &RootCommand) -> Result<RootOutcome, Failure> {
-        let mut attempt = Attempt::new(self);
+        self.command_root(command, Attempt::new(self)).await
+    }
+
+    async fn command_root(
+        &self,
+        command: &RootCommand,
+        mut attempt: Attempt,
+    ) -> Result<RootOutcome, Failure> {
         let body = Bytes::from(encode(command));
         let mut answered = self.call(Target::Root, Verb::Execute, body, &mut attempt).await;
         if attempt.maybe_received
@@ -186,10 +221,13 @@ impl Inner {
     ) -> Result<RootAnswer, Failure> {
         let body = Bytes::from(encode(query));
         let answered = self.call(Target::Root, Verb::Query, body, attempt).await;
+        self.root_is_down.store(answered.is_err(), Ordering::Relaxed);
         let answered =
             answered.map_err(|unanswered| Failure::unavailable(unanswered.to_string()))?;
         match decode::<RootAnswer>(&answered.body)? {
-            RootAnswer::NotBootstrapped => Err(Failure::unavailable("there is no cluster yet")),
+            RootAnswer::NotBootstrapped => {
+                Err(Failure::unavailable("the cluster is not bootstrapped yet"))
+            }
             answer => Ok(answer),
         }
     }
@@ -257,7 +295,7 @@ impl Inner {
     pub(crate) async fn apply_versions(&self) -> Result<ApplyVersions, Failure> {
         match self.root_query(RootQuery::ApplyVersions).await? {
             RootAnswer::ApplyVersions(versions) => Ok(versions),
-            _ => Err(Failure::other_answer("a question for the versions of apply")),
+            _ => Err(Failure::other_answer("the state machine versions")),
         }
     }
 
@@ -266,6 +304,7 @@ impl Inner {
         if map.epoch > self.map.load().epoch {
             let epoch = map.epoch.0;
             self.chooser.store(Arc::new(self.chooser.load().follow(&map)));
+            self.small_profile.store(Arc::new(crate::choose::small_profile(&map)));
             self.map.store(map);
             metrics::gauge!("ashlar_client_map_epoch").set(epoch_as_gauge(epoch));
             self.map_epoch.send_replace(epoch);
@@ -274,25 +313,30 @@ impl Inner {
 
     /// The session under which new commands go, opened if there is none.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
+        let deadline = self.host.clock.now() + self.config.patience;
         // those who wait behind an opener that gets no answer wait no longer than they would for their own
         let waited = self.host.clock.timeout(self.config.patience, self.session.lock()).await;
-        let busy = |_| Failure::unavailable("no gateway session could be opened in time");
+        let busy = |_| Failure::unavailable("timed out opening a gateway session");
         let mut current = waited.map_err(busy)?;
         let now = self.host.clock.now();
-        if let Some(session) = current.as_ref() {
+        let usable = current.clone().filter(|session| !session.is_fenced());
+        if let Some(session) = &usable {
             let young = now - session.opened < self.config.session_age_max;
-            if young && !session.is_fenced() {
+            if young || self.root_is_down.load(Ordering::Relaxed) {
                 return Ok(session.clone());
             }
         }
         let (node, incarnation) = (self.config.node, self.config.incarnation);
-        let opened = self.root(RootOp::OpenSession { node, incarnation }).await;
-        let session = match opened {
+        let command = self.root_command(RootOp::OpenSession { node, incarnation });
+        let mut attempt = Attempt::new(self);
+        attempt.deadline = if usable.is_some() { now + RENEWAL_WAIT } else { deadline };
+        let session = match self.command_root(&command, attempt).await {
             Ok(RootOutcome::Session(id)) => Session::new(id, now),
             Ok(_) => return Err(Failure::other_answer("opening a session")),
             // an aged session is as good as before: it is only not as short as it might be
-            Err(_) if current.as_ref().is_some_and(|session| !session.is_fenced()) => {
-                return current.clone().ok_or_else(|| Failure::unavailable("no gateway session"));
+            Err(_) if usable.as_ref().is_some_and(|session| !session.is_fenced()) => {
+                self.root_is_down.store(true, Ordering::Relaxed);
+                return usable.ok_or_else(|| Failure::unavailable("no gateway session"));
             }
             // a session that was opened without our knowing it is never used: its end is the root's business
             Err(Failure::Unknown { reason }) => return Err(Failure::unavailable(reason)),
@@ -300,7 +344,7 @@ impl Inner {
         };
         tracing::info!(session = %session.id, "a gateway session was opened");
         if let Some(old) = current.replace(session.clone()) {
-            self.retired.lock().unwrap_or_else(PoisonError::into_inner).push(old);
+            self.retired.lock().push(old);
         }
         Ok(session)
     }
@@ -308,7 +352,7 @@ impl Inner {
     /// The sessions under which commands go, or may still go, and whether one is being opened.
     pub(crate) fn sessions_in_use(&self) -> (Vec<SessionId>, bool) {
         let current = self.session.try_lock();
-        let retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let retired = self.retired.lock();
         let mut sessions: Vec<SessionId> = retired.iter().map(|old| old.id).collect();
         match &current {
             Ok(current) => sessions.extend(current.as_ref().map(|session| session.id)),
@@ -320,20 +364,24 @@ impl Inner {
 
     /// An aged session that nobody uses is kept no longer: what was written under it can be audited.
     fn retire_idle(&self) {
+        if self.root_is_down.load(Ordering::Relaxed) {
+            // It could not be replaced.
+            return;
+        }
         let Ok(mut current) = self.session.try_lock() else { return };
         let now = self.host.clock.now();
         let idle = current.take_if(|session| {
             now - session.opened >= self.config.session_age_max && Arc::strong_count(session) == 1
         });
         if let Some(old) = idle {
-            self.retired.lock().unwrap_or_else(PoisonError::into_inner).push(old);
+            self.retired.lock().push(old);
         }
     }
 
     /// Ends retired sessions that nothing refers to any more.
     async fn end_retired(&self) {
         let unused: Vec<Arc<Session>> = {
-            let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut retired = self.retired.lock();
             let (unused, used) = retired.drain(..).partition(|old| Arc::strong_count(old) == 1);
             *retired = used;
             unused
@@ -351,8 +399,11 @@ impl Inner {
         let pages = u32::try_from(pages).unwrap_or(u32::MAX).min(self.memory_pages);
         let waiting = self.memory.clone().acquire_many_owned(pages);
         let permit = self.host.clock.timeout(self.config.patience, waiting).await;
-        let permit =
-            permit.map_err(|_| Failure::unavailable("all memory for streams is in use"))?;
+        let permit = permit.map_err(|_| {
+            Failure::unavailable(
+                "all memory for streams is in use; retry later or raise s3.memory_bytes",
+            )
+        })?;
         Ok(permit.expect("the semaphore is never closed"))
     }
 

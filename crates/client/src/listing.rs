@@ -7,8 +7,9 @@
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::{
-    BucketId, Epoch, KeyPoint, ListEntry, ListObjects, ListVersions, Page, RangeAnswer,
-    RangeDescriptor, RangeQuery, UploadEntry, UploadId, VersionEntry, bug, common_prefix,
+    ApplyVersions, AttributeKind, Attributes, BucketId, Epoch, KeyPoint, ListEntry, ListObjects,
+    ListVersions, ListWith, ListedPage, ListedRows, Page, PageWith, RangeAnswer, RangeDescriptor,
+    RangeQuery, UploadEntry, UploadId, VersionEntry, bug, common_prefix,
 };
 
 /// A page of the open uploads of a bucket: what [`RangeQuery::ListUploads`] asks, over all ranges.
@@ -48,7 +49,10 @@ trait Listing {
     fn query(&self, limit: u32) -> RangeQuery;
 
     /// The entries in an answer; `None`: it answers something else.
-    fn page(answer: RangeAnswer) -> Option<Page<Self::Entry>>;
+    fn page(answer: RangeAnswer) -> Option<PageWith<Self::Entry>>;
+
+    /// The bucket epoch and the rows for a [`ListWith`] query.
+    fn rows(&self) -> (Epoch, ListedRows);
 
     /// It goes on behind this entry.
     fn go_on_behind(&mut self, last: &Self::Entry);
@@ -73,8 +77,16 @@ impl Listing for ListObjects {
         RangeQuery::List(Self { limit, ..self.clone() })
     }
 
-    fn page(answer: RangeAnswer) -> Option<Page<ListEntry>> {
-        if let RangeAnswer::Page(page) = answer { Some(page) } else { None }
+    fn page(answer: RangeAnswer) -> Option<PageWith<ListEntry>> {
+        match answer {
+            RangeAnswer::Page(page) => Some(page.with_empty_attributes()),
+            RangeAnswer::Listed(ListedPage::Objects(page)) => Some(page),
+            _ => None,
+        }
+    }
+
+    fn rows(&self) -> (Epoch, ListedRows) {
+        (self.bucket_epoch, ListedRows::Objects)
     }
 
     fn go_on_behind(&mut self, last: &ListEntry) {
@@ -102,8 +114,16 @@ impl Listing for ListVersions {
         RangeQuery::ListVersions(Self { limit, ..self.clone() })
     }
 
-    fn page(answer: RangeAnswer) -> Option<Page<VersionEntry>> {
-        if let RangeAnswer::Versions(page) = answer { Some(page) } else { None }
+    fn page(answer: RangeAnswer) -> Option<PageWith<VersionEntry>> {
+        match answer {
+            RangeAnswer::Versions(page) => Some(page.with_empty_attributes()),
+            RangeAnswer::Listed(ListedPage::Versions(page)) => Some(page),
+            _ => None,
+        }
+    }
+
+    fn rows(&self) -> (Epoch, ListedRows) {
+        (self.bucket_epoch, ListedRows::Versions(self.after_version))
     }
 
     fn go_on_behind(&mut self, last: &VersionEntry) {
@@ -144,8 +164,16 @@ impl Listing for ListUploads {
         }
     }
 
-    fn page(answer: RangeAnswer) -> Option<Page<UploadEntry>> {
-        if let RangeAnswer::Uploads(page) = answer { Some(page) } else { None }
+    fn page(answer: RangeAnswer) -> Option<PageWith<UploadEntry>> {
+        match answer {
+            RangeAnswer::Uploads(page) => Some(page.with_empty_attributes()),
+            RangeAnswer::Listed(ListedPage::Uploads(page)) => Some(page),
+            _ => None,
+        }
+    }
+
+    fn rows(&self) -> (Epoch, ListedRows) {
+        (self.bucket_epoch, ListedRows::Uploads(self.after_upload))
     }
 
     fn go_on_behind(&mut self, last: &UploadEntry) {
@@ -159,30 +187,77 @@ impl Listing for ListUploads {
 impl Client {
     /// A page of keys in byte order, over as many ranges as it takes (C4).
     pub async fn list(&self, list: ListObjects) -> Result<Page<ListEntry>, Failure> {
-        self.0.gather(list).await
+        self.0.gather(list, &[]).await.map(Page::without_attributes)
     }
 
     /// A page of versions by key, then from the newest on, over as many ranges as it takes (C9).
     pub async fn list_versions(&self, list: ListVersions) -> Result<Page<VersionEntry>, Failure> {
-        self.0.gather(list).await
+        self.0.gather(list, &[]).await.map(Page::without_attributes)
     }
 
     /// A page of open uploads by key, then by age, over as many ranges as it takes.
     pub async fn list_uploads(&self, list: ListUploads) -> Result<Page<UploadEntry>, Failure> {
-        self.0.gather(list).await
+        self.0.gather(list, &[]).await.map(Page::without_attributes)
+    }
+
+    /// [`Client::list`], with each entry's attributes of these kinds.
+    pub async fn list_with(
+        &self,
+        list: ListObjects,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Failure> {
+        self.0.gather(list, &self.0.kinds_in_use(kinds).await?).await
+    }
+
+    /// [`Client::list_versions`], with each entry's attributes of these kinds.
+    pub async fn list_versions_with(
+        &self,
+        list: ListVersions,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Failure> {
+        self.0.gather(list, &self.0.kinds_in_use(kinds).await?).await
+    }
+
+    /// [`Client::list_uploads`], with each entry's attributes of these kinds.
+    pub async fn list_uploads_with(
+        &self,
+        list: ListUploads,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Failure> {
+        self.0.gather(list, &self.0.kinds_in_use(kinds).await?).await
     }
 }
 
 impl Inner {
+    /// Omits the kinds that await an upgrade: no object has them, and old nodes cannot decode them.
+    async fn kinds_in_use(&self, kinds: &[AttributeKind]) -> Result<Vec<AttributeKind>, Failure> {
+        let mut kinds = kinds.to_vec();
+        while let Some(ranges) = kinds.iter().map(|kind| kind.apply_version()).max()
+            && !self.uses_versions(ApplyVersions { ranges, ..ApplyVersions::FIRST }).await?
+        {
+            kinds.retain(|kind| kind.apply_version() < ranges);
+        }
+        Ok(kinds)
+    }
+
     /// Asks one range after the other until the page is full, or no range is left.
-    async fn gather<L: Listing>(&self, mut list: L) -> Result<Page<L::Entry>, Failure> {
+    async fn gather<L: Listing>(
+        &self,
+        mut list: L,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<L::Entry>, Failure> {
         let mut at = least_left(&list);
-        let mut entries: Vec<L::Entry> = Vec::new();
+        let mut entries: Vec<(L::Entry, Attributes)> = Vec::new();
         loop {
             let room =
                 list.limit().saturating_sub(u32::try_from(entries.len()).unwrap_or(u32::MAX));
             // when the page is full, one more tells whether it is the last one
-            let (answer, range) = self.query(&at, list.query(room.max(1))).await?;
+            let (answer, range) = match self.query(&at, query(&list, room.max(1), kinds)).await {
+                Err(_) if !entries.is_empty() && bug!("list-ends-at-a-silent-range") => {
+                    return Ok(Page { entries, more: false });
+                }
+                answered => answered?,
+            };
             let page = L::page(answer).ok_or_else(|| Failure::other_answer("a page of a list"))?;
             if room == 0 && !page.entries.is_empty() {
                 return Ok(Page { entries, more: true });
@@ -191,7 +266,7 @@ impl Inner {
             if page.more {
                 return Ok(Page { entries, more: true });
             }
-            if let Some(last) = entries.last() {
+            if let Some((last, _)) = entries.last() {
                 list.go_on_behind(last);
             }
             let next = next_start(&list, &range).filter(|_| !bug!("list-ends-with-its-range"));
@@ -201,6 +276,18 @@ impl Inner {
             at = next;
         }
     }
+}
+
+/// The query for one range, in the form that earlier releases support if `kinds` is empty.
+fn query(list: &impl Listing, limit: u32, kinds: &[AttributeKind]) -> RangeQuery {
+    if kinds.is_empty() {
+        return list.query(limit);
+    }
+    let ((bucket, prefix, after), (bucket_epoch, rows)) = (list.place(), list.rows());
+    let (prefix, after) = (prefix.to_vec(), after.to_vec());
+    let delimiter = list.delimiter().map(<[u8]>::to_vec);
+    let keys = ListObjects { bucket, bucket_epoch, prefix, delimiter, after, limit };
+    RangeQuery::ListWith(Box::new(ListWith { keys, rows, kinds: kinds.to_vec() }))
 }
 
 /// Before it nothing is left of the list. What lies under a common prefix that was given is passed over, however many ranges that

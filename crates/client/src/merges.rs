@@ -12,7 +12,7 @@ impl Client {
     pub async fn merge_state(&self, at: &KeyPoint) -> Result<MergeState, Failure> {
         match self.query(at, RangeQuery::MergeState).await? {
             RangeAnswer::MergeState(state) => Ok(*state),
-            _ => Err(Failure::other_answer("a question for the merges of a range")),
+            _ => Err(Failure::other_answer("the merges of a range")),
         }
     }
 
@@ -20,7 +20,7 @@ impl Client {
     pub async fn estate_of(&self, range: RangeId) -> Result<Option<Box<Estate>>, Failure> {
         match self.root_query(RootQuery::Estate(range)).await? {
             RootAnswer::Estate(estate) => Ok(estate),
-            _ => Err(Failure::other_answer("what a range has left")),
+            _ => Err(Failure::other_answer("the merge state of a range")),
         }
     }
 
@@ -50,7 +50,7 @@ impl Client {
         if let Applied::Ended(estate) = applied
             && let Err(failure) = self.root(RootOp::EndRange(estate)).await
         {
-            tracing::debug!(range = %id, %failure, "the root does not know yet that the range has ended");
+            tracing::debug!(range = %id, %failure, "the root range has not recorded the merge yet");
         }
         Ok(())
     }

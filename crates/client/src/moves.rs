@@ -139,7 +139,7 @@ impl Client {
     pub async fn elsewhere(&self, step: SlotMove, slot_bytes: u64) -> Result<DiskId, String> {
         let used = self.apply_versions().await.map_err(|failure| failure.to_string())?;
         if used.root < TURNED_MOVES_APPLY_VERSION {
-            return Err("not all nodes have a release that knows how".to_owned());
+            return Err("some nodes do not support this operation; upgrade all nodes".to_owned());
         }
         let (health, map) = (&self.0.health, self.map());
         let is_home = |disk| map.groups.get(&step.group).is_some_and(|g| g.homes.contains(&disk));
@@ -148,7 +148,9 @@ impl Client {
             self.takes_moves(disk) && (is_home(disk) || !health.lacks_room(disk, slot_bytes))
         };
         let place = ashlar_placement::elsewhere(&map, step.group, step.slot, &takes);
-        place.ok_or_else(|| "no disk takes it, has room, and may have it".to_owned())
+        place.ok_or_else(|| {
+            "no writable disk has enough free space and meets the placement rules".to_owned()
+        })
     }
 
     /// Stores a shard on a disk, whether or not that is a place of its slot. Clients of that disk go first, unless some wait for
@@ -188,9 +190,11 @@ impl Client {
         let storing = Box::pin(self.0.put_shard(&home, path, facts, crc_follows, body.boxed()));
         let both = async { futures::try_join!(sending, storing) };
         let ended = clock.timeout(HAND_PATIENCE, both).await;
-        match ended.map_err(|late| ShardError::Broken(format!("no answer: {late}")))?? {
+        match ended.map_err(|late| ShardError::Broken(format!("no response: {late}")))?? {
             ((), found) if found == crc => Ok(()),
-            _ => Err(ShardError::Broken("other bytes have come than were sent".to_owned())),
+            _ => Err(ShardError::Broken(
+                "the data node reported a different shard checksum".to_owned(),
+            )),
         }
     }
 
@@ -206,7 +210,7 @@ impl Client {
                 Err(failure) if matches!(failure, Failure::Root(_)) => return Err(failure),
                 Err(failure) if !is_sent && !failure.is_unknown() => return Err(failure),
                 Err(failure) => {
-                    tracing::debug!(group = %step.group, %failure, "whether a slot goes elsewhere is not known yet");
+                    tracing::debug!(group = %step.group, %failure, "cannot confirm the new destination of a slot; retrying");
                     is_sent = true;
                 }
             }

@@ -6,8 +6,9 @@
 
 use crate::Failure;
 use ashlar_host::Monotonic;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A read that is open longer is cut, so that a collector need not wait for one for ever.
@@ -43,8 +44,8 @@ pub struct OpenRead {
 }
 
 impl OpenReads {
-    fn numbers(&self) -> std::sync::MutexGuard<'_, Numbers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn numbers(&self) -> parking_lot::MutexGuard<'_, Numbers> {
+        self.0.lock()
     }
 
     pub(crate) fn open(self: &Arc<Self>, now: Monotonic) -> OpenRead {
@@ -70,7 +71,7 @@ impl OpenRead {
         }
         let hours = READ_AGE_MAX.as_secs() / 3600;
         Err(Failure::unavailable(format!(
-            "the read was open for more than {hours} hours: begin it anew"
+            "the read exceeded the limit of {hours} hours; restart the download"
         )))
     }
 }

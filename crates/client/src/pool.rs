@@ -3,8 +3,9 @@
 //! A buffer becomes `Bytes` without a copy; when the last slice of those is dropped, it returns to the pool.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Buffers smaller than this are not worth keeping.
 const KEPT_BYTES_MIN: usize = 64 * 1024;
@@ -37,7 +38,7 @@ impl Pool {
     }
 
     fn take_idle(&self, length: usize) -> Option<Vec<u8>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         // the last ones are warm; a buffer of twice the size would be wasted
         let fits = |buffer: &Vec<u8>| (length..=length * 2).contains(&buffer.capacity());
         let found = idle.buffers.iter().rposition(fits)?;
@@ -47,7 +48,7 @@ impl Pool {
     }
 
     fn give_back(&self, buffer: Vec<u8>) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let room = self.kept_bytes_max.saturating_sub(idle.bytes);
         if (KEPT_BYTES_MIN..=room).contains(&buffer.capacity()) {
             idle.bytes += buffer.capacity();
@@ -109,7 +110,7 @@ mod tests {
         drop(bytes);
         assert_ne!(pool.take(KEPT_BYTES_MIN).as_ptr(), address, "a slice still holds it");
         drop(slice);
-        assert_eq!(pool.idle.lock().unwrap().buffers.len(), 2);
+        assert_eq!(pool.idle.lock().buffers.len(), 2);
     }
 
     #[test]
@@ -117,6 +118,6 @@ mod tests {
         let pool = Pool::new(KEPT_BYTES_MIN as u64);
         let (one, two) = (pool.take(KEPT_BYTES_MIN), pool.take(KEPT_BYTES_MIN));
         drop((one, two));
-        assert_eq!(pool.idle.lock().unwrap().buffers.len(), 1);
+        assert_eq!(pool.idle.lock().buffers.len(), 1);
     }
 }

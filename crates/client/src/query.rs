@@ -26,7 +26,12 @@ impl Inner {
             let body = Bytes::from(encode(&query));
             let answered = self.call(Target::At(at), Verb::Query, body, &mut attempt).await;
             if answered.is_err()
-                && matches!(query, RangeQuery::Object { .. } | RangeQuery::Version { .. })
+                && matches!(
+                    query,
+                    RangeQuery::Object { .. }
+                        | RangeQuery::ObjectSpan { .. }
+                        | RangeQuery::Version { .. }
+                )
                 && bug!("unanswered-is-no-such-key")
             {
                 return Err(Failure::Query(QueryRefusal::NoSuchKey));
@@ -68,9 +73,11 @@ impl Client {
 fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
     match query {
         RangeQuery::Object { bucket_epoch, .. }
+        | RangeQuery::ObjectSpan { bucket_epoch, .. }
         | RangeQuery::Version { bucket_epoch, .. }
         | RangeQuery::ListUploads { bucket_epoch, .. } => *bucket_epoch = epoch,
         RangeQuery::List(list) => list.bucket_epoch = epoch,
+        RangeQuery::ListWith(list) => list.keys.bucket_epoch = epoch,
         RangeQuery::ListVersions(list) => list.bucket_epoch = epoch,
         RangeQuery::Pieces { .. }
         | RangeQuery::VersionPieces { .. }
@@ -82,6 +89,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::Share { .. }
         | RangeQuery::SplitState
         | RangeQuery::Middle
+        | RangeQuery::StorageClasses(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => {}
     }

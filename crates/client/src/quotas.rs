@@ -12,8 +12,9 @@ use ashlar_types::{
     QUOTAS, RangeAnswer, RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootOutcome, RootQuery,
     RootRefusal, SliceChange, SliceStep,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -38,7 +39,7 @@ struct Asked {
 
 impl Askers {
     fn of(&self, bucket: BucketId) -> Arc<AsyncMutex<Asked>> {
-        let mut askers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut askers = self.0.lock();
         if askers.len() >= REMEMBERED_MAX {
             askers.clear();
         }
@@ -87,7 +88,7 @@ impl Inner {
             }
             Ok(found)
         };
-        let late = |_| Failure::unavailable("no room of the bucket's quota was granted in time");
+        let late = |_| Failure::unavailable("timed out reserving space in the bucket quota");
         self.host.clock.timeout(self.config.patience, asking).await.map_err(late)?
     }
 
@@ -298,7 +299,9 @@ impl Client {
                 match self.0.root(set).await {
                     Ok(RootOutcome::Quota(quota)) => {
                         let half = |failure| {
-                            Failure::unknown(format!("not every range knows it yet: {failure}"))
+                            Failure::unknown(format!(
+                                "the change has not reached every metadata range yet: {failure}"
+                            ))
                         };
                         return self.0.settle(quota).await.map_err(half);
                     }
@@ -308,7 +311,7 @@ impl Client {
                 }
             }
         };
-        let late = |_| Failure::unknown("not every range has answered in time");
+        let late = |_| Failure::unknown("timed out waiting for a metadata range");
         self.0.host.clock.timeout(SET_PATIENCE, setting).await.map_err(late)?
     }
 }

@@ -5,12 +5,12 @@
 
 use crate::inner::Inner;
 use crate::open_reads::OpenRead;
-use crate::shard::Frames;
+use crate::shard::{Frames, joined};
 use crate::{Client, Failure};
 use ashlar_types::{Extent, KeyPoint, ObjectId, Piece, RangeAnswer, RangeQuery, VersionName};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use futures::stream::BoxStream;
+use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +19,17 @@ use std::sync::Arc;
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Windows that are fetched at once: with the one that is being sent, 3 MiB.
 const WINDOWS_AHEAD: usize = 3;
+/// The largest frame of a read with [`ReadAhead::Bytes`].
+pub const SMALL_FRAME_BYTES: usize = 16 << 10;
+
+/// How much an [`ObjectReader`] may buffer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadAhead {
+    /// About 3 MiB, fetched concurrently and never copied.
+    Full,
+    /// One window of at most this size. It is copied into small frames, so that it pins no large network buffer.
+    Bytes(u64),
+}
 
 /// A part of the content that is fetched at once.
 #[derive(Debug, Clone)]
@@ -28,6 +39,7 @@ enum Window {
 }
 
 /// What came of a window.
+#[derive(Default)]
 struct Part {
     frames: Frames,
     extent: Option<(Arc<Extent>, u64, u64)>,
@@ -68,39 +80,135 @@ impl Client {
     ) -> impl Stream<Item = Result<Bytes, Failure>> + Send + 'static {
         let inner = self.0.clone();
         let memory = WINDOW_BYTES.saturating_mul(WINDOWS_AHEAD as u64).min(to.saturating_sub(from));
+        let reader = self.object_reader(read, content, pieces, from, to);
         let reading = async move {
             let permit = inner.reserve(memory).await?;
-            let clock = inner.host.clock.clone();
-            let plan =
-                Plan { inner: inner.clone(), content, pieces: pieces.into(), next: from, to };
-            let parts = plan
-                .windows()
-                .enumerate()
-                .map(move |(place, window)| {
-                    if place == 0 {
-                        // the client has nothing yet, so it waits for this one
-                        fetch(inner.clone(), window).left_future()
-                    } else {
-                        fetch_aside(&inner, window).right_future()
-                    }
-                })
-                .buffered(WINDOWS_AHEAD);
-            let mut whole = WholeExtent::default();
-            let checked = parts.map(move |part| {
-                // both are held until the stream ends
-                let _memory = &permit;
-                read.check_age(clock.now())?;
-                part.and_then(|part| whole.check(part))
-            });
-            let frames = |part: Frames| futures::stream::iter(part.into_iter().map(Ok));
-            Ok::<_, Failure>(checked.map_ok(frames).try_flatten())
+            let next = |(mut reader, permit): (ObjectReader, _)| async move {
+                Ok(reader.next(ReadAhead::Full).await?.map(|bytes| (bytes, (reader, permit))))
+            };
+            Ok::<_, Failure>(futures::stream::try_unfold((reader, permit), next))
         };
         futures::stream::once(reading).try_flatten().fuse()
     }
+
+    /// Like [`Client::reader`], but the caller chooses the read-ahead and accounts for its memory.
+    pub fn object_reader(
+        &self,
+        read: OpenRead,
+        content: ContentName,
+        pieces: Vec<Piece>,
+        from: u64,
+        to: u64,
+    ) -> ObjectReader {
+        ObjectReader {
+            read,
+            plan: Plan { inner: self.0.clone(), content, pieces: pieces.into(), next: from, to },
+            position: from,
+            fetches: VecDeque::new(),
+            current: Part::default(),
+            returned: 0,
+            checked: WholeExtent::default(),
+            checked_before: WholeExtent::default(),
+        }
+    }
 }
 
-async fn fetch(inner: Arc<Inner>, window: Result<Window, Failure>) -> Result<Part, Failure> {
-    match window? {
+/// Reads a range of an object with adjustable read-ahead.
+pub struct ObjectReader {
+    read: OpenRead,
+    plan: Plan,
+    /// The offset of the next byte to return.
+    position: u64,
+    fetches: VecDeque<BoxFuture<'static, Result<Part, Failure>>>,
+    current: Part,
+    /// The number of frames of `current` that were returned.
+    returned: usize,
+    /// The checksum state after and before `current`.
+    checked: WholeExtent,
+    checked_before: WholeExtent,
+}
+
+impl ObjectReader {
+    /// The next bytes, or `None` at the end. After an error or a cancelled call, the next call retries at the same position.
+    pub async fn next(&mut self, ahead: ReadAhead) -> Result<Option<Bytes>, Failure> {
+        while !self.has_buffered() {
+            if self.position >= self.plan.to {
+                return Ok(None);
+            }
+            Box::pin(self.load(ahead)).await.inspect_err(|_| self.release())?;
+        }
+        let frame = self.current.frames[self.returned].clone();
+        self.returned += 1;
+        self.position += frame.len() as u64;
+        if !self.has_buffered() {
+            self.drop_current();
+        }
+        Ok(Some(frame))
+    }
+
+    /// Whether [`ObjectReader::next`] can return bytes without fetching.
+    pub fn has_buffered(&self) -> bool {
+        self.returned < self.current.frames.len()
+    }
+
+    /// Drops all buffered data. It is fetched again when it is needed.
+    pub fn release(&mut self) {
+        // The checksum must cover the bytes that are returned, not those that were dropped.
+        self.checked = self.checked_before;
+        if let Some((_, from, _)) = self.current.extent {
+            self.checked.update(from, self.current.frames.range(..self.returned));
+        }
+        self.drop_current();
+        self.fetches.clear();
+        self.plan.next = self.position;
+    }
+
+    fn drop_current(&mut self) {
+        (self.current, self.returned, self.checked_before) = (Part::default(), 0, self.checked);
+    }
+
+    async fn load(&mut self, ahead: ReadAhead) -> Result<(), Failure> {
+        let inner = self.plan.inner.clone();
+        let (windows, bytes_max) = match ahead {
+            ReadAhead::Full => (WINDOWS_AHEAD, u64::MAX),
+            ReadAhead::Bytes(bytes) => (1, bytes.max(1)),
+        };
+        self.plan.forget_before(self.position);
+        while self.fetches.len() < windows && self.plan.next < self.plan.to {
+            let is_first = self.fetches.is_empty();
+            match self.plan.next_window(bytes_max).await {
+                Ok(window) if is_first => {
+                    self.fetches.push_back(fetch(inner.clone(), window).boxed());
+                }
+                Ok(window) => self.fetches.push_back(fetch_aside(&inner, window).boxed()),
+                Err(failure) => {
+                    self.fetches.push_back(std::future::ready(Err(failure)).boxed());
+                    break;
+                }
+            }
+        }
+        let part = self.fetches.front_mut().expect("unreturned bytes are being fetched").await;
+        self.fetches.pop_front();
+        self.read.check_age(inner.host.clock.now())?;
+        let mut part = part?;
+        self.checked.check(&part)?;
+        if ahead != ReadAhead::Full {
+            let bytes = joined(&part.frames);
+            part.frames = bytes.chunks(SMALL_FRAME_BYTES).map(Bytes::copy_from_slice).collect();
+        }
+        self.current = part;
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for ObjectReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ObjectReader").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+async fn fetch(inner: Arc<Inner>, window: Window) -> Result<Part, Failure> {
+    match window {
         Window::Inline(bytes) => Ok(Part { frames: Frames::from([bytes]), extent: None }),
         Window::Stored { extent, from, to } => {
             let frames = inner.read_window(&extent, from, to).await?;
@@ -113,10 +221,10 @@ async fn fetch(inner: Arc<Inner>, window: Result<Window, Failure>) -> Result<Par
 /// would seem to have taken that time, and others would be asked instead of them.
 fn fetch_aside(
     inner: &Arc<Inner>,
-    window: Result<Window, Failure>,
+    window: Window,
 ) -> impl Future<Output = Result<Part, Failure>> + use<> {
     let part = inner.aside("window", fetch(inner.clone(), window));
-    let broken_off = |_| Err(Failure::unavailable("reading was broken off"));
+    let broken_off = |_| Err(Failure::unavailable("the read was cancelled"));
     part.map(move |part| part.unwrap_or_else(broken_off))
 }
 
@@ -130,28 +238,21 @@ struct Plan {
 }
 
 impl Plan {
-    fn windows(self) -> BoxStream<'static, Result<Window, Failure>> {
-        let step = |mut plan: Self| async move {
-            let window = plan.next_window().await?;
-            Ok::<_, Failure>(window.map(|window| (window, plan)))
-        };
-        futures::stream::try_unfold(self, step).boxed()
+    fn forget_before(&mut self, position: u64) {
+        while self.pieces.front().is_some_and(|piece| piece_end(piece) <= position) {
+            self.pieces.pop_front();
+        }
     }
 
-    async fn next_window(&mut self) -> Result<Option<Window>, Failure> {
-        while self.next < self.to {
-            let Some(piece) = self.pieces.front() else {
-                self.ask_for_more().await?;
+    async fn next_window(&mut self, bytes_max: u64) -> Result<Window, Failure> {
+        loop {
+            let Some(piece) = self.pieces.iter().find(|piece| piece_end(piece) > self.next) else {
+                Box::pin(self.ask_for_more()).await?;
                 continue;
             };
-            let start = piece.offset();
-            let end = start.saturating_add(piece.length());
-            if end <= self.next {
-                self.pieces.pop_front();
-                continue;
-            }
+            let (start, end) = (piece.offset(), piece_end(piece));
             if start > self.next {
-                return Err(Failure::protocol("the pieces of the object leave a gap"));
+                return Err(Failure::protocol("the object's extent list has a gap"));
             }
             let end = end.min(self.to);
             let window = match piece {
@@ -164,14 +265,15 @@ impl Plan {
                 Piece::Extent { extent, .. } => {
                     let extent = Arc::new(extent.clone());
                     let from = self.next - start;
-                    let to = window_end(&extent, from).min(end - start);
+                    // Aligned windows touch the fewest checksum blocks.
+                    let aligned = (from / bytes_max + 1).saturating_mul(bytes_max);
+                    let to = window_end(&extent, from).min(aligned).min(end - start);
                     self.next = start + to;
                     Window::Stored { extent, from, to }
                 }
             };
-            return Ok(Some(window));
+            return Ok(window);
         }
-        Ok(None)
     }
 
     async fn ask_for_more(&mut self) -> Result<(), Failure> {
@@ -179,16 +281,20 @@ impl Plan {
         let query = self.content.pieces(from, to);
         let (answer, _) = self.inner.query(&self.content.at, query).await?;
         match answer {
-            RangeAnswer::Pieces(pieces) if !pieces.is_empty() => {
-                self.pieces = pieces.into();
+            RangeAnswer::Pieces(pieces) if pieces.iter().any(|piece| piece_end(piece) > from) => {
+                self.pieces.extend(pieces);
                 Ok(())
             }
             RangeAnswer::Pieces(_) => {
-                Err(Failure::protocol("the object has fewer pieces than bytes"))
+                Err(Failure::protocol("the object's extent list is shorter than the object"))
             }
-            _ => Err(Failure::other_answer("a question for pieces")),
+            _ => Err(Failure::other_answer("an extent list")),
         }
     }
+}
+
+fn piece_end(piece: &Piece) -> u64 {
+    piece.offset().saturating_add(piece.length())
 }
 
 /// Windows end where stripes end, so that no cell is asked for twice. Cells that cannot be are refused when they are read.
@@ -199,32 +305,34 @@ fn window_end(extent: &Extent, from: u64) -> u64 {
 }
 
 /// Follows an extent that is read from its first byte on.
-#[derive(Default)]
+#[derive(Default, Clone, Copy)]
 struct WholeExtent {
     digest: Option<Digest>,
     next: u64,
 }
 
 impl WholeExtent {
-    fn check(&mut self, part: Part) -> Result<Frames, Failure> {
-        let Some((extent, from, to)) = part.extent else {
-            return Ok(part.frames);
-        };
+    fn update<'a>(&mut self, from: u64, frames: impl Iterator<Item = &'a Bytes>) {
         if from == 0 {
             (self.digest, self.next) = (Some(Digest::new(CrcAlgorithm::Crc64Nvme)), 0);
         } else if from != self.next {
             self.digest = None;
         }
-        let Some(digest) = &mut self.digest else {
-            return Ok(part.frames);
-        };
-        part.frames.iter().for_each(|frame| digest.update(frame));
-        self.next = to;
-        if to == extent.length && digest.finalize() != extent.crc64 {
-            metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
-            tracing::error!(extent = %extent.id, "an extent does not have the checksum of its record");
-            return Err(Failure::Corrupt { extent: Box::new(Extent::clone(&extent)) });
+        let Some(digest) = &mut self.digest else { return };
+        for frame in frames {
+            digest.update(frame);
+            self.next += frame.len() as u64;
         }
-        Ok(part.frames)
+    }
+
+    fn check(&mut self, part: &Part) -> Result<(), Failure> {
+        let Some((extent, from, to)) = &part.extent else { return Ok(()) };
+        self.update(*from, part.frames.iter());
+        if *to == extent.length && self.digest.is_some_and(|crc| crc.finalize() != extent.crc64) {
+            metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
+            tracing::error!(extent = %extent.id, "extent checksum does not match the metadata");
+            return Err(Failure::Corrupt { extent: Box::new(Extent::clone(extent)) });
+        }
+        Ok(())
     }
 }

@@ -88,7 +88,7 @@ impl Client {
         let stored = sent.into_iter().zip(stored).filter_map(|((slot, crc), stored)| match stored {
             Ok(found) if found == crc => Some(slot),
             Ok(_) => {
-                tracing::warn!(extent = %extent.id, slot = slot.0, "a home received other bytes than were sent");
+                tracing::warn!(extent = %extent.id, slot = slot.0, "the data node reported a different shard checksum");
                 None
             }
             Err(error) => {
@@ -151,7 +151,7 @@ fn open(
             match inner.host.clock.timeout(patience, &mut storing).await {
                 Ok(stored) => return stored,
                 Err(late) if coming.upgrade().is_none() && progress.idle() >= patience => {
-                    return Err(ShardError::Broken(format!("no answer: {late}")));
+                    return Err(ShardError::Broken(format!("no response: {late}")));
                 }
                 // the content is still being read
                 Err(_) => {}
@@ -201,7 +201,7 @@ impl Inner {
         }
         if digest.finalize() != extent.crc64 {
             metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
-            tracing::error!(extent = %extent.id, "an extent does not have the checksum of its record");
+            tracing::error!(extent = %extent.id, "extent checksum does not match the metadata");
             return Err(Failure::Corrupt { extent: Box::new(extent.clone()) });
         }
         let ended = columns.into_iter().map(|column| {
@@ -222,13 +222,13 @@ impl Inner {
         if join_all(feeding).await.contains(&true) {
             Ok(())
         } else {
-            Err(Failure::unavailable("no home takes the missing shards"))
+            Err(Failure::unavailable("no assigned disk can store the missing shards"))
         }
     }
 
     /// Whether its home still takes it. One that hangs is given up, and the others get theirs.
     async fn feed_one(&self, column: &mut Column, cell: &Bytes) -> bool {
-        column.crc = crc32c::crc32c_append(column.crc, cell);
+        column.crc = crate::shard::crc_append(column.crc, cell);
         let Some(cells) = &column.cells else { return false };
         let sent = self.host.clock.timeout(self.config.patience, cells.send(cell.clone())).await;
         if sent.is_err() {

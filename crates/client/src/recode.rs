@@ -5,16 +5,56 @@
 //! and the checksum of the record. Then one command puts it into the extent's place, or is refused because that has
 //! been overwritten, deleted or repaired meanwhile; then the copy is garbage (D4, C1).
 
-use crate::choose::profiles;
 use crate::{Client, Failure};
-use ashlar_types::{BucketId, Extent, ExtentOwner, Profile, RangeOp, Recode, Refusal};
+use ashlar_types::{
+    BucketId, Extent, ExtentOwner, HeldContent, InventoryEntry, Profile, RangeAnswer, RangeOp,
+    RangeQuery, Recode, Refusal,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Client {
     /// The code that new content of a bucket and of this length gets while all homes live; `None`: there are no groups yet.
     pub fn wanted_profile(&self, bucket: BucketId, length: u64) -> Option<Profile> {
-        profiles(&self.0.map.load(), bucket, length).first().copied()
+        self.0.profiles(&self.0.map.load(), bucket, length).first().copied()
+    }
+
+    /// The objects and parts of an inventory page that have extents, each with the ID to pass to
+    /// [`Client::wanted_profile`]: its storage class if that has a profile, otherwise its bucket.
+    pub async fn with_profile_ids(
+        &self,
+        entries: Vec<InventoryEntry>,
+    ) -> Result<Vec<(HeldContent, BucketId)>, Failure> {
+        let contents = entries.into_iter().filter_map(|entry| match entry {
+            InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => {
+                let bucket = content.owner.at().bucket;
+                (!content.extents.is_empty()).then_some((content, bucket))
+            }
+            // The parts of a composite object are also listed individually.
+            InventoryEntry::Composite { .. } | InventoryEntry::Garbage(_) => None,
+        });
+        let mut contents: Vec<(HeldContent, BucketId)> = contents.collect();
+        let map = self.map();
+        // A class can only be mapped once every node supports the query.
+        if !map.profiles.keys().any(|id| id.is_class()) {
+            return Ok(contents);
+        }
+        let mut done = 0;
+        // One query suffices unless the range has split since the page was read.
+        while let Some((first, _)) = contents.get(done) {
+            let owners = contents[done..].iter().map(|(held, _)| held.owner.clone()).collect();
+            let answer = self.query(first.owner.at(), RangeQuery::StorageClasses(owners)).await?;
+            let classes = match answer {
+                RangeAnswer::StorageClasses(classes) if !classes.is_empty() => classes,
+                _ => return Err(Failure::other_answer("storage classes")),
+            };
+            for ((_, id), class) in contents[done..].iter_mut().zip(&classes) {
+                let mapped = BucketId::of_class(class).filter(|id| map.profiles.contains_key(id));
+                *id = mapped.unwrap_or(*id);
+            }
+            done += classes.len();
+        }
+        Ok(contents)
     }
 
     /// Waits until buckets have other profiles than these, or for `patience`. Whether they have.

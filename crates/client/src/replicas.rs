@@ -17,6 +17,9 @@ use tonic::Code;
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 /// Longer than a leader waits for its heir.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a node may take to leave the ranges that are no longer assigned to it.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+const LEAVE_POLL: Duration = Duration::from_millis(200);
 
 impl Client {
     /// Where the replicas of all ranges are, and which of them move, as the root has it now.
@@ -39,7 +42,7 @@ impl Client {
             }
             _ => None,
         };
-        directory.ok_or_else(|| Failure::other_answer("where the replicas are"))
+        directory.ok_or_else(|| Failure::other_answer("the replica directory"))
     }
 
     /// A replica begins to move, decided from these voters. The range's leader sees to it.
@@ -49,6 +52,27 @@ impl Client {
         step: ReplicaMove,
     ) -> Result<(), Failure> {
         self.root(RootOp::BeginReplicaMove { voters, step }).await.map(|_| ())
+    }
+
+    /// Waits until `node` votes in no range that the directory assigns to others. A range can
+    /// complete a move just as the root cancels it, and then needs the target until it has moved back.
+    pub async fn await_no_unlisted_voter(&self, node: NodeId) -> Result<(), Failure> {
+        let map = self.map_now().await?;
+        let Some(member) = map.nodes.get(&node) else { return Ok(()) };
+        let (clock, began) = (&self.0.host.clock, self.0.host.clock.now());
+        loop {
+            let ranges = self.replicas_now().await?.ranges;
+            let Some(status) = self.leaders_at(member).await else { return Ok(()) };
+            let unlisted = ranges.iter().filter(|one| !one.has_ended() && !one.names(node));
+            let range = unlisted.map(|one| one.range.id).find(|id| status.may_lead.contains(id));
+            let Some(range) = range else { return Ok(()) };
+            if clock.now() - began > LEAVE_TIMEOUT {
+                let reason =
+                    format!("{node} is still a voter of {range}: keep it running and try again");
+                return Err(Failure::Unavailable { reason });
+            }
+            clock.sleep(LEAVE_POLL).await;
+        }
     }
 
     /// What the metadata role of a node leads, and may lead. `None`: it does not answer.
@@ -104,13 +128,13 @@ impl Client {
     /// Has the leader of a range let another voter lead it; an error says why it did not.
     pub async fn hand_over(&self, step: LeaderStep) -> Result<(), String> {
         let address = self.map().nodes.get(&step.from).map(|node| node.address.clone());
-        let address = address.ok_or("where the leader is reached is not known")?;
+        let address = address.ok_or("the leader's address is unknown")?;
         let mut member = self.metadata_at(&address);
         let asked = member.hand_over(HandOverRequest { range: step.range.0, to: step.to.0 });
         match self.0.host.clock.timeout(HAND_OVER_PATIENCE, asked).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err("it does not answer".to_owned()),
+            Err(_) => Err("the node is not responding".to_owned()),
         }
     }
 }

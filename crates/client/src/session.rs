@@ -6,9 +6,10 @@
 
 use ashlar_host::Monotonic;
 use ashlar_types::{ExtentId, SessionId, bug};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// A session that is open.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ impl Session {
 
     /// Reserves a seq.
     pub(crate) fn open_seq(self: &Arc<Self>) -> OpenSeq {
-        let mut seqs = self.seqs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seqs = self.seqs.lock();
         let seq = seqs.next;
         seqs.next += 1;
         seqs.open.insert(seq);
@@ -51,7 +52,7 @@ impl Session {
 
     /// Every answer below has arrived.
     pub(crate) fn answered_below(&self) -> u64 {
-        let seqs = self.seqs.lock().unwrap_or_else(PoisonError::into_inner);
+        let seqs = self.seqs.lock();
         seqs.open.first().copied().unwrap_or(seqs.next)
     }
 
@@ -74,7 +75,7 @@ pub(crate) struct OpenSeq {
 
 impl Drop for OpenSeq {
     fn drop(&mut self) {
-        let mut seqs = self.session.seqs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seqs = self.session.seqs.lock();
         seqs.open.remove(&self.seq);
     }
 }

@@ -9,10 +9,12 @@ use ashlar_wire::shard::{
     parse_crc,
 };
 use ashlar_wire::{DialError, ShardBody};
+use axum::body::Body as ResponseBody;
 use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Frame, Incoming};
+use hyper::body::{Body, Frame};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
@@ -221,6 +223,7 @@ impl Inner {
         let mut request =
             request.body(body).map_err(|error| ShardError::Broken(error.to_string()))?;
         if let ShardCrc::InTrailer(progress) = crc {
+            request.extensions_mut().insert(progress.clone());
             hyper::ext::on_informational(&mut request, move |_| progress.accept());
         }
         let response = self.ask(home, request).await.inspect_err(|error| {
@@ -231,7 +234,7 @@ impl Inner {
         let crc = response.headers().get(CRC_HEADER).and_then(|value| value.to_str().ok());
         let crc = crc.and_then(|text| parse_crc(text).ok());
         drain(response).await;
-        crc.ok_or_else(|| ShardError::Broken("the answer names no checksum".to_owned()))
+        crc.ok_or_else(|| ShardError::Broken("the response has no checksum".to_owned()))
     }
 
     /// Reads the bytes `from .. to` of a shard. The node has verified them, and exactly these come back. It always ends.
@@ -257,7 +260,7 @@ impl Inner {
             // answered for so long says itself that it is none.
             let end = clock.timeout(self.config.patience, reading).await;
             return end
-                .unwrap_or_else(|late| Err(ShardError::Broken(format!("no answer: {late}"))));
+                .unwrap_or_else(|late| Err(ShardError::Broken(format!("no response: {late}"))));
         };
         if end.is_ok() {
             self.health.read_took(home.disk, clock.now() - asked);
@@ -292,7 +295,7 @@ impl Inner {
                 continue;
             };
             left = left.checked_sub(bytes.len() as u64).ok_or_else(|| {
-                ShardError::Broken("more bytes came than were asked for".to_owned())
+                ShardError::Broken("the response is longer than the requested range".to_owned())
             })?;
             frames.push_back(bytes);
         }
@@ -307,8 +310,15 @@ impl Inner {
         &self,
         home: &Home,
         request: Request<ShardBody>,
-    ) -> Result<Response<Incoming>, ShardError> {
-        let response = match self.dialer.http1(&home.address, request).await {
+    ) -> Result<Response<ResponseBody>, ShardError> {
+        let answer = match self.dialer.local(&home.address) {
+            Some(node) => Ok(Box::pin(node.shard(report_acceptance(request))).await),
+            None => {
+                let answer = self.dialer.http1(&home.address, request).await;
+                answer.map(|response| response.map(ResponseBody::new))
+            }
+        };
+        let response = match answer {
             Ok(response) => response,
             Err(DialError::Connect { source, .. }) => {
                 self.health.refused(home.node);
@@ -326,7 +336,7 @@ impl Inner {
         let status = response.status();
         drain(response).await;
         let Some(refusal) = refusal else {
-            return Err(ShardError::Broken(format!("answered by {status}")));
+            return Err(ShardError::Broken(format!("unexpected HTTP status {status}")));
         };
         match refusal {
             ShardRefusal::StaleEpoch | ShardRefusal::UnknownDisk => self.want_map(),
@@ -345,8 +355,25 @@ impl Inner {
     }
 }
 
+/// Replaces `100 Continue` for a local shard: the node has accepted it when it first reads the body.
+fn report_acceptance(mut request: Request<ShardBody>) -> Request<ShardBody> {
+    let Some(progress) = request.extensions_mut().remove::<Arc<Progress>>() else { return request };
+    let accept = move |frame| {
+        progress.accept();
+        frame
+    };
+    request.map(|body| body.map_frame(accept).boxed())
+}
+
+/// Continues a CRC-32C.
+pub(crate) fn crc_append(crc: u32, bytes: &[u8]) -> u32 {
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
+    digest.update(bytes);
+    u32::try_from(digest.finalize()).expect("a CRC-32 has 32 bits")
+}
+
 /// Reads an answer to its end, so that its connection can be used again.
-async fn drain(response: Response<Incoming>) {
+async fn drain(response: Response<ResponseBody>) {
     let mut body = response.into_body();
     while let Some(Ok(_)) = body.frame().await {}
 }

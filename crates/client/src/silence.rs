@@ -7,8 +7,8 @@
 //! in the end. Like all beliefs it is advice for choosing whom to ask, never a fact.
 
 use ashlar_host::Monotonic;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -33,12 +33,12 @@ struct Heard {
 
 impl Silence {
     fn get(&self, address: &str) -> Heard {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         nodes.get(address).copied().unwrap_or_default()
     }
 
     fn set(&self, address: &str, heard: Heard) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         match nodes.get_mut(address) {
             Some(known) => *known = heard,
             None => drop(nodes.insert(address.to_owned(), heard)),
@@ -61,7 +61,7 @@ impl Silence {
             return false;
         }
         metrics::counter!("ashlar_client_silent_nodes_total").increment(1);
-        tracing::info!(address, "a node answers no metadata calls: others are asked");
+        tracing::info!(address, "a metadata node is not responding; trying other nodes");
         let heard = Heard { silent_until: Some(now + BELIEVED_FOR), ..self.get(address) };
         self.set(address, heard);
         self.noticed.notify_waiters();

@@ -12,7 +12,7 @@ impl Client {
     pub async fn middle_of_range(&self, at: &KeyPoint) -> Result<Option<KeyPoint>, Failure> {
         match self.query(at, RangeQuery::Middle).await? {
             RangeAnswer::Middle(middle) => Ok(middle),
-            _ => Err(Failure::other_answer("a question for the middle of a range")),
+            _ => Err(Failure::other_answer("the split point of a range")),
         }
     }
 
@@ -20,7 +20,7 @@ impl Client {
     pub async fn split_state(&self, at: &KeyPoint) -> Result<SplitState, Failure> {
         match self.query(at, RangeQuery::SplitState).await? {
             RangeAnswer::SplitState(state) => Ok(state),
-            _ => Err(Failure::other_answer("a question for the splits of a range")),
+            _ => Err(Failure::other_answer("the splits of a range")),
         }
     }
 

@@ -1,15 +1,19 @@
 //! By which versions the cluster applies what is in its logs, which of them a node knows, and whether a replica of a range
 //! has what it says.
 
+use crate::call::Attempt;
+use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::{
     ApplyVersions, Epoch, Node, NodeId, NodeVersions, RangeDescriptor, RangeId, RangeOp,
-    ReplicaReport, RootAnswer, RootOp, RootQuery, Versioned, decode,
+    ReplicaReport, Role, RootAnswer, RootOp, RootQuery, Versioned, decode,
 };
 use ashlar_wire::Class;
 use ashlar_wire::proto::metadata_client::MetadataClient;
-use ashlar_wire::proto::{VerifyRequest, VersionsRequest};
+use ashlar_wire::proto::release_client::ReleaseClient;
+use ashlar_wire::proto::{MirrorRequest, VerifyRequest, VersionsRequest};
 use futures::StreamExt;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -20,8 +24,48 @@ const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 const VERIFY_PATIENCE: Duration = Duration::from_secs(600);
 /// Ranges that are told at once: a few nodes lead all of them.
 const TOLD_AT_ONCE: usize = 32;
+/// How often a command that needs a newer apply version checks for it.
+const RAISE_POLL: Duration = Duration::from_millis(250);
+
+impl Inner {
+    /// Whether the cluster uses at least these versions. Versions never decrease, so only a negative
+    /// answer needs the root.
+    pub(crate) async fn uses_versions(&self, needed: ApplyVersions) -> Result<bool, Failure> {
+        if self.versions_seen.lock().include(&needed) {
+            return Ok(true);
+        }
+        let used = self.apply_versions().await?;
+        *self.versions_seen.lock() = used;
+        Ok(used.include(&needed))
+    }
+
+    /// Holds a command back until the cluster supports it; a new cluster needs a few seconds. A leader
+    /// of an older release could not decode the command, which would make its outcome unknown.
+    pub(crate) async fn await_versions(&self, needed: ApplyVersions) -> Result<(), Failure> {
+        let mut attempt = Attempt::new(self);
+        while !self.uses_versions(needed).await? {
+            if !attempt.pause(self, RAISE_POLL).await {
+                return Err(Failure::unavailable(
+                    "this feature is enabled once every node is online with a release that supports \
+                     it: finish the upgrade, and see `ashlar meta versions`",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
 
 impl Client {
+    /// Whether the cluster was last seen to use at least these versions. Sends no request.
+    pub fn has_seen_versions(&self, needed: ApplyVersions) -> bool {
+        self.0.versions_seen.lock().include(&needed)
+    }
+
+    /// Waits briefly for the cluster to use at least these versions, and fails if it does not.
+    pub async fn await_versions(&self, needed: ApplyVersions) -> Result<(), Failure> {
+        self.0.await_versions(needed).await
+    }
+
     /// By which versions the cluster applies, as the root has it now.
     pub async fn apply_versions(&self) -> Result<ApplyVersions, Failure> {
         self.0.apply_versions().await
@@ -54,21 +98,39 @@ impl Client {
 
     /// What the binary of a node knows; an error says why it does not answer.
     pub async fn versions_of(&self, node: &Node) -> Result<NodeVersions, String> {
-        let mut member = self.metadata_at(&node.address);
-        let asked = member.versions(VersionsRequest {});
+        let is_meta = node.roles.contains(&Role::Meta);
+        let channel = self.0.dialer.channel(&node.address, Class::Metadata);
+        // Earlier releases answer only through the metadata service.
+        let asked = async {
+            if is_meta {
+                MetadataClient::new(channel).versions(VersionsRequest {}).await
+            } else {
+                ReleaseClient::new(channel).versions(VersionsRequest {}).await
+            }
+        };
         let said: NodeVersions = match self.0.host.clock.timeout(ANSWER_PATIENCE, asked).await {
             Ok(Ok(reply)) => read(&reply.into_inner().body)?,
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                if !is_meta {
+                    return Err("the node runs an older release: upgrade it".to_owned());
+                }
                 NodeVersions::of_before(node.id)
             }
             Ok(Err(status)) => return Err(why_not(&status)),
-            Err(_) => return Err("it does not answer".to_owned()),
+            Err(_) => return Err("the node does not answer".to_owned()),
         };
         // another node may have got its address
         if said.node != node.id {
-            return Err(format!("{} answers at its address", said.node));
+            return Err(format!("the node's address is now used by {}", said.node));
         }
         Ok(said)
+    }
+
+    /// Whether a node confirms that it mirrors its metadata to a second disk.
+    pub async fn has_mirror(&self, node: &Node) -> bool {
+        let mut release = ReleaseClient::new(self.0.dialer.channel(&node.address, Class::Metadata));
+        let asked = self.0.host.clock.timeout(ANSWER_PATIENCE, release.mirror(MirrorRequest {}));
+        matches!(asked.await, Ok(Ok(reply)) if reply.get_ref().active)
     }
 
     /// The clock of a node, in milliseconds since 1970; `None`: it does not say.
@@ -79,11 +141,21 @@ impl Client {
         Some(said.into_inner().clock_ms).filter(|&clock_ms| clock_ms > 0)
     }
 
+    /// Records a time that the clocks of most metadata nodes have reached.
+    pub fn note_majority_clock(&self, clock_ms: u64) {
+        self.0.majority_clock_ms.store(clock_ms, Ordering::Relaxed);
+    }
+
+    /// The time last given to [`Client::note_majority_clock`], or 0.
+    pub fn majority_clock_ms(&self) -> u64 {
+        self.0.majority_clock_ms.load(Ordering::Relaxed)
+    }
+
     /// Cluster time, in milliseconds since 1970; 0: there is none yet.
     pub async fn cluster_time(&self) -> Result<u64, Failure> {
         match self.root_query(RootQuery::Time).await? {
             RootAnswer::Time(time_ms) => Ok(time_ms),
-            _ => Err(Failure::other_answer("a question for cluster time")),
+            _ => Err(Failure::other_answer("a cluster time query")),
         }
     }
 
@@ -94,17 +166,16 @@ impl Client {
         range: RangeId,
     ) -> Result<ReplicaReport, String> {
         let address = self.map().nodes.get(&node).map(|node| node.address.clone());
-        let address =
-            address.ok_or_else(|| format!("where {node} is reached is not known here"))?;
+        let address = address.ok_or_else(|| format!("the address of {node} is unknown"))?;
         let mut member = self.metadata_at(&address);
         let asked = member.verify(VerifyRequest { range: range.0 });
         match self.0.host.clock.timeout(VERIFY_PATIENCE, asked).await {
             Ok(Ok(reply)) => read(&reply.into_inner().body),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("its release does not know how: upgrade it".to_owned())
+                Err("the node's release does not support verification: upgrade it".to_owned())
             }
             Ok(Err(status)) => Err(why_not(&status)),
-            Err(_) => Err("it does not answer".to_owned()),
+            Err(_) => Err("the node does not answer".to_owned()),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::inner::Inner;
 use crate::shard::{Frames, Home, Reader, ShardError};
 use ashlar_erasure::{CellRange, Codec, Geometry};
 use ashlar_host::TaskKind;
-use ashlar_types::{ClusterMap, DiskId, Extent, Slot, SlotSet, bug};
+use ashlar_types::{ClusterMap, DiskId, Extent, NodeId, Slot, SlotSet, bug};
 use ashlar_wire::shard::{ShardPath, ShardRefusal};
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
@@ -66,8 +66,16 @@ impl Inner {
 pub(crate) fn geometry(extent: &Extent) -> Result<Geometry, Failure> {
     let Extent { id, cell_bytes, .. } = extent;
     let impossible =
-        || Failure::protocol(format!("extent {id} is said to have cells of {cell_bytes} bytes"));
+        || Failure::protocol(format!("extent {id} has an invalid cell size of {cell_bytes} bytes"));
     Geometry::of(extent).ok_or_else(impossible)
+}
+
+/// The slot of a replicated extent that is stored on `node`.
+fn local_copy(map: &ClusterMap, extent: &Extent, node: NodeId) -> Option<Slot> {
+    let group = map.groups.get(&extent.pg).filter(|_| extent.profile.data == 1)?;
+    let is_local = |disk| map.disks.get(&disk).is_some_and(|disk| disk.node == node);
+    let mut slots = extent.profile.slots().filter(|&slot| !extent.missing.contains(slot));
+    slots.find(|&slot| group.places(slot).next().is_some_and(is_local))
 }
 
 /// What came of one shard.
@@ -105,7 +113,11 @@ impl<'a> Window<'a> {
         from: u64,
         to: u64,
     ) -> Self {
-        let cells: Vec<CellRange> = geometry.locate(from, to - from).collect();
+        let map = inner.map.load_full();
+        let mut cells: Vec<CellRange> = geometry.locate(from, to - from).collect();
+        if let Some(slot) = local_copy(&map, extent, inner.config.node) {
+            cells.iter_mut().for_each(|cell| cell.slot = slot);
+        }
         let mut wanted: BTreeMap<Slot, Range<u64>> = BTreeMap::new();
         let (mut band_start, mut band_end) = (u64::MAX, 0);
         for cell in &cells {
@@ -120,7 +132,7 @@ impl<'a> Window<'a> {
             (band_start, band_end) = (band_start.min(start), band_end.max(end));
         }
         Self {
-            map: inner.map.load_full(),
+            map,
             inner,
             extent,
             geometry,

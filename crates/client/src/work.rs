@@ -16,7 +16,7 @@ impl Client {
     pub async fn pauses(&self) -> Result<Pauses, Failure> {
         match self.root_query(RootQuery::Pauses).await? {
             RootAnswer::Pauses(pauses) => Ok(pauses),
-            _ => Err(Failure::other_answer("what is paused")),
+            _ => Err(Failure::other_answer("the paused jobs")),
         }
     }
 

@@ -25,8 +25,8 @@ use crate::session::OpenSeq;
 use crate::{Client, Failure};
 use ashlar_erasure::Geometry;
 use ashlar_types::{
-    BucketId, Content, EXTENT_BYTES_MAX, Extent, ExtentId, INLINE_BYTES_MAX, PgId, PlacementGroup,
-    Profile, bug,
+    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, INLINE_BYTES_MAX, PgId,
+    PlacementGroup, Profile, bug,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,12 @@ pub struct ObjectWriter {
     /// Since the last extent that ended well.
     failures: u32,
     failed_groups: BTreeSet<PgId>,
+    /// Disks that stalled the last attempt.
+    avoided: BTreeSet<DiskId>,
+    /// Empty while the writer is suspended.
     memory: OwnedSemaphorePermit,
+    /// An offset at which an extent must end.
+    batch_end: u64,
 }
 
 /// The extent that is being written.
@@ -111,7 +116,9 @@ impl Client {
             unnamed: BTreeMap::new(),
             failures: 0,
             failed_groups: BTreeSet::new(),
+            avoided: BTreeSet::new(),
             memory,
+            batch_end: length,
         })
     }
 }
@@ -129,6 +136,44 @@ impl ObjectWriter {
         self.write_all(bytes).await
     }
 
+    /// Releases the writer's memory and its connections to data nodes. Returns the bytes that were not stored yet: the caller
+    /// must write them again, after [`ObjectWriter::resume`].
+    pub async fn suspend(&mut self) -> Result<Vec<Bytes>, Failure> {
+        let unstored = self.interrupt().await?;
+        drop(self.memory.split(self.memory.num_permits()));
+        Ok(unstored)
+    }
+
+    /// Waits for memory after [`ObjectWriter::suspend`]. With `batch`, an extent ends after that many further bytes, so that
+    /// suspending there leaves nothing to write again.
+    pub async fn resume(&mut self, batch: Option<u64>) -> Result<(), Failure> {
+        let rest = self.length - self.written;
+        let batch = batch.map_or(rest, |batch| batch.min(rest));
+        self.batch_end = self.written + batch;
+        if self.memory.num_permits() == 0 {
+            self.memory = self.inner.reserve((batch * 2).min(MEMORY_BYTES_MAX)).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the content after the bytes written so far, for a writer whose length was an upper bound.
+    pub async fn truncate(&mut self) -> Result<(), Failure> {
+        (self.length, self.batch_end) = (self.written, self.written);
+        for bytes in self.interrupt().await? {
+            self.write_all(bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the current extent, if any, and returns the bytes that must be written again.
+    async fn interrupt(&mut self) -> Result<Vec<Bytes>, Failure> {
+        let Some(run) = self.extent.take() else { return Ok(Vec::new()) };
+        if let Some(id) = run.writer.id_if_unsent() {
+            self.unnamed.remove(&id);
+        }
+        self.leave(run).await
+    }
+
     /// Leaves a long extent if its group has a newer epoch, unless so many bytes that are coming end it anyway. Gives back
     /// what is to be written again: all that it had, where that is in memory; else it ends behind its last stripe, and that
     /// is what it had of the next one.
@@ -137,9 +182,14 @@ impl ObjectWriter {
             let goes_on = run.writer.left() > coming as u64;
             run.writer.length() > RETAINED_BYTES_MAX && goes_on && run.writer.is_outdated()
         };
-        let Some(Run { mut writer, retained }) = self.extent.take_if(is_left) else {
-            return Ok(Vec::new());
-        };
+        match self.extent.take_if(is_left) {
+            Some(run) => self.leave(run).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Ends an extent early, and returns the bytes that must be written again.
+    async fn leave(&mut self, Run { mut writer, retained }: Run) -> Result<Vec<Bytes>, Failure> {
         if let Some(parts) = retained {
             self.written -= writer.length() - writer.left();
             return Ok(parts);
@@ -159,7 +209,8 @@ impl ObjectWriter {
                 return Ok(());
             }
             if self.extent.is_none() {
-                self.begin_extent(rest.min(EXTENT_BYTES_MAX)).await?;
+                let end = if self.batch_end > self.written { self.batch_end } else { self.length };
+                self.begin_extent((end - self.written).min(EXTENT_BYTES_MAX)).await?;
             }
             self.write_part(&mut bytes).await?;
         }
@@ -174,8 +225,20 @@ impl ObjectWriter {
 
     async fn open_extent(&mut self, length: u64) -> Result<ExtentWriter, Failure> {
         let id = self.next_extent();
-        let group = self.inner.choose_group(id, (self.bucket, length), &self.failed_groups).await?;
-        Ok(self.extent_in(group, id, length))
+        let (extent, tried) = ((self.bucket, length), &self.failed_groups);
+        if !self.avoided.is_empty()
+            && let Some(group) = self.inner.group_without(id, extent, tried, &self.avoided)
+        {
+            return Ok(self.extent_in(group, id, length));
+        }
+        self.avoided.clear();
+        let group = self.inner.choose_group(id, extent, tried).await?;
+        let mut writer = self.extent_in(group, id, length);
+        // Only once: in an overloaded cluster every group stalls, and each attempt adds load.
+        if self.failures == 0 {
+            writer.allow_rerouting();
+        }
+        Ok(writer)
     }
 
     fn next_extent(&self) -> ExtentId {
@@ -184,7 +247,8 @@ impl ObjectWriter {
     }
 
     fn extent_in(&mut self, group: PlacementGroup, id: ExtentId, length: u64) -> ExtentWriter {
-        let writer = ExtentWriter::new(self.inner.clone(), group, id, self.bucket, length);
+        let writer =
+            ExtentWriter::new(self.inner.clone(), group, id, self.bucket, length, &self.avoided);
         self.unnamed.insert(id, writer.as_abandoned());
         writer
     }
@@ -199,7 +263,7 @@ impl ObjectWriter {
         let (id, inner) = (self.next_extent(), self.inner.clone());
         let shard_bytes = Geometry::for_extent(profile, source.length).shard_bytes();
         let whole_group = || {
-            let away = || format!("no group of {profile} has all of its homes now");
+            let away = || format!("no {profile} placement group has all its disks writable");
             let group = inner.whole_group(id, profile, shard_bytes);
             group.ok_or_else(|| Failure::unavailable(away()))
         };
@@ -215,7 +279,7 @@ impl ObjectWriter {
             }
         };
         if !copied.missing.is_empty() {
-            return Err(Failure::unavailable("a home failed while the copy was written"));
+            return Err(Failure::unavailable("a disk failed while the copy was being written"));
         }
         self.written = copied.length;
         self.name(copied);
@@ -330,7 +394,11 @@ impl ObjectWriter {
             return Err(self.inner.given_up(length, failed.to_string()));
         }
         metrics::counter!("ashlar_client_rewritten_extents_total").increment(1);
-        tracing::info!(%failed, "an extent is written again to another placement group");
+        tracing::info!(%failed, "retrying an extent write in another placement group");
+        self.avoided = failed.avoid;
+        if !self.avoided.is_empty() {
+            return Ok(());
+        }
         let epoch = self.inner.map.load().epoch;
         self.inner.map_where(MAP_PATIENCE, |map| map.epoch > epoch).await;
         if self.failures + 1 == FAILURES_MAX {
@@ -341,6 +409,7 @@ impl ObjectWriter {
 
     fn ended_well(&mut self, extent: Extent) {
         (self.failures, self.failed_groups) = (0, BTreeSet::new());
+        self.avoided.clear();
         self.name(extent);
     }
 

@@ -4,6 +4,8 @@ use ashlar_types::{Profile, Slot};
 use reed_solomon_erasure::galois_8::ReedSolomon;
 use rusty_erasure::Coder;
 use rusty_erasure::compat::reed_solomon_erasure_matrix;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 /// Who computes.
@@ -19,7 +21,7 @@ pub enum Engine {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Fewer than k cells are there.
-    #[error("{present} cells are there, {needed} are needed")]
+    #[error("cannot decode: {present} cells are available, {needed} are required")]
     TooFew {
         /// How many there are.
         present: usize,
@@ -27,7 +29,7 @@ pub enum CodecError {
         needed: usize,
     },
     /// The buffers do not fit the profile or each other: a mistake of the caller.
-    #[error("the buffers do not fit: {0}")]
+    #[error("invalid erasure coding buffers: {0}")]
     Shape(String),
 }
 
@@ -58,7 +60,12 @@ impl std::fmt::Debug for Codec {
 impl Codec {
     /// The code of a profile, by the engine that the start-up check has chosen.
     pub fn new(profile: Profile) -> Self {
-        Self::with_engine(profile, chosen_engine())
+        thread_local! {
+            /// Building a code inverts a matrix, and every extent needs one.
+            static CODECS: RefCell<BTreeMap<Profile, Codec>> = RefCell::default();
+        }
+        let build = || Self::with_engine(profile, chosen_engine());
+        CODECS.with_borrow_mut(|codecs| codecs.entry(profile).or_insert_with(build).clone())
     }
 
     /// The code of a profile, by this engine.
@@ -146,7 +153,7 @@ impl Codec {
         if !cells.iter().flatten().all(|cell| fits(cell.len()))
             || !out.iter().all(|cell| fits(cell.len()))
         {
-            return Err(CodecError::Shape(format!("cells of {length} bytes and others")));
+            return Err(CodecError::Shape(format!("not all cells are {length} bytes long")));
         }
         let wanted: Vec<usize> = wanted.iter().map(|slot| usize::from(slot.0)).collect();
         if let Some(slot) = wanted.iter().find(|&&slot| slot >= cells.len()) {

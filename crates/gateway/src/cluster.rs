@@ -1,10 +1,14 @@
 //! What the gateway asks of a cluster: the verbs of `ashlar-client` that it uses, as a trait, so that its pipelines are
 //! tested against a cluster in memory.
 
-use ashlar_client::{Client, ContentName, Failure, ListUploads, ObjectWriter, OpenRead, Ticket};
+use ashlar_client::{
+    Client, ContentName, Failure, ListUploads, ObjectReader, ObjectWriter, OpenRead, ReadAhead,
+    Ticket,
+};
 use ashlar_types::{
-    Applied, Bucket, BucketId, BucketName, Content, KeyPoint, ListEntry, ListObjects, ListVersions,
-    Page, Piece, RangeAnswer, RangeOp, RangeQuery, UploadEntry, VersionEntry, Versioning, bug,
+    Applied, AttributeKind, Bucket, BucketId, BucketName, BucketSetting, Content, KeyPoint,
+    ListEntry, ListObjects, ListVersions, PageWith, Piece, RangeAnswer, RangeOp, RangeQuery,
+    SettingChange, UploadEntry, VersionEntry, Versioning, bug,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,23 +22,52 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     type Ticket: Send + 'static;
     /// A read that has begun.
     type Read: Send + 'static;
+    /// Reads one content with adjustable read-ahead.
+    type Reader: Reader;
     /// Stores one content. Dropped before it has finished, it leaves nothing.
     type Writer: Writer<Ticket = Self::Ticket>;
 
-    async fn create_bucket(&self, name: &BucketName, owner: &str) -> Result<Bucket, Failure>;
+    async fn create_bucket(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        settings: Vec<BucketSetting>,
+    ) -> Result<Bucket, Failure>;
     async fn bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
     async fn bucket_now(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure>;
-    async fn delete_bucket(&self, name: &BucketName) -> Result<(), Failure>;
+    async fn delete_bucket(&self, bucket: Bucket) -> Result<(), Failure>;
     async fn set_versioning(
         &self,
-        name: &BucketName,
+        bucket: &Bucket,
         versioning: Versioning,
     ) -> Result<Bucket, Failure>;
+    async fn bucket_settings(&self, bucket: &Bucket) -> Result<Vec<BucketSetting>, Failure>;
+    async fn change_bucket_setting(
+        &self,
+        bucket: &Bucket,
+        change: SettingChange,
+    ) -> Result<(), Failure>;
     async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure>;
-    async fn list(&self, list: ListObjects) -> Result<Page<ListEntry>, Failure>;
-    async fn list_versions(&self, list: ListVersions) -> Result<Page<VersionEntry>, Failure>;
-    async fn list_uploads(&self, list: ListUploads) -> Result<Page<UploadEntry>, Failure>;
+    /// Whether every node is known to answer [`RangeQuery::ObjectSpan`].
+    fn reads_spans(&self) -> bool;
+    /// A recent time that most clocks of the cluster have reached, or 0.
+    fn majority_clock_ms(&self) -> u64;
+    async fn list(
+        &self,
+        list: ListObjects,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Failure>;
+    async fn list_versions(
+        &self,
+        list: ListVersions,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Failure>;
+    async fn list_uploads(
+        &self,
+        list: ListUploads,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Failure>;
     async fn execute(
         &self,
         ticket: Option<Self::Ticket>,
@@ -51,6 +84,24 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         from: u64,
         to: u64,
     ) -> BoxStream<'static, Result<Bytes, Failure>>;
+    fn object_reader(
+        &self,
+        read: Self::Read,
+        content: ContentName,
+        pieces: Vec<Piece>,
+        from: u64,
+        to: u64,
+    ) -> Self::Reader;
+}
+
+/// See [`ObjectReader`].
+pub(crate) trait Reader: Send + 'static {
+    fn next(
+        &mut self,
+        ahead: ReadAhead,
+    ) -> impl Future<Output = Result<Option<Bytes>, Failure>> + Send;
+    fn has_buffered(&self) -> bool;
+    fn release(&mut self);
 }
 
 /// See [`Cluster::Writer`].
@@ -58,6 +109,9 @@ pub(crate) trait Cluster: Send + Sync + 'static {
 pub(crate) trait Writer: Send {
     type Ticket;
     async fn write(&mut self, bytes: Bytes) -> Result<(), Failure>;
+    async fn suspend(&mut self) -> Result<Vec<Bytes>, Failure>;
+    async fn resume(&mut self, batch: Option<u64>) -> Result<(), Failure>;
+    async fn truncate(&mut self) -> Result<(), Failure>;
     async fn finish(self) -> Result<(Content, Self::Ticket), Failure>;
 }
 
@@ -65,10 +119,16 @@ pub(crate) trait Writer: Send {
 impl Cluster for Client {
     type Ticket = Ticket;
     type Read = OpenRead;
+    type Reader = ObjectReader;
     type Writer = ObjectWriter;
 
-    async fn create_bucket(&self, name: &BucketName, owner: &str) -> Result<Bucket, Failure> {
-        Self::create_bucket(self, name, owner).await
+    async fn create_bucket(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        settings: Vec<BucketSetting>,
+    ) -> Result<Bucket, Failure> {
+        self.create_bucket_with(name, owner, settings).await
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
@@ -83,32 +143,64 @@ impl Cluster for Client {
         Self::buckets(self).await
     }
 
-    async fn delete_bucket(&self, name: &BucketName) -> Result<(), Failure> {
-        Self::delete_bucket(self, name).await
+    async fn delete_bucket(&self, bucket: Bucket) -> Result<(), Failure> {
+        self.delete_found_bucket(bucket).await
     }
 
     async fn set_versioning(
         &self,
-        name: &BucketName,
+        bucket: &Bucket,
         versioning: Versioning,
     ) -> Result<Bucket, Failure> {
-        Self::set_versioning(self, name, versioning).await
+        self.set_versioning_of(bucket, versioning).await
+    }
+
+    async fn bucket_settings(&self, bucket: &Bucket) -> Result<Vec<BucketSetting>, Failure> {
+        self.bucket_settings_at(bucket).await.map(|(_, settings)| settings)
+    }
+
+    async fn change_bucket_setting(
+        &self,
+        bucket: &Bucket,
+        change: SettingChange,
+    ) -> Result<(), Failure> {
+        Self::change_bucket_setting(self, bucket, change).await
     }
 
     async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure> {
         Self::query(self, at, query).await
     }
 
-    async fn list(&self, list: ListObjects) -> Result<Page<ListEntry>, Failure> {
-        Self::list(self, list).await
+    fn reads_spans(&self) -> bool {
+        self.has_seen_versions(ashlar_types::PAGED_MANIFEST_VERSIONS)
     }
 
-    async fn list_versions(&self, list: ListVersions) -> Result<Page<VersionEntry>, Failure> {
-        Self::list_versions(self, list).await
+    fn majority_clock_ms(&self) -> u64 {
+        Self::majority_clock_ms(self)
     }
 
-    async fn list_uploads(&self, list: ListUploads) -> Result<Page<UploadEntry>, Failure> {
-        Self::list_uploads(self, list).await
+    async fn list(
+        &self,
+        list: ListObjects,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Failure> {
+        self.list_with(list, kinds).await
+    }
+
+    async fn list_versions(
+        &self,
+        list: ListVersions,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Failure> {
+        self.list_versions_with(list, kinds).await
+    }
+
+    async fn list_uploads(
+        &self,
+        list: ListUploads,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Failure> {
+        self.list_uploads_with(list, kinds).await
     }
 
     async fn execute(
@@ -139,6 +231,31 @@ impl Cluster for Client {
     ) -> BoxStream<'static, Result<Bytes, Failure>> {
         Self::reader(self, read, content, pieces, from, to).boxed()
     }
+
+    fn object_reader(
+        &self,
+        read: OpenRead,
+        content: ContentName,
+        pieces: Vec<Piece>,
+        from: u64,
+        to: u64,
+    ) -> ObjectReader {
+        Self::object_reader(self, read, content, pieces, from, to)
+    }
+}
+
+impl Reader for ObjectReader {
+    async fn next(&mut self, ahead: ReadAhead) -> Result<Option<Bytes>, Failure> {
+        Self::next(self, ahead).await
+    }
+
+    fn has_buffered(&self) -> bool {
+        Self::has_buffered(self)
+    }
+
+    fn release(&mut self) {
+        Self::release(self);
+    }
 }
 
 #[async_trait]
@@ -147,6 +264,18 @@ impl Writer for ObjectWriter {
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
         Self::write(self, bytes).await
+    }
+
+    async fn suspend(&mut self) -> Result<Vec<Bytes>, Failure> {
+        Self::suspend(self).await
+    }
+
+    async fn resume(&mut self, batch: Option<u64>) -> Result<(), Failure> {
+        Self::resume(self, batch).await
+    }
+
+    async fn truncate(&mut self) -> Result<(), Failure> {
+        Self::truncate(self).await
     }
 
     async fn finish(self) -> Result<(Content, Ticket), Failure> {

@@ -1,8 +1,8 @@
 //! The client's failures as the S3 side says them. What may have happened stays unknown (C7); everything else has not.
 
 use ashlar_client::Failure as Client;
-use ashlar_s3::Failure;
-use ashlar_types::{QueryRefusal, Refusal, RootRefusal, bug};
+use ashlar_s3::{Code, Failure, S3Error};
+use ashlar_types::{QueryRefusal, Refusal, RefusalClass, RootRefusal, bug};
 
 /// Whether the bucket that the gateway remembers may be another one by now.
 pub(crate) fn is_stale_bucket(failure: &Client) -> bool {
@@ -37,31 +37,25 @@ pub(crate) fn translate(failure: Client) -> Failure {
 fn refused(refusal: &Refusal) -> Failure {
     match refusal {
         Refusal::ConditionFailed => Failure::ConditionFailed,
+        Refusal::Locked => S3Error::new(Code::AccessDenied, refusal.to_string()).into(),
+        Refusal::LockNeedsVersioning => Failure::Unavailable(refusal.to_string()),
         Refusal::NoSuchKey => Failure::NoSuchKey,
+        Refusal::NoSuchVersion => Failure::NoSuchVersion,
+        Refusal::DeleteMarker { version, modified_ms } => {
+            Failure::DeleteMarker { version: *version, modified_ms: *modified_ms }
+        }
         Refusal::NoSuchUpload => Failure::NoSuchUpload,
         Refusal::PartsChanged | Refusal::ObjectChanged => Failure::Changed,
         Refusal::BucketFenced => Failure::BucketBusy,
         Refusal::BucketNotEmpty => Failure::BucketNotEmpty,
         Refusal::NoRoom { .. } => Failure::QuotaExceeded,
-        // of a resend these say nothing about what the first send came to
-        Refusal::SessionFenced | Refusal::Forgotten => Failure::Unknown(refusal.to_string()),
-        Refusal::BucketEpoch { .. } | Refusal::Abandoned | Refusal::OutsideRange => {
-            Failure::Unavailable(refusal.to_string())
-        }
-        Refusal::ForeignExtent
-        | Refusal::Unsupported
-        | Refusal::NotMissing
-        | Refusal::ExtentChanged
-        | Refusal::TooFewLeft
-        | Refusal::SessionLives
-        | Refusal::ExtentNamed
-        | Refusal::Splitting
-        | Refusal::NotPrepared
-        | Refusal::BadSplitPoint
-        | Refusal::StaleStep
-        | Refusal::MembersChanging
-        | Refusal::RangeInUse(_)
-        | Refusal::NotNeighbours => Failure::Internal(refusal.to_string()),
+        _ => match refusal.class() {
+            RefusalClass::Indeterminate => Failure::Unknown(refusal.to_string()),
+            RefusalClass::Retryable | RefusalClass::Abandoned => {
+                Failure::Unavailable(refusal.to_string())
+            }
+            RefusalClass::Final | RefusalClass::Foreign => Failure::Internal(refusal.to_string()),
+        },
     }
 }
 
@@ -85,6 +79,9 @@ fn query(refusal: &QueryRefusal) -> Failure {
 fn root(refusal: &RootRefusal) -> Failure {
     match refusal {
         RootRefusal::BucketExists(_) => Failure::BucketExists,
+        RootRefusal::LockNeedsVersioning => {
+            S3Error::new(Code::InvalidBucketState, refusal.to_string()).into()
+        }
         RootRefusal::BucketBusy => Failure::BucketBusy,
         RootRefusal::NoSuchBucket => Failure::NoSuchBucket,
         // of this gateway, which the cluster does not know yet, or no longer: a session is not opened, nothing was proposed
@@ -104,6 +101,8 @@ fn root(refusal: &RootRefusal) -> Failure {
         | RootRefusal::StaleReplicaMove { .. }
         | RootRefusal::BadReplicas { .. }
         | RootRefusal::NodeInUse { .. }
+        | RootRefusal::StaleIdentities
+        | RootRefusal::IdentityLimit
         | RootRefusal::StaleQuota { .. }
         | RootRefusal::DiskInUse(_) => Failure::Internal(refusal.to_string()),
     }

@@ -9,28 +9,39 @@
 
 mod admission;
 mod cluster;
+mod download;
 mod failure;
 mod lingering;
 mod md5_lanes;
+mod metering;
+mod observer;
 mod paced_body;
 mod server;
+mod small_buffers;
+mod spool;
 mod store;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 pub use md5_lanes::{BodyMd5, Md5Lanes};
-pub use server::{TlsConfig, TlsError, serve};
+pub use metering::Meters;
+pub use server::{ReloadableTls, TlsConfig, TlsError, serve, serve_reloadable};
 
+use ashlar_auth::Auth;
 use ashlar_client::Client;
 use ashlar_host::{Host, PaceLimits};
-use ashlar_s3::{Backend, Credentials, S3Config, S3Service, SecretKey};
-use std::sync::Arc;
+use ashlar_s3::{
+    AccessRules, Backend, Credentials, S3Config, S3Service, SecretKey, SignatureRules,
+};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The settings of a gateway.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
-    /// The region that signatures must name.
+    /// The region of all buckets. See also [`SignatureRules::strict_region`].
     pub region: String,
     /// Domains under which `bucket.domain` names a bucket; without port.
     pub domains: Vec<String>,
@@ -64,12 +75,12 @@ impl Default for SlowClients {
 impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
-            region: "us-east-1".to_owned(),
+            region: ashlar_s3::DEFAULT_REGION.to_owned(),
             domains: Vec::new(),
             owner: "ashlar".to_owned(),
             access_key: String::new(),
             secret_key: SecretKey::new(""),
-            // 32 streams at full speed, or thousands of small requests; a server says more, by its machine
+            // 24 streams at full speed, or thousands of small requests; a server says more, by its machine
             memory_bytes: 128 * 1024 * 1024,
             slow: SlowClients::default(),
         }
@@ -81,16 +92,34 @@ impl Default for GatewayConfig {
 pub struct Gateway {
     service: S3Service,
     backend: Arc<dyn Backend>,
+    auth: Arc<OnceLock<Auth>>,
     slow: SlowClients,
+    admission: Arc<admission::Admission>,
+    connections_max: u32,
+    observer: Option<Arc<observer::Observer>>,
 }
 
 impl Gateway {
-    /// A gateway over a client.
+    /// A gateway over a client. Slow uploads hold as much memory as fast ones; see [`Gateway::with_spool`].
     pub fn new(host: &Host, client: Client, config: GatewayConfig) -> Self {
         Self::over(host, client, config)
     }
 
+    /// A gateway that buffers slow uploads in a temporary file in the existing directory `dir`.
+    pub fn with_spool(host: &Host, client: Client, config: GatewayConfig, dir: &Path) -> Self {
+        Self::build(host, client, config, Some(dir))
+    }
+
     fn over<C: cluster::Cluster>(host: &Host, cluster: C, config: GatewayConfig) -> Self {
+        Self::build(host, cluster, config, None)
+    }
+
+    fn build<C: cluster::Cluster>(
+        host: &Host,
+        cluster: C,
+        config: GatewayConfig,
+        spool_dir: Option<&Path>,
+    ) -> Self {
         let random = Arc::clone(&host.random);
         let slow = config.slow;
         let credentials = if config.access_key.is_empty() {
@@ -105,14 +134,74 @@ impl Gateway {
             credentials: Arc::new(credentials),
             random: Arc::new(move || random.next_u128()),
         };
+        let admission = Arc::new(admission::Admission::new(host, config.memory_bytes));
+        let connections_max = server::connections_max(config.memory_bytes);
+        let auth = Arc::default();
         let store = store::Store {
+            auth: Arc::clone(&auth),
             host: host.clone(),
-            cluster,
+            cluster: Arc::new(cluster),
+            grant: None,
             md5: Md5Lanes::new(host),
-            admission: admission::Admission::new(Arc::clone(&host.clock), config.memory_bytes),
+            admission: Arc::clone(&admission),
+            spool: spool_dir.map(|dir| spool::Spool::new(host.clone(), dir.to_owned())),
         };
         let backend: Arc<dyn Backend> = Arc::new(store);
-        Self { service: ashlar_s3::service(Arc::clone(&backend), s3), backend, slow }
+        let clock = Arc::clone(&host.clock);
+        let wall_clock = Arc::clone(&host.clock);
+        let service = ashlar_s3::service(Arc::clone(&backend), s3)
+            .with_clock(Arc::new(move || wall_clock.wall_ms()))
+            .with_keep_alive(Arc::new(move |span| clock.sleep(span)));
+        Self { service, backend, auth, slow, admission, connections_max, observer: None }
+    }
+
+    /// Uses the cluster's identities instead of the configured key, and caches bucket settings. Only the
+    /// first call has an effect.
+    #[must_use]
+    pub fn with_auth(self, auth: Auth) -> Self {
+        let auth = self.auth.get_or_init(|| auth).clone();
+        Self { service: self.service.with_identities(Arc::new(auth)), ..self }
+    }
+
+    /// See [`S3Service::with_website_domains`].
+    #[must_use]
+    pub fn with_website_domains(self, domains: Vec<String>) -> Self {
+        Self { service: self.service.with_website_domains(domains), ..self }
+    }
+
+    /// Counts and limits the traffic of accounts, and records requests in `log`.
+    #[must_use]
+    pub fn with_metering(self, meters: Arc<Meters>, log: ashlar_s3::audit::AuditLog) -> Self {
+        let observer = Arc::new(observer::Observer { meters, log });
+        Self {
+            service: self.service.with_throttle(observer.clone()),
+            observer: Some(observer),
+            ..self
+        }
+    }
+
+    /// See [`S3Service::with_lifecycle_day`].
+    #[must_use]
+    pub fn with_lifecycle_day(self, day_ms: u64) -> Self {
+        Self { service: self.service.with_lifecycle_day(day_ms), ..self }
+    }
+
+    /// Replaces the default rules for signatures.
+    #[must_use]
+    pub fn with_signature_rules(self, rules: SignatureRules) -> Self {
+        Self { service: self.service.with_signature_rules(rules), ..self }
+    }
+
+    /// Serves the IAM and STS APIs too.
+    #[must_use]
+    pub fn with_query_api(self, api: Arc<dyn ashlar_s3::access::QueryApi>) -> Self {
+        Self { service: self.service.with_query_api(api), ..self }
+    }
+
+    /// Replaces the default settings of access control.
+    #[must_use]
+    pub fn with_access_rules(self, rules: AccessRules) -> Self {
+        Self { service: self.service.with_access_rules(rules), ..self }
     }
 
     /// What stands behind the protocol: for those in this process who need no authentication, as a simulation does.

@@ -5,10 +5,14 @@
 //! is after the head was accepted.
 
 use crate::lingering::{Lingering, Rest, Unread};
+use crate::metering::{MeteredBody, Rate};
+use crate::observer::Observed;
 use crate::paced_body::PacedBody;
+use crate::small_buffers::{ShortReads, Unqueued};
 use crate::{Gateway, SlowClients};
 use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, serve_http};
-use ashlar_s3::{ResponseBody, S3Service, Summary};
+use ashlar_s3::{BodyError, S3Service, Summary};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT};
 use http::{HeaderValue, Request, Response, StatusCode};
@@ -24,15 +28,23 @@ use tokio_rustls::TlsAcceptor;
 
 /// In logs and metrics.
 const NAME: &str = "S3";
-/// With their buffers, these hold 256 MiB at the very most.
-pub(crate) const CONNECTIONS_MAX: u32 = 2048;
+/// The range of the connection limit with a budget of up to 1.5 GiB.
+pub(crate) const CONNECTIONS_MIN: u32 = 2048;
+pub(crate) const CONNECTIONS_MAX: u32 = 16 * 1024;
 /// hyper's buffer of a connection. A head may have 16 KiB: that is judged by `s3`, and this leaves it room to answer.
 const BUFFER_BYTES: usize = 128 * 1024;
 
-fn port(slow: SlowClients) -> HttpPort {
+/// One connection for each 24 KiB of the budget, which covers its minimum download window. Above [`CONNECTIONS_MAX`] that
+/// window is four times as large.
+pub(crate) fn connections_max(memory_bytes: u64) -> u32 {
+    let count = u32::try_from(memory_bytes / (24 << 10)).unwrap_or(u32::MAX);
+    count.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX).max(count / 4)
+}
+
+fn port(slow: SlowClients, connections_max: u32) -> HttpPort {
     HttpPort {
         name: NAME,
-        connections_max: CONNECTIONS_MAX,
+        connections_max,
         handshake: Duration::from_secs(10),
         head: slow.head,
         buffer_bytes: BUFFER_BYTES,
@@ -61,10 +73,12 @@ impl std::fmt::Debug for TlsConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// Not PEM, or without a certificate or key.
-    #[error("the certificate or key of the S3 port is not PEM: {0}")]
+    #[error("the S3 TLS certificate or key is not PEM: {0}; check s3.tls_cert and s3.tls_key")]
     Pem(#[from] rustls_pki_types::pem::Error),
     /// They do not belong together, or are of a kind that is not supported.
-    #[error("the certificate and key of the S3 port cannot be used together: {0}")]
+    #[error(
+        "the S3 TLS certificate and key cannot be used together: {0}; check s3.tls_cert and s3.tls_key"
+    )]
     Unusable(#[from] rustls::Error),
 }
 
@@ -88,6 +102,28 @@ impl TlsConfig {
     }
 }
 
+/// The current certificate and key of an S3 port. Clones share them.
+#[derive(Clone)]
+pub struct ReloadableTls(Arc<arc_swap::ArcSwap<TlsAcceptor>>);
+
+impl ReloadableTls {
+    /// Validates the initial certificate and key.
+    pub fn new(config: &TlsConfig) -> Result<Self, TlsError> {
+        Ok(Self(Arc::new(arc_swap::ArcSwap::from_pointee(config.acceptor()?))))
+    }
+
+    /// The acceptor for the current certificate.
+    pub fn acceptor(&self) -> TlsAcceptor {
+        TlsAcceptor::clone(&self.0.load())
+    }
+
+    /// Uses `config` for new connections. On error the previous certificate stays in use.
+    pub fn replace(&self, config: &TlsConfig) -> Result<(), TlsError> {
+        self.0.store(Arc::new(config.acceptor()?));
+        Ok(())
+    }
+}
+
 /// Serves S3 until shutdown is requested; then lets open requests finish for a moment.
 pub async fn serve(
     host: Host,
@@ -95,39 +131,78 @@ pub async fn serve(
     tls: Option<TlsConfig>,
     gateway: Gateway,
 ) {
-    let tls = match tls.map(|tls| tls.acceptor()).transpose() {
+    let tls = match tls.as_ref().map(ReloadableTls::new).transpose() {
         Ok(tls) => tls,
         Err(error) => {
-            tracing::error!(%error, "the S3 port is not served");
+            tracing::error!(%error, "cannot serve the S3 port");
             return;
         }
     };
-    let Gateway { service, slow, backend: _ } = gateway;
+    serve_reloadable(host, listener, tls, gateway).await;
+}
+
+/// Like [`serve`], with a certificate that can be replaced while the port is open.
+pub async fn serve_reloadable(
+    host: Host,
+    listener: Box<dyn Listener>,
+    tls: Option<ReloadableTls>,
+    gateway: Gateway,
+) {
+    let Gateway { service, slow, admission, connections_max, observer, .. } = gateway;
     let clock = Arc::clone(&host.clock);
     let greet = move |stream, place: Place| {
         let (service, clock, tls) = (service.clone(), Arc::clone(&clock), tls.clone());
-        let unread = Unread::default();
+        let (unread, admission) = (Unread::default(), Arc::clone(&admission));
+        let observer = observer.clone();
         let stream = Lingering::new(stream, place.clone(), unread.clone());
         let greeting: BoxFuture<'static, _> = Box::pin(async move {
+            let is_tls = tls.is_some();
             let stream = decrypt(Box::new(stream), tls).await?;
-            let service = hyper::service::service_fn(move |request| {
+            let stream = ShortReads::new(stream, Arc::clone(&clock), admission);
+            let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+                if let Some(peer) = place.peer() {
+                    request.extensions_mut().insert(peer);
+                }
+                if is_tls {
+                    request.extensions_mut().insert(http::uri::Scheme::HTTPS);
+                }
                 let (service, clock) = (service.clone(), Arc::clone(&clock));
-                answer(service, clock, slow, place.clone(), unread.clone(), request)
+                let observed =
+                    observer.as_ref().map(|one| one.begin(&mut request)).unwrap_or_default();
+                answer(service, clock, slow, Some(place.clone()), unread.clone(), observed, request)
             });
             Ok(Greeted { stream, service, life: None })
         });
         greeting
     };
-    serve_http(host, listener, port(slow), greet).await;
+    serve_http(host, listener, port(slow, connections_max), greet).await;
+}
+
+impl Gateway {
+    /// Answers a request from within this process exactly as the S3 port would.
+    pub async fn call<B>(
+        self,
+        clock: Arc<dyn Clock>,
+        mut request: Request<B>,
+    ) -> Response<impl Body<Data = Bytes, Error: Into<BodyError>> + Send>
+    where
+        B: Body<Data = Bytes, Error: Into<BodyError>> + Send + Unpin + 'static,
+    {
+        let observed = self.observer.map(|one| one.begin(&mut request)).unwrap_or_default();
+        let Ok(response) =
+            answer(self.service, clock, self.slow, None, Unread::default(), observed, request)
+                .await;
+        response
+    }
 }
 
 async fn decrypt(
     stream: Box<dyn Connection>,
-    tls: Option<TlsAcceptor>,
+    tls: Option<ReloadableTls>,
 ) -> io::Result<Box<dyn Connection>> {
     match tls {
         None => Ok(stream),
-        Some(tls) => Ok(Box::new(tls.accept(stream).await?)),
+        Some(tls) => Ok(Box::new(tls.0.load_full().accept(stream).await?)),
     }
 }
 
@@ -136,15 +211,19 @@ async fn answer(
     service: S3Service,
     clock: Arc<dyn Clock>,
     slow: SlowClients,
-    place: Place,
+    place: Option<Place>,
     unread: Unread,
-    request: Request<Incoming>,
-) -> Result<Response<ResponseBody>, Infallible> {
+    observed: Observed,
+    request: Request<impl Body<Data = Bytes, Error: Into<BodyError>> + Send + Unpin + 'static>,
+) -> Result<Response<MeteredBody<Unqueued>>, Infallible> {
     let begun = clock.now();
     unread.set(rest_of(&request));
     let pace = |body| PacedBody::new(body, Arc::clone(&clock), slow.pace, NAME, unread.clone());
-    let mut response = service.call(request.map(pace)).await;
-    if is_last(unread.get(), response.status()) || place.ends_with_answer() {
+    let meter = |body| MeteredBody::new(body, observed.meter.clone(), Rate::Upload);
+    let mut response = service.call(request.map(pace).map(meter)).await;
+    if is_last(unread.get(), response.status())
+        || place.is_some_and(|place| place.ends_with_answer())
+    {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let operation = response.extensions().get::<Summary>().map_or("-", |summary| summary.operation);
@@ -153,11 +232,12 @@ async fn answer(
     metrics::counter!("ashlar_s3_requests_total", "operation" => operation, "status" => status)
         .increment(1);
     metrics::histogram!("ashlar_s3_request_seconds", "operation" => operation).record(seconds);
-    Ok(response)
+    let meter = observed.finish(&response);
+    Ok(response.map(|body| MeteredBody::new(Unqueued::new(body), meter, Rate::Download)))
 }
 
 /// Before any of it is read.
-fn rest_of(request: &Request<Incoming>) -> Rest {
+fn rest_of(request: &Request<impl Body>) -> Rest {
     match (request.headers().contains_key(EXPECT), request.body().is_end_stream()) {
         (true, _) => Rest::Withheld,
         (false, true) => Rest::Nothing,

@@ -11,21 +11,28 @@ use crate::admission::Admission;
 use crate::cluster::{Cluster, Writer as _};
 use crate::failure::{is_stale_bucket, translate};
 use crate::md5_lanes::{BodyMd5, Md5Lanes};
+use crate::spool::Spool;
+use crate::upload::Transfer;
+use ashlar_auth::Auth;
 use ashlar_client::ContentName;
 use ashlar_host::Host;
+use ashlar_s3::access::{BucketSettings, Grant};
 use ashlar_s3::{
-    Backend, CompleteUpload, Deleted, Failure, Found, List, ListUploads, ListVersions, Parts,
-    Place, PutObject, Redescribe, Share, Upload, Written,
+    Backend, CompleteUpload, Deleted, Failure, Found, KeyService, List, ListUploads, ListVersions,
+    Parts, Place, PutObject, Redescribe, Share, Upload, Written,
 };
+use ashlar_types::lock::{DefaultRetention, LockCheck};
 use ashlar_types::{
-    AbortUpload, Applied, Bucket, BucketName, Checksum, Content, CreateUpload, Delete,
-    DeleteVersion, Etag, KeyPoint, ListEntry, ListObjects, ObjectId, ObjectKey, ObjectRecord, Page,
-    PartRecord, Piece, Put, PutPart, RangeAnswer, RangeOp, RangeQuery, RequestToken, Span,
-    UploadEntry, UploadId, UploadRecord, VersionEntry, VersionName, Versioning, WriteCondition,
-    bug,
+    AbortUpload, Applied, AttributeChange, AttributeKind, Attributes, Bucket, BucketName,
+    BucketSetting, ChangeAttribute, Checksum, Content, CreateUpload, Delete, DeleteVersion, Etag,
+    KeyPoint, ListEntry, ListObjects, ObjectAnswer, ObjectGuard, ObjectId, ObjectKey, ObjectRecord,
+    Page, PageWith, PartRecord, Piece, Put, PutPart, RangeAnswer, RangeOp, RangeQuery,
+    RequestToken, SettingChange, SettingKind, Span, UploadEntry, UploadId, UploadRecord,
+    VersionEntry, VersionName, Versioning, WriteCondition, WriteResult, bug,
 };
 use async_trait::async_trait;
 use futures::StreamExt as _;
+use std::sync::{Arc, OnceLock};
 
 /// How often an operation is begun anew because the bucket was not the one that was remembered.
 const TRIES_MAX: usize = 3;
@@ -33,9 +40,14 @@ const TRIES_MAX: usize = 3;
 /// See the module.
 pub(crate) struct Store<C> {
     pub(crate) host: Host,
-    pub(crate) cluster: C,
-    pub(crate) admission: Admission,
+    pub(crate) cluster: Arc<C>,
+    /// If unset, every request reads its bucket's settings from the root.
+    pub(crate) auth: Arc<OnceLock<Auth>>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) spool: Option<Arc<Spool>>,
     pub(crate) md5: Md5Lanes,
+    /// In the copy that serves one request: the buckets that it may use.
+    pub(crate) grant: Option<Arc<Grant>>,
 }
 
 /// By what a write shows that was done before, and whose answer was lost.
@@ -50,6 +62,8 @@ enum Trace {
 /// A body whose shards are stored, and what is known of it.
 struct Stored {
     content: Content,
+    /// The declared size of the plaintext.
+    size: u64,
     etag: Etag,
     checksums: Vec<Checksum>,
 }
@@ -58,30 +72,15 @@ fn point(bucket: &Bucket, key: &ObjectKey) -> KeyPoint {
     KeyPoint::new(bucket.row.bucket, key.as_str().as_bytes())
 }
 
-fn usable(found: Result<Option<Bucket>, ashlar_client::Failure>) -> Result<Bucket, Failure> {
-    match found.map_err(translate)? {
-        Some(bucket) if bucket.is_open() => Ok(bucket),
-        Some(_) => Err(Failure::BucketBusy),
-        None => Err(Failure::NoSuchBucket),
-    }
+fn usable(bucket: Bucket) -> Result<Bucket, Failure> {
+    if bucket.is_open() { Ok(bucket) } else { Err(Failure::BucketBusy) }
 }
 
-fn read_query(
-    bucket: &Bucket,
-    at: KeyPoint,
-    version: Option<VersionName>,
-    span: Span,
-) -> RangeQuery {
-    let bucket_epoch = bucket.row.epoch;
-    match (bucket.row.versioning, version) {
-        (Versioning::Off, None | Some(VersionName::Null)) => {
-            RangeQuery::Object { at, bucket_epoch, span }
-        }
-        (Versioning::Off, Some(VersionName::Id(_)))
-        | (Versioning::On | Versioning::Suspended, _) => {
-            RangeQuery::Version { at, bucket_epoch, version, span }
-        }
-    }
+/// The parts that the record of a read has to list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listed {
+    AllParts,
+    PartsInSpan,
 }
 
 fn list_query(bucket: &Bucket, list: &List) -> ListObjects {
@@ -108,8 +107,8 @@ fn as_version(entry: ListEntry) -> VersionEntry {
 /// The verdict over a body that was read to its end, and what is kept of it.
 async fn verdict(body: Upload, lane: BodyMd5) -> Result<(Etag, Vec<Checksum>), Failure> {
     let md5 = lane.finish().await;
-    let md5 = md5.ok_or_else(|| Failure::Internal("the MD5 task has died".into()))?;
-    Ok((Etag { md5, parts: 0 }, body.finish(md5)?))
+    let md5 = md5.ok_or_else(|| Failure::Internal("the MD5 task failed".into()))?;
+    Ok((body.etag(md5), body.finish(md5)?))
 }
 
 /// Whether what is there has these bytes, and says the same of them.
@@ -117,8 +116,18 @@ fn has_same_bytes(written: &Written, etag: Etag, checksums: &[Checksum]) -> bool
     written.etag == etag && written.checksums == checksums
 }
 
+/// A caller that does not see the attributes would take ciphertext for the content.
+fn without_ciphertext((found, attributes): (Found, Attributes)) -> Result<Found, Failure> {
+    if found.from < found.to && attributes.encryption().is_some() {
+        return Err(Failure::Internal(
+            "the object is encrypted: read it through the S3 API".into(),
+        ));
+    }
+    Ok(found)
+}
+
 fn unexpected(asked: &str) -> Failure {
-    Failure::Internal(format!("the cluster answered {asked} with something else"))
+    Failure::Internal(format!("unexpected response from the cluster to {asked}"))
 }
 
 impl<C: Cluster> Store<C> {
@@ -128,11 +137,23 @@ impl<C: Cluster> Store<C> {
 
     /// The bucket as it was seen lately. It is never trusted further than its id: ranges refuse one that was deleted.
     async fn bucket_seen(&self, name: &BucketName) -> Result<Bucket, Failure> {
-        usable(self.cluster.bucket(name).await)
+        usable(self.granted(self.cluster.bucket(name).await).await?)
     }
 
     async fn bucket_now(&self, name: &BucketName) -> Result<Bucket, Failure> {
-        usable(self.cluster.bucket_now(name).await)
+        usable(self.granted(self.cluster.bucket_now(name).await).await?)
+    }
+
+    /// Every lookup by name passes here, so that a retry cannot reach another account's new bucket.
+    async fn granted(
+        &self,
+        found: Result<Option<Bucket>, ashlar_client::Failure>,
+    ) -> Result<Bucket, Failure> {
+        let bucket = found.map_err(translate)?.ok_or(Failure::NoSuchBucket)?;
+        if let Some(grant) = &self.grant {
+            grant.check(&bucket, self).await?;
+        }
+        Ok(bucket)
     }
 
     /// Asks a range; where the bucket has changed meanwhile, of the bucket as it is now.
@@ -168,21 +189,22 @@ impl<C: Cluster> Store<C> {
     }
 
     /// Removes a version of a bucket that keeps them, or did.
-    async fn end_version(&self, place: &Place, version: VersionName) -> Result<Deleted, Failure> {
+    async fn end_version(
+        &self,
+        place: &Place,
+        version: VersionName,
+        check: Option<LockCheck>,
+    ) -> Result<Deleted, Failure> {
         let execute = self.execute(place, |bucket, at| {
-            RangeOp::DeleteVersion(DeleteVersion { at, bucket_epoch: bucket.row.epoch, version })
+            let op = DeleteVersion { at, bucket_epoch: bucket.row.epoch, version };
+            match check {
+                Some(check) => RangeOp::DeleteVersionWith(op, check),
+                None => RangeOp::DeleteVersion(op),
+            }
         });
         match execute.await? {
             Applied::VersionDeleted { marker } => Ok(Deleted { version: Some(version), marker }),
-            Applied::Done
-            | Applied::Written { .. }
-            | Applied::WrittenVersion { .. }
-            | Applied::Deleted { .. }
-            | Applied::Marked { .. }
-            | Applied::Fenced(_)
-            | Applied::SliceChanged(_)
-            | Applied::Stepped { .. }
-            | Applied::Ended(_) => Err(unexpected("a delete of a version")),
+            _ => Err(unexpected("a version deletion")),
         }
     }
 
@@ -219,21 +241,19 @@ impl<C: Cluster> Store<C> {
         mut body: Upload,
         op: impl Fn(&Bucket, KeyPoint, &Stored) -> RangeOp,
     ) -> Result<Written, Failure> {
-        // a copy was given its share when it began to read
-        let _share =
-            if body.is_held() { None } else { Some(self.admission.admit(body.length()).await?) };
         let mut bucket = self.bucket_seen(&place.bucket).await?;
         let mut lane = self.md5.body(body.length()).await;
-        let sent = self.send(&bucket, &mut body, &mut lane).await;
-        let writer = match (sent, trace) {
+        let sent = Transfer::run(self, bucket.row.bucket, &mut body, &mut lane).await;
+        let (writer, _memory) = match (sent, trace) {
             (Err(Failure::NoSpace), Some(trace)) => {
                 return self.recall(place, trace, body, lane).await;
             }
             (sent, _) => sent?,
         };
+        let size = body.length();
         let (etag, checksums) = verdict(body, lane).await?;
         let (content, mut ticket) = writer.finish().await.map_err(translate)?;
-        let stored = Stored { content, etag, checksums };
+        let stored = Stored { content, size, etag, checksums };
         for _ in 1..TRIES_MAX {
             let at = point(&bucket, &place.key);
             let command = op(&bucket, at.clone(), &stored);
@@ -243,7 +263,7 @@ impl<C: Cluster> Store<C> {
                     // the extents belonged to the refused command; bytes that lie inline are still here
                     if !stored.content.extents.is_empty() {
                         return Err(Failure::Unavailable(
-                            "the bucket was made anew meanwhile".into(),
+                            "the bucket was recreated during the upload; retry the request".into(),
                         ));
                     }
                     ticket = self.store_inline(&bucket, &stored.content).await?;
@@ -257,22 +277,6 @@ impl<C: Cluster> Store<C> {
         Err(Failure::BucketBusy)
     }
 
-    /// Reads a body to its end, and sends its shards.
-    async fn send(
-        &self,
-        bucket: &Bucket,
-        body: &mut Upload,
-        lane: &mut BodyMd5,
-    ) -> Result<C::Writer, Failure> {
-        let length = body.length();
-        let mut writer = self.cluster.writer(bucket.row.bucket, length).await.map_err(translate)?;
-        while let Some(bytes) = body.next().await? {
-            lane.update(&bytes).await;
-            writer.write(bytes).await.map_err(translate)?;
-        }
-        Ok(writer)
-    }
-
     /// Answers a write whose command was judged. Where versions are kept, one that finds no room in the quota may have taken that room
     /// itself before; and then it gets its success again (C7).
     async fn judged(
@@ -284,7 +288,7 @@ impl<C: Cluster> Store<C> {
     ) -> Result<Written, Failure> {
         match (done, trace) {
             (Err(Failure::QuotaExceeded), Some(trace)) => {
-                let left = self.left_by(place, trace, stored.content.length()).await?;
+                let left = self.left_by(place, trace, stored.size).await?;
                 let is_its = |left: &Written| has_same_bytes(left, stored.etag, &stored.checksums);
                 left.filter(is_its).ok_or(Failure::QuotaExceeded)
             }
@@ -356,12 +360,12 @@ impl<C: Cluster> Store<C> {
         &self,
         bucket: &Bucket,
         list: &ListVersions,
-    ) -> Result<Page<VersionEntry>, ashlar_client::Failure> {
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, ashlar_client::Failure> {
         let keys = list_query(bucket, &list.list);
         if bucket.row.versioning == Versioning::Off {
-            let page = self.cluster.list(keys).await?;
-            let entries = page.entries.into_iter().map(as_version).collect();
-            return Ok(Page { entries, more: page.more });
+            let page = self.cluster.list(keys, kinds).await?;
+            return Ok(page.map(|(entry, attributes)| (as_version(entry), attributes)));
         }
         let ListObjects { bucket, bucket_epoch, prefix, delimiter, after, limit } = keys;
         let query = ashlar_types::ListVersions {
@@ -373,30 +377,22 @@ impl<C: Cluster> Store<C> {
             after_version: list.after_version,
             limit,
         };
-        self.cluster.list_versions(query).await
+        self.cluster.list_versions(query, kinds).await
     }
 
     fn now_ms(&self) -> u64 {
         self.host.clock.wall_ms()
     }
 
+    /// The time of a write. Lifecycle ages count from it, so a slow local clock must not set it.
+    fn write_time_ms(&self) -> u64 {
+        self.now_ms().max(self.cluster.majority_clock_ms())
+    }
+
     fn written(&self, applied: Applied) -> Result<Written, Failure> {
-        match applied {
-            Applied::Written { etag, modified_ms, checksums, .. } => {
-                Ok(Written { etag, modified_ms, checksums, version: None })
-            }
-            Applied::WrittenVersion { etag, modified_ms, checksums, version, .. } => {
-                Ok(Written { etag, modified_ms, checksums, version: Some(version) })
-            }
-            Applied::Done
-            | Applied::Deleted { .. }
-            | Applied::Marked { .. }
-            | Applied::VersionDeleted { .. }
-            | Applied::Fenced(_)
-            | Applied::SliceChanged(_)
-            | Applied::Stepped { .. }
-            | Applied::Ended(_) => Err(unexpected("a write")),
-        }
+        let WriteResult { etag, modified_ms, checksums, version } =
+            applied.into_write().ok_or_else(|| unexpected("a write"))?;
+        Ok(Written { etag, modified_ms, checksums, version })
     }
 
     /// A page of the parts of an upload to the bucket as it was seen lately.
@@ -405,15 +401,38 @@ impl<C: Cluster> Store<C> {
         place: &Place,
         upload: UploadId,
         (after, limit): (u16, u32),
-    ) -> Result<Parts, Failure> {
+    ) -> Result<(Parts, Attributes), Failure> {
         let query = self.query(&place.bucket, place.key.as_str().as_bytes(), |_, at| {
             RangeQuery::Upload { at, upload, after, limit }
         });
         match query.await?.1 {
             RangeAnswer::Upload { record, parts, more, completed } => {
-                Ok(Parts { record, parts, more, completed })
+                Ok((Parts { record, parts, more, completed }, Attributes::default()))
+            }
+            RangeAnswer::UploadWith { record, parts, more, completed, attributes } => {
+                Ok((Parts { record: *record, parts, more, completed }, attributes))
             }
             _ => Err(unexpected("a read of an upload")),
+        }
+    }
+
+    fn read_query(
+        &self,
+        bucket: &Bucket,
+        at: KeyPoint,
+        version: Option<VersionName>,
+        span: Span,
+        listed: Listed,
+    ) -> RangeQuery {
+        let bucket_epoch = bucket.row.epoch;
+        let is_versioned =
+            bucket.row.versioning != Versioning::Off || matches!(version, Some(VersionName::Id(_)));
+        if listed == Listed::PartsInSpan && self.cluster.reads_spans() {
+            RangeQuery::ObjectSpan { at, bucket_epoch, is_versioned, version, span }
+        } else if is_versioned {
+            RangeQuery::Version { at, bucket_epoch, version, span }
+        } else {
+            RangeQuery::Object { at, bucket_epoch, span }
         }
     }
 
@@ -423,8 +442,9 @@ impl<C: Cluster> Store<C> {
         place: &Place,
         version: Option<VersionName>,
         span: Span,
+        listed: Listed,
         streams: u64,
-    ) -> Result<Found, Failure> {
+    ) -> Result<(Found, Attributes), Failure> {
         if matches!(version, Some(VersionName::Id(_)))
             && self.never_kept_versions(&place.bucket).await?
         {
@@ -432,7 +452,7 @@ impl<C: Cluster> Store<C> {
         }
         let read = self.cluster.open_read();
         let query = self.query(&place.bucket, place.key.as_str().as_bytes(), |bucket, at| {
-            read_query(bucket, at, version, span)
+            self.read_query(bucket, at, version, span, listed)
         });
         let (bucket, answer) = match query.await {
             Err(outside @ Failure::SpanOutside { .. }) if bug!("refused-read-stays-open") => {
@@ -441,19 +461,14 @@ impl<C: Cluster> Store<C> {
             }
             answered => answered?,
         };
-        let (record, version, pieces, from, to) = match answer {
-            RangeAnswer::Object { record, from, to, pieces } => (record, None, pieces, from, to),
-            RangeAnswer::Version { record, version, from, to, pieces } => {
-                (record, Some(version), pieces, from, to)
-            }
-            _ => return Err(unexpected("a read of an object")),
-        };
+        let (ObjectAnswer { record, version, pieces, from, to, attributes, .. }, stored) =
+            answer.into_object_span().ok_or_else(|| unexpected("a read of an object"))?;
         let name = ContentName { at: point(&bucket, &place.key), object: record.object, version };
-        let content = self.bytes(read, name, pieces, (from, to), streams).await?;
-        Ok(Found { record: *record, version, from, to, content })
+        let content = self.bytes(read, name, pieces, stored, streams).await?;
+        Ok((Found { record: *record, version, from, to, content }, attributes))
     }
 
-    /// The bytes of an answer. Their share of memory is held until the last one has gone out.
+    /// The bytes of an answer. Copies and short reads hold a fixed share of memory until their last byte.
     async fn bytes(
         &self,
         read: C::Read,
@@ -464,6 +479,10 @@ impl<C: Cluster> Store<C> {
     ) -> Result<ashlar_s3::Content, Failure> {
         if from == to {
             return Ok(futures::stream::empty().boxed());
+        }
+        if streams == 1 && to - from > self.admission.window_bytes_min() {
+            let reader = self.cluster.object_reader(read, content, pieces, from, to);
+            return Ok(crate::download::stream(&self.host, &self.admission, reader, to - from));
         }
         let share = self.admission.admit_streams(streams, to - from).await?;
         let bytes = self.cluster.reader(read, content, pieces, from, to);
@@ -482,7 +501,47 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn create_bucket(&self, name: &BucketName, owner: &str) -> Result<(), Failure> {
-        self.cluster.create_bucket(name, owner).await.map(|_| ()).map_err(translate)
+        self.create_bucket_with(name, owner, Vec::new()).await
+    }
+
+    async fn create_bucket_with(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        settings: Vec<BucketSetting>,
+    ) -> Result<(), Failure> {
+        self.cluster.create_bucket(name, owner, settings).await.map(drop).map_err(translate)
+    }
+
+    fn restricted(&self, grant: &Arc<Grant>) -> Option<Box<dyn Backend>> {
+        Some(Box::new(Self {
+            auth: Arc::clone(&self.auth),
+            host: self.host.clone(),
+            cluster: Arc::clone(&self.cluster),
+            admission: Arc::clone(&self.admission),
+            spool: self.spool.clone(),
+            md5: self.md5.clone(),
+            grant: Some(Arc::clone(grant)),
+        }))
+    }
+
+    async fn find_bucket(&self, name: &BucketName, fresh: bool) -> Result<Bucket, Failure> {
+        let found = if fresh { self.cluster.bucket_now(name) } else { self.cluster.bucket(name) };
+        self.granted(found.await).await
+    }
+
+    async fn inspect(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+    ) -> Result<(Attributes, ObjectGuard), Failure> {
+        let query = self.query(&place.bucket, place.key.as_str().as_bytes(), |bucket, at| {
+            self.read_query(bucket, at, version, Span::Nothing, Listed::PartsInSpan)
+        });
+        let object =
+            query.await?.1.into_object().ok_or_else(|| unexpected("a read of an object"))?;
+        let guard = object.guard();
+        Ok((object.attributes, guard))
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
@@ -497,10 +556,19 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn delete_bucket(&self, name: &BucketName) -> Result<(), Failure> {
-        self.cluster.delete_bucket(name).await.map_err(translate)
+        self.cluster.delete_bucket(self.find_bucket(name, true).await?).await.map_err(translate)
     }
 
-    async fn put(&self, mut put: PutObject, body: Upload) -> Result<Written, Failure> {
+    async fn put(&self, put: PutObject, body: Upload) -> Result<Written, Failure> {
+        self.put_with(put, Attributes::default(), body).await
+    }
+
+    async fn put_with(
+        &self,
+        mut put: PutObject,
+        attributes: Attributes,
+        body: Upload,
+    ) -> Result<Written, Failure> {
         if put.condition == WriteCondition::Absent
             && bug!("judged-before-the-proposal")
             && matches!(self.get(&put.place, None, Span::Nothing).await, Err(Failure::NoSuchKey))
@@ -510,20 +578,50 @@ impl<C: Cluster> Backend for Store<C> {
         let object = self.object_id();
         let trace = put.token.map(Trace::Object);
         let write = self.write(&put.place, trace, body, |bucket, at, stored| {
-            RangeOp::Put(Box::new(Put {
+            let op = Put {
                 at,
                 bucket_epoch: bucket.row.epoch,
                 condition: put.condition.clone(),
                 object,
-                modified_ms: self.now_ms(),
+                modified_ms: self.write_time_ms(),
                 etag: stored.etag,
                 checksums: stored.checksums.clone(),
                 description: put.description.clone(),
                 content: stored.content.clone(),
                 token: put.token,
-            }))
+            };
+            RangeOp::put(op, attributes.clone())
         });
         Box::pin(write).await
+    }
+
+    async fn bucket_setting(
+        &self,
+        name: &BucketName,
+        kind: SettingKind,
+    ) -> Result<Option<BucketSetting>, Failure> {
+        let settings = match self.bucket_settings(&self.bucket_seen(name).await?).await {
+            Err(Failure::NoSuchBucket) => self.bucket_settings(&self.bucket_now(name).await?).await,
+            settings => settings,
+        };
+        Ok(settings?.get(kind).cloned())
+    }
+
+    async fn bucket_settings(&self, bucket: &Bucket) -> Result<Arc<BucketSettings>, Failure> {
+        if let Some(auth) = self.auth.get() {
+            return auth.bucket_settings(bucket).await.map_err(translate);
+        }
+        let settings = self.cluster.bucket_settings(bucket).await.map_err(translate)?;
+        Ok(Arc::new(settings.into_iter().collect()))
+    }
+
+    async fn change_bucket_setting(
+        &self,
+        name: &BucketName,
+        change: SettingChange,
+    ) -> Result<(), Failure> {
+        let bucket = self.bucket_now(name).await?;
+        self.cluster.change_bucket_setting(&bucket, change).await.map_err(translate)
     }
 
     async fn set_versioning(
@@ -531,7 +629,8 @@ impl<C: Cluster> Backend for Store<C> {
         name: &BucketName,
         versioning: Versioning,
     ) -> Result<(), Failure> {
-        self.cluster.set_versioning(name, versioning).await.map(|_| ()).map_err(translate)
+        let bucket = self.bucket_now(name).await?;
+        self.cluster.set_versioning(&bucket, versioning).await.map(|_| ()).map_err(translate)
     }
 
     async fn get(
@@ -540,7 +639,24 @@ impl<C: Cluster> Backend for Store<C> {
         version: Option<VersionName>,
         span: Span,
     ) -> Result<Found, Failure> {
-        self.read(place, version, span, 1).await
+        without_ciphertext(self.read(place, version, span, Listed::AllParts, 1).await?)
+    }
+
+    async fn get_with(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        span: Span,
+    ) -> Result<(Found, Attributes), Failure> {
+        self.read(place, version, span, Listed::PartsInSpan, 1).await
+    }
+
+    async fn get_part_list(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+    ) -> Result<(Found, Attributes), Failure> {
+        self.read(place, version, Span::Nothing, Listed::AllParts, 1).await
     }
 
     async fn get_to_copy(
@@ -549,7 +665,83 @@ impl<C: Cluster> Backend for Store<C> {
         version: Option<VersionName>,
         span: Span,
     ) -> Result<Found, Failure> {
-        self.read(place, version, span, 2).await
+        without_ciphertext(self.read(place, version, span, Listed::AllParts, 2).await?)
+    }
+
+    async fn get_to_copy_with(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        span: Span,
+    ) -> Result<(Found, Attributes), Failure> {
+        self.read(place, version, span, Listed::PartsInSpan, 2).await
+    }
+
+    async fn change_attribute(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        change: AttributeChange,
+    ) -> Result<Option<VersionName>, Failure> {
+        self.change_attribute_if(place, version, change, None).await
+    }
+
+    async fn delete_lockable_version(
+        &self,
+        place: &Place,
+        version: VersionName,
+        bypass_governance: bool,
+    ) -> Result<Deleted, Failure> {
+        self.end_version(
+            place,
+            version,
+            Some(LockCheck { now_ms: self.now_ms(), bypass_governance }),
+        )
+        .await
+    }
+
+    async fn change_retention(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        change: AttributeChange,
+        guard: Option<ObjectGuard>,
+        bypass_governance: bool,
+    ) -> Result<Option<VersionName>, Failure> {
+        let check = LockCheck { now_ms: self.now_ms(), bypass_governance };
+        let execute = self.execute(place, |bucket, at| {
+            let (bucket_epoch, change) = (bucket.row.epoch, change.clone());
+            RangeOp::ChangeRetention(
+                Box::new(ChangeAttribute { at, bucket_epoch, version, guard, change }),
+                check,
+            )
+        });
+        match execute.await? {
+            Applied::AttributeChanged { version } => Ok(version),
+            _ => Err(unexpected("a retention change")),
+        }
+    }
+
+    async fn change_attribute_if(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        change: AttributeChange,
+        guard: Option<ObjectGuard>,
+    ) -> Result<Option<VersionName>, Failure> {
+        let execute = self.execute(place, |bucket, at| {
+            RangeOp::ChangeAttribute(Box::new(ChangeAttribute {
+                at,
+                bucket_epoch: bucket.row.epoch,
+                version,
+                guard,
+                change: change.clone(),
+            }))
+        });
+        match execute.await? {
+            Applied::AttributeChanged { version } => Ok(version),
+            _ => Err(unexpected("an attribute change")),
+        }
     }
 
     async fn delete(
@@ -563,21 +755,14 @@ impl<C: Cluster> Backend for Store<C> {
                 at,
                 bucket_epoch: bucket.row.epoch,
                 condition: condition.clone(),
-                deleted_ms: self.now_ms(),
+                deleted_ms: self.write_time_ms(),
                 token,
             })
         });
         match execute.await? {
             Applied::Deleted { .. } => Ok(Deleted { version: None, marker: false }),
             Applied::Marked { version } => Ok(Deleted { version: Some(version), marker: true }),
-            Applied::Done
-            | Applied::Written { .. }
-            | Applied::WrittenVersion { .. }
-            | Applied::VersionDeleted { .. }
-            | Applied::Fenced(_)
-            | Applied::SliceChanged(_)
-            | Applied::Stepped { .. }
-            | Applied::Ended(_) => Err(unexpected("a delete")),
+            _ => Err(unexpected("a delete")),
         }
     }
 
@@ -596,32 +781,49 @@ impl<C: Cluster> Backend for Store<C> {
             // versions were switched on in between: nobody has asked for this marker
             let left =
                 |failure| Failure::Unknown(format!("a delete marker may be left: {failure}"));
-            self.end_version(place, marker).await.map_err(left)?;
+            self.end_version(place, marker, None).await.map_err(left)?;
         }
-        self.end_version(place, version).await
+        self.end_version(place, version, None).await
     }
 
     async fn redescribe(&self, redescribe: Redescribe) -> Result<Written, Failure> {
+        self.redescribe_with(redescribe, None).await
+    }
+
+    async fn redescribe_with(
+        &self,
+        redescribe: Redescribe,
+        attributes: Option<Attributes>,
+    ) -> Result<Written, Failure> {
         let Redescribe { place, condition, generation, description, checksums, token } = redescribe;
         let execute = self.execute(&place, |bucket, at| {
-            RangeOp::Redescribe(Box::new(ashlar_types::Redescribe {
+            let op = ashlar_types::Redescribe {
                 at,
                 bucket_epoch: bucket.row.epoch,
                 condition: condition.clone(),
                 generation,
-                modified_ms: self.now_ms(),
+                modified_ms: self.write_time_ms(),
                 description: description.clone(),
                 checksums: checksums.clone(),
                 token,
-            }))
+            };
+            RangeOp::redescribe(op, attributes.clone())
         });
         self.written(execute.await?)
     }
 
     async fn list(&self, list: List) -> Result<Page<ListEntry>, Failure> {
+        self.list_with(list, &[]).await.map(Page::without_attributes)
+    }
+
+    async fn list_with(
+        &self,
+        list: List,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Failure> {
         let mut bucket = self.bucket_seen(&list.bucket).await?;
         for _ in 1..TRIES_MAX {
-            match self.cluster.list(list_query(&bucket, &list)).await {
+            match self.cluster.list(list_query(&bucket, &list), kinds).await {
                 Err(failure) if is_stale_bucket(&failure) => {
                     bucket = self.bucket_now(&list.bucket).await?;
                 }
@@ -632,10 +834,18 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn list_versions(&self, list: ListVersions) -> Result<Page<VersionEntry>, Failure> {
+        self.list_versions_with(list, &[]).await.map(Page::without_attributes)
+    }
+
+    async fn list_versions_with(
+        &self,
+        list: ListVersions,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Failure> {
         let name = &list.list.bucket;
         let mut bucket = self.bucket_seen(name).await?;
         for _ in 1..TRIES_MAX {
-            match self.page_of_versions(&bucket, &list).await {
+            match self.page_of_versions(&bucket, &list, kinds).await {
                 Err(failure) if is_stale_bucket(&failure) => bucket = self.bucket_now(name).await?,
                 other => match self.turned_meanwhile(&bucket).await {
                     Some(turned) => bucket = turned,
@@ -651,15 +861,25 @@ impl<C: Cluster> Backend for Store<C> {
         place: &Place,
         record: UploadRecord,
     ) -> Result<UploadId, Failure> {
+        self.create_upload_with(place, record, Attributes::default()).await
+    }
+
+    async fn create_upload_with(
+        &self,
+        place: &Place,
+        record: UploadRecord,
+        attributes: Attributes,
+    ) -> Result<UploadId, Failure> {
         let upload = UploadId(self.host.random.next_u128());
         let execute = self.execute(place, |bucket, at| {
-            let created_ms = self.now_ms();
-            RangeOp::CreateUpload(CreateUpload {
+            let created_ms = self.write_time_ms();
+            let op = CreateUpload {
                 at,
                 bucket_epoch: bucket.row.epoch,
                 upload,
                 record: UploadRecord { created_ms, ..record.clone() },
-            })
+            };
+            RangeOp::create_upload(op, attributes.clone())
         });
         execute.await.map(|_| upload)
     }
@@ -680,7 +900,7 @@ impl<C: Cluster> Backend for Store<C> {
                 upload,
                 number,
                 object,
-                modified_ms: self.now_ms(),
+                modified_ms: self.write_time_ms(),
                 etag: stored.etag,
                 checksums: stored.checksums.clone(),
                 content: stored.content.clone(),
@@ -696,6 +916,20 @@ impl<C: Cluster> Backend for Store<C> {
         after: u16,
         limit: u32,
     ) -> Result<Parts, Failure> {
+        Ok(self.parts_with(place, upload, after, limit).await?.0)
+    }
+
+    fn key_service(&self) -> Option<&dyn KeyService> {
+        Some(self.auth.get()?)
+    }
+
+    async fn parts_with(
+        &self,
+        place: &Place,
+        upload: UploadId,
+        after: u16,
+        limit: u32,
+    ) -> Result<(Parts, Attributes), Failure> {
         match self.parts_seen(place, upload, (after, limit)).await {
             // ranges answer this by what they have, not by the bucket's epoch: it may have been made anew since it was seen
             Err(Failure::NoSuchUpload) => {
@@ -707,20 +941,32 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn complete_upload(&self, complete: CompleteUpload) -> Result<Written, Failure> {
+        self.complete_upload_with(complete, None).await
+    }
+
+    async fn complete_upload_with(
+        &self,
+        complete: CompleteUpload,
+        retention: Option<DefaultRetention>,
+    ) -> Result<Written, Failure> {
         let object = self.object_id();
         let execute = self.execute(&complete.place, |bucket, at| {
-            RangeOp::CompleteUpload(Box::new(ashlar_types::CompleteUpload {
+            let op = Box::new(ashlar_types::CompleteUpload {
                 at,
                 bucket_epoch: bucket.row.epoch,
                 upload: complete.upload,
                 condition: complete.condition.clone(),
                 object,
-                modified_ms: self.now_ms(),
+                modified_ms: self.write_time_ms(),
                 parts: complete.parts.clone(),
                 etag: complete.etag,
                 checksums: complete.checksums.clone(),
                 token: complete.token,
-            }))
+            });
+            match retention {
+                Some(retention) => RangeOp::CompleteUploadWith(op, retention),
+                None => RangeOp::CompleteUpload(op),
+            }
         });
         self.written(execute.await?)
     }
@@ -733,6 +979,14 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn list_uploads(&self, uploads: ListUploads) -> Result<Page<UploadEntry>, Failure> {
+        self.list_uploads_with(uploads, &[]).await.map(Page::without_attributes)
+    }
+
+    async fn list_uploads_with(
+        &self,
+        uploads: ListUploads,
+        kinds: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Failure> {
         let ListUploads { list, after_upload } = uploads;
         let mut bucket = self.bucket_seen(&list.bucket).await?;
         for _ in 1..TRIES_MAX {
@@ -745,7 +999,7 @@ impl<C: Cluster> Backend for Store<C> {
                 after_upload,
                 limit: list.limit,
             };
-            match self.cluster.list_uploads(query).await {
+            match self.cluster.list_uploads(query, kinds).await {
                 Err(failure) if is_stale_bucket(&failure) => {
                     bucket = self.bucket_now(&list.bucket).await?;
                 }

@@ -1,20 +1,21 @@
 //! The gateway over a cluster in memory: what reaches the cluster, and what does not.
 
 mod slow_clients;
+pub(crate) mod streams;
 #[path = "../../s3/tests/support/mod.rs"]
 mod support;
 
-use crate::cluster::{Cluster, Writer};
+use crate::cluster::{Cluster, Reader, Writer};
 use crate::{Gateway, GatewayConfig, TlsConfig, serve};
-use ashlar_client::{ContentName, Failure, ListUploads};
+use ashlar_client::{ContentName, Failure, ListUploads, ReadAhead, SMALL_FRAME_BYTES};
 use ashlar_host::Host;
 use ashlar_s3::{Place, SecretKey};
 use ashlar_types::{
-    Applied, Bucket, BucketId, BucketName, BucketRow, BucketState, Content, Description, Epoch,
-    Generation, INLINE_BYTES_MAX, KeyPoint, ListEntry, ListObjects, ListVersions, ObjectKey,
-    ObjectRecord, Page, PartRecord, Piece, Put, PutPart, QueryRefusal, RangeAnswer, RangeOp,
-    RangeQuery, Refusal, Span, Summary, UploadEntry, UploadId, UploadRecord, VersionEntry,
-    VersionId, VersionName, Versioning,
+    Applied, AttributeKind, Bucket, BucketId, BucketName, BucketRow, BucketSetting, BucketState,
+    Content, Description, Epoch, Generation, INLINE_BYTES_MAX, KeyPoint, ListEntry, ListObjects,
+    ListVersions, ObjectKey, ObjectRecord, Page, PageWith, PartRecord, Piece, Put, PutPart,
+    QueryRefusal, RangeAnswer, RangeOp, RangeQuery, Refusal, SettingChange, Span, Summary,
+    UploadEntry, UploadId, UploadRecord, VersionEntry, VersionId, VersionName, Versioning,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -33,6 +34,10 @@ struct State {
     objects: BTreeMap<KeyPoint, (ObjectRecord, Content)>,
     /// Bytes of extents, by object length: one extent an object here.
     extents: BTreeMap<u64, Bytes>,
+    /// Returned by all `FakeReader`s.
+    bytes_read: usize,
+    /// The argument of each `Writer::resume`.
+    batches: Vec<Option<u64>>,
     begun: u32,
     finished: u32,
     dropped: u32,
@@ -40,6 +45,7 @@ struct State {
     asked_now: u32,
     /// Questions and commands that only nodes know which know of versions.
     of_versions: u32,
+    majority_clock_ms: u64,
     failure: Option<Failure>,
     /// No disk has room for an extent.
     is_full: bool,
@@ -61,7 +67,28 @@ struct Fake(Arc<Mutex<State>>);
 struct FakeWriter {
     cluster: Fake,
     bytes: Vec<u8>,
+    batch_end: usize,
     finished: bool,
+}
+
+struct FakeReader {
+    cluster: Fake,
+    rest: Bytes,
+}
+
+impl Reader for FakeReader {
+    async fn next(&mut self, ahead: ReadAhead) -> Result<Option<Bytes>, Failure> {
+        let frame_bytes = if ahead == ReadAhead::Full { 256 << 10 } else { SMALL_FRAME_BYTES };
+        let frame = self.rest.split_to(self.rest.len().min(frame_bytes));
+        self.cluster.state().bytes_read += frame.len();
+        Ok((!frame.is_empty()).then_some(frame))
+    }
+
+    fn has_buffered(&self) -> bool {
+        false
+    }
+
+    fn release(&mut self) {}
 }
 
 impl Drop for FakeWriter {
@@ -143,6 +170,20 @@ impl Writer for FakeWriter {
         Ok(())
     }
 
+    async fn suspend(&mut self) -> Result<Vec<Bytes>, Failure> {
+        Ok(vec![self.bytes.split_off(self.batch_end).into()])
+    }
+
+    async fn resume(&mut self, batch: Option<u64>) -> Result<(), Failure> {
+        self.batch_end += usize::try_from(batch.unwrap_or(0)).unwrap();
+        self.cluster.state().batches.push(batch);
+        Ok(())
+    }
+
+    async fn truncate(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
+
     async fn finish(mut self) -> Result<(Content, ()), Failure> {
         self.finished = true;
         let bytes = Bytes::from(std::mem::take(&mut self.bytes));
@@ -171,9 +212,15 @@ impl Writer for FakeWriter {
 impl Cluster for Fake {
     type Ticket = ();
     type Read = ();
+    type Reader = FakeReader;
     type Writer = FakeWriter;
 
-    async fn create_bucket(&self, _: &BucketName, _: &str) -> Result<Bucket, Failure> {
+    async fn create_bucket(
+        &self,
+        _: &BucketName,
+        _: &str,
+        _: Vec<BucketSetting>,
+    ) -> Result<Bucket, Failure> {
         self.state().bucket = Some(bucket(7));
         Ok(bucket(7))
     }
@@ -194,20 +241,32 @@ impl Cluster for Fake {
         Ok(self.state().bucket.clone().into_iter().collect())
     }
 
-    async fn delete_bucket(&self, _: &BucketName) -> Result<(), Failure> {
+    async fn delete_bucket(&self, _: Bucket) -> Result<(), Failure> {
         Err(Failure::Refused(Refusal::BucketNotEmpty))
     }
 
-    async fn set_versioning(
-        &self,
-        _: &BucketName,
-        versioning: Versioning,
-    ) -> Result<Bucket, Failure> {
+    async fn set_versioning(&self, _: &Bucket, versioning: Versioning) -> Result<Bucket, Failure> {
         let mut state = self.state();
         let bucket = state.bucket.as_mut().expect("made before");
         bucket.row.versioning = versioning;
         bucket.row.epoch = Epoch(bucket.row.epoch.0 + 1);
         Ok(bucket.clone())
+    }
+
+    async fn bucket_settings(&self, _: &Bucket) -> Result<Vec<BucketSetting>, Failure> {
+        Ok(Vec::new())
+    }
+
+    async fn change_bucket_setting(&self, _: &Bucket, _: SettingChange) -> Result<(), Failure> {
+        panic!("settings are tested against a real cluster")
+    }
+
+    fn reads_spans(&self) -> bool {
+        false
+    }
+
+    fn majority_clock_ms(&self) -> u64 {
+        self.state().majority_clock_ms
     }
 
     async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure> {
@@ -243,27 +302,41 @@ impl Cluster for Fake {
         }
     }
 
-    async fn list(&self, list: ListObjects) -> Result<Page<ListEntry>, Failure> {
+    async fn list(
+        &self,
+        list: ListObjects,
+        _: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Failure> {
         self.agree(list.bucket_epoch);
         let state = self.state();
         let entry = |(at, (record, _)): (&KeyPoint, &(ObjectRecord, Content))| ListEntry::Key {
             key: at.key.to_vec(),
             summary: summary(record),
         };
-        Ok(Page { entries: state.objects.iter().map(entry).collect(), more: false })
+        Ok(Page { entries: state.objects.iter().map(entry).collect(), more: false }
+            .with_empty_attributes())
     }
 
-    async fn list_versions(&self, _: ListVersions) -> Result<Page<VersionEntry>, Failure> {
+    async fn list_versions(
+        &self,
+        _: ListVersions,
+        _: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Failure> {
         let mut state = self.state();
         state.of_versions += 1;
         let entry = |(at, (record, _)): (&KeyPoint, &(ObjectRecord, Content))| {
             let (version, summary) = (id_of(record), summary(record));
             VersionEntry::Object { key: at.key.to_vec(), version, latest: true, summary }
         };
-        Ok(Page { entries: state.objects.iter().map(entry).collect(), more: false })
+        Ok(Page { entries: state.objects.iter().map(entry).collect(), more: false }
+            .with_empty_attributes())
     }
 
-    async fn list_uploads(&self, _: ListUploads) -> Result<Page<UploadEntry>, Failure> {
+    async fn list_uploads(
+        &self,
+        _: ListUploads,
+        _: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Failure> {
         Ok(Page { entries: Vec::new(), more: false })
     }
 
@@ -335,10 +408,14 @@ impl Cluster for Fake {
 
     async fn writer(&self, _: BucketId, _: u64) -> Result<FakeWriter, Failure> {
         self.state().begun += 1;
-        Ok(FakeWriter { cluster: self.clone(), bytes: Vec::new(), finished: false })
+        Ok(FakeWriter { cluster: self.clone(), bytes: Vec::new(), batch_end: 0, finished: false })
     }
 
     fn open_read(&self) {}
+
+    fn object_reader(&self, (): (), _: ContentName, _: Vec<Piece>, _: u64, to: u64) -> FakeReader {
+        FakeReader { cluster: self.clone(), rest: self.state().extents[&to].clone() }
+    }
 
     fn reader(
         &self,
@@ -426,10 +503,11 @@ async fn l1_a_copy_has_the_memory_of_two_streams() {
     let place =
         Place { bucket: BucketName::parse("bkt").unwrap(), key: ObjectKey::parse("k").unwrap() };
     let copied = backend.get_to_copy(&place, None, Span::All).await.unwrap();
-    let _read = backend.get(&place, None, Span::All).await.unwrap();
-    client.get("/bkt/k").await.is_error(503, "SlowDown");
-    drop(copied);
+    let second = backend.get_to_copy(&place, None, Span::All).await;
+    assert!(matches!(second, Err(ashlar_s3::Failure::Overloaded)));
     client.get("/bkt/k").await.is(200);
+    drop(copied);
+    assert!(backend.get_to_copy(&place, None, Span::All).await.is_ok());
 }
 
 #[tokio::test]
@@ -467,6 +545,21 @@ async fn a_bucket_that_was_made_anew_elsewhere_is_found_again() {
     client.put("k", "abc").await.is_error(404, "NoSuchBucket");
 }
 
+#[tokio::test]
+async fn a_retry_never_reaches_the_new_bucket_of_another_account() {
+    for (method, target) in
+        [("PUT", "/bkt/k"), ("GET", "/bkt/k"), ("DELETE", "/bkt/k"), ("HEAD", "/bkt")]
+    {
+        let (cluster, client) = with_bucket().await;
+        {
+            let (mut state, owner) = (cluster.state(), "111111111111".to_owned());
+            state.remembered = state.bucket.replace(Bucket { owner, ..bucket(8) });
+        }
+        client.send(call(method, target)).await.is(503);
+        client.send(call(method, target)).await.is(403);
+    }
+}
+
 /// Clients take their parts to any gateway, also to one that has not heard of the new bucket yet.
 #[tokio::test]
 async fn c8_an_upload_to_a_bucket_that_was_made_anew_elsewhere_is_found() {
@@ -485,6 +578,17 @@ async fn c8_an_upload_to_a_bucket_that_was_made_anew_elsewhere_is_found() {
         state.upload = None;
     }
     client.get(&parts).await.is_error(404, "NoSuchBucket");
+}
+
+#[tokio::test]
+async fn a_slow_gateway_clock_does_not_age_new_objects() {
+    let (cluster, client) = with_bucket().await;
+    cluster.state().majority_clock_ms = 7_258_118_400_000;
+    client.put("k", "abc").await.is(200);
+    assert_eq!(
+        client.get("/bkt/k").await.header("last-modified"),
+        Some("Wed, 01 Jan 2200 00:00:00 GMT")
+    );
 }
 
 /// Nodes of earlier releases know no questions about versions.
@@ -649,9 +753,9 @@ async fn the_port_answers_keeps_connections_and_stops() {
         // a refused upload is told so before it sends its body
         let expecting = "PUT /bkt/k HTTP/1.1\r\nHost: h\r\nContent-Length: 9000000\r\nExpect: 100-continue\r\n\r\n";
         let refused = talk(&mut stream, expecting, "</Error>").await;
-        assert!(refused.starts_with("HTTP/1.1 403 Forbidden\r\n"), "{refused}");
+        assert!(refused.starts_with("HTTP/1.1 404 Not Found\r\n"), "{refused}");
         assert!(
-            refused.contains("x-amz-request-id: ") && refused.contains("<Code>AccessDenied</Code>"),
+            refused.contains("x-amz-request-id: ") && refused.contains("<Code>NoSuchBucket</Code>"),
             "{refused}"
         );
         let mut stream = host.network.connect(&address).await.unwrap();

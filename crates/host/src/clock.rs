@@ -26,7 +26,7 @@ impl Sub for Monotonic {
 
 /// A deadline has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the deadline has passed")]
+#[error("timed out")]
 pub struct Elapsed;
 
 /// A clock.

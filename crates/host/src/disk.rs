@@ -4,9 +4,12 @@
 //! renamed or removed name once [`Disk::sync_dir`] has returned. Nothing else is promised, and `SimDisk` takes
 //! everything else away at a cut.
 
+use crate::descriptors::{OpenFile, open_file};
+use crate::platform;
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// How a file is opened.
@@ -55,6 +58,12 @@ pub trait File: Send + Sync {
     /// a failed sync the system may have bytes in memory that it takes for written: whoever begins anew must not see them.
     fn forget_cached(&self) -> io::Result<()>;
 
+    /// Fills `buffer` from the page cache without waiting for data from the device. Returns `false` on a miss or an error, or if
+    /// that is not supported. A miss may start readahead, which can block, so ask only for ranges that were read recently.
+    fn read_cached(&self, _buffer: &mut [u8], _offset: u64) -> bool {
+        false
+    }
+
     /// Writes all of `bytes` at `offset`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_vectored_at(&[IoSlice::new(bytes)], offset)
@@ -100,6 +109,10 @@ pub trait Disk: Send + Sync {
     /// The number of the file system of `path`: where it is the same, room is shared. `None`: it is not known.
     fn file_system(&self, _path: &Path) -> Option<u64> {
         None
+    }
+    /// Whether open files exceed their share of the process's descriptors, so that cached ones should be closed.
+    fn has_too_many_open_files(&self) -> bool {
+        false
     }
     /// How much longer the calls since the last such question would have taken: of a real disk, no longer than they have.
     fn lag(&self) -> Duration {
@@ -161,23 +174,27 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy)]
 pub struct RealDisk;
 
-struct RealFile(std::fs::File);
+struct RealFile {
+    file: std::fs::File,
+    /// Whether access time updates, which can wait for the journal, are off. Set by the first cached read.
+    skips_atime: OnceLock<bool>,
+    _counted: OpenFile,
+}
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         let mut options = std::fs::OpenOptions::new();
         options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::CreateNew);
         if mode == OpenMode::Direct {
-            options.custom_flags(rustix::fs::OFlags::DIRECT.bits().cast_signed());
+            options.custom_flags(platform::DIRECT_FLAG.ok_or(io::ErrorKind::Unsupported)?);
         }
-        Ok(Box::new(RealFile(options.open(path)?)))
+        RealFile::open(&options, path)
     }
 
     fn create_private(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let mut options = std::fs::OpenOptions::new();
-        Ok(Box::new(RealFile(
-            options.read(true).write(true).create_new(true).mode(0o600).open(path)?,
-        )))
+        options.read(true).write(true).create_new(true).mode(0o600);
+        RealFile::open(&options, path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -198,7 +215,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        let mut paths = std::fs::read_dir(path)?
+        let mut paths = open_file(|| std::fs::read_dir(path))?
             .map(|entry| Ok(entry?.path()))
             .collect::<io::Result<Vec<PathBuf>>>()?;
         paths.sort();
@@ -214,11 +231,11 @@ impl Disk for RealDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_dir_all(path)
+        open_file(|| std::fs::remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        std::fs::File::open(path)?.sync_all()
+        open_file(|| std::fs::File::open(path))?.sync_all()
     }
 
     fn exists(&self, path: &Path) -> bool {
@@ -231,6 +248,10 @@ impl Disk for RealDisk {
             total_bytes: facts.f_blocks * facts.f_frsize,
             free_bytes: facts.f_bavail * facts.f_frsize,
         })
+    }
+
+    fn has_too_many_open_files(&self) -> bool {
+        OpenFile::are_too_many()
     }
 
     fn file_system(&self, path: &Path) -> Option<u64> {
@@ -255,10 +276,15 @@ impl Disk for RealDisk {
 }
 
 impl RealFile {
+    fn open(options: &std::fs::OpenOptions, path: &Path) -> io::Result<Box<dyn File>> {
+        let file = open_file(|| options.open(path))?;
+        Ok(Box::new(Self { file, skips_atime: OnceLock::new(), _counted: OpenFile::count() }))
+    }
+
     /// Writes what one call takes, and how many bytes that were.
     fn write_group(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<u64> {
         let expected: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
-        let written = rustix::io::pwritev(&self.0, slices, offset)? as u64;
+        let written = rustix::io::pwritev(&self.file, slices, offset)? as u64;
         // a short write: the rest goes piece by piece
         let (mut skip, mut at) = (written, offset + written);
         for slice in slices.iter().filter(|_| written < expected) {
@@ -268,7 +294,7 @@ impl RealFile {
                 continue;
             }
             let start = usize::try_from(skip).map_err(io::Error::other)?;
-            self.0.write_all_at(&slice[start..], at)?;
+            self.file.write_all_at(&slice[start..], at)?;
             at += length - skip;
             skip = 0;
         }
@@ -277,8 +303,14 @@ impl RealFile {
 }
 
 impl File for RealFile {
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        *self.skips_atime.get_or_init(|| platform::disable_atime(&self.file).is_ok())
+            && platform::read_cached(&self.file, buffer, offset)
+                .is_ok_and(|read| read == buffer.len())
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset)
+        self.file.read_at(buffer, offset)
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
@@ -290,28 +322,27 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
+        self.file.set_len(length)
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), offset, length)?)
+        platform::allocate(&self.file, offset, length)
     }
 
     fn punch_hole(&self, offset: u64, length: u64) -> io::Result<()> {
-        let flags = rustix::fs::FallocateFlags::PUNCH_HOLE | rustix::fs::FallocateFlags::KEEP_SIZE;
-        Ok(rustix::fs::fallocate(&self.0, flags, offset, length)?)
+        platform::punch_hole(&self.file, offset, length)
     }
 
     fn forget_cached(&self) -> io::Result<()> {
-        Ok(rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?)
+        platform::forget_cached(&self.file)
     }
 }
 

@@ -16,10 +16,11 @@
 //! [`FaultyDisk::remount_read_only`].
 
 use crate::disk::{Disk, DiskUsage, File, OpenMode};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,7 +185,7 @@ enum Verdict {
 
 impl Faults {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Says what becomes of an operation. Waits, where it is to hang.
@@ -196,7 +197,7 @@ impl Faults {
         if trouble == Some(Trouble::Hang) {
             state.hanging += 1;
             while state.faults.iter().any(|fault| fault.trouble == Trouble::Hang) {
-                state = self.healed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.healed.wait(&mut state);
             }
             state.hanging -= 1;
             trouble = None;
@@ -334,6 +335,15 @@ impl FaultyFile {
 }
 
 impl File for FaultyFile {
+    /// Misses while a read fault is set, so that the fault applies to the blocking read.
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        let state = self.faults.state();
+        let is_faulty =
+            state.is_removed || state.faults.iter().any(|fault| fault.operation == Operation::Read);
+        drop(state);
+        !is_faulty && self.file.read_cached(buffer, offset)
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.pass(Operation::Read)?;
         self.file.read_at(buffer, offset)

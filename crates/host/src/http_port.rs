@@ -19,19 +19,24 @@ use hyper::service::Service;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
+use parking_lot::Mutex;
 use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 type Cause = Box<dyn Error + Send + Sync>;
 
-/// How long the port rests when accepting has failed: out of file descriptors, most likely.
+/// How long the port rests when accepting has failed.
 const REST: Duration = Duration::from_millis(10);
+
+/// Header lines per request on a port without HTTP/2. Each entry of S3 user metadata is a line, and
+/// hyper's default is 100. The internal port keeps that default, which needs no allocation.
+const HEADERS_MAX: usize = 1024;
 
 /// What a port allows.
 #[derive(Debug, Clone, Copy)]
@@ -39,7 +44,7 @@ pub struct HttpPort {
     /// What it is called in logs and metrics.
     pub name: &'static str,
     /// Connections that are served at once. Where one more comes, somebody goes who has no request under way; or one whose answer
-    /// says so ([`Place::ends_with_answer`]), where the port does; or it waits.
+    /// says so ([`Place::ends_with_answer`]), where the port does; or it waits. A low limit on open files lowers this number.
     pub connections_max: u32,
     /// How long `greet` may take.
     pub handshake: Duration,
@@ -94,10 +99,11 @@ pub async fn serve_http<G, I, S, B>(
     S::Future: 'static,
     B: Body<Data: Send, Error: Into<Cause>> + Send + 'static,
 {
-    let places = Places::new(Arc::clone(&host.clock), port.connections_max);
+    let share = host.network.descriptor_limit().map_or(u32::MAX, crate::descriptors::port_share);
+    let places = Places::new(Arc::clone(&host.clock), port.connections_max.min(share));
     let cut = Shutdown::default();
     while let Some((place, stream)) = next(&host, &*listener, &places, &port).await {
-        let greeting = greet(paced(&host, &port, stream), place.clone());
+        let greeting = greet(paced(&host, &port, &place, stream), place.clone());
         let serving = connection(host.clone(), port, place.clone(), greeting);
         let cut = cut.requested();
         let task = async move {
@@ -111,7 +117,10 @@ pub async fn serve_http<G, I, S, B>(
         let _runs_on = host.tasks.spawn(TaskKind::Request(port.name), Box::pin(task));
     }
     if host.clock.timeout(port.drain, places.all_free()).await.is_err() {
-        tracing::info!(port = port.name, "open connections are cut at the end of the drain");
+        tracing::info!(
+            port = port.name,
+            "shutdown timeout reached; closing the remaining connections"
+        );
         cut.request();
         places.all_free().await;
     }
@@ -143,17 +152,18 @@ async fn next(
     loop {
         // nobody has to make room before somebody has come
         let next = async {
-            let (stream, _) = listener.accept().await?;
-            io::Result::Ok((places.take().await, stream))
+            let (stream, peer) = listener.accept().await?;
+            io::Result::Ok((places.take().await.with_peer(peer), stream))
         };
         let next = tokio::select! {
             biased;
             () = host.shutdown.requested() => return None,
+            never = close_idle_on_shortage(host, places) => match never {},
             next = next => next,
         };
         match next {
             Ok(next) => return Some(next),
-            // out of file descriptors, or a connection that broke at once: the next one may be fine
+            // a connection that broke at once: the next one may be fine
             Err(error) => {
                 tracing::warn!(port = port.name, %error, "a connection could not be accepted");
                 host.clock.sleep(REST).await;
@@ -162,12 +172,25 @@ async fn next(
     }
 }
 
-fn paced(host: &Host, port: &HttpPort, stream: Box<dyn Connection>) -> Box<dyn Connection> {
+async fn close_idle_on_shortage(host: &Host, places: &Places) -> std::convert::Infallible {
+    loop {
+        host.network.descriptor_shortage().await;
+        places.close_idle();
+    }
+}
+
+fn paced(
+    host: &Host,
+    port: &HttpPort,
+    place: &Place,
+    stream: Box<dyn Connection>,
+) -> Box<dyn Connection> {
     let Some(limits) = port.writes else { return stream };
-    let pace = Pace::new(Arc::clone(&host.clock), limits);
+    let pace = Pace::new(Arc::clone(&host.clock), limits)
+        .with_credit(host.network.unseen_bytes_max(), place.clone());
     let name = port.name;
     let cut = move |why| {
-        tracing::debug!(port = name, %why, "an answer was not taken");
+        tracing::debug!(port = name, %why, "closing a connection: the client reads too slowly");
         count_too_slow(name, "answer", why);
     };
     Box::new(PacedWrites { stream, pace, cut })
@@ -223,11 +246,29 @@ where
     B: Body<Data: Send, Error: Into<Cause>> + Send + 'static,
 {
     let builder = builder(host, port, place);
+    // hyper runs no timer while it detects the HTTP version, or on an HTTP/2 connection without requests.
+    let first_request = Shutdown::default();
+    let requested = first_request.requested();
+    let unused = async {
+        if port.http2.is_some() {
+            tokio::select! {
+                biased;
+                () = requested => {}
+                () = place.wait(port.head) => return,
+            }
+        }
+        std::future::pending::<()>().await;
+    };
+    let service = hyper::service::service_fn(move |request| {
+        first_request.request();
+        service.call(request)
+    });
     let connection = builder.serve_connection(io, service);
     tokio::pin!(connection);
     let ended = tokio::select! {
         biased;
         ended = connection.as_mut() => ended,
+        () = unused => return count_late(port, place, "head"),
         () = host.shutdown.requested() => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -250,7 +291,10 @@ fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExe
         .timer(timer.clone())
         .header_read_timeout(port.head)
         .max_buf_size(port.buffer_bytes);
-    let Some(http2) = port.http2 else { return builder.http1_only() };
+    let Some(http2) = port.http2 else {
+        builder.http1().max_headers(HEADERS_MAX);
+        return builder.http1_only();
+    };
     builder
         .http2()
         .timer(timer)
@@ -315,7 +359,7 @@ impl Future for HostSleep {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let sleep = self.get_mut().0.get_mut();
-        sleep.unwrap_or_else(std::sync::PoisonError::into_inner).as_mut().poll(cx)
+        sleep.as_mut().poll(cx)
     }
 }
 

@@ -5,15 +5,19 @@
 //! that cut. This crate is the only one of the product in which `std::time`, `std::fs`, sockets and `tokio::spawn` may
 //! be named; the lint fence (`.clippy.toml`) keeps it so.
 
+mod accepted;
 mod clock;
+mod descriptors;
 mod disk;
 mod faulty_disk;
 mod http_port;
+mod memory;
 mod memory_network;
 mod meter;
 mod network;
 mod pace;
 mod places;
+mod platform;
 mod random;
 mod sim;
 mod sim_disk;
@@ -24,6 +28,7 @@ pub use clock::{Clock, Elapsed, Monotonic, RealClock};
 pub use disk::{Disk, DiskUsage, File, OpenMode, RealDisk};
 pub use faulty_disk::{Fault, FaultyDisk, Operation, Trouble};
 pub use http_port::{Greeted, Http2, HttpPort, count_too_slow, serve_http};
+pub use memory::memory_limit;
 pub use memory_network::MemoryNetwork;
 pub use meter::Meter;
 pub use network::{Connection, Listener, Network, RealNetwork};

@@ -5,10 +5,10 @@
 
 use crate::network::{Connection, Listener, Network};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
@@ -28,8 +28,10 @@ impl MemoryNetwork {
         Self { buffer_bytes, listeners: Mutex::default() }
     }
 
-    fn listeners(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, mpsc::Sender<DuplexStream>>> {
-        self.listeners.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn listeners(
+        &self,
+    ) -> parking_lot::MutexGuard<'_, BTreeMap<String, mpsc::Sender<DuplexStream>>> {
+        self.listeners.lock()
     }
 }
 

@@ -3,8 +3,12 @@
 //! The clock of a [`Pace`] runs only while this side waits for the peer, never while the peer waits for this side: a slow
 //! disk makes no client slow. The rate is judged over pieces of waiting time, each `grace` long, so that a quick
 //! beginning buys no endless trickle afterwards.
+//!
+//! A TCP receiver reports its progress in large steps: one that reads 1 KiB/s appears silent for minutes. Bytes written to it
+//! therefore earn *credit*, the time needed to read them at the minimum rate. A peer with credit is cut only if it is silent and
+//! another client needs its connection slot.
 
-use crate::{Clock, Connection, Monotonic};
+use crate::{Clock, Connection, Monotonic, Place};
 use futures::future::BoxFuture;
 use std::io;
 use std::pin::Pin;
@@ -38,7 +42,7 @@ pub enum TooSlow {
     #[error("the peer has stalled")]
     Stalled,
     /// It moved something, and too little.
-    #[error("the peer is below the least rate")]
+    #[error("the peer is below the minimum transfer rate")]
     BelowRate,
 }
 
@@ -52,42 +56,75 @@ pub struct Pace {
     moved: u64,
     /// May have been set for an earlier wait: it is asked for its meaning when it rings. So a wait costs no timer.
     alarm: Option<BoxFuture<'static, ()>>,
+    credit: Option<Credit>,
+}
+
+struct Credit {
+    left: Duration,
+    max: Duration,
+    place: Place,
+    /// Set while the peer has been silent for longer than [`PaceLimits::stall`].
+    overtime: Option<BoxFuture<'static, ()>>,
 }
 
 impl Pace {
     /// Begins.
     pub fn new(clock: Arc<dyn Clock>, limits: PaceLimits) -> Self {
         let (waited, moved) = (Duration::ZERO, 0);
-        Self { limits, clock, waiting_since: None, waited, moved, alarm: None }
+        Self { limits, clock, waiting_since: None, waited, moved, alarm: None, credit: None }
+    }
+
+    /// Allows for a peer that reads up to `unseen_bytes` without visible progress.
+    pub(crate) fn with_credit(self, unseen_bytes: u64, place: Place) -> Self {
+        let max = self.time_for(unseen_bytes);
+        let credit = Credit { left: Duration::ZERO, max, place, overtime: None };
+        Self { credit: (unseen_bytes > 0).then_some(credit), ..self }
+    }
+
+    fn time_for(&self, bytes: u64) -> Duration {
+        Duration::from_millis(bytes.saturating_mul(1000) / self.limits.rate_min.max(1))
+    }
+
+    /// Charges `waited` to the credit and adds `bytes` to it. Returns whether the credit covered the wait.
+    fn settle_credit(&mut self, waited: Duration, bytes: usize) -> bool {
+        let earned = self.time_for(bytes as u64);
+        let Some(credit) = &mut self.credit else { return false };
+        let is_covered = credit.left >= waited;
+        credit.left = (credit.left + earned).saturating_sub(waited).min(credit.max);
+        credit.overtime = None;
+        is_covered
     }
 
     /// The peer has moved so many bytes.
     pub fn moved(&mut self, bytes: usize) -> Result<(), TooSlow> {
         self.moved = self.moved.saturating_add(bytes as u64);
-        let Some(since) = self.waiting_since.take() else { return Ok(()) };
-        self.waited += self.clock.now() - since;
+        let waited = self.waiting_since.take().map(|since| self.clock.now() - since);
+        let is_covered = self.settle_credit(waited.unwrap_or_default(), bytes);
+        let Some(waited) = waited else { return Ok(()) };
+        self.waited += waited;
         if self.waited < self.limits.grace {
             return Ok(());
         }
         let due = u128::from(self.limits.rate_min) * self.waited.as_millis() / 1000;
         let is_due = u128::from(self.moved) >= due;
         (self.waited, self.moved) = (Duration::ZERO, 0);
-        if is_due { Ok(()) } else { Err(TooSlow::BelowRate) }
+        if is_due || is_covered { Ok(()) } else { Err(TooSlow::BelowRate) }
     }
 
     /// The peer is waited for: ready when that has lasted too long.
     pub fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<TooSlow> {
         let now = self.clock.now();
         let until = *self.waiting_since.get_or_insert(now) + self.limits.stall;
-        loop {
-            let now = self.clock.now();
-            let alarm = self.alarm.get_or_insert_with(|| self.clock.sleep(until - now));
-            ready!(alarm.as_mut().poll(cx));
+        while self.clock.now() < until {
+            let left = until - self.clock.now();
+            ready!(self.alarm.get_or_insert_with(|| self.clock.sleep(left)).as_mut().poll(cx));
             self.alarm = None;
-            if self.clock.now() >= until {
-                return Poll::Ready(TooSlow::Stalled);
-            }
         }
+        if let Some(Credit { left, place, overtime, .. }) = &mut self.credit {
+            ready!(overtime.get_or_insert_with(|| place.wait(*left)).as_mut().poll(cx));
+            self.credit = None;
+        }
+        Poll::Ready(TooSlow::Stalled)
     }
 }
 
@@ -179,6 +216,7 @@ impl<F: FnMut(TooSlow) + Unpin> AsyncWrite for PacedWrites<F> {
 mod tests {
     use super::*;
     use crate::RealClock;
+    use crate::places::Places;
 
     const LIMITS: PaceLimits = PaceLimits {
         stall: Duration::from_secs(10),
@@ -206,6 +244,29 @@ mod tests {
         let begun = tokio::time::Instant::now();
         assert_eq!(wait(&mut pace, Duration::from_secs(60)).await, Some(TooSlow::Stalled));
         assert_eq!(begun.elapsed().as_secs(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_at_the_minimum_rate_may_report_progress_in_large_steps() {
+        let places = Places::new(Arc::new(RealClock::default()), 1);
+        let mut pace = pace().with_credit(50_000, places.take().await);
+        assert_eq!(pace.moved(20_000), Ok(()));
+        for _ in 0..20 {
+            assert_eq!(wait(&mut pace, Duration::from_secs(100)).await, None);
+            assert_eq!((pace.moved(1000), pace.moved(9000)), (Ok(()), Ok(())));
+        }
+        assert_eq!(pace.moved(1 << 30), Ok(()));
+        assert_eq!(wait(&mut pace, Duration::from_secs(509)).await, None);
+        assert_eq!(wait(&mut pace, Duration::from_secs(2)).await, Some(TooSlow::Stalled));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn credit_does_not_keep_a_silent_peer_on_a_full_port() {
+        let places = Places::new(Arc::new(RealClock::default()), 1);
+        let mut pace = pace().with_credit(50_000, places.take().await);
+        assert_eq!(pace.moved(50_000), Ok(()));
+        let silent = async move { wait(&mut pace, Duration::from_secs(11)).await };
+        assert_eq!(tokio::join!(silent, places.take()).0, Some(TooSlow::Stalled));
     }
 
     #[tokio::test(start_paused = true)]

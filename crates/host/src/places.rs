@@ -9,9 +9,11 @@
 
 use crate::{Clock, Monotonic, Shutdown};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -21,6 +23,8 @@ const HEARD: Duration = Duration::from_secs(1);
 const SILENT: Duration = Duration::from_millis(100);
 /// How soon another one is asked to go: the first may have begun a request just then.
 const NEXT: Duration = Duration::from_millis(10);
+/// Enough descriptors for the shard connections of one request.
+const CLOSED_AT_ONCE: usize = 16;
 
 /// See the module.
 pub(crate) struct Places {
@@ -50,6 +54,7 @@ struct Peer {
 #[derive(Clone)]
 pub struct Place {
     _permit: Arc<OwnedSemaphorePermit>,
+    peer: Option<SocketAddr>,
     came: Monotonic,
     is_needed: Arc<AtomicBool>,
     clock: Arc<dyn Clock>,
@@ -77,6 +82,15 @@ impl Places {
         }
     }
 
+    /// Closes some of the longest idle connections, to free their descriptors.
+    pub(crate) fn close_idle(&self) {
+        for _ in 0..CLOSED_AT_ONCE {
+            if !self.make_room() {
+                break;
+            }
+        }
+    }
+
     /// Waits until all places are free.
     pub(crate) async fn all_free(&self) {
         drop(self.free.acquire_many(self.count).await);
@@ -86,6 +100,7 @@ impl Places {
         lock(&self.waits).ends_answered = false;
         Place {
             _permit: Arc::new(permit),
+            peer: None,
             came: self.clock.now(),
             is_needed: Arc::default(),
             clock: Arc::clone(&self.clock),
@@ -113,6 +128,15 @@ impl Waits {
 }
 
 impl Place {
+    /// The remote address of the connection.
+    pub fn peer(&self) -> Option<SocketAddr> {
+        self.peer
+    }
+
+    pub(crate) fn with_peer(self, peer: SocketAddr) -> Self {
+        Self { peer: Some(peer), ..self }
+    }
+
     /// Waits for a peer who has no request under way: for so long, or until somebody else needs the place.
     pub fn wait(&self, span: Duration) -> BoxFuture<'static, ()> {
         // of this wait only: who has begun a request when he is told to go stays, and another one is told
@@ -166,7 +190,7 @@ impl Drop for Waiting {
 }
 
 fn lock(waits: &Mutex<Waits>) -> MutexGuard<'_, Waits> {
-    waits.lock().unwrap_or_else(PoisonError::into_inner)
+    waits.lock()
 }
 
 #[cfg(test)]

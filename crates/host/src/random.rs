@@ -1,8 +1,8 @@
 //! Randomness: the operating system's in production, a seeded stream in tests.
 
+use parking_lot::Mutex;
 use rand_chacha::ChaCha12Rng;
 use rand_core::{RngCore, SeedableRng};
-use std::sync::{Mutex, PoisonError};
 
 /// A source of random bytes.
 pub trait Random: Send + Sync {
@@ -54,6 +54,6 @@ impl SeededRandom {
 
 impl Random for SeededRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(bytes);
+        self.0.lock().fill_bytes(bytes);
     }
 }

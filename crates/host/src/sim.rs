@@ -29,9 +29,10 @@ use clock::SimClock;
 use fabric::{Absence, SimNetwork};
 use life::SimTasks;
 use odds::SimRandom;
+use parking_lot::Mutex;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// A machine.
 pub struct SimHost {
@@ -85,7 +86,7 @@ impl SimHost {
 
     /// The disk as the last boot sees it, with what goes wrong there: the next one begins without that.
     pub fn faulty(&self) -> Option<FaultyDisk> {
-        self.faulty.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.faulty.lock().clone()
     }
 
     /// How wrong its wall clock is.
@@ -103,7 +104,7 @@ impl SimHost {
         let boot = self.boots.fetch_add(1, Ordering::Relaxed);
         self.fabric.appear(self.address);
         let faulty = FaultyDisk::new(Arc::new(self.disk.boot()));
-        *self.faulty.lock().unwrap_or_else(PoisonError::into_inner) = Some(faulty.clone());
+        *self.faulty.lock() = Some(faulty.clone());
         let disk = self.conduct.of(Arc::new(faulty));
         // neighbouring seeds of a ChaCha stream have nothing in common
         let stream = SeededRandom::new(self.seed ^ (boot << 32));

@@ -19,11 +19,12 @@ use crate::disk::{Disk, DiskUsage, File, OpenMode};
 use crate::random::{Random, SeededRandom};
 use bytes::Bytes;
 use pages::Pages;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// What a disk writes whole or not at all.
 const SECTOR_BYTES: usize = 512;
@@ -200,7 +201,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// The disk, unless the power has been cut for this handle.
@@ -578,7 +579,7 @@ impl Disk for SimDisk {
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         if inner.life == self.life {
             inner.locks.remove(&self.path);
         }
@@ -623,6 +624,13 @@ impl SimFile {
 }
 
 impl File for SimFile {
+    /// Misses while the file has unsynced changes, so that simulations see both outcomes.
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        let is_synced = |content: &Content| content.pending.is_empty();
+        let is_hit = self.disk.state().contents.get(&self.id).is_some_and(is_synced);
+        is_hit && self.read_exact_at(buffer, offset).is_ok()
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.with(|inner| {
             let content = inner.contents.get(&self.id).ok_or_else(not_found)?;

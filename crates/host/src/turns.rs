@@ -2,8 +2,8 @@
 //! had their time.
 
 use crate::Monotonic;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// When each place is through with what was booked for it.
@@ -23,7 +23,7 @@ impl<P: Ord> Turns<P> {
         if bytes_per_second == 0 {
             return now;
         }
-        let mut through = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut through = self.0.lock();
         let through = through.entry(place).or_default();
         let from = now.max(*through);
         *through = from + time_of(bytes, bytes_per_second);
@@ -32,7 +32,7 @@ impl<P: Ord> Turns<P> {
 
     /// So many of the bytes that were booked at this rate do not go there: whoever books next need not wait for them.
     pub fn give_back(&self, place: &P, bytes: u64, bytes_per_second: u64) {
-        let mut through = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut through = self.0.lock();
         if let Some(through) = through.get_mut(place) {
             *through = Monotonic(through.0.saturating_sub(time_of(bytes, bytes_per_second)));
         }

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test says by failing what was not there")]
 
 use ashlar_host::{
-    Connection, Greeted, Host, HttpPort, MemoryNetwork, PaceLimits, TaskHandle, TaskKind,
+    Connection, Greeted, Host, Http2, HttpPort, MemoryNetwork, PaceLimits, TaskHandle, TaskKind,
     serve_http,
 };
 use futures::future::BoxFuture;
@@ -159,6 +159,20 @@ async fn who_says_nothing_or_half_a_head_is_let_go() {
 async fn who_does_not_end_its_handshake_is_let_go() {
     let (host, _serving) = start(PORT, Peer::Mute).await;
     assert_eq!(cut_after(&mut send(&host, "").await).await, 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_connection_to_an_http2_port_times_out_or_is_evicted() {
+    let http2 = Some(Http2 {
+        stream_window_bytes: 1 << 16,
+        connection_window_bytes: 1 << 16,
+        frame_bytes: 1 << 14,
+        streams_max: 1,
+    });
+    let (host, _serving) = start(HttpPort { http2, ..PORT }, Peer::Member).await;
+    assert_eq!(cut_after(&mut send(&host, "").await).await, 60);
+    let _silent = send(&host, "PRI").await;
+    assert_eq!(served_after(&host).await, 1);
 }
 
 /// One address may open all the connections that there are.

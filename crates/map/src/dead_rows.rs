@@ -11,13 +11,13 @@
 //! A row that was replaced is in the way only until it is flushed. That comes with further writes, so it is done too where none
 //! come and much lies in memory.
 //!
-//! While all is compacted, fjall's one worker may have to wait, and then nothing is flushed. So it has to be over before the
+//! While all is compacted, fjall's one worker may have to wait, and then writes must flush for it. So it should be over before the
 //! memory for new rows is full: not of a map above [`BYTES_MAX`], and not while too much is written. Such a map is left to
 //! fjall's own compactions, which follow the writes.
 
 use crate::on_fjall::MEMTABLE_BYTES;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How often a map is to be tidied ([`ashlar_catalog::OrderedMap::tidy`]).
@@ -28,7 +28,7 @@ const DEAD_MIN: u64 = 1000;
 pub(crate) const BYTES_MAX: u64 = 512 << 20;
 /// What is surely compacted in a second.
 const BYTES_PER_SECOND: u64 = 64 << 20;
-/// Writes wait once four tables in memory are full. One of them is in use already.
+/// A write has to flush once three memtables are full.
 const ROOM_BYTES: u64 = 3 * MEMTABLE_BYTES;
 /// A map rests when no more than this is written between two looks: nodes always have something to say.
 const REST_BYTES: u64 = 64 << 10;
@@ -95,7 +95,7 @@ impl DeadRows {
     pub(crate) fn look(&self, size: Size) -> Due {
         let written_bytes = self.written_bytes.swap(0, Ordering::Relaxed);
         let count = self.count.load(Ordering::Relaxed);
-        let mut looks = self.looks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut looks = self.looks.lock();
         looks.borne = looks.borne.saturating_add(count);
         looks.rested = if written_bytes <= REST_BYTES { looks.rested.saturating_add(1) } else { 0 };
         let is_worth = count >= DEAD_MIN && looks.borne > size.rows / 2;
@@ -123,7 +123,7 @@ impl DeadRows {
     }
 
     fn begin_anew(&self) -> Option<u64> {
-        let mut looks = self.looks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut looks = self.looks.lock();
         std::mem::take(&mut *looks).flushed
     }
 }

@@ -13,12 +13,14 @@ mod on_journal;
 mod on_sled;
 mod overlay;
 mod snapshots;
+mod stall;
 mod watched;
 
 pub use conformance::conformance;
 pub use dead_rows::TIDY_PERIOD;
 pub use history::{Event, History, Point};
 pub use memory::MemMap;
+pub use stall::StallTimer;
 pub use watched::watched;
 
 use ashlar_catalog::{MapError, OrderedMap};
@@ -42,7 +44,7 @@ pub enum Engine {
 
 /// A name that is none of an engine. Operators read this: it offers neither of those in memory, which are for tests and simulations.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not an engine of the map: write fjall or sled")]
+#[error("unknown metadata engine '{0}': use fjall or sled")]
 pub struct BadEngine(String);
 
 impl std::str::FromStr for Engine {
@@ -129,7 +131,7 @@ pub fn open_noted<T>(disk: &(dyn Disk + 'static), dir: &Path, open: impl FnOnce(
     let struck_off = note_opened(disk, dir);
     if let Err(error) = noted.and(struck_off) {
         let dir = dir.display();
-        tracing::warn!(%dir, %error, "that this was opened was not noted, or not struck off: a later start may make it anew");
+        tracing::warn!(%dir, %error, "cannot update the store's open marker; a later start may rebuild the store");
     }
     opened
 }
@@ -244,7 +246,7 @@ mod tests {
     #[test]
     fn no_operator_is_offered_an_engine_for_simulations() {
         let told = "rocks".parse::<Engine>().expect_err("there is none").to_string();
-        assert!(told.ends_with("write fjall or sled"), "{told}");
+        assert!(told.ends_with("use fjall or sled"), "{told}");
         assert_eq!(
             "journal".parse::<Engine>(),
             Ok(Engine::Journal),

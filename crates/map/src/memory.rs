@@ -4,9 +4,9 @@
 
 use crate::snapshots::{Row, Rows, Snapshots};
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
 
 /// An ordered map in memory. The state of the last sync is held like a view, and so a cut can go back to it.
 pub struct MemMap {
@@ -38,7 +38,7 @@ impl Default for MemMap {
 impl MemMap {
     /// The power is cut: what was written since the last sync is gone. Views of before are void.
     pub fn cut(&self) {
-        let synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
+        let synced = self.synced.lock();
         let back = Writes(self.map.alone().overlay.back_to(*synced));
         self.map.write(back).expect("memory takes every write");
     }
@@ -59,7 +59,7 @@ impl OrderedMap for MemMap {
     }
 
     fn sync(&self) -> Result<(), MapError> {
-        let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut synced = self.synced.lock();
         let overlay = &mut self.map.alone().overlay;
         let now = overlay.hold();
         overlay.release(std::mem::replace(&mut *synced, now));

@@ -2,21 +2,32 @@
 //!
 //! Sizes are set small: a node holds one map beside everything else, and the log, not the map, is the truth.
 //!
-//! What [`FjallMap::tidy`] and the count of dead rows ask of fjall it has, and does not document: a new version may have changed it.
+//! A snapshot is only consistent if it is taken between batches: a flush or compaction raises fjall's visible sequence number, even
+//! past a batch that is still being inserted. Views opened during a batch therefore share a snapshot taken just before it.
+//!
+//! [`flushing`], [`FjallMap::tidy`] and the count of dead rows use undocumented parts of fjall. Check them when upgrading it.
+
+mod flushing;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod slow_disk;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod slow_disk_tests;
 
 use crate::dead_rows::{BYTES_MAX, DeadRows, Due, Size};
 use crate::is_loss;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes, is_scanned, unscanned_rows};
-use ashlar_host::{Disk, RealDisk};
+use ashlar_host::{Disk, Network, RealDisk, RealNetwork, memory_limit};
 use fjall::{
     AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot,
     UserKey,
 };
+use flushing::Flusher;
+use parking_lot::{Mutex, RwLock};
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
-/// Blocks that are kept in memory.
-const CACHE_BYTES: u64 = 32 << 20;
 /// Rows in memory before they are written as a table.
 pub(crate) const MEMTABLE_BYTES: u64 = 8 << 20;
 /// What a row takes there beside its key and its value.
@@ -33,11 +44,26 @@ pub(crate) struct FjallMap {
     db: Database,
     dir: PathBuf,
     dead: DeadRows,
+    /// Held for the whole of a write. Readers never take it.
+    writer: Mutex<Flusher>,
+    /// The state before the batch in progress. `None` between batches, so that an idle map pins no old rows.
+    before_batch: RwLock<Option<Snapshot>>,
 }
 
 struct FjallView {
     rows: Keyspace,
     snapshot: Snapshot,
+}
+
+/// The size of the block cache. It is a small share of the memory, because the page cache holds the tables too.
+fn cache_bytes(memory: Option<u64>) -> u64 {
+    (memory.unwrap_or(0) / 256).clamp(32 << 20, 4 << 30)
+}
+
+/// How many table files stay open: an eighth of the process's limit, and at most fjall's default.
+fn cached_files() -> usize {
+    let limit = RealNetwork.descriptor_limit().and_then(|limit| usize::try_from(limit).ok());
+    (limit.unwrap_or(usize::MAX) / 8).clamp(16, 900)
 }
 
 /// What opening or reading has met.
@@ -56,7 +82,7 @@ fn failed(error: &fjall::Error) -> MapError {
 
 /// A write, a sync, a flush or a compaction has failed: from then on fjall takes nothing, and does not say which of them it was.
 fn ended(error: &fjall::Error) -> MapError {
-    MapError::Broken(format!("fjall takes no more rows: {error}"))
+    MapError::Broken(format!("fjall no longer accepts writes: {error}"))
 }
 
 /// The dead rows in tables, as [`FjallMap::write`] counts them. fjall counts those too that are in the way of no scan, and they are
@@ -91,7 +117,8 @@ impl FjallMap {
     pub(crate) fn open(dir: &Path) -> Result<Self, MapError> {
         let open = || -> Result<Self, fjall::Error> {
             let db = Database::builder(dir)
-                .cache_size(CACHE_BYTES)
+                .cache_size(cache_bytes(memory_limit()))
+                .max_cached_files(Some(cached_files()))
                 .max_journaling_size(JOURNAL_BYTES_MAX)
                 .worker_threads(WORKERS)
                 .manual_journal_persist(true)
@@ -101,9 +128,30 @@ impl FjallMap {
             // a larger one is not compacted whole, and its start shall not wait for a number that nobody needs
             let in_tables = if rows.disk_space() > BYTES_MAX { 0 } else { dead_in_tables(&rows)? };
             let dead = DeadRows::new(in_tables + dead_in_memory(&rows));
-            Ok(Self { rows, db, dir: dir.to_owned(), dead })
+            let writer = Mutex::new(Flusher { rows: rows.clone(), db: db.clone() });
+            Ok(Self {
+                rows,
+                db,
+                dir: dir.to_owned(),
+                dead,
+                writer,
+                before_batch: RwLock::default(),
+            })
         };
         open().map_err(|error| failed(&error))
+    }
+
+    fn commit(&self, batch: fjall::OwnedWriteBatch) -> fjall::Result<()> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let writer = self.writer.lock();
+        writer.wait_for_capacity()?;
+        *self.before_batch.write() = Some(self.db.snapshot());
+        let committed = batch.commit();
+        *self.before_batch.write() = None;
+        committed?;
+        writer.seal_if_full()
     }
 
     /// Writes all tables anew as one run, without what was removed. Views that are held keep what they see.
@@ -116,7 +164,7 @@ impl FjallMap {
         }
         let left = self.rows.major_compact().and_then(|()| dead_in_tables(&self.rows));
         let left = left.inspect_err(|_| self.dead.put_off()).map_err(|error| failed(&error))?;
-        tracing::debug!(bytes, left, "the map was compacted whole");
+        tracing::debug!(bytes, left, "metadata store fully compacted");
         self.dead.compacted(left);
         Ok(())
     }
@@ -124,7 +172,10 @@ impl FjallMap {
 
 impl OrderedMap for FjallMap {
     fn view(&self) -> Box<dyn View> {
-        Box::new(FjallView { rows: self.rows.clone(), snapshot: self.db.snapshot() })
+        // No batch can start while this guard is held.
+        let before_batch = self.before_batch.read();
+        let snapshot = before_batch.clone().unwrap_or_else(|| self.db.snapshot());
+        Box::new(FjallView { rows: self.rows.clone(), snapshot })
     }
 
     fn write(&self, writes: Writes) -> Result<(), MapError> {
@@ -141,7 +192,7 @@ impl OrderedMap for FjallMap {
             }
         }
         self.dead.note(removed, bytes as u64);
-        batch.commit().map_err(|error| ended(&error))
+        self.commit(batch).map_err(|error| ended(&error))
     }
 
     fn sync(&self) -> Result<(), MapError> {
@@ -157,8 +208,11 @@ impl OrderedMap for FjallMap {
         match self.dead.look(size) {
             Due::Nothing => Ok(()),
             Due::Flush => {
-                self.rows.rotate_memtable().map_err(|error| failed(&error))?;
-                Ok(())
+                let writer = self.writer.lock();
+                writer
+                    .wait_for_capacity()
+                    .and_then(|()| writer.seal())
+                    .map_err(|error| ended(&error))
             }
             // what was to be flushed still lies in memory
             Due::Compaction if self.rows.sealed_memtable_count() > 0 => Ok(()),
@@ -201,11 +255,11 @@ mod tests {
     /// Of so many keys one is kept.
     const GAP: u32 = 20;
 
-    fn row(number: u32) -> Vec<u8> {
+    pub(super) fn row(number: u32) -> Vec<u8> {
         [&b"c"[..], &number.to_be_bytes()].concat()
     }
 
-    fn count(view: &dyn View) -> usize {
+    pub(super) fn count(view: &dyn View) -> usize {
         let mut count = 0;
         let mut visit = |_: &[u8], _: &[u8]| {
             count += 1;
@@ -271,5 +325,15 @@ mod tests {
             assert_eq!(first_look(objects, is_flushed), Due::Flush, "{is_flushed}");
             assert_eq!(first_look(results, is_flushed), Due::Nothing, "{is_flushed}");
         }
+    }
+
+    #[test]
+    fn the_block_cache_grows_with_the_machine() {
+        let mib = |gib: u64| cache_bytes(Some(gib << 30)) >> 20;
+        assert_eq!([1, 8, 64, 4096].map(mib), [32, 32, 256, 4096]);
+        assert_eq!(cache_bytes(None), 32 << 20);
+        let dir = tempfile::tempdir().expect("a directory");
+        let map = FjallMap::open(dir.path()).expect("opens");
+        assert_eq!(map.db.cache_capacity(), cache_bytes(memory_limit()));
     }
 }

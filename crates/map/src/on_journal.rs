@@ -7,9 +7,9 @@
 use crate::MemMap;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
 use ashlar_host::{Disk, File, OpenMode};
+use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const NAME: &str = "journal";
 
@@ -35,7 +35,7 @@ impl JournalMap {
     }
 
     fn journal(&self) -> MutexGuard<'_, Journal> {
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
+        self.journal.lock()
     }
 }
 
@@ -94,7 +94,9 @@ impl Journal {
 
     fn attempt(&mut self, work: impl FnOnce(&dyn File) -> io::Result<()>) -> Result<(), MapError> {
         if self.has_failed {
-            return Err(MapError::Broken("its journal has failed before".to_owned()));
+            return Err(MapError::Broken(
+                "the journal is unusable after an earlier failure".to_owned(),
+            ));
         }
         let done = work(&*self.file);
         self.has_failed = done.is_err();
@@ -103,7 +105,7 @@ impl Journal {
 }
 
 fn broken(error: &io::Error) -> MapError {
-    MapError::Broken(format!("its journal: {error}"))
+    MapError::Broken(format!("journal: {error}"))
 }
 
 /// What the journal has of a batch.

@@ -36,7 +36,7 @@ fn failed(error: &sled::Error) -> MapError {
 
 /// A write or a flush has failed: from then on sled answers everything with that error.
 fn ended(error: &sled::Error) -> MapError {
-    MapError::Broken(format!("sled takes no more rows: {error}"))
+    MapError::Broken(format!("sled no longer accepts writes: {error}"))
 }
 
 impl SledMap {
@@ -65,7 +65,7 @@ impl OrderedMap for SledMap {
     fn sync(&self) -> Result<(), MapError> {
         self.tree.flush().map_err(|error| ended(&error))?;
         self.sync_files().map_err(|error| {
-            let said = format!("sled: its file could not be synced: {error}");
+            let said = format!("sled: cannot sync the database file: {error}");
             if is_loss(&error) { MapError::Broken(said) } else { MapError::Failed(said) }
         })
     }

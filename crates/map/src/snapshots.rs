@@ -5,9 +5,10 @@
 
 use crate::overlay::Overlay;
 use ashlar_catalog::{MapError, View, Writes};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 /// Rows that a scan reads under one lock.
 const CHUNK_ROWS: usize = 128;
@@ -49,11 +50,11 @@ impl<R: Rows> Snapshots<R> {
 
     // a panic under the lock leaves no half batch: the engine applies it in one call
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State<R>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     pub(crate) fn alone(&self) -> RwLockWriteGuard<'_, State<R>> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write()
     }
 
     pub(crate) fn view(&self) -> Box<dyn View> {

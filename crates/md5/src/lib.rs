@@ -1,7 +1,7 @@
 //! MD5 of up to eight streams at once.
 //!
-//! The steps of one MD5 wait for each other, so one stream leaves most of a core idle: 1.8 cpu-s per GiB. Streams do not
-//! wait for each other: eight side by side take 0.22 cpu-s per GiB with AVX2, two take 0.9 (`docs/adr/0008`). A
+//! The steps of one MD5 depend on each other, so one stream leaves most of a core idle. Eight streams in the lanes of a
+//! vector cost little more than one (`docs/adr/0008`). A
 //! [`Stream`] is fed by itself or, whole blocks at a time, together with others ([`Lanes::feed`]); which, changes
 //! nothing in its digest.
 //!
@@ -9,11 +9,14 @@
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
+#[cfg(target_arch = "x86_64")]
+mod avx512;
 mod rounds;
+mod scalar;
 #[cfg(test)]
 mod tests;
 
-use rounds::{BEGINNING, compress};
+use rounds::BEGINNING;
 
 /// How many streams are fed at once.
 pub const LANES: usize = 8;
@@ -55,9 +58,7 @@ impl Stream {
             bytes = rest;
         }
         let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();
-        for block in blocks {
-            self.compress(block);
-        }
+        self.state = compress_one(self.state, blocks);
         self.length += (blocks.len() * BLOCK_BYTES) as u64;
         self.keep(rest);
     }
@@ -68,19 +69,8 @@ impl Stream {
         self.part[from..from + bytes.len()].copy_from_slice(bytes);
         self.length += bytes.len() as u64;
         if from + bytes.len() == BLOCK_BYTES {
-            let block = self.part;
-            self.compress(&block);
+            self.state = compress_one(self.state, &[self.part]);
         }
-    }
-
-    fn compress(&mut self, block: &[u8; BLOCK_BYTES]) {
-        let mut words = [[0]; 16];
-        for (word, bytes) in words.iter_mut().zip(block.as_chunks::<4>().0) {
-            *word = [u32::from_le_bytes(*bytes)];
-        }
-        let mut states = self.state.map(|word| [word]);
-        compress(&mut states, &words);
-        self.state = states.map(|[word]| word);
     }
 
     /// The digest of all of it.
@@ -171,9 +161,23 @@ impl Lanes {
     }
 }
 
+fn compress_one(state: [u32; 4], blocks: &[[u8; BLOCK_BYTES]]) -> [u32; 4] {
+    #[cfg(target_arch = "x86_64")]
+    #[expect(unsafe_code, reason = "selects a kernel by CPU feature")]
+    if avx512::is_faster_for_one() {
+        // SAFETY: the CPU has AVX-512VL.
+        return unsafe { avx512::compress_one(state, blocks) };
+    }
+    scalar::compress_one(state, blocks)
+}
+
 #[cfg(target_arch = "x86_64")]
-#[expect(unsafe_code, reason = "the one door to the instructions of AVX2")]
+#[expect(unsafe_code, reason = "selects a kernel by CPU feature")]
 fn compress_blocks(states: &mut [[u32; LANES]; 4], messages: &[&[u8]; LANES], blocks: usize) {
+    if avx512::is_available() {
+        // SAFETY: the CPU has AVX-512VL.
+        return unsafe { avx512::compress_blocks(states, messages, blocks) };
+    }
     // SAFETY: only `Lanes::find` makes a `Lanes`, and only where the CPU has AVX2.
     unsafe { avx2::compress_blocks(states, messages, blocks) }
 }

@@ -1,13 +1,14 @@
-//! The 64 steps of RFC 1321, for any number of messages side by side: lane `l` of each word belongs to message `l`.
+//! The constants of RFC 1321 and the order of its 64 steps, shared by all kernels.
 //!
-//! Written over arrays, so that one text serves one message and eight: where the caller has AVX2, the compiler makes an
-//! instruction of each loop over eight lanes.
+//! A step computes `b + rotate(a + word + sine + mix(b, c, d))`, and only `b` comes from the previous step. Speed depends
+//! on the number of operations that wait for `b`, so each kernel adds the other terms first. An empty `asm!` block keeps
+//! the compiler from reordering that sum.
 
 /// The state before the first block.
 pub(crate) const BEGINNING: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
 /// The integer part of 2^32 x |sin(i + 1)|.
-const SINES: [u32; 64] = [
+pub(crate) const SINES: [u32; 64] = [
     0xd76a_a478,
     0xe8c7_b756,
     0x2420_70db,
@@ -74,40 +75,32 @@ const SINES: [u32; 64] = [
     0xeb86_d391,
 ];
 
-/// Sixteen steps, each with constants of its own: a loop over them is not unrolled, and costs twice as much.
-macro_rules! round {
-    ($state:ident, $words:ident, $first:literal, $shifts:expr, $order:expr, $mix:expr) => {
-        round!(@ $state, $words, $first, $shifts, $order, $mix; 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15)
-    };
-    (@ $state:ident, $words:ident, $first:literal, $shifts:expr, $order:expr, $mix:expr; $($step:literal)*) => {
-        $({
-            const SHIFT: u32 = { const SHIFTS: [u32; 4] = $shifts; SHIFTS[$step % 4] };
-            const WORD: usize = { const ORDER: [usize; 2] = $order; (ORDER[0] * $step + ORDER[1]) % 16 };
-            let [a, b, c, d] = $state;
-            let mut turned = [0_u32; N];
-            for lane in 0..N {
-                let mixed: u32 = $mix(b[lane], c[lane], d[lane]);
-                let sum = a[lane].wrapping_add(mixed).wrapping_add(SINES[$first + $step]);
-                let sum = sum.wrapping_add($words[WORD][lane]);
-                turned[lane] = b[lane].wrapping_add(sum.rotate_left(SHIFT));
-            }
-            $state = [d, turned, b, c];
-        })*
-    };
+pub(crate) const fn shift(step: usize) -> i32 {
+    [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]][step / 16][step % 4]
 }
 
-/// Takes one block of each message into its state.
-#[inline(always)]
-#[expect(clippy::inline_always, reason = "it takes on the instruction set of its caller")]
-pub(crate) fn compress<const N: usize>(states: &mut [[u32; N]; 4], words: &[[u32; N]; 16]) {
-    let mut state = *states;
-    round!(state, words, 0, [7, 12, 17, 22], [1, 0], |b: u32, c: u32, d: u32| d ^ (b & (c ^ d)));
-    round!(state, words, 16, [5, 9, 14, 20], [5, 1], |b: u32, c: u32, d: u32| c ^ (d & (b ^ c)));
-    round!(state, words, 32, [4, 11, 16, 23], [3, 5], |b: u32, c: u32, d: u32| b ^ c ^ d);
-    round!(state, words, 48, [6, 10, 15, 21], [7, 0], |b: u32, c: u32, d: u32| c ^ (b | !d));
-    for (before, after) in states.iter_mut().zip(state) {
-        for (before, after) in before.iter_mut().zip(after) {
-            *before = before.wrapping_add(after);
-        }
-    }
+pub(crate) const fn word_index(step: usize) -> usize {
+    [step, 5 * step + 1, 3 * step + 5, 7 * step][step / 16] % 16
 }
+
+/// Hashes a block of 16 `$words` into `$state`, with 64 calls of `$step::<ROUND, SHIFT>(state, word, sine)`.
+macro_rules! compress {
+    ($state:ident, $words:ident, $step:ident, $add:path) => {
+        $crate::rounds::compress!($state, $words, $step, $add;
+            0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15
+            16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31
+            32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47
+            48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63)
+    };
+    ($state:ident, $words:ident, $step:ident, $add:path; $($number:literal)*) => {{
+        use $crate::rounds::{SINES, shift, word_index};
+        let [a, b, c, d] = $state;
+        $(
+            let word = $words[const { word_index($number) }];
+            let next = $step::<{ $number / 16 }, { shift($number) }>($state, word, SINES[$number]);
+            $state = [$state[3], next, $state[1], $state[2]];
+        )*
+        $state = [$add(a, $state[0]), $add(b, $state[1]), $add(c, $state[2]), $add(d, $state[3])];
+    }};
+}
+pub(crate) use compress;

@@ -94,3 +94,29 @@ fn a_stream_in_the_middle_of_a_block_is_not_fed_with_others() {
 fn where_the_cpu_has_lanes_they_are_found_right() {
     assert_eq!(Lanes::find().is_some(), std::arch::is_x86_feature_detected!("avx2"));
 }
+
+/// The other tests reach only the kernels that this CPU prefers.
+#[test]
+#[cfg(target_arch = "x86_64")]
+#[expect(unsafe_code, reason = "calls each kernel directly")]
+fn all_supported_kernels_agree() {
+    let bytes = content(1000, 5);
+    let messages: [_; LANES] = std::array::from_fn(|lane| &bytes[lane..][..9 * BLOCK_BYTES]);
+    let alone = messages.map(|message| scalar::compress_one(BEGINNING, message.as_chunks().0));
+    let together = [0, 1, 2, 3].map(|word| alone.map(|state| state[word]));
+    if is_x86_feature_detected!("avx2") {
+        let mut states = BEGINNING.map(|word| [word; LANES]);
+        // SAFETY: the CPU has AVX2.
+        unsafe { avx2::compress_blocks(&mut states, &messages, 9) };
+        assert_eq!(states, together);
+    }
+    if avx512::is_available() {
+        let mut states = BEGINNING.map(|word| [word; LANES]);
+        // SAFETY: the CPU has AVX-512VL.
+        let first = unsafe {
+            avx512::compress_blocks(&mut states, &messages, 9);
+            avx512::compress_one(BEGINNING, messages[0].as_chunks().0)
+        };
+        assert_eq!((states, first), (together, alone[0]));
+    }
+}

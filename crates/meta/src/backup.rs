@@ -35,21 +35,19 @@ pub enum BackupError {
     #[error("{0}")]
     File(String),
     /// The rows of a file are not those of their own sum.
-    #[error("the rows of {0} in this backup are not those of its state hash")]
+    #[error("the rows of {0} in this backup do not match their state hash: use another backup")]
     Rows(RangeId),
     /// Files do not fit together.
-    #[error("{0} in this backup is not as its root says: they are not of one moment")]
+    #[error("{0} in this backup does not match the root range: use files from a single backup")]
     Apart(RangeId),
     /// What it holds is not understood, or needs a later release.
-    #[error("the backup is not understood: {0}")]
+    #[error("cannot decode the backup: {0}")]
     Catalog(#[from] CatalogError),
     /// The node could not hold the ranges.
-    #[error(
-        "{0} is not among the nodes with the role meta of this backup: restore it on one that is"
-    )]
+    #[error("{0} is not a metadata node in this backup: restore it on a node with the role meta")]
     NotAMember(NodeId),
     /// It belongs elsewhere.
-    #[error("the backup is one of cluster {found}, this node belongs to {wanted}")]
+    #[error("the backup belongs to cluster {found}, but this node belongs to cluster {wanted}")]
     OtherCluster {
         /// Whose it is.
         found: ClusterId,
@@ -57,7 +55,7 @@ pub enum BackupError {
         wanted: ClusterId,
     },
     /// Something would be lost.
-    #[error("{0} holds metadata: move it away first, nothing is ever written over it")]
+    #[error("{0} already holds metadata: move it away before restoring")]
     NotEmpty(PathBuf),
     /// The file system refused.
     #[error("cannot write {0}: {1}")]
@@ -185,7 +183,7 @@ fn read_root(file: &SnapshotFile) -> Result<Root, BackupError> {
     let rows = rows_in(file, |_| true)?;
     let root = Root::load(&*rows.view())?;
     let root = root.filter(|root| root.query(&RootQuery::Ranges) != RootAnswer::NotBootstrapped);
-    root.ok_or_else(|| BackupError::File("the backup is of before there was a cluster".to_owned()))
+    root.ok_or_else(|| BackupError::File("the backup predates the cluster's bootstrap".to_owned()))
 }
 
 /// All rows of a backup, in memory: for tests of what lies in it.

@@ -18,8 +18,8 @@ use crate::backup::Restored;
 use crate::codec::{
     BadBytes, StoredCreated, created_bytes, log_id_bytes, read_created, vote_bytes,
 };
+use crate::config::Formation;
 use crate::machine::State;
-use crate::node::Formation;
 use crate::raft::{LogId, StoredMembership, Vote};
 use crate::refill::Removal;
 use ashlar_types::{
@@ -27,8 +27,9 @@ use ashlar_types::{
 };
 use ashlar_wal::{Record, Wal, WalError};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// In place of the index at which a replica was taken out: it begins at nothing, and has had no former life. No removal is the
@@ -223,20 +224,19 @@ pub(crate) struct Nursery {
 impl Nursery {
     /// Brings one. Never waits: this is on the way of apply.
     pub(crate) fn bring(&self, born: Born) {
-        self.born.lock().unwrap_or_else(PoisonError::into_inner).push(born);
+        self.born.lock().push(born);
         self.told.notify_one();
     }
 
     /// The next start finds them in the log.
     pub(crate) fn forget(&self) {
-        self.born.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.born.lock().clear();
     }
 
     /// Waits until there are some, and takes them.
     pub(crate) async fn take(&self) -> Vec<Born> {
         loop {
-            let born =
-                std::mem::take(&mut *self.born.lock().unwrap_or_else(PoisonError::into_inner));
+            let born = std::mem::take(&mut *self.born.lock());
             if !born.is_empty() {
                 return born;
             }

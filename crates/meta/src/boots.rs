@@ -23,10 +23,10 @@
 //! image, others would have to keep how far B has come before any word of B counts: one more sync and round trip a write.
 
 use ashlar_wal::{Note, Wal, WalError};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
 /// Ids are small. The highest key of all is taken (`life`), so it must not follow from an id, 0 included.
@@ -71,11 +71,11 @@ impl Boot {
 pub(crate) enum BootRefused {
     /// It is an old image, or a copy.
     #[error(
-        "node-{peer} is known here by {known}: {told} is refused. One of them is an old image, or a copy: stop that one, and start the node itself again"
+        "node-{peer} is registered as {known}, so {told} is refused. One of them is an old image or a copy: stop it and restart the original node"
     )]
     Outdated { peer: u64, told: Boot, known: Boot },
     /// It could not be kept.
-    #[error("the boot of a peer could not be kept: {0}")]
+    #[error("cannot record a peer's incarnation: {0}")]
     NotKept(#[from] WalError),
 }
 
@@ -141,7 +141,7 @@ impl Boots {
 
     /// The newest one that was heard of a peer.
     pub(crate) fn known(&self, peer: u64) -> Boot {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         known.get(&peer).copied().unwrap_or_default()
     }
 
@@ -179,7 +179,7 @@ impl Boots {
         if let Some(wal) = &self.wal {
             wal.note_durable(key, boot.to_note()).await?;
         }
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(key, boot);
+        self.known.lock().insert(key, boot);
         Ok(())
     }
 
@@ -209,7 +209,9 @@ impl Boots {
         let is_behind = boot.incarnation >= self.reached.load(Ordering::Relaxed);
         let advice = if is_behind { ADVICE_BEHIND } else { ADVICE_AHEAD };
         let (node, own) = (self.node, self.own);
-        let why = format!("node-{by} knows node-{node} by {boot}, and this is {own}: {advice}");
+        let why = format!(
+            "node-{by} has node-{node} registered as {boot}, but this process is {own}: {advice}"
+        );
         let told = |now: &mut Option<Outdated>| {
             // what one says of a copy must not hide what another says of the node
             let is_news = now.as_ref().is_none_or(|known| is_behind && !known.is_behind);
@@ -219,7 +221,7 @@ impl Boots {
             is_news
         };
         if self.outdated.send_if_modified(told) {
-            tracing::error!(why, "this node is refused");
+            tracing::error!(why, "the cluster refuses this node");
             metrics::gauge!("ashlar_raft_outdated_node").set(1.0);
         }
     }
@@ -254,8 +256,8 @@ impl Boots {
 }
 
 /// It may be a copy that the peer has heard of; but as far as anybody can tell, it is this one that is old.
-const ADVICE_BEHIND: &str = "this directory is an old image of the node, or a copy. It takes no part in the cluster. Stop it, and let it join as a new node with an empty directory. Only if this is the node itself, and a copy of it was started elsewhere: stop that one, and start this one again";
-const ADVICE_AHEAD: &str = "a copy of the node was started there, from an image that is older than this directory, and was heard of first. Stop the copy, and start this node again: until then it takes no part in the metadata, and goes on to serve its disks";
+const ADVICE_BEHIND: &str = "this directory is an old image or a copy of the node and cannot rejoin the cluster. Stop this process and join as a new node with an empty directory. If this is the original node and a copy was started elsewhere, stop the copy and restart this node";
+const ADVICE_AHEAD: &str = "a copy of the node was started from an older image and registered first. Stop the copy and restart this node; until then it serves its disks but no metadata";
 
 /// Under which the WAL keeps how far the running boot of a peer has come.
 fn reached_key(peer: u64) -> u64 {
@@ -325,7 +327,10 @@ mod tests {
         disk.cut(CutStyle::KeepAll);
         let boots = open(&disk);
         assert_eq!(boots.accept(2, boot(1001, 3)).await, Ok(()), "the node itself starts again");
-        assert!(boots.keep_reached(2, running, 5000).await.is_err(), "it has ended");
+        assert!(
+            boots.keep_reached(2, running, 5000).await.is_err(),
+            "the range was merged into another"
+        );
         assert_eq!(boots.accept(2, boot(1002, 4)).await, Ok(()), "and outdates no later one");
     }
 
@@ -344,7 +349,7 @@ mod tests {
         assert_eq!(boots.accept(2, running).await, Ok(()));
         assert!(boots.accept(2, boot(7, 5)).await.is_err(), "an image");
         assert_eq!(boots.accept(2, boot(1001, 6)).await, Ok(()), "it starts again");
-        assert!(boots.accept(2, running).await.is_err(), "it has ended");
+        assert!(boots.accept(2, running).await.is_err(), "the range was merged into another");
     }
 
     /// A founding list may begin with 0.
@@ -394,7 +399,7 @@ mod tests {
         boots.note_reached(1000);
         boots.told_of_self(2, boot(4, 10));
         let told = boots.until_outdated().await;
-        assert!(told.contains("start this node again") && !told.contains("empty"), "{told}");
+        assert!(told.contains("restart this node") && !told.contains("empty"), "{told}");
         assert_eq!(boots.until_behind().now_or_never(), None);
         boots.told_of_self(3, boot(1000, 11));
         assert!(boots.until_behind().await.contains("empty directory"), "of the node that ran on");

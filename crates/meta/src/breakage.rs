@@ -13,15 +13,16 @@
 //! To rebuild it at once each time would go on for ever, so the node then does not start for some minutes, and says why. No
 //! longer: the engine does not say what has ended it, and a want of memory or of open files, which passes, may have met all nodes.
 
+use crate::error::MetaError;
 use crate::machine::State;
-use crate::node::MetaError;
 use ashlar_catalog::OrderedMap;
 use ashlar_host::{Host, Shutdown};
 use ashlar_types::RangeId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// So often a map may break in a row: the first two times it is rebuilt at once.
 const TIMES_MAX: u32 = 3;
@@ -100,7 +101,7 @@ impl Breakage {
     /// made anew for this range before, and no later snapshot was right: these rows are what those two say, and the other ranges
     /// are not ended for them time after time.
     pub(crate) fn doubt(&self, range: RangeId, now: Headway, why: &str) -> bool {
-        let mut rebuilt = self.rebuilt.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rebuilt = self.rebuilt.lock();
         let before = rebuilt.get(&range);
         let is_in_vain = before.is_some_and(|&upto| !now.is_right || now.held <= Some(upto));
         if is_in_vain && self.why().is_none() {
@@ -120,7 +121,7 @@ impl Breakage {
 
     /// Whether a snapshot of a range is still to show that the map which was made anew for it is right.
     pub(crate) fn wants_proof(&self, range: RangeId, now: Headway) -> bool {
-        let rebuilt = self.rebuilt.lock().unwrap_or_else(PoisonError::into_inner);
+        let rebuilt = self.rebuilt.lock();
         let is_due = |&upto: &u64| now.held <= Some(upto) && now.applied > Some(upto);
         rebuilt.get(&range).is_some_and(is_due) && self.why().is_none()
     }
@@ -132,7 +133,7 @@ impl Breakage {
             return Ok(());
         }
         Err(MetaError::Map(format!(
-            "it has broken {times} times, each soon after the last, so its disk must be taken for faulty. Move the metadata directory to another disk, remove the file {} there, and start the node again. A start {} minutes after the last time tries this disk once more",
+            "it has failed {times} times in a row, so its disk is probably faulty. Move the metadata directory to another disk, remove the file {} from it, and restart the node. To retry this disk, restart {} minutes after the last failure",
             self.record().display(),
             REST_MS / 60_000
         )))
@@ -149,17 +150,17 @@ impl Breakage {
         let noted = ashlar_map::condemn(&*self.host.disk, &self.map, why);
         let follows = match noted.and_then(|()| if counts() { self.count() } else { Ok(()) }) {
             Ok(()) if self.check_disk().is_err() => {
-                "It was rebuilt and broke again, so its disk must be taken for faulty: the next start says what to do"
+                "It failed again after a rebuild, so its disk is probably faulty: move the metadata directory to another disk"
                     .to_owned()
             }
-            Ok(()) => "Start the node again, or let its supervisor do so: the map is rebuilt from snapshots and logs".to_owned(),
+            Ok(()) => "Restart the node: the store is then rebuilt from snapshots and logs".to_owned(),
             Err(error) => format!(
-                "That could not be noted ({error}): remove the directory {} before the node is started again, and the map is rebuilt from snapshots and logs",
+                "The failure could not be recorded ({error}): remove the directory {} and restart the node; the store is then rebuilt from snapshots and logs",
                 self.map.display()
             ),
         };
-        let told = format!("a part of the metadata map cannot be used any more ({why}). {follows}");
-        tracing::error!(why = told, "the node must be ended");
+        let told = format!("the metadata store is unusable ({why}). {follows}");
+        tracing::error!(why = told, "the node must be restarted");
         metrics::counter!("ashlar_raft_broken_maps_total").increment(1);
         told
     }
@@ -195,7 +196,7 @@ impl Breakage {
     fn keep_rebuilt(&self, rebuilt: &Rebuilt) {
         let path = self.map.with_file_name(REBUILT);
         if let Err(error) = self.host.disk.replace(&path, &rebuilt_bytes(rebuilt)) {
-            tracing::warn!(%error, "for which range the map is rebuilt was not noted: it may be rebuilt for it once more, in vain");
+            tracing::warn!(%error, "cannot record which range caused the rebuild; the metadata store may be rebuilt twice");
         }
     }
 }

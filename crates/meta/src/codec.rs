@@ -3,9 +3,9 @@
 //! All integers are little-endian and of fixed size; the tables are in `docs/formats/raft.md`. An entry's payload is
 //! laid out once, by the proposer, and the same bytes go through the WAL and over the wire without being copied apart.
 
-use crate::agreement::Witness;
 use crate::birth::Origin;
 use crate::boots::Boot;
+use crate::marks::Witness;
 use crate::raft::{
     AppendEntriesRequest, Entry, EntryPayload, LogId, Membership, Operation, PeerNode, RaftEntry,
     StoredMembership, StreamAppendError, StreamAppendResult, TransferLeaderRequest, Types, Vote,
@@ -84,8 +84,8 @@ impl Fields {
     }
 
     fn slice(&mut self) -> Result<Bytes, BadBytes> {
-        let length =
-            usize::try_from(self.u32()?).map_err(|_| bad(self.what, "a length beyond memory"))?;
+        let length = usize::try_from(self.u32()?)
+            .map_err(|_| bad(self.what, "length exceeds the address space"))?;
         self.need(length)?;
         Ok(self.bytes.split_to(length))
     }
@@ -96,7 +96,7 @@ impl Fields {
             bad(
                 self.what,
                 format!(
-                    "format {found} is not known, {known} is: use one release of ashlar on all nodes"
+                    "unsupported format {found} (expected {known}): run the same ashlar release on all nodes"
                 ),
             )
         };
@@ -104,7 +104,7 @@ impl Fields {
     }
 
     fn end(self) -> Result<(), BadBytes> {
-        let rest = || bad(self.what, format!("{} bytes too many", self.bytes.len()));
+        let rest = || bad(self.what, format!("{} trailing bytes", self.bytes.len()));
         self.bytes.is_empty().then_some(()).ok_or_else(rest)
     }
 
@@ -230,10 +230,7 @@ pub(crate) fn read_entry(term: u64, index: u64, bytes: Bytes) -> Result<Entry, B
             fields.end().map(|()| EntryPayload::Membership(membership))?
         }
         other => {
-            return Err(bad(
-                "log entry",
-                format!("kind {other} is not known: upgrade this binary"),
-            ));
+            return Err(bad("log entry", format!("unknown kind {other}: upgrade this binary")));
         }
     };
     Ok(Entry::new(log_id(term, index), payload))
@@ -323,7 +320,7 @@ pub(crate) fn created_bytes(
 
 /// The inverse of [`created_bytes`].
 pub(crate) fn read_created(bytes: Bytes) -> Result<StoredCreated, BadBytes> {
-    let what = "record of a created group";
+    let what = "replica creation record";
     let mut fields = Fields::new(what, bytes);
     let cluster = ClusterId(fields.u128()?);
     let (mut has_origin, mut anew_at) = (false, None);
@@ -425,7 +422,7 @@ pub(crate) fn read_astray(bytes: Bytes) -> Result<Astray, BadBytes> {
         1 => Astray::Sender(fields.boot()?),
         2 => Astray::Addressee(fields.boot()?),
         3 => Astray::Life(ClusterId(fields.u128()?), fields.u128()?),
-        other => return Err(bad("refusal", format!("kind {other} is not known"))),
+        other => return Err(bad("refusal", format!("unknown kind {other}"))),
     };
     fields.end().map(|()| astray)
 }
@@ -597,7 +594,7 @@ pub(crate) fn read_message(body: Bytes) -> Result<(Envelope, Message), BadBytes>
             Message::Heartbeats(beats?)
         }
         ASK_INCARNATION => Message::Incarnation(fields.u64()?),
-        other => return Err(bad("Raft message", format!("kind {other} is not known"))),
+        other => return Err(bad("Raft message", format!("unknown kind {other}"))),
     };
     fields.end()?;
     Ok((Envelope { cluster, from, boot, to, to_boot }, message))
@@ -640,7 +637,7 @@ pub(crate) fn append_result_bytes(result: &StreamAppendResult<Types>) -> Bytes {
 
 /// The inverse of [`append_result_bytes`].
 pub(crate) fn read_append_result(body: Bytes) -> Result<StreamAppendResult<Types>, BadBytes> {
-    let mut fields = Fields::new("append answer", body);
+    let mut fields = Fields::new("append response", body);
     fields.version(MESSAGE_VERSION)?;
     let result = append_result(&mut fields)?;
     fields.end().map(|()| result)
@@ -668,7 +665,7 @@ fn append_result(fields: &mut Fields) -> Result<StreamAppendResult<Types>, BadBy
         0 => Ok(Ok(fields.optional_log_id()?)),
         1 => Ok(Err(StreamAppendError::Conflict(fields.log_id()?))),
         2 => Ok(Err(StreamAppendError::HigherVote(fields.vote()?))),
-        other => Err(bad(fields.what, format!("kind {other} is not known"))),
+        other => Err(bad(fields.what, format!("unknown kind {other}"))),
     }
 }
 
@@ -689,7 +686,7 @@ pub(crate) fn heartbeat_answers_bytes(answers: &[HeartbeatAnswer]) -> Bytes {
 
 /// The inverse of [`heartbeat_answers_bytes`].
 pub(crate) fn read_heartbeat_answers(body: Bytes) -> Result<Vec<HeartbeatAnswer>, BadBytes> {
-    let mut fields = Fields::new("heartbeat answers", body);
+    let mut fields = Fields::new("heartbeat responses", body);
     fields.version(MESSAGE_VERSION)?;
     let count = fields.u32()?;
     let answers: Result<Vec<_>, BadBytes> =
@@ -708,7 +705,7 @@ pub(crate) fn arrived_bytes(at: u64) -> Bytes {
 
 /// The inverse of [`arrived_bytes`].
 pub(crate) fn read_arrived(body: Bytes) -> Result<u64, BadBytes> {
-    let mut fields = Fields::new("what has arrived of a snapshot", body);
+    let mut fields = Fields::new("snapshot progress", body);
     fields.version(MESSAGE_VERSION)?;
     let at = fields.u64()?;
     fields.end().map(|()| at)
@@ -741,7 +738,7 @@ pub(crate) fn refill_answer_bytes(answer: &RefillAnswer) -> Bytes {
 
 /// The inverse of [`refill_answer_bytes`].
 pub(crate) fn read_refill_answer(body: Bytes) -> Result<RefillAnswer, BadBytes> {
-    let mut fields = Fields::new("refill answer", body);
+    let mut fields = Fields::new("resync response", body);
     fields.version(MESSAGE_VERSION)?;
     let answer = match fields.u8()? {
         0 => RefillAnswer::NotLeader(Some(fields.u64()?).filter(|&leader| leader != 0)),
@@ -751,7 +748,7 @@ pub(crate) fn read_refill_answer(body: Bytes) -> Result<RefillAnswer, BadBytes> 
         4 => RefillAnswer::Removed { vote: fields.vote()?, confirmed: fields.u64()? },
         3 => RefillAnswer::Voter,
         5 => RefillAnswer::Outside,
-        other => return Err(bad("refill answer", format!("kind {other} is not known"))),
+        other => return Err(bad("resync response", format!("unknown kind {other}"))),
     };
     fields.end().map(|()| answer)
 }
@@ -794,7 +791,7 @@ pub(crate) fn vote_response_bytes(response: &VoteResponse<Types>) -> Bytes {
 
 /// The inverse of [`vote_response_bytes`].
 pub(crate) fn read_vote_response(body: Bytes) -> Result<VoteResponse<Types>, BadBytes> {
-    let mut fields = Fields::new("vote answer", body);
+    let mut fields = Fields::new("vote response", body);
     fields.version(MESSAGE_VERSION)?;
     let (vote, granted) = (fields.vote()?, fields.flag()?);
     let last = fields.optional_log_id()?;

@@ -12,19 +12,19 @@
 //! ```
 //!
 //! Until every range has its view, nobody hears of anything that lies behind any of them; so nothing in one view was caused
-//! by what another one lacks, whichever way the word went. No entry is written for it. Answers wait for [`HOLD_MAX`] at most:
+//! by what another one lacks, whichever way the word went. No entry is written for it. Answers wait for `gate::HOLD_MAX` at most:
 //! then they go, and the cut is void. Why this suffices, step by step: `docs/adr/0024`.
 
+use crate::gate::Held;
 use crate::group::Group;
 use crate::ledger::spans;
-use crate::log::elapsed;
 use crate::machine::read_applied;
-use crate::node::Inner;
 use crate::raft::ReadPolicy;
+use crate::replicas::Replicas;
 use crate::snapshot::{Contents, SnapshotBytes};
 use ashlar_catalog::{KeySpan, View};
 use ashlar_host::{Clock, Monotonic, Shutdown, Tasks};
-use ashlar_types::{Epoch, RangeId};
+use ashlar_types::{Epoch, NodeId, RangeId};
 use ashlar_wire::proto::cut_part::Part;
 use ashlar_wire::proto::{CutPart, CutStep};
 use bytes::Bytes;
@@ -32,13 +32,11 @@ use futures::{Stream, StreamExt};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-/// How long answers are held back: shorter than the time after which callers take a node for silent (1 s).
-const HOLD_MAX: Duration = Duration::from_millis(600);
 /// How long a quorum may take to confirm who leads, and whoever saves to say that all ranges have their views.
 const STEP_PATIENCE: Duration = Duration::from_secs(5);
 /// How often whoever saves is sent something while the file of a range waits for him.
@@ -47,48 +45,6 @@ const SIGN_EVERY: Duration = Duration::from_secs(60);
 const PART_BYTES: usize = 256 * 1024;
 /// Parts that are made before they are taken.
 pub(crate) const PARTS_AHEAD: usize = 4;
-
-/// Where all answers of a group go through.
-#[derive(Default)]
-pub(crate) struct Gate(Mutex<Option<Arc<Held>>>);
-
-/// Answers are held back.
-struct Held {
-    until: Monotonic,
-    ended: Shutdown,
-}
-
-impl Gate {
-    /// Waits as long as answers are held back. Whoever has waited for too long ends that, before he answers.
-    pub(crate) async fn pass(&self, clock: &(dyn Clock + 'static)) {
-        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(held) = held else { return };
-        let began = clock.now();
-        if clock.timeout(held.until - began, held.ended.requested()).await.is_err() {
-            self.end(&held);
-        }
-        metrics::histogram!("ashlar_raft_held_answer_seconds").record(elapsed(clock, began));
-    }
-
-    /// Holds answers back from now on. `None`: somebody does already.
-    fn hold(&self, now: Monotonic) -> Option<Arc<Held>> {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if held.is_some() {
-            return None;
-        }
-        let new = Arc::new(Held { until: now + HOLD_MAX, ended: Shutdown::default() });
-        *held = Some(new.clone());
-        Some(new)
-    }
-
-    /// Lets answers go. `false`: they have gone before.
-    fn end(&self, held: &Arc<Held>) -> bool {
-        let mut now = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let was_held = now.take_if(|now| Arc::ptr_eq(now, held)).is_some();
-        held.ended.request();
-        was_held
-    }
-}
 
 /// Lets answers go when it is dropped, too.
 struct Hold {
@@ -120,11 +76,11 @@ struct Led {
     index: u64,
 }
 
-async fn confirm(node: &Inner, group: &Group) -> Result<Led, Status> {
+async fn confirm(group: &Group) -> Result<Led, Status> {
     let asked = group.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-    let answer = node.host.clock.timeout(STEP_PATIENCE, asked).await;
-    let answer =
-        answer.map_err(|_| Status::unavailable("no quorum has confirmed in time who leads"))?;
+    let answer = group.state.host.clock.timeout(STEP_PATIENCE, asked).await;
+    let answer = answer
+        .map_err(|_| Status::unavailable("timed out waiting for a quorum to confirm the leader"))?;
     let read = answer.map_err(|error| Status::unavailable(error.to_string()))?;
     // of the leader's own term, always: its first entry is committed before it confirms anything
     let id = read.log_id();
@@ -133,15 +89,15 @@ async fn confirm(node: &Inner, group: &Group) -> Result<Led, Status> {
 
 /// Serves one range to whoever saves; ends with him, or with the node.
 pub(crate) async fn serve(
-    node: Arc<Inner>,
+    replicas: Arc<Replicas>,
+    closed: Shutdown,
     steps: Streaming<CutStep>,
     parts: mpsc::Sender<Result<CutPart, Status>>,
 ) {
-    let closed = node.closed.clone();
     tokio::select! {
         biased;
         () = closed.requested() => {}
-        served = take_part(node, steps, &parts) => if let Err(status) = served {
+        served = take_part(&replicas, steps, &parts) => if let Err(status) = served {
             // whoever is gone needs no reason
             drop(parts.send(Err(status)).await);
         },
@@ -149,41 +105,44 @@ pub(crate) async fn serve(
 }
 
 async fn take_part(
-    node: Arc<Inner>,
+    replicas: &Replicas,
     mut steps: Streaming<CutStep>,
     parts: &mpsc::Sender<Result<CutPart, Status>>,
 ) -> Result<(), Status> {
-    let first =
-        steps.message().await?.ok_or_else(|| Status::invalid_argument("no range was named"))?;
+    let first = steps
+        .message()
+        .await?
+        .ok_or_else(|| Status::invalid_argument("the request names no range"))?;
     let range = RangeId(first.range);
-    let group = node.group(range);
+    let group = replicas.group(range);
     let group = group.ok_or_else(|| Status::not_found(format!("{range} is not on this node")))?;
-    if group.leader() != Some(node.node) {
+    if group.leader() != Some(NodeId(*group.raft.node_id())) {
         let leader = group.leader().map_or(0, |leader| leader.0);
         return send(parts, Part::Leader(leader)).await;
     }
-    let clock = node.host.clock.clone();
+    let clock = group.state.host.clock.clone();
     let hold = Hold::begin(&group, clock.now());
-    let hold =
-        hold.ok_or_else(|| Status::unavailable("another backup is just taking its moment"))?;
-    let led = confirm(&node, &group).await?;
+    let hold = hold.ok_or_else(|| Status::unavailable("another backup is starting; try again"))?;
+    let led = confirm(&group).await?;
     let moment = Moment::of(&group, led.index)?;
     send(parts, Part::Held(moment.epoch.0)).await?;
     let all_have = clock.timeout(STEP_PATIENCE, steps.message()).await;
-    let all_have = all_have.map_err(|_| Status::cancelled("the other ranges have no moment"))??;
+    let all_have = all_have.map_err(|_| {
+        Status::cancelled("timed out waiting for the snapshots of the other ranges")
+    })??;
     let Some(all_have) = all_have else { return Ok(()) };
     // all have their views: from here on answers do no harm
     let was_held = hold.end();
-    let now = confirm(&node, &group).await?;
+    let now = confirm(&group).await?;
     let is_whole = range == RangeId::ROOT || group.descriptor().epoch == moment.epoch;
     let kept = was_held && now.term == led.term && is_whole;
     send(parts, Part::Kept(kept)).await?;
     if !kept {
         return Ok(());
     }
-    let tasks = node.host.tasks.clone();
-    // they may end meanwhile, and begin anew: the view stays what it is
-    drop((group, node));
+    let tasks = group.state.host.tasks.clone();
+    // it may end meanwhile, and begin anew: the view stays what it is
+    drop(group);
     // few files are taken at a time: what came of the others would fill their connection, and nothing would go on
     if all_have.file_waits && !is_wanted(&*clock, &mut steps, parts).await? {
         return Ok(());
@@ -225,7 +184,7 @@ async fn send_rows(
 
 async fn send(parts: &mpsc::Sender<Result<CutPart, Status>>, part: Part) -> Result<(), Status> {
     let sent = parts.send(Ok(CutPart { part: Some(part) })).await;
-    sent.map_err(|_| Status::cancelled("whoever saves is gone"))
+    sent.map_err(|_| Status::cancelled("the backup client disconnected"))
 }
 
 /// What a range is at one moment.
@@ -240,7 +199,8 @@ impl Moment {
         let state = &group.state;
         let unread = |error: io::Error| Status::internal(error.to_string());
         let view = state.view_at(index).map_err(unread)?;
-        let view = view.ok_or_else(|| Status::unavailable("the range catches up with its log"))?;
+        let view =
+            view.ok_or_else(|| Status::unavailable("the range is catching up with its log"))?;
         let described = ashlar_catalog::descriptor_in(&*view, group.range);
         let described = described.map_err(|error| unread(io::Error::other(error)))?;
         let epoch = described.map_or(Epoch(0), |range| range.epoch);
@@ -302,25 +262,6 @@ impl Export {
 mod tests {
     use super::*;
     use ashlar_host::Host;
-    use futures::FutureExt;
-
-    #[tokio::test(start_paused = true)]
-    async fn answers_wait_for_the_cut_and_end_it_when_they_have_waited_too_long() {
-        let (clock, gate) = (Host::real().clock, Gate::default());
-        assert!(gate.pass(&*clock).now_or_never().is_some(), "nothing is held back");
-        let held = gate.hold(clock.now()).expect("nobody else holds");
-        assert!(gate.hold(clock.now()).is_none(), "one at a time");
-        assert!(gate.pass(&*clock).now_or_never().is_none());
-        assert!(gate.end(&held), "nobody was answered");
-        assert!(gate.pass(&*clock).now_or_never().is_some());
-
-        let held = gate.hold(clock.now()).expect("the other has ended");
-        let began = clock.now();
-        gate.pass(&*clock).await;
-        assert!(clock.now() - began >= HOLD_MAX);
-        assert!(!gate.end(&held), "somebody was answered: the cut is void");
-        assert!(gate.pass(&*clock).now_or_never().is_some(), "only the first one waits so long");
-    }
 
     /// All that is overwritten meanwhile stays on the disk.
     #[tokio::test(start_paused = true)]

@@ -5,8 +5,8 @@
 
 use ashlar_host::Monotonic;
 use ashlar_types::{NodeId, RangeDescriptor, RangeId, RangeReplicas};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Nobody is taken out of the members by a directory that was heard longer ago.
@@ -26,12 +26,12 @@ impl Directory {
     pub(crate) fn note(&self, ranges: &[RangeReplicas], now: Monotonic) {
         let ranges = ranges.iter().map(|one| (one.range.id, one.clone())).collect();
         let heard = Heard { ranges, when: now };
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(heard);
+        *self.0.lock() = Some(heard);
     }
 
     /// A range; `None`: it is not known, for instance because it was only just made.
     pub(crate) fn find(&self, range: RangeId) -> Option<RangeReplicas> {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.0.lock();
         heard.as_ref()?.ranges.get(&range).cloned()
     }
 
@@ -42,7 +42,7 @@ impl Directory {
 
     /// Who is to vote, where that was heard so lately that others may be taken out.
     pub(crate) fn wanted_now(&self, range: RangeId, now: Monotonic) -> Option<Vec<NodeId>> {
-        let when = self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.when;
+        let when = self.0.lock().as_ref()?.when;
         self.wanted(range).filter(|_| now - when <= FRESH)
     }
 
@@ -53,7 +53,7 @@ impl Directory {
 
     /// Whether the root, which knows all that there ever were, does not know a range. It may be new.
     pub(crate) fn lacks(&self, range: RangeId) -> bool {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.0.lock();
         heard.as_ref().is_some_and(|heard| !heard.ranges.contains_key(&range))
     }
 
@@ -64,7 +64,7 @@ impl Directory {
 
     /// The range that has ended, and whose keys lie behind those of `own`: nobody has taken them yet.
     pub(crate) fn ended_behind(&self, own: &RangeDescriptor) -> Option<RangeId> {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.0.lock();
         let is_behind = |one: &&RangeReplicas| {
             let interval = &one.range.interval;
             one.has_ended()

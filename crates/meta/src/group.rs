@@ -6,7 +6,7 @@
 
 use crate::birth::NEVER_HERE;
 use crate::codec::{batch_operation, read_vote};
-use crate::cut::Gate;
+use crate::gate::Gate;
 use crate::ledger::{CommandResult, Proposal, batch_bytes, split};
 use crate::load::Load;
 use crate::machine::State;
@@ -21,9 +21,10 @@ use ashlar_host::{Host, Monotonic, Shutdown, TaskKind};
 use ashlar_types::{Epoch, NodeId, RangeDescriptor, RangeId, bug};
 use ashlar_wal::{GroupHealth, Record};
 use metrics::{Counter, Histogram};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -54,13 +55,13 @@ const ARRIVING_KEPT: Duration = Duration::from_secs(600);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
     /// Surely not done: ask the leader.
-    #[error("not done: the leader is {0:?}")]
+    #[error("not applied: the range's leader is {}", .0.map_or_else(|| "unknown".to_owned(), |node| node.to_string()))]
     Leader(Option<NodeId>),
     /// Surely not done: the range is at this epoch (`None`: it is not here).
-    #[error("not done: the range is at {0:?} here")]
+    #[error("not applied: the range is {} on this node", .0.map_or_else(|| "not".to_owned(), |epoch| format!("at {epoch}")))]
     Epoch(Option<Epoch>),
     /// Surely not done: try again after so many milliseconds.
-    #[error("not done: {reason}; try again in {retry_after_ms} ms")]
+    #[error("not applied: {reason}; try again in {retry_after_ms} ms")]
     Busy {
         /// When.
         retry_after_ms: u32,
@@ -68,10 +69,10 @@ pub enum NotDone {
         reason: String,
     },
     /// Surely not done: it would add rows, and no majority of the range's voters has room for them on its disks. Deletes are taken.
-    #[error("not done: the disks of most voters have no more room for metadata")]
+    #[error("not applied: the metadata disks of most voters are full; delete objects or add space")]
     NoRoom,
     /// Proposed, and its end is not known. Never to be taken for success or failure.
-    #[error("the outcome is not known: {0}")]
+    #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
 
@@ -81,7 +82,7 @@ fn busy(retry_after_ms: u32, reason: impl Into<String>) -> NotDone {
 
 /// What a read is told by a leader that too few have answered.
 pub(crate) fn no_quorum() -> NotDone {
-    busy(RETRY_LATER_MS, "no quorum answers")
+    busy(RETRY_LATER_MS, "cannot reach a quorum of the range's voters")
 }
 
 /// A command's way: whoever gives up first decides whether it was proposed.
@@ -182,7 +183,8 @@ impl Group {
     ) -> Arc<Self> {
         let (commands, queued) = mpsc::channel(QUEUE_COMMANDS_MAX);
         let (reads, waiting) = mpsc::channel(QUEUE_READS_MAX);
-        let may_have_voted = health == GroupHealth::TornTail || has_forgotten(&state, anew_at);
+        let is_torn = health == GroupHealth::TornTail && !bug!("torn-replica-votes");
+        let may_have_voted = is_torn || has_forgotten(&state, anew_at);
         let now = host.clock.now();
         let granted = lease.filter(|_| has_followed(&state, *raft.node_id()));
         let lease_end = now + granted.unwrap_or_default();
@@ -211,8 +213,10 @@ impl Group {
             load: Arc::default(),
             weighed: Weighed::default(),
         });
-        if may_have_voted {
-            tracing::warn!(range = %group.range, "this replica may have forgotten a vote: it gives none until a leader has caught it up");
+        if health == GroupHealth::TornTail {
+            tracing::warn!(range = %group.range, "the log ends in an incomplete write; the replica does not vote until it has caught up");
+        } else if may_have_voted {
+            tracing::info!(range = %group.range, "the replica does not vote until it has caught up with a leader");
         }
         raft.runtime_config().elect(may_vote);
         let batcher = Batcher::new(&group, queued);
@@ -221,7 +225,7 @@ impl Group {
         let _batcher = host.tasks.spawn(TaskKind::Background("propose"), Box::pin(batcher.run()));
         let _confirmer = host.tasks.spawn(
             TaskKind::Background("confirm reads"),
-            Box::pin(confirm_reads(raft, waiting, policy)),
+            Box::pin(confirm_reads(waiting, move || confirm(raft.clone(), policy.clone()))),
         );
         group
     }
@@ -244,24 +248,27 @@ impl Group {
         if let Some(why) = self.disputed() {
             return Err(busy(RETRY_DISPUTED_MS, why));
         }
-        let room = Room::take(&self.waiting_bytes, bytes)
-            .ok_or_else(|| busy(RETRY_LATER_MS, "too many bytes wait for this range"))?;
+        let room = Room::take(&self.waiting_bytes, bytes).ok_or_else(|| {
+            busy(RETRY_LATER_MS, "the range's write queue has reached its size limit")
+        })?;
         let (done, end) = oneshot::channel();
         let way = Arc::new(AtomicU8::new(QUEUED));
         let queued = Queued { epoch, proposal, room, way: way.clone(), done };
         self.commands
             .try_send(queued)
-            .map_err(|_| busy(RETRY_LATER_MS, "too many commands wait for this range"))?;
-        // callers ask elsewhere after two seconds: a wrong answer that comes later misleads nobody
+            .map_err(|_| busy(RETRY_LATER_MS, "the range's write queue is full"))?;
+        // callers are sent elsewhere within a second: a wrong answer that comes later misleads nobody
         let is_hasty = bug!("late-is-not-proposed") || bug!("acknowledged-before-commit");
-        let patience = if is_hasty { Duration::from_secs(1) } else { COMMAND_PATIENCE };
+        let patience = if is_hasty { Duration::from_millis(500) } else { COMMAND_PATIENCE };
         match self.host.clock.timeout(patience, end).await {
             Ok(Ok(result)) => result,
             _ if withdraw(&way) || bug!("late-is-not-proposed") => {
-                Err(busy(RETRY_LATER_MS, "the command was not proposed in time"))
+                Err(busy(RETRY_LATER_MS, "the command timed out in the write queue"))
             }
             Ok(Err(_)) => Err(NotDone::Unknown("this node is stopping".to_owned())),
-            Err(_) => Err(NotDone::Unknown("no quorum answered in time".to_owned())),
+            Err(_) => Err(NotDone::Unknown(
+                "timed out waiting for the command to be committed and applied".to_owned(),
+            )),
         }
     }
 
@@ -271,10 +278,10 @@ impl Group {
         let (done, confirmed) = oneshot::channel();
         self.reads
             .try_send(done)
-            .map_err(|_| busy(RETRY_LATER_MS, "too many reads wait for this range"))?;
+            .map_err(|_| busy(RETRY_LATER_MS, "the range's read queue is full"))?;
         match self.host.clock.timeout(READ_PATIENCE, confirmed).await {
             Ok(Ok(result)) => result,
-            _ => Err(busy(RETRY_LATER_MS, "the read was not confirmed in time")),
+            _ => Err(busy(RETRY_LATER_MS, "timed out waiting for the leader to confirm the read")),
         }
     }
 
@@ -301,7 +308,7 @@ impl Group {
         let is_heir = order.to_node_id() == self.raft.node_id();
         let is_torn = self.health == GroupHealth::TornTail;
         if is_heir && !self.may_vote() && (is_torn || has_forgotten(&self.state, self.anew_at)) {
-            return Err("this replica may have forgotten a vote: it does not stand".to_owned());
+            return Err("the replica cannot become leader until it has caught up".to_owned());
         }
         let taken = self.raft.handle_transfer_leader(order).await;
         taken.map_err(|fatal| fatal.to_string())?.map_err(|refused| refused.to_string())
@@ -316,7 +323,7 @@ impl Group {
     }
 
     fn note_told(&self, term: u64, heir: u64) {
-        let mut told = self.told_to_lead.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told_to_lead.lock();
         if told.0 != term {
             *told = (term, BTreeMap::new());
         }
@@ -325,7 +332,7 @@ impl Group {
 
     /// How often a voter was told to lead in a term.
     pub(crate) fn times_told(&self, term: u64, heir: u64) -> u32 {
-        let told = self.told_to_lead.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = self.told_to_lead.lock();
         let times = told.1.get(&heir).filter(|_| told.0 == term);
         times.copied().unwrap_or_default()
     }
@@ -347,14 +354,14 @@ impl Group {
             if is_torn {
                 self.note_mended();
             }
-            tracing::info!(range = %self.range, "may vote again");
+            tracing::info!(range = %self.range, "the replica is eligible to vote");
         }
     }
 
     /// The WAL shall not tell of the torn tail again.
     fn note_mended(&self) {
         if let Err(error) = self.state.wal.submit(self.range, Record::CaughtUp, Box::new(drop)) {
-            tracing::debug!(%error, "the mended tail was not noted");
+            tracing::debug!(%error, "cannot record that the log has caught up");
         }
     }
 
@@ -374,12 +381,12 @@ impl Group {
 
     /// Why this replica, while it leads, takes no writes.
     pub(crate) fn disputed(&self) -> Option<String> {
-        self.disputed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.disputed.lock().clone()
     }
 
     /// Whether it is disputed which replicas are right.
     pub(crate) fn note_disputed(&self, why: Option<String>) {
-        *self.disputed.lock().unwrap_or_else(PoisonError::into_inner) = why;
+        *self.disputed.lock() = why;
     }
 
     /// Whether this node, which leads, takes nothing that adds rows. One look does not tell: a new leader has heard nobody yet.
@@ -397,17 +404,17 @@ impl Group {
 
     /// A leader's append has arrived.
     pub(crate) fn note_append(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = self.host.clock.now();
+        *self.heard.lock() = self.host.clock.now();
     }
 
     /// An append was taken. One that was refused says nothing: who has been deposed, and cannot hear it, goes on to send.
     pub(crate) fn note_followed(&self) {
-        *self.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.host.clock.now());
+        *self.followed.lock() = Some(self.host.clock.now());
     }
 
     /// Whether a leader was followed here within `span`.
     pub(crate) fn follows(&self, span: Duration) -> bool {
-        let followed = *self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let followed = *self.followed.lock();
         followed.is_some_and(|when| self.host.clock.now() - when <= span)
     }
 
@@ -421,7 +428,7 @@ impl Group {
 
     /// For how long no leader has been heard in this boot.
     pub(crate) fn silence(&self) -> Duration {
-        self.host.clock.now() - *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.host.clock.now() - *self.heard.lock()
     }
 
     /// Who leads, as far as this node knows: a hint. It names whoever led when this node stopped, too, until there is
@@ -584,7 +591,7 @@ impl Waiting {
 fn forward(node: NodeId, leader: Option<u64>, reason: ForwardReason) -> NotDone {
     match (leader.map(NodeId), reason) {
         (_, ForwardReason::LeaseExpired) => {
-            busy(RETRY_SOON_MS, "the leader is not sure of a quorum yet")
+            busy(RETRY_SOON_MS, "the leader has not confirmed its quorum yet")
         }
         (Some(leader), _) if leader == node => busy(RETRY_SOON_MS, "leadership is changing"),
         (Some(leader), _) => NotDone::Leader(Some(leader)),
@@ -593,11 +600,16 @@ fn forward(node: NodeId, leader: Option<u64>, reason: ForwardReason) -> NotDone 
 }
 
 /// Confirms leadership once for all reads that wait.
-async fn confirm_reads(raft: Raft, mut queue: mpsc::Receiver<ReadDone>, policy: ReadPolicy) {
-    let node = NodeId(*raft.node_id());
+async fn confirm_reads<F: Future<Output = Result<u64, NotDone>>>(
+    mut queue: mpsc::Receiver<ReadDone>,
+    mut confirm: impl FnMut() -> F,
+) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE_READS_MAX).await > 0 {
-        let result = confirm(&raft, node, policy.clone()).await;
+        let result = confirm().await;
+        if bug!("late-read-rides-along") {
+            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
+        }
         for done in waiting.drain(..) {
             // a reader that is gone wants no answer
             drop(done.send(result.clone()));
@@ -608,7 +620,8 @@ async fn confirm_reads(raft: Raft, mut queue: mpsc::Receiver<ReadDone>, policy: 
     }
 }
 
-async fn confirm(raft: &Raft, node: NodeId, policy: ReadPolicy) -> Result<u64, NotDone> {
+async fn confirm(raft: Raft, policy: ReadPolicy) -> Result<u64, NotDone> {
+    let node = NodeId(*raft.node_id());
     match raft.ensure_linearizable(policy).await {
         Ok(read) => Ok(read.log_id().index),
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
@@ -816,5 +829,24 @@ pub(crate) mod tests {
         commands.try_send(last).expect("there is room");
         drop(waiting);
         assert!(arrives(1).is_some());
+    }
+
+    #[tokio::test]
+    async fn r11_a_read_that_arrives_during_a_confirmation_waits_for_the_next() {
+        let (reads, queue) = mpsc::channel(2);
+        let ((early, early_result), (late, late_result)) = (oneshot::channel(), oneshot::channel());
+        reads.try_send(early).expect("queued");
+        let mut arrival = Some((reads, late));
+        // Leadership is lost right after the first confirmation.
+        let confirm = move || {
+            let Some((reads, late)) = arrival.take() else {
+                return std::future::ready(Err(no_quorum()));
+            };
+            reads.try_send(late).expect("queued");
+            std::future::ready(Ok(7))
+        };
+        confirm_reads(queue, confirm).await;
+        assert_eq!(early_result.await, Ok(Ok(7)));
+        assert_eq!(late_result.await, Ok(Err(no_quorum())));
     }
 }

@@ -1,6 +1,6 @@
 //! Heartbeats of all groups to one node travel together.
 //!
-//! The groups that a node leads beat at one moment ([`run`]). The first heartbeat to a peer begins a call, and those that
+//! The groups that a node leads beat at one moment (`node::beat`). The first heartbeat to a peer begins a call, and those that
 //! come before it is sent go with it. No timer is in it: reads wait for heartbeats too. Each heartbeat is answered for
 //! itself, in the call that it went with, so a group that answers late holds up no other, and no answer counts for a later
 //! heartbeat. They have a connection of their own, where no entries are in their way. A peer whose release does not know
@@ -9,21 +9,15 @@
 use crate::boots::Boot;
 use crate::codec::{Heartbeat, Message, message_bytes, read_heartbeat_answers};
 use crate::network::Sender;
-use crate::node::Inner;
 use crate::raft::{StreamAppendResult, Types};
 use crate::room::SHORT_OF_ROOM;
 use ashlar_host::TaskKind;
 use ashlar_wire::Class;
 use ashlar_wire::proto::Frame;
-use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
-
-/// A replica that has followed a leader within so many beats need not look whether it should stand: it may not for longer.
-const FOLLOWED_BEATS: u32 = 2;
 
 /// What came of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +53,7 @@ struct Waiting {
 
 impl Heartbeats {
     fn lines(&self) -> MutexGuard<'_, BTreeMap<u64, Line>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn is_apart(&self, peer: u64, boot: Boot) -> bool {
@@ -126,7 +120,7 @@ async fn call(sender: Sender, peer: u64) {
         waiting.map(|Waiting { beat, heard }| (beat, Some(heard))).unzip();
     let exchanged = exchange(&sender, peer, beats, &mut heard);
     let rest = match sender.host.clock.timeout(sender.patience, exchanged).await {
-        Ok(Ok(())) => Heard::Nothing("the range is not on that node, or stopped there".to_owned()),
+        Ok(Ok(())) => Heard::Nothing("the range is missing or stopped on the peer".to_owned()),
         Ok(Err(status)) if status.code() == Code::Unimplemented => {
             sender.heartbeats.set_apart(peer, boot);
             Heard::Apart
@@ -175,40 +169,6 @@ async fn exchange(
     Ok(())
 }
 
-/// All groups that this node leads beat at one moment, until they are closed.
-pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
-    loop {
-        let Some(inner) = node.upgrade() else { return };
-        if inner.closed.is_requested() {
-            return;
-        }
-        let clock = inner.host.clock.clone();
-        // a group whose queue is full silences the others for one more span at most
-        if clock.timeout(every, beat(&inner, every)).await.is_err() {
-            tracing::debug!("a group takes nothing: it does not beat");
-        }
-        drop(inner);
-        clock.sleep(every).await;
-    }
-}
-
-async fn beat(inner: &Inner, every: Duration) {
-    let node = inner.node;
-    let beats = inner.groups().into_iter().map(|group| async move {
-        let is_led_here = group.leader() == Some(node);
-        // whoever begins to lead is heard at once, by its first entry. Until it is seen here, the library makes it beat, if it ticks
-        group.raft.runtime_config().heartbeat(!is_led_here);
-        // the library's ticks, 33 a second, are for elections, and for the heartbeats that are made here
-        let may_stand = !is_led_here && !group.follows(every * FOLLOWED_BEATS);
-        group.raft.runtime_config().tick(may_stand);
-        if is_led_here {
-            // an error says that the group has stopped: then nobody is to hear it
-            drop(group.raft.trigger().heartbeat().await);
-        }
-    });
-    join_all(beats).await;
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -222,6 +182,7 @@ pub(crate) mod tests {
     use ashlar_types::{NodeId, RangeId};
     use ashlar_wire::Security;
     use ashlar_wire::proto::raft_server::{Raft, RaftServer};
+    use futures::future::join_all;
     use futures::{FutureExt, StreamExt};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -9,7 +9,8 @@ use ashlar_types::{
     ApplyVersions, Batch, Command, Epoch, KeyPoint, Outcome, RangeDescriptor, RangeId, RangeOp,
     RootAnswer, RootBatch, RootCommand, RootOp, RootOutcome, RootQuery, bug, decode, encode,
 };
-use std::sync::{Arc, PoisonError, RwLock};
+use parking_lot::RwLock;
+use std::sync::Arc;
 
 /// By which versions of apply a node can apply, and by which the ranges of a new cluster begin. A release has one of these;
 /// a test lets a node stand for another release.
@@ -145,9 +146,7 @@ impl Ledger {
     /// By which version it applies.
     pub(crate) fn apply_version(&self) -> u32 {
         match self {
-            Self::Root(root) => {
-                root.read().unwrap_or_else(PoisonError::into_inner).apply_versions().root
-            }
+            Self::Root(root) => root.read().apply_versions().root,
             Self::Range(range) => range.apply_version(),
         }
     }
@@ -155,7 +154,7 @@ impl Ledger {
     /// The latest time that it knows.
     pub(crate) fn time_ms(&self) -> u64 {
         match self {
-            Self::Root(root) => root.read().unwrap_or_else(PoisonError::into_inner).time_ms(),
+            Self::Root(root) => root.read().time_ms(),
             Self::Range(range) => range.time_ms(),
         }
     }
@@ -180,7 +179,7 @@ impl Ledger {
         match self {
             Self::Root(root) => {
                 let Ok(batch) = decode::<RootBatch>(batch) else { return Ok(unreadable(index)) };
-                let mut root = root.write().unwrap_or_else(PoisonError::into_inner);
+                let mut root = root.write();
                 let (outcomes, writes) = root.apply(view, index, &batch)?;
                 Ok(Effect { results: Results::Root(outcomes), writes, ..Effect::default() })
             }
@@ -196,7 +195,7 @@ impl Ledger {
     /// The sum over the rows: equal on all replicas that have applied the same (R4).
     pub(crate) fn hash(&self) -> u128 {
         match self {
-            Self::Root(root) => root.read().unwrap_or_else(PoisonError::into_inner).state_hash(),
+            Self::Root(root) => root.read().state_hash(),
             Self::Range(range) => range.state_hash(),
         }
     }
@@ -237,10 +236,7 @@ fn is_lone_duty(batch: &[u8]) -> bool {
 }
 
 fn unreadable(index: u64) -> Effect {
-    tracing::error!(
-        index,
-        "an entry of the log is no batch that this binary knows: it has no effect"
-    );
+    tracing::error!(index, "skipping a log entry that this release cannot decode");
     Effect::default()
 }
 
@@ -312,7 +308,7 @@ impl Reader {
         let Self::Range(id) = self else {
             return Err(CatalogError::Inconsistent("the root was read as a range").into());
         };
-        let missing = || CatalogError::Inconsistent("the rows of a range's head are missing");
+        let missing = || CatalogError::Inconsistent("the range's header rows are missing");
         let range = RangeReader::open(view, *id)?.ok_or_else(missing)?;
         let known = range.descriptor().epoch;
         let is_meant = known == epoch || bug!("read-behind-the-split");
@@ -322,9 +318,7 @@ impl Reader {
     /// A read of the root.
     pub(crate) fn root(&self, query: &RootQuery) -> Result<RootAnswer, CatalogError> {
         match self {
-            Self::Root(root) => {
-                Ok(root.read().unwrap_or_else(PoisonError::into_inner).query(query))
-            }
+            Self::Root(root) => Ok(root.read().query(query)),
             Self::Range(_) => Err(CatalogError::Inconsistent("a range was read as the root")),
         }
     }

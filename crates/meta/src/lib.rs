@@ -4,24 +4,28 @@
 //! truth, a snapshot file is the truth below it, and the map is a view that may be lost. What it leaves out: what
 //! commands mean (crate `catalog`), how bytes reach the disk (`wal`, `map`), how nodes are dialled (`wire`).
 
-mod agreement;
 mod backup;
 mod birth;
 mod boots;
 mod breakage;
 mod codec;
+mod config;
 #[cfg(test)]
 mod crash_tests;
 mod cut;
 mod directory;
+mod error;
+mod gate;
 mod group;
 mod heartbeats;
-mod keeper;
+mod heirs;
+mod leases;
 mod ledger;
 mod life;
 mod load;
 mod log;
 mod machine;
+mod marks;
 mod members;
 mod network;
 mod node;
@@ -29,10 +33,10 @@ mod pace;
 mod queue;
 mod raft;
 mod refill;
+mod replicas;
 mod reread;
 mod room;
 mod runtime;
-mod service;
 mod snapshot;
 #[cfg(test)]
 mod suite_tests;
@@ -43,14 +47,13 @@ pub use backup::{
     BackupError, RestoreTo, Saved, SavedRange, file_of, load_backup, read_backup, read_saved_map,
     restore, saved_name,
 };
+pub use config::{Beginning, Formation, MetaConfig};
+pub use error::MetaError;
 pub use group::NotDone;
 pub use ledger::Versions;
 pub use load::Busy;
 pub use network::Addresses;
-pub use node::{
-    Beginning, DueMerge, Formation, GroupStatus, Herald, MetaConfig, MetaError, MetaNode,
-    founded_mark,
-};
+pub use node::{DueMerge, GroupStatus, Herald, MetaNode, founded_mark};
 pub use raft::Timing;
 pub use refill::DamagedRange;
 #[doc(hidden)]

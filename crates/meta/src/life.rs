@@ -4,10 +4,15 @@
 //! vote, lead and answer as if nothing had happened. So messages name the life of their sender, and none of another one is
 //! taken. A node that has no replica has nothing of any: it takes the life of whoever refuses it first, and keeps that.
 
+use ashlar_host::Monotonic;
 use ashlar_types::ClusterId;
 use ashlar_wal::{Note, Wal, WalError};
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
+/// Peers retry many times a second, so a mismatch is logged at most this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Under which the WAL keeps it: no node has this id.
 const KEY: u64 = u64::MAX;
 
@@ -38,12 +43,12 @@ impl Meeting {
     fn advice(self) -> Option<&'static str> {
         match self {
             Self::Follows => None,
-            Self::PeerIsBehind => Some("nothing here: the peer follows, or says what to do"),
+            Self::PeerIsBehind => Some("no action is needed on this node; check the peer's log"),
             Self::IsBehind => Some(
-                "the metadata of this node is of before: stop it, move its directory `meta` away, and start it again",
+                "this node's metadata predates the restore: stop the node, move its `meta` directory away, and restart it",
             ),
             Self::Apart => Some(
-                "two backups were restored: stop the node that has the older one, move its directory `meta` away, and start it again",
+                "two backups were restored: stop the node that has the older one, move its `meta` directory away, and restart it",
             ),
         }
     }
@@ -56,18 +61,20 @@ pub(crate) struct Life {
     cluster: ClusterId,
     /// 0: the first one, which the cluster was founded with.
     number: Mutex<u128>,
+    /// When each kind of mismatch was last logged.
+    logged: Mutex<BTreeMap<&'static str, Monotonic>>,
 }
 
 impl Life {
     /// That of the replicas in a log.
     pub(crate) fn load(wal: Wal, cluster: ClusterId) -> Self {
         let number = wal.notes().get(&KEY).map_or(0, |note| u128::from_le_bytes(*note));
-        Self { wal: Some(wal), cluster, number: Mutex::new(number) }
+        Self { wal: Some(wal), cluster, number: Mutex::new(number), logged: Mutex::default() }
     }
 
     /// That of a node which holds no metadata.
     pub(crate) fn of_others(cluster: ClusterId) -> Self {
-        Self { wal: None, cluster, number: Mutex::default() }
+        Self { wal: None, cluster, number: Mutex::default(), logged: Mutex::default() }
     }
 
     /// Begins another one, with a log that has no replica yet.
@@ -78,7 +85,7 @@ impl Life {
 
     /// Which one it is.
     pub(crate) fn number(&self) -> u128 {
-        *self.number.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.number.lock()
     }
 
     /// What stands for the cluster in messages: in its first life its id, as it was before there could be others.
@@ -86,10 +93,37 @@ impl Life {
         ClusterId(self.cluster.0 ^ self.number())
     }
 
+    /// Warns that a message from another cluster or restore generation was refused.
+    pub(crate) fn warn_of_foreign_sender(&self, peer: u64, now: Monotonic) {
+        if self.may_log("sender", now) {
+            tracing::warn!(
+                peer,
+                "nodes of another cluster are connecting to the internal port; unless a backup was just restored, check that this node's data directory is mounted and is the right one"
+            );
+        }
+    }
+
+    fn may_log(&self, kind: &'static str, now: Monotonic) -> bool {
+        let mut logged = self.logged.lock();
+        let is_due = logged.get(kind).is_none_or(|&last| now - last >= LOG_INTERVAL);
+        if is_due {
+            logged.insert(kind, now);
+        }
+        is_due
+    }
+
     /// A peer belongs to another life. `true`: so does this node from now on, and the message may be sent again.
-    pub(crate) async fn told_of_other(&self, peer: u64, cluster: ClusterId, number: u128) -> bool {
+    pub(crate) async fn told_of_other(
+        &self,
+        peer: u64,
+        cluster: ClusterId,
+        number: u128,
+        now: Monotonic,
+    ) -> bool {
         if cluster != self.cluster {
-            tracing::error!(peer, %cluster, "a node of another cluster answers at the address of a member");
+            if self.may_log("address", now) {
+                tracing::error!(peer, %cluster, "a member's address is in use by a node of another cluster");
+            }
             return false;
         }
         if number == self.number() {
@@ -98,21 +132,26 @@ impl Life {
         }
         let has_replica = self.wal.as_ref().is_some_and(has_replica);
         if let Some(advice) = Meeting::of(self.number(), has_replica, number).advice() {
-            tracing::error!(
-                peer,
-                advice,
-                "a peer belongs to another life of the cluster, which goes on from a backup"
-            );
+            if self.may_log(advice, now) {
+                tracing::error!(
+                    peer,
+                    advice,
+                    "a peer belongs to a different restore generation of the cluster"
+                );
+            }
             return false;
         }
         if let Some(wal) = &self.wal
             && let Err(error) = Self::begin(wal, number).await
         {
-            tracing::warn!(%error, "that the cluster goes on from a backup could not be kept");
+            tracing::warn!(%error, "cannot record the cluster's new restore generation");
             return false;
         }
-        *self.number.lock().unwrap_or_else(PoisonError::into_inner) = number;
-        tracing::info!(peer, "the cluster goes on from a backup: this node follows");
+        *self.number.lock() = number;
+        tracing::info!(
+            peer,
+            "the cluster was restored from a backup; this node joins the restored cluster"
+        );
         true
     }
 }
@@ -130,6 +169,17 @@ mod tests {
     use std::sync::Arc;
 
     const CLUSTER: ClusterId = ClusterId(0x77);
+    const NOW: Monotonic = Monotonic(Duration::ZERO);
+
+    #[test]
+    fn each_kind_of_mismatch_is_logged_once_a_minute() {
+        let life = Life::of_others(CLUSTER);
+        let at = |second| NOW + Duration::from_secs(second);
+        let logged: Vec<_> =
+            (0..150).filter(|&second| life.may_log("sender", at(second))).collect();
+        assert_eq!(logged, [0, 60, 120]);
+        assert!(life.may_log("address", at(150)));
+    }
 
     fn open(disk: &SimDisk) -> Life {
         let host = Host::real().with_disk(Arc::new(disk.boot()));
@@ -152,9 +202,9 @@ mod tests {
         let disk = SimDisk::new();
         let life = open(&disk);
         assert_eq!(life.name(), CLUSTER, "as releases of before say it");
-        assert!(!life.told_of_other(2, ClusterId(9), 5).await, "of another cluster");
-        assert!(life.told_of_other(2, CLUSTER, 5).await);
-        assert!(!life.told_of_other(3, CLUSTER, 0).await, "one that was left behind");
+        assert!(!life.told_of_other(2, ClusterId(9), 5, NOW).await, "of another cluster");
+        assert!(life.told_of_other(2, CLUSTER, 5, NOW).await);
+        assert!(!life.told_of_other(3, CLUSTER, 0, NOW).await, "one that was left behind");
         life.wal.as_ref().expect("it has one").close().await;
         drop(life);
         assert_eq!(open(&disk).name(), ClusterId(0x77 ^ 5), "also after a start");
@@ -163,7 +213,7 @@ mod tests {
         let created = Record::Created { first: vec![1].into() };
         let wal = life.wal.as_ref().expect("it has one");
         wal.submit_durable(RangeId(1), created).await.expect("kept");
-        assert!(!life.told_of_other(2, CLUSTER, 5).await, "it has something of the first one");
+        assert!(!life.told_of_other(2, CLUSTER, 5, NOW).await, "it has something of the first one");
         assert_eq!(life.name(), CLUSTER);
     }
 
@@ -171,9 +221,9 @@ mod tests {
     #[tokio::test]
     async fn d2_one_restoration_of_which_two_peers_tell_is_not_taken_for_two() {
         let life = Life::of_others(CLUSTER);
-        assert!(life.told_of_other(2, CLUSTER, 5).await);
-        assert!(life.told_of_other(3, CLUSTER, 5).await, "it may ask again");
-        assert!(!life.told_of_other(4, CLUSTER, 6).await, "another one");
+        assert!(life.told_of_other(2, CLUSTER, 5, NOW).await);
+        assert!(life.told_of_other(3, CLUSTER, 5, NOW).await, "it may ask again");
+        assert!(!life.told_of_other(4, CLUSTER, 6, NOW).await, "another one");
         assert_eq!(life.name(), ClusterId(0x77 ^ 5));
     }
 }

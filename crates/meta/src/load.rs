@@ -11,9 +11,9 @@
 use crate::pace::Pace;
 use ashlar_host::Monotonic;
 use ashlar_types::{Epoch, KeyPoint, ListObjects, ListVersions, RangeAnswer, RangeQuery};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,7 +23,7 @@ const WINDOWS: u32 = 6;
 const KEYS_MAX: usize = 64;
 /// So many rows of a page cost as much as the read of an object: a page of 1,000 takes 0.7 to 1.4 ms, a read 0.03.
 const ROWS_A_READ: usize = 32;
-/// One leader answers so many reads in the time of a command: 62,000 a second, and 9,000 (`docs/benchmarks.md`).
+/// One leader answers so many reads in the time of a command: 62,000 a second, and 9,000 (`docs/internals/component-benchmarks.md`).
 const READS_A_COMMAND: u64 = 7;
 
 /// When a range counts as busy.
@@ -58,6 +58,7 @@ impl Load {
     pub(crate) fn note_read(&self, epoch: Epoch, query: &RangeQuery) -> Option<KeyPoint> {
         let (bucket, prefix, after) = match query {
             RangeQuery::Object { at, .. }
+            | RangeQuery::ObjectSpan { at, .. }
             | RangeQuery::Pieces { at, .. }
             | RangeQuery::Version { at, .. }
             | RangeQuery::VersionPieces { at, .. }
@@ -70,6 +71,7 @@ impl Load {
             | RangeQuery::ListUploads { bucket, prefix, after_key: after, .. } => {
                 (*bucket, prefix, after)
             }
+            RangeQuery::ListWith(list) => (list.keys.bucket, &list.keys.prefix, &list.keys.after),
             // the cluster's own questions: they are for the range, and not for a key
             RangeQuery::Collectable { .. }
             | RangeQuery::AreCollectable { .. }
@@ -79,6 +81,7 @@ impl Load {
             | RangeQuery::Inventory { .. }
             | RangeQuery::SplitState
             | RangeQuery::Middle
+            | RangeQuery::StorageClasses(_)
             | RangeQuery::MergeState => return None,
         };
         Some(KeyPoint::new(bucket, prefix.max(after).clone()))
@@ -89,6 +92,7 @@ impl Load {
         let rows = match page {
             RangeAnswer::Page(page) => page.entries.len(),
             RangeAnswer::Versions(page) => page.entries.len(),
+            RangeAnswer::Listed(page) => page.entry_count(),
             RangeAnswer::Uploads(page) => page.entries.len(),
             _ => 0,
         };
@@ -214,7 +218,7 @@ impl Requests {
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 }
 

@@ -128,7 +128,7 @@ impl LogReader {
         while at < to && bytes < APPEND_BYTES_MAX {
             let step = match self.entries(at, to.min(at + READ_STEP)) {
                 Ok(step) => step,
-                Err(_) if self.is_purged(at) => break,
+                Err(_) if self.is_purged(at) && !bug!("removed-replica-stops-leader") => break,
                 Err(error) => return Err(error),
             };
             at += step.len() as u64;

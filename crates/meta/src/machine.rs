@@ -4,13 +4,13 @@
 //! writes, its log id and the membership go in one batch. Applying runs where it may block, one task a group, because
 //! a map may stall for a tenth of a second.
 
-use crate::agreement::{Mark, Marks};
 use crate::birth::{Birth, Births, Born, Created, Parted};
 use crate::codec::{
     batch_of, log_id_bytes, read_log_id, read_stored_membership, stored_membership_bytes,
 };
 use crate::ledger::{Effect, Ledger, Reader, Versions, recount, removable_spans, spans};
 use crate::log::elapsed;
+use crate::marks::{Mark, Marks};
 use crate::raft::{
     ApplyResponder, Entry, EntryPayload, EntryResponder, LogId, OptionalSend, RaftSnapshotBuilder,
     RaftStateMachine, Results, Snapshot, SnapshotMeta, StoredMembership, Types,
@@ -24,11 +24,12 @@ use ashlar_wal::{Record, Wal};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use metrics::Histogram;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, TryLockError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -147,7 +148,7 @@ fn applied_row(view: &dyn View, range: RangeId) -> io::Result<Option<(LogId, Byt
     let Some(value) = view.get(&applied_key(range)).map_err(failed)? else { return Ok(None) };
     let mut value = Bytes::from(value);
     if value.len() < 17 {
-        return Err(io::Error::other("the applied row is cut"));
+        return Err(io::Error::other("the applied-index row is truncated"));
     }
     let last = read_log_id(value.split_to(17))?;
     Ok(Some((last, value)))
@@ -253,7 +254,7 @@ impl State {
 
     /// Epoch, interval and replicas of the range, as far as it is applied here.
     pub(crate) fn descriptor(&self) -> Arc<RangeDescriptor> {
-        self.descriptor.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.descriptor.lock().clone()
     }
 
     /// By which version it applies, as far as it is applied here.
@@ -309,7 +310,7 @@ impl State {
         self.has_joined.store(has_joined, Ordering::Relaxed);
         self.has_untold_merge.store(has_untold_merge, Ordering::Relaxed);
         let Some(applied) = ledger.descriptor() else { return };
-        let mut known = self.descriptor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.descriptor.lock();
         if **known != *applied {
             *known = Arc::new(applied.clone());
         }
@@ -317,7 +318,7 @@ impl State {
 
     /// The newest verified snapshot.
     pub(crate) fn newest(&self) -> Option<Arc<SnapshotFile>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.newest.lock().clone()
     }
 
     /// Where the first snapshot of a part of another range would end, which need not be there: until it is, the other's snapshot
@@ -334,25 +335,25 @@ impl State {
 
     /// Whether a snapshot is being written.
     pub(crate) fn is_building(&self) -> bool {
-        matches!(self.building.try_lock(), Err(TryLockError::WouldBlock))
+        self.building.is_locked()
     }
 
     /// Whether the next snapshot may be begun: not right after one that could not be written.
     pub(crate) fn may_build(&self) -> bool {
-        let unbuilt = self.unbuilt.lock().unwrap_or_else(PoisonError::into_inner);
+        let unbuilt = self.unbuilt.lock();
         unbuilt.is_none_or(|when| self.host.clock.now() - when >= BUILD_AGAIN_AFTER)
     }
 
     fn note_unbuilt(&self, error: &io::Error) {
-        tracing::warn!(range = %self.range, %error, "no snapshot: it is tried again, and the log is kept until then");
+        tracing::warn!(range = %self.range, %error, "cannot write a snapshot; the log is kept until a retry succeeds");
         metrics::counter!("ashlar_raft_unbuilt_snapshots_total").increment(1);
         let now = self.host.clock.now();
-        *self.unbuilt.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
+        *self.unbuilt.lock() = Some(now);
     }
 
     /// A group here that was a part of this range.
     pub(crate) fn adopt(&self, child: &Arc<Self>) {
-        let mut children = self.children.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut children = self.children.lock();
         children
             .retain(|known| known.strong_count() > 0 && !std::ptr::eq(known.as_ptr(), &**child));
         children.push(Arc::downgrade(child));
@@ -369,7 +370,7 @@ impl State {
         if self.newest().is_some() || read_applied(view, self.range)?.0.is_none() {
             return Ok(());
         }
-        let _one = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.building.lock();
         if self.newest().is_some() {
             return Ok(());
         }
@@ -382,7 +383,10 @@ impl State {
     /// Before a newer snapshot of this range counts: the older one, and the log behind it, are the only copy of the
     /// beginning of a child that has no snapshot of its own (R8). It gets one of the same moment.
     fn secure_children(&self, view: &dyn View) -> io::Result<()> {
-        let children = self.children.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if bug!("child-is-not-secured") {
+            return Ok(());
+        }
+        let children = self.children.lock().clone();
         children.iter().filter_map(Weak::upgrade).try_for_each(|child| child.secure(view))
     }
 
@@ -400,7 +404,7 @@ impl State {
                 self.build(&*view).map(drop).inspect_err(|error| self.note_unbuilt(error))
             }
             Some(_) => {
-                let why = format!("{} has no snapshot of behind their split yet", self.range);
+                let why = format!("{} has no snapshot newer than the split yet", self.range);
                 Err(io::Error::other(why))
             }
         }
@@ -408,12 +412,12 @@ impl State {
 
     /// Makes a verified file the newest snapshot; `None`: the newest one holds as much, and stays.
     fn publish(&self, file: &SnapshotFile) -> io::Result<Option<Arc<SnapshotFile>>> {
-        let _one = self.publishing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.publishing.lock();
         if self.newest().is_some_and(|newest| newest.contents.last >= file.contents.last) {
             return Ok(None);
         }
         let published = Arc::new(self.snapshots.publish(file)?);
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(published.clone());
+        *self.newest.lock() = Some(published.clone());
         Ok(Some(published))
     }
 
@@ -423,7 +427,7 @@ impl State {
             return Ok(published);
         }
         self.snapshots.discard(built)?;
-        self.newest().ok_or_else(|| io::Error::other("the newest snapshot is gone"))
+        self.newest().ok_or_else(|| io::Error::other("the newest snapshot is missing"))
     }
 
     /// Visits every row, in one view; gives the entry that it shows, too. `None`: the rows are being replaced, or nothing
@@ -449,7 +453,7 @@ impl State {
 
     /// The index applied last, and the state hash there (R4).
     pub(crate) fn hash(&self) -> Option<Mark> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).last()
+        self.marks.lock().last()
     }
 
     /// Whether the state is another replica's, which all have not agreed on since.
@@ -459,7 +463,7 @@ impl State {
 
     /// From now on nothing counts of what it said of its state before.
     fn mark_copy(&self) -> Result<(), SnapshotError> {
-        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.marks.lock();
         self.snapshots.mark_copy()?;
         self.copied.store(true, Ordering::Relaxed);
         marks.begin(None);
@@ -468,7 +472,7 @@ impl State {
 
     /// All have agreed on the state behind an entry; nothing if it has been replaced since.
     pub(crate) fn end_copy(&self, index: u64) -> Result<(), SnapshotError> {
-        let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let marks = self.marks.lock();
         if self.is_copy() && marks.at(index).is_some() {
             self.snapshots.end_copy()?;
             self.copied.store(false, Ordering::Relaxed);
@@ -498,16 +502,16 @@ impl State {
 
     /// A read has failed. For a row that cannot be it would fail for ever, and no entry need ever meet that row.
     pub(crate) fn note_unread(&self, error: &CatalogError) {
-        let mut doubt = self.doubt.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut doubt = self.doubt.lock();
         if *doubt == Doubt::None && is_contradiction(error) {
-            tracing::error!(range = %self.range, %error, "a read has met a row that cannot be: all rows are visited");
+            tracing::error!(range = %self.range, %error, "a read found an invalid row; verifying the whole replica");
             *doubt = Doubt::Open;
         }
     }
 
     /// Whether all rows are to be visited, because of what a read has met.
     pub(crate) fn is_doubted(&self) -> bool {
-        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner) == Doubt::Open
+        *self.doubt.lock() == Doubt::Open
     }
 
     /// Finds out whether a row has rotted that a read has met: then the sum over all rows is not the state hash. Where it is,
@@ -521,30 +525,30 @@ impl State {
                 spans(&*self.map.view(), &self.first).is_err()
             }
             Err(error) => {
-                return tracing::warn!(range = %self.range, %error, "whether its rows are right is not known yet");
+                return tracing::warn!(range = %self.range, %error, "cannot verify the replica's rows; will retry");
             }
         };
-        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner) = Doubt::Settled;
+        *self.doubt.lock() = Doubt::Settled;
         if has_rotted {
             self.spoilt.store(true, Ordering::Relaxed);
         }
-        tracing::error!(range = %self.range, has_rotted, "a row cannot be read, or contradicts others");
+        tracing::error!(range = %self.range, has_rotted, "the replica has an unreadable or inconsistent row");
     }
 
     /// Entries, and the state hashes behind them, at which to compare with other replicas.
     pub(crate) fn samples(&self) -> Vec<Mark> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).samples()
+        self.marks.lock().samples()
     }
 
     /// The state hashes behind those of the entries that are remembered.
     pub(crate) fn hashes_at(&self, indices: &[u64]) -> Vec<Mark> {
-        let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let marks = self.marks.lock();
         indices.iter().filter_map(|&index| Some((index, marks.at(index)?))).collect()
     }
 
     /// What answers reads; `None`: the group was never opened.
     pub(crate) fn reader(&self) -> Option<Reader> {
-        self.reader.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.reader.lock().clone()
     }
 
     /// The state machine of the rows. Where nothing was applied, or an installation was cut short, it begins anew.
@@ -558,9 +562,9 @@ impl State {
         self.map.write(writes).map_err(failed)?;
         self.note_descriptor(&ledger);
         let begins = applied.map(|applied| (applied.index, ledger.hash()));
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).begin(begins);
-        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner) = Doubt::None;
-        *self.reader.lock().unwrap_or_else(PoisonError::into_inner) = Some(ledger.reader());
+        self.marks.lock().begin(begins);
+        *self.doubt.lock() = Doubt::None;
+        *self.reader.lock() = Some(ledger.reader());
         Ok(Standing { ledger, membership })
     }
 
@@ -580,7 +584,7 @@ impl State {
             if let Some(ended) = &effect.joined {
                 // that range had no objects; what is here of it is of before that: nobody has removed it, as nobody had it
                 remove_spans(&*self.map, ashlar_catalog::ended_intervals(ended))?;
-                tracing::info!(range = %self.range, ended = %ended.id, "the range has taken the keys of one that has ended");
+                tracing::info!(range = %self.range, ended = %ended.id, "ranges merged");
             }
             let results = self.write(at, entry.log_id, effect)?;
             self.answer(at, entry.log_id, began, waiting, results);
@@ -604,7 +608,7 @@ impl State {
                 let applied = at.ledger.apply(&*view, entry.log_id.index, is_joint, &batch);
                 if applied.is_err() {
                     // half of the entry may be in what it reads
-                    *self.reader.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                    *self.reader.lock() = None;
                 }
                 self.noted(applied)
             }
@@ -634,7 +638,7 @@ impl State {
         results: Results,
     ) {
         let mark = (entry.index, at.ledger.hash());
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner).note(mark);
+        self.marks.lock().note(mark);
         self.apply_seconds.record(elapsed(&*self.host.clock, began));
         if let Some(waiting) = waiting {
             waiting.send(results);
@@ -646,7 +650,7 @@ impl State {
     fn part(&self, at: &Standing, parting: Parting, inherits: bool) -> io::Result<()> {
         let Parting { entry, child, mut effect, waiting, began } = parting;
         if applied_row(&*self.map.view(), child.id)?.is_some() {
-            let before = "what was a part of it has rows here from before the split";
+            let before = "the child range already has rows from before the split";
             return Err(io::Error::other(format!("{}: {before}", self.range)));
         }
         if inherits {
@@ -655,7 +659,7 @@ impl State {
             ashlar_catalog::leave_out(&mut effect.writes, child.id);
         }
         let results = self.write(at, entry, effect)?;
-        tracing::info!(range = %self.range, child = %child.id, "the range has split");
+        tracing::info!(range = %self.range, child = %child.id, "range split");
         self.answer(at, entry, began, waiting, results);
         Ok(())
     }
@@ -674,7 +678,7 @@ impl State {
 
     /// Writes a snapshot file of what `view` shows.
     fn build(&self, view: &dyn View) -> io::Result<Arc<SnapshotFile>> {
-        let _one = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.building.lock();
         self.build_alone(view)
     }
 
@@ -690,7 +694,7 @@ impl State {
             self.note_spoilt(&built);
             if !built.is_right && is_only && self.keeps_older_snapshot() {
                 let why =
-                    "its rows are wrong, and the older snapshot and the log may have better ones";
+                    "the replica's rows are corrupt; keeping the previous snapshot and the log for recovery";
                 return Err(io::Error::other(why));
             }
             self.publish_built(&built)
@@ -726,8 +730,8 @@ impl State {
             damaged => NotTaken::Damaged(damaged.to_string()),
         })?;
         if !received.is_right {
-            tracing::error!(range = %self.range, "a snapshot came whose rows are not those of its state hash");
-            let why = "the rows of the snapshot are not those of its state hash";
+            tracing::error!(range = %self.range, "rejected a snapshot whose rows do not match its state hash");
+            let why = "the snapshot's rows do not match its state hash";
             return Err(NotTaken::Damaged(why.to_owned()));
         }
         match self.refusal_of(&received) {
@@ -745,7 +749,7 @@ impl State {
         let is_wider = !file.has_joined && !interval.without(&self.first.interval).is_empty();
         (is_older || is_wider).then(|| {
             format!(
-                "the snapshot is of {epoch}, of before a split behind which this replica begins ({})",
+                "the snapshot ({epoch}) is from before a split that this replica already reflects ({})",
                 self.first.epoch
             )
         })
@@ -754,7 +758,7 @@ impl State {
     /// It goes on by itself as well as its rows do; nobody else takes its snapshots.
     fn note_spoilt(&self, own: &SnapshotFile) {
         if !own.is_right && !self.spoilt.swap(true, Ordering::Relaxed) {
-            tracing::error!(range = %self.range, "the rows of a snapshot are not those of its state hash");
+            tracing::error!(range = %self.range, "the new snapshot's rows do not match its state hash");
         }
     }
 
@@ -851,7 +855,7 @@ impl Machine {
         let known = known.filter(|_| !bug!("replay-begins-the-child-anew"));
         let may_have_been = self.anew_at.is_some_and(|anew_at| parting.entry.index <= anew_at);
         // one that has left this node has voted, and what it had voted is forgotten
-        let has_left = self.state.wal.state(child).dropped;
+        let has_left = self.state.wal.state(child).dropped && !bug!("replay-bears-what-has-left");
         let inherits = match &known {
             Some(known) => known.first() == Some(parting.entry),
             None => !may_have_been && !has_left,
@@ -906,8 +910,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Carried;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<Carried>, io::Error> {
-        let view = self.view.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let view = view.ok_or_else(|| io::Error::other("a builder builds one snapshot"))?;
+        let view = self.view.lock().take();
+        let view = view.ok_or_else(|| io::Error::other("the snapshot builder was already used"))?;
         let state = self.state.clone();
         let built = self.state.host.tasks.run_blocking(move || state.build(&*view)).await;
         let error = match built {
@@ -1222,10 +1226,10 @@ mod tests {
         let secure = || state.secure(&*state.map.view());
         secure().expect_err("there is no room");
         std::fs::remove_dir(&in_the_way).expect("removed");
-        let failed = state.unbuilt.lock().expect("whole").replace(state.host.clock.now());
+        let failed = state.unbuilt.lock().replace(state.host.clock.now());
         assert!(failed.is_some(), "the others know of it");
         assert!(secure().is_err() && state.newest().is_none(), "not at once again");
-        *state.unbuilt.lock().expect("whole") = None;
+        *state.unbuilt.lock() = None;
         secure().expect("built");
         assert!(state.newest().is_some());
         state.wal.close().await;
@@ -1470,7 +1474,7 @@ mod tests {
         let own = state.build(&*state.map.view()).expect("built");
         state.install(&own).expect("installed again, as after a crash");
         assert!(!state.is_copy());
-        state.marks.lock().expect("whole").note((8, 1));
+        state.marks.lock().note((8, 1));
 
         let taken = state.take_in(sent(&state, &own)).expect("whole");
         state.install(&taken).expect("installed");

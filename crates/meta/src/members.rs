@@ -14,12 +14,14 @@
 //! say. Why no step of it can make two majorities, or forget what was acknowledged: `docs/adr/0021`.
 
 use crate::codec::RefillAnswer;
+use crate::directory::Directory;
 use crate::group::Group;
+use crate::heirs::Heirs;
 use crate::network::Sender;
-use crate::node::{Heirs, Inner};
 use crate::raft::{
     ChangeMembers, Raft, ReadPolicy, StoredMembership, Vote, WatchReceiver, peer_node,
 };
+use crate::replicas::Replicas;
 use ashlar_host::TaskKind;
 use ashlar_types::{NodeId, ReplicaMove, bug};
 use std::collections::BTreeSet;
@@ -44,43 +46,46 @@ pub(crate) fn is_alone(group: &Group, node: NodeId) -> bool {
 
 /// The leader's side: changes the members as `from` asks, and answers what is committed.
 pub(crate) async fn answer(
-    inner: &Inner,
+    sender: &Sender,
+    directory: &Directory,
     group: &Group,
     from: NodeId,
     emptied: bool,
 ) -> RefillAnswer {
-    if group.leader() != Some(inner.node) {
+    if group.leader() != Some(sender.node) {
         return RefillAnswer::NotLeader(group.leader().map(|leader| leader.0));
     }
-    if emptied && !is_wanted(inner, group, from) {
-        return is_outside(inner, group, from).await;
+    if emptied && !is_wanted(directory, group, from) {
+        return is_outside(sender, group, from).await;
     }
     let Ok(_one) = group.changing.try_lock() else {
-        return RefillAnswer::NotYet("another change of the members is on its way".to_owned());
+        return RefillAnswer::NotYet("another membership change is in progress".to_owned());
     };
     let changed = async {
         if emptied { take_in(group, from.0).await } else { take_out(&group.raft, from.0).await }
     };
-    match inner.host.clock.timeout(CHANGE_PATIENCE, changed).await {
+    match sender.host.clock.timeout(CHANGE_PATIENCE, changed).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(why)) => RefillAnswer::NotYet(why),
         Err(_) => {
-            RefillAnswer::NotYet("no quorum of the voters without it has agreed in time".to_owned())
+            RefillAnswer::NotYet("timed out waiting for a quorum of the other voters".to_owned())
         }
     }
 }
 
 /// Whether the members, as a quorum confirms, do not have `from`: it closes then, and may be needed no more.
-async fn is_outside(inner: &Inner, group: &Group, from: NodeId) -> RefillAnswer {
-    let asked = inner.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
+async fn is_outside(sender: &Sender, group: &Group, from: NodeId) -> RefillAnswer {
+    let asked = sender.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
     let members = match asked {
         Ok(Ok(confirmed)) => confirmed.members,
         Ok(Err(why)) => return RefillAnswer::NotYet(why),
-        Err(_) => return RefillAnswer::NotYet("no quorum confirms who the members are".to_owned()),
+        Err(_) => {
+            return RefillAnswer::NotYet("cannot confirm the membership with a quorum".to_owned());
+        }
     };
     let is_member = members.membership().nodes().any(|(&id, _)| id == from.0);
     if is_member || is_joint(&members) {
-        return RefillAnswer::NotYet(format!("{from} is a member, and is not to be one"));
+        return RefillAnswer::NotYet(format!("{from} has not been removed from the range yet"));
     }
     RefillAnswer::Outside
 }
@@ -96,7 +101,7 @@ async fn finish(raft: &Raft) -> Result<(), String> {
         change(
             raft,
             ChangeMembers::AddVoterIds(BTreeSet::new()),
-            "an earlier change of the members waits for a quorum",
+            "an earlier membership change is waiting for a quorum",
         )
         .await?;
     }
@@ -116,17 +121,25 @@ async fn take_out(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
     let now = members(raft);
     let one = BTreeSet::from([node]);
     if now.membership().voter_ids().any(|id| id == node) {
-        change(raft, ChangeMembers::RemoveVoters(one), "its removal waits for a quorum without it")
-            .await?;
+        change(
+            raft,
+            ChangeMembers::RemoveVoters(one),
+            "removing the replica needs a quorum of the other voters",
+        )
+        .await?;
     } else if now.membership().learner_ids().any(|id| id == node) {
         // a learner that was damaged again: the leader forgets how far it had come
-        change(raft, ChangeMembers::RemoveNodes(one), "its removal waits for a quorum without it")
-            .await?;
+        change(
+            raft,
+            ChangeMembers::RemoveNodes(one),
+            "removing the replica needs a quorum of the other voters",
+        )
+        .await?;
     }
     // whoever removed it, and in which term: what counts is that a quorum confirms now that it is committed
     let Confirmed { members, vote, index } = confirmed(raft).await?;
     if members.membership().nodes().any(|(&id, _)| id == node) || is_joint(&members) {
-        return Err("its removal is not confirmed yet".to_owned());
+        return Err("the replica's removal is not confirmed yet".to_owned());
     }
     Ok(RefillAnswer::Removed { vote, confirmed: index })
 }
@@ -140,14 +153,15 @@ struct Confirmed {
 
 async fn confirmed(raft: &Raft) -> Result<Confirmed, String> {
     let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
-    let confirmed = confirmed.map_err(|error| format!("no quorum confirms it: {error}"))?;
+    let confirmed = confirmed
+        .map_err(|error| format!("cannot confirm the membership with a quorum: {error}"))?;
     let index = confirmed.log_id().index;
     let metrics = raft.metrics().borrow_watched().clone();
     let members = (*metrics.membership_config).clone();
     let committed = members.log_id().as_ref().is_some_and(|id| id.index <= index);
     let leads = metrics.vote.committed && metrics.vote.leader_id.voted_for == *raft.node_id();
     if !committed || !leads {
-        return Err("the members are not confirmed yet".to_owned());
+        return Err("the membership is not confirmed yet".to_owned());
     }
     Ok(Confirmed { members, vote: metrics.vote, index })
 }
@@ -164,23 +178,23 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
         return Ok(RefillAnswer::Voter);
     }
     if now.membership().learner_ids().any(|id| id == node) {
-        return Err("it is being caught up".to_owned());
+        return Err("the replica is catching up".to_owned());
     }
     let has_first_entry = raft.metrics().borrow_watched().purged.is_none();
     if !has_first_entry && group.state.newest().is_none() {
         // what has just split off serves before it has one
-        return Err("its first snapshot is still being written".to_owned());
+        return Err("the range's first snapshot is still being written".to_owned());
     }
     renew_snapshot(group).await?;
     if has_first_entry && !bug!("anew-from-the-first-entry") {
         // before it is added: what a learner is being sent is not purged
         lose_first_entry(group).await?;
-        return Err("a snapshot is taken first: it may not begin with the first entry".to_owned());
+        return Err("taking a snapshot to initialise the replica".to_owned());
     }
     let added = raft.add_learner(node, peer_node(), false).await;
-    added.map_err(|error| format!("it was not added: {error}"))?;
-    tracing::info!(node, "a replica begins anew, as a learner");
-    Err("it was added, and is being caught up".to_owned())
+    added.map_err(|error| format!("cannot add the replica: {error}"))?;
+    tracing::info!(node, "replica added as a learner");
+    Err("the replica was added and is catching up".to_owned())
 }
 
 /// Whether this leader knows of no entry that a member has.
@@ -199,14 +213,14 @@ async fn renew_snapshot(group: &Group) -> Result<(), String> {
         if group.state.may_build() {
             group.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
         }
-        return Err("a snapshot is taken first: the newest one is of an earlier epoch".to_owned());
+        return Err("taking a snapshot, because the newest one is from an earlier epoch".to_owned());
     }
     Ok(())
 }
 
 /// Whether the directory gives a range to a node. Where the directory does not know the range, what the range began with counts.
-fn is_wanted(inner: &Inner, group: &Group, node: NodeId) -> bool {
-    let wanted = inner.directory.wanted(group.range);
+fn is_wanted(directory: &Directory, group: &Group, node: NodeId) -> bool {
+    let wanted = directory.wanted(group.range);
     wanted.unwrap_or_else(|| group.descriptor().voters.clone()).contains(&node)
 }
 
@@ -226,25 +240,25 @@ enum Due {
 }
 
 /// The duty of every leader: a change that was left in the middle is ended, and the next one that is due is made.
-pub(crate) fn tend_members(inner: &Inner, group: &Arc<Group>) {
-    if group.leader() != Some(inner.node) {
+pub(crate) fn tend_members(sender: &Sender, directory: &Directory, group: &Arc<Group>) {
+    if group.leader() != Some(sender.node) {
         return;
     }
-    let Some(due) = due_change(inner, group) else { return };
+    let Some(due) = due_change(sender, directory, group) else { return };
     let Ok(one) = group.changing.clone().try_lock_owned() else { return };
-    let (group, sender) = (group.clone(), inner.sender.clone());
+    let tasks = &sender.host.tasks;
+    let (group, sender) = (group.clone(), sender.clone());
     let changing = async move {
         let _one = one;
         let range = group.range;
         let made = make(&sender, &group, due.clone());
         match sender.host.clock.timeout(CHANGE_PATIENCE, made).await {
-            Ok(Ok(())) => tracing::info!(%range, ?due, "the members were changed"),
-            Ok(Err(why)) => tracing::debug!(%range, ?due, why, "the members were not changed"),
-            Err(_) => tracing::debug!(%range, ?due, "the change of the members takes long"),
+            Ok(Ok(())) => tracing::info!(%range, ?due, "range membership changed"),
+            Ok(Err(why)) => tracing::debug!(%range, ?due, why, "range membership change failed"),
+            Err(_) => tracing::debug!(%range, ?due, "range membership change is still in progress"),
         }
     };
-    let _changing =
-        inner.host.tasks.spawn(TaskKind::Background("change members"), Box::pin(changing));
+    let _changing = tasks.spawn(TaskKind::Background("change members"), Box::pin(changing));
 }
 
 async fn make(sender: &Sender, group: &Group, due: Due) -> Result<(), String> {
@@ -255,7 +269,7 @@ async fn make(sender: &Sender, group: &Group, due: Due) -> Result<(), String> {
         Due::Forget(learner) => ChangeMembers::RemoveNodes(BTreeSet::from([learner])),
         Due::HandOver(voters) => return hand_over(sender, group, voters).await,
     };
-    change(&group.raft, changes, "the members").await
+    change(&group.raft, changes, "membership change").await
 }
 
 /// Without the first entry, whoever has nothing gets a snapshot. The others go on with the log that is left.
@@ -273,18 +287,18 @@ async fn lose_first_entry(group: &Group) -> Result<(), String> {
 /// To one of them that may lead. One that lacks the newest entry refuses, and the next turn is another one's.
 async fn hand_over(sender: &Sender, group: &Group, voters: BTreeSet<u64>) -> Result<(), String> {
     let heirs = Heirs::ask(sender, group.range, voters).await;
-    let heir = heirs.best(group).ok_or("nobody could lead instead")?;
+    let heir = heirs.best(group).ok_or("no other voter can take over leadership")?;
     group.tell_to_lead(heir).await
 }
 
 /// Whether this node leads a learner that may take no snapshot as old as the newest one, which is of before a split. Not
 /// sooner: a snapshot lets the log be purged, and who is away for a moment would have to be refilled with the child.
-pub(crate) fn waits_for_newer(inner: &Inner, group: &Group) -> bool {
+pub(crate) fn waits_for_newer(node: NodeId, group: &Group) -> bool {
     let has_learner = || members(&group.raft).membership().learner_ids().next().is_some();
-    group.state.needs_snapshot() && group.leader() == Some(inner.node) && has_learner()
+    group.state.needs_snapshot() && group.leader() == Some(node) && has_learner()
 }
 
-fn due_change(inner: &Inner, group: &Group) -> Option<Due> {
+fn due_change(sender: &Sender, directory: &Directory, group: &Group) -> Option<Due> {
     let metrics = group.raft.metrics().borrow_watched().clone();
     let progress = metrics.replication.as_ref()?;
     let committed = metrics.local_committed.map(|id| id.index)?;
@@ -297,11 +311,11 @@ fn due_change(inner: &Inner, group: &Group) -> Option<Due> {
             has.index + CAUGHT_UP_ENTRIES > committed && Some(has.index) >= changed
         })
     };
-    let fresh = inner.directory.wanted_now(group.range, inner.host.clock.now());
-    let known = fresh.clone().or_else(|| inner.directory.wanted(group.range));
+    let fresh = directory.wanted_now(group.range, sender.host.clock.now());
+    let known = fresh.clone().or_else(|| directory.wanted(group.range));
     let wanted = known.unwrap_or_else(|| group.descriptor().voters.clone());
     Standing {
-        own: inner.node.0,
+        own: sender.node.0,
         is_joint: is_joint(&metrics.membership_config),
         voters: members.voter_ids().collect(),
         learners: members.learner_ids().collect(),
@@ -369,12 +383,16 @@ impl Standing {
 }
 
 /// The moves of the ranges that this node leads whose members are as wanted, confirmed by a quorum: what the root may be told.
-pub(crate) async fn settled(inner: &Inner) -> Vec<ReplicaMove> {
+pub(crate) async fn settled(
+    sender: &Sender,
+    directory: &Directory,
+    replicas: &Replicas,
+) -> Vec<ReplicaMove> {
     let mut settled = Vec::new();
-    for group in inner.groups() {
-        let Some(known) = inner.directory.find(group.range) else { continue };
+    for group in replicas.groups() {
+        let Some(known) = directory.find(group.range) else { continue };
         let wanted: BTreeSet<u64> = known.wanted().iter().map(|id| id.0).collect();
-        let Some(step) = known.moving.filter(|_| group.leader() == Some(inner.node)) else {
+        let Some(step) = known.moving.filter(|_| group.leader() == Some(sender.node)) else {
             continue;
         };
         let is_wanted = |members: &StoredMembership| {
@@ -385,7 +403,7 @@ pub(crate) async fn settled(inner: &Inner) -> Vec<ReplicaMove> {
         if !is_wanted(&members(&group.raft)) {
             continue;
         }
-        let asked = inner.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
+        let asked = sender.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
         if let Ok(Ok(confirmed)) = asked
             && is_wanted(&confirmed.members)
         {

@@ -3,7 +3,6 @@
 //! Appends go through a bidirectional stream, so that several are under way. Every exchange has a deadline; an append
 //! stream has one for each answer. Heartbeats of all groups go together (`heartbeats`).
 
-use crate::agreement::Witness;
 use crate::boots::Boots;
 use crate::codec::{
     Astray, Envelope, Heartbeat, Message, RefillAnswer, message_bytes, read_append_result,
@@ -11,6 +10,7 @@ use crate::codec::{
 };
 use crate::heartbeats::{Heard, Heartbeats};
 use crate::life::Life;
+use crate::marks::Witness;
 use crate::raft::{
     AppendEntriesRequest, AppendEntriesResponse, BoxFuture, BoxStream, NetworkError, OptionalSend,
     RPCError, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, ReplicationClosed, Snapshot,
@@ -26,8 +26,9 @@ use ashlar_wire::{Class, Dialer};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use metrics::Counter;
+use parking_lot::Mutex;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::transport::Channel;
@@ -94,12 +95,12 @@ impl Sender {
             Ok(Astray::Addressee(boot)) => {
                 let accepted = self.boots.accept(peer, boot).await;
                 if let Err(refused) = &accepted {
-                    tracing::error!(peer, %refused, "a peer is not heard");
+                    tracing::error!(peer, %refused, "cannot accept the peer's incarnation");
                 }
                 accepted.is_ok()
             }
             Ok(Astray::Life(cluster, number)) => {
-                self.life.told_of_other(peer, cluster, number).await
+                self.life.told_of_other(peer, cluster, number, self.host.clock.now()).await
             }
             Err(_) => false,
         }
@@ -434,7 +435,7 @@ impl Waiting {
     }
 
     fn asked(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.0 == 0 {
             state.1 = self.clock.now();
         }
@@ -442,19 +443,19 @@ impl Waiting {
     }
 
     fn answered(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         *state = (state.0.saturating_sub(1), self.clock.now());
     }
 
     /// Whether an append has waited for `patience`.
     fn is_late(&self, patience: Duration) -> bool {
-        let (count, since) = *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, since) = *self.state.lock();
         count > 0 && self.clock.now() - since >= patience
     }
 
     /// Whether all is answered, and that for as long as `span`.
     fn is_idle(&self, span: Duration) -> bool {
-        let (count, since) = *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, since) = *self.state.lock();
         count == 0 && self.clock.now() - since >= span
     }
 }
@@ -535,7 +536,7 @@ impl RaftNetworkV2<Types> for Peer {
         let mut answers = self.open_append(once).await?;
         match answers.next().await {
             Some(answer) => Ok(answer?.into()),
-            None => Err(unreachable(&"the stream ended without an answer").into()),
+            None => Err(unreachable(&"the stream ended without a response").into()),
         }
     }
 

@@ -5,7 +5,7 @@
 //! for as long.
 
 use ashlar_host::Monotonic;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// When it is known for so long, all of that counts half from then on. In a model of three nodes and twelve ranges, each of which has a
@@ -50,7 +50,7 @@ impl Pace {
     }
 
     fn past(&self) -> MutexGuard<'_, Past> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -17,12 +17,12 @@ pub type Reread = fn(Bytes) -> Option<Bytes>;
 /// All of them, by what they read.
 pub const REREAD: [(&str, Reread); 13] = [
     ("message", message),
-    ("append answer", append_answer),
-    ("heartbeat answers", heartbeat_answers),
+    ("append response", append_answer),
+    ("heartbeat responses", heartbeat_answers),
     ("what has arrived", arrived),
-    ("refill answer", refill_answer),
+    ("resync response", refill_answer),
     ("state hashes", witness),
-    ("vote answer", vote_answer),
+    ("vote response", vote_answer),
     ("refusal", astray),
     ("log entry", entry),
     ("vote", vote),

@@ -17,19 +17,17 @@
 //! of room is decided where leaders are spread (crate `placement`).
 
 use crate::group::Group;
-use crate::node::Inner;
+use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
-use ashlar_types::{BucketId, BucketName, RangeId, RangeOp, RootOp};
+use crate::replicas::Replicas;
+use ashlar_types::{BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Weak;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A header of answers to heartbeats: the disk of that node has less than its reserve left.
 pub(crate) const SHORT_OF_ROOM: &str = "ashlar-short-of-room";
-/// How often a node looks at its disk.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A voter that has answered nothing for so long is away.
 const AWAY_AFTER: Duration = Duration::from_secs(2);
 /// So many times as large as its entry in the log is at most what a delete removes: a small object that rides in the metadata.
@@ -65,7 +63,7 @@ impl Room {
     }
 
     /// What a look has found.
-    fn note(&self, free_bytes: u64) {
+    pub(crate) fn note(&self, free_bytes: u64) {
         let was_short = self.is_short();
         // files of the log come and go: an eighth more is wanted before there is room again
         let margin_bytes = if was_short { self.reserve_bytes / 8 } else { 0 };
@@ -74,9 +72,9 @@ impl Room {
         metrics::gauge!("ashlar_raft_short_of_room").set(f64::from(u8::from(is_short)));
         let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes);
         if is_short && !was_short {
-            tracing::warn!(%dir, free_bytes, reserve_bytes, "the disk of the metadata has less than its reserve left: make room, or delete objects");
+            tracing::warn!(%dir, free_bytes, reserve_bytes, "free space on the metadata disk is below the reserve: add space or delete objects");
         } else if was_short && !is_short {
-            tracing::info!(%dir, free_bytes, "the disk of the metadata has room again");
+            tracing::info!(%dir, free_bytes, "free space on the metadata disk is above the reserve again");
         }
     }
 
@@ -89,37 +87,20 @@ impl Room {
     }
 }
 
-/// Looks how much the disk has left, until the node is gone or stops. By itself, and where it may block: a disk that hangs may not even
-/// say that.
-pub(crate) async fn run(node: Weak<Inner>) {
-    loop {
-        let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
-        let (host, dir) = (inner.host.clone(), inner.room.dir.clone());
-        drop(inner);
-        let disk = host.disk.clone();
-        let usage = host.tasks.run_blocking(move || disk.usage(&dir)).await;
-        // a disk that does not say it is taken to be as before
-        if let (Some(inner), Ok(usage)) = (node.upgrade(), usage) {
-            inner.room.note(usage.free_bytes);
-        }
-        host.clock.sleep(LOOK_EVERY).await;
-    }
-}
-
 /// Whether, as it looks now, a range that this node leads is to take nothing that adds rows.
-pub(crate) fn is_full(inner: &Inner, group: &Group) -> bool {
-    let mut short = inner.sender.heartbeats.short_of_room();
-    if inner.room.is_short() {
-        short.insert(inner.node.0);
+pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
+    let mut short = sender.heartbeats.short_of_room();
+    if room.is_short() {
+        short.insert(sender.node.0);
     }
-    if short.is_empty() || group.leader() != Some(inner.node) {
+    if short.is_empty() || group.leader() != Some(sender.node) {
         return false;
     }
     let now = group.raft.metrics().borrow_watched().clone();
     let Some(heard) = &now.heartbeat else { return false };
     let is_there = |voter: u64| {
         let last = heard.get(&voter).and_then(Option::as_ref);
-        voter == inner.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
+        voter == sender.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
     };
     let configs = now.membership_config.membership().get_joint_config();
     configs.iter().any(|voters| lacks_room(voters, &short, is_there))
@@ -137,18 +118,22 @@ fn lacks_room(
 
 /// The range that is to have a snapshot before its log asks for one: where the disk is short of room, it is the next snapshot that gives back
 /// what deleted rows took, and the log below it. One range at a time, and only where its new one fits beside the old one.
-pub(crate) fn due_snapshot(inner: &Inner) -> Option<RangeId> {
-    let left_bytes = inner.room.left_if_short()?;
+pub(crate) fn due_snapshot(
+    room: &Room,
+    replicas: &Replicas,
+    snapshot_log_bytes: u64,
+) -> Option<RangeId> {
+    let left_bytes = room.left_if_short()?;
     // the log and the map go on meanwhile
-    let spare_bytes = left_bytes.saturating_sub(inner.room.reserve_bytes / 4);
-    let groups = inner.groups();
-    if inner.room.is_too_soon(groups.iter().any(|group| group.state.is_building())) {
+    let spare_bytes = left_bytes.saturating_sub(room.reserve_bytes / 4);
+    let groups = replicas.groups();
+    if room.is_too_soon(groups.iter().any(|group| group.state.is_building())) {
         return None;
     }
     let gains = |group: &Group| {
         let size = group.state.newest().map_or(0, |file| file.length);
         let grown = group.state.log_bytes.load(Ordering::Relaxed);
-        let is_worth = grown > size.max(inner.snapshot_log_bytes) / GAIN_MAX;
+        let is_worth = grown > size.max(snapshot_log_bytes) / GAIN_MAX;
         let fits = size.saturating_add(grown) <= spare_bytes;
         is_worth && fits && group.state.may_build() && group.stopped().is_none()
     };
@@ -164,10 +149,19 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         RangeOp::Put(_)
         | RangeOp::CreateUpload(_)
         | RangeOp::PutPart(_)
-        | RangeOp::Redescribe(_) => true,
+        | RangeOp::Redescribe(_)
+        | RangeOp::PutWith(..)
+        | RangeOp::CreateUploadWith(..)
+        | RangeOp::RedescribeWith(..) => true,
+        RangeOp::ChangeAttribute(op) | RangeOp::ChangeRetention(op, _) => {
+            op.change.value().is_some()
+        }
         RangeOp::Delete(_)
         | RangeOp::DeleteVersion(_)
+        | RangeOp::DeleteVersionWith(..)
+        | RangeOp::Lifecycle(_)
         | RangeOp::CompleteUpload(_)
+        | RangeOp::CompleteUploadWith(..)
         | RangeOp::AbortUpload(_)
         | RangeOp::Abandon(_)
         | RangeOp::SetBucket(_)
@@ -193,12 +187,21 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
     }
 }
 
-/// The bucket that a command to the root would add: all else may come. Nodes and disks bring room.
+/// The bucket that a command to the root would add: apart from settings, all else may come. Nodes and disks bring room.
 pub(crate) fn added_bucket(op: &RootOp) -> Option<(&BucketName, BucketId)> {
     match op {
-        RootOp::CreateBucket { name, bucket, .. } => Some((name, *bucket)),
+        RootOp::CreateBucket { name, bucket, .. }
+        | RootOp::CreateBucketWith { name, bucket, .. } => Some((name, *bucket)),
         _ => None,
     }
+}
+
+/// For a command that stores a bucket setting: the query and answer that show it is stored already.
+/// Only then does a full root accept it, so that a retry succeeds again (C7).
+pub(crate) fn added_setting(op: &RootOp) -> Option<(RootQuery, RootAnswer)> {
+    let RootOp::ChangeSetting { name, bucket, change } = op else { return None };
+    let stored = RootAnswer::Setting(Ok(Some(change.value()?.clone())));
+    Some((RootQuery::Setting { name: name.clone(), bucket: *bucket, kind: change.kind() }, stored))
 }
 
 #[cfg(test)]

@@ -42,9 +42,11 @@ const CHECKED_FROM_BYTES: u64 = 1 << 20;
 /// Why a file is no snapshot to be trusted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    #[error("the snapshot {0} is damaged ({1}): it is not used")]
+    #[error("the snapshot {0} is damaged ({1})")]
     Damaged(PathBuf, String),
-    #[error("the snapshot {0} has format {1}, {FORMAT} is known: upgrade this binary")]
+    #[error(
+        "the snapshot {0} has format {1}, but this release supports {FORMAT}: upgrade this binary"
+    )]
     Newer(PathBuf, u16),
     #[error("the snapshot {0} belongs to range {1}")]
     Foreign(PathBuf, u64),
@@ -223,7 +225,7 @@ impl SnapshotFile {
                 rows.pop();
             }
             failed = take(rows);
-            if failed.is_err() { Err("the taker failed".to_owned()) } else { Ok(()) }
+            if failed.is_err() { Err("cannot process the rows".to_owned()) } else { Ok(()) }
         })
         .or_else(|error| failed.and_then(|()| Err(error.into())))
     }
@@ -245,15 +247,11 @@ impl SnapshotFile {
             number += 1;
             visit(chunk).map_err(|detail| self.damaged(detail))?;
         }
-        if at == trailer_at {
-            Ok(())
-        } else {
-            Err(self.damaged("a chunk reaches into the trailer"))
-        }
+        if at == trailer_at { Ok(()) } else { Err(self.damaged("a chunk overlaps the trailer")) }
     }
 
     fn chunk(&self, at: u64, number: u32) -> Result<Bytes, SnapshotError> {
-        let cut = || format!("the end of chunk {number}");
+        let cut = || format!("chunk {number} is truncated");
         let read = |buffer: &mut [u8], at| {
             let read = self.file.read_exact_at(buffer, at);
             read.map_err(|error| unread(&self.path, error, cut))
@@ -262,28 +260,28 @@ impl SnapshotFile {
         read(&mut head, at)?;
         let length = u32_at(&head, 0);
         if length == 0 || length > CHUNK_BYTES_MAX || u32_at(&head, 4) != number {
-            return Err(self.damaged(format!("the head of chunk {number}")));
+            return Err(self.damaged(format!("invalid header in chunk {number}")));
         }
         let mut body = vec![0; length as usize + 4];
         read(&mut body, at + CHUNK_HEAD_BYTES as u64)?;
         let sum = u32_at(&body, length as usize);
         body.truncate(length as usize);
         if crc32c::crc32c_append(crc32c::crc32c(&head), &body) != sum {
-            return Err(self.damaged(format!("the checksum of chunk {number}")));
+            return Err(self.damaged(format!("checksum mismatch in chunk {number}")));
         }
         Ok(Bytes::from(body))
     }
 
     fn trailer_at(&self) -> Result<u64, SnapshotError> {
         let at = self.length.checked_sub(TRAILER_BYTES as u64).filter(|&at| at >= self.body);
-        at.ok_or_else(|| self.damaged("it has no trailer"))
+        at.ok_or_else(|| self.damaged("missing trailer"))
     }
 
     fn check_trailer(&self, sums: Sums) -> Result<(), SnapshotError> {
         let mut found = [0; TRAILER_BYTES];
         let read = self.file.read_exact_at(&mut found, self.trailer_at()?);
-        read.map_err(|error| unread(&self.path, error, || "the end of the trailer".to_owned()))?;
-        if found == trailer_bytes(sums) { Ok(()) } else { Err(self.damaged("the trailer")) }
+        read.map_err(|error| unread(&self.path, error, || "truncated trailer".to_owned()))?;
+        if found == trailer_bytes(sums) { Ok(()) } else { Err(self.damaged("invalid trailer")) }
     }
 }
 
@@ -308,12 +306,12 @@ fn rows_of(chunk: &Bytes, take: &mut dyn FnMut(Bytes, Bytes)) -> Result<(), Stri
     let mut at = 0;
     while at < chunk.len() {
         if chunk.len() - at < 8 {
-            return Err("a row's lengths are cut".to_owned());
+            return Err("truncated row header".to_owned());
         }
         let (key, value) = (u32_at(chunk, at) as usize, u32_at(chunk, at + 4) as usize);
         at += 8;
         if chunk.len() - at < key + value {
-            return Err("a row is cut".to_owned());
+            return Err("truncated row".to_owned());
         }
         take(chunk.slice(at..at + key), chunk.slice(at + key..at + key + value));
         at += key + value;
@@ -348,14 +346,14 @@ fn read_header(file: &dyn File, path: &Path) -> Result<(Contents, u64), Snapshot
     let read = file.read_exact_at(&mut fixed, 0);
     read.map_err(|error| unread(path, error, header_is_cut))?;
     if fixed[..8] != MAGIC {
-        return Err(damaged("it does not begin as one".to_owned()));
+        return Err(damaged("not a snapshot file".to_owned()));
     }
     let format = u16::from_le_bytes([fixed[8], fixed[9]]);
     if format != FORMAT {
         // where the header is whole but for this number, that has rotted: no later release would mend it
         fixed[8..10].copy_from_slice(&FORMAT.to_le_bytes());
         return Err(match read_membership(file, path, &fixed) {
-            Ok(_) => damaged("the number of its format".to_owned()),
+            Ok(_) => damaged("invalid format number".to_owned()),
             Err(SnapshotError::Damaged(..)) => SnapshotError::Newer(path.to_owned(), format),
             Err(error) => error,
         });
@@ -369,7 +367,7 @@ fn read_header(file: &dyn File, path: &Path) -> Result<(Contents, u64), Snapshot
 }
 
 fn header_is_cut() -> String {
-    "the header is cut".to_owned()
+    "truncated header".to_owned()
 }
 
 /// The bytes of the membership behind the fixed part of a header, once the checksum over both is right.
@@ -381,7 +379,7 @@ fn read_membership(
     let damaged = |detail: &str| SnapshotError::Damaged(path.to_owned(), detail.to_owned());
     let length = u32_at(fixed, 37);
     if length > CHUNK_BYTES_MAX {
-        return Err(damaged("the length of the membership"));
+        return Err(damaged("invalid membership length"));
     }
     let mut rest = vec![0; length as usize + 4];
     let read = file.read_exact_at(&mut rest, HEADER_BYTES as u64);
@@ -390,7 +388,7 @@ fn read_membership(
     rest.truncate(length as usize);
     match crc32c::crc32c_append(crc32c::crc32c(fixed), &rest) == sum {
         true => Ok(Bytes::from(rest)),
-        false => Err(damaged("the checksum of the header")),
+        false => Err(damaged("header checksum mismatch")),
     }
 }
 
@@ -564,7 +562,7 @@ fn create(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn File>> {
 /// Removes a file that nobody will read. One that cannot be removed takes room, and is in nobody's way.
 fn remove_useless(disk: &dyn Disk, path: &Path) {
     if let Err(error) = disk.remove_file(path) {
-        tracing::debug!(path = %path.display(), %error, "a file that nobody needs is left until the next start");
+        tracing::debug!(path = %path.display(), %error, "cannot remove an unused snapshot file; the next start removes it");
     }
 }
 
@@ -817,7 +815,7 @@ mod tests {
         assert_eq!(found, (0..9).collect::<Vec<u8>>());
         assert!(chunks > 1);
         let refused = snapshot.rows(&mut |_| Err(io::Error::other("full")));
-        assert_eq!(refused.expect_err("the taker failed").to_string(), "full");
+        assert_eq!(refused.expect_err("cannot process the rows").to_string(), "full");
     }
 
     #[test]

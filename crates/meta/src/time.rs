@@ -5,8 +5,8 @@
 //! where what has to expire waits for the first time of all.
 
 use ashlar_host::{Host, Monotonic};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Cluster time goes on by itself for so long after it was last heard to have gone on: the root's leader advances it each
@@ -29,7 +29,7 @@ impl EntryTime {
 
     /// The root has this time.
     pub(crate) fn note(&self, time_ms: u64) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         if told.is_none_or(|(_, known_ms)| known_ms < time_ms) {
             *told = Some((self.host.clock.now(), time_ms));
         }
@@ -52,7 +52,7 @@ impl EntryTime {
 
     /// What the next entry says; 0: nothing, the root has not been heard of.
     pub(crate) fn of_next_entry(&self) -> u64 {
-        let told = *self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = *self.told.lock();
         match told {
             Some((since, time_ms)) => {
                 let gone = (self.host.clock.now() - since).min(GOES_ON_FOR).as_millis();

@@ -5,7 +5,7 @@
 //! other make the log longer and the range no larger, and one key alone may be too much for any range.
 
 use ashlar_types::Epoch;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// Less than this part of the limit is no reason to visit all rows again.
 const STEPS: u64 = 8;
@@ -27,7 +27,7 @@ struct Last {
 impl Weighed {
     /// Whether all rows are to be visited.
     pub(crate) fn is_due(&self, epoch: Epoch, at_most: u64, bytes_max: u64) -> bool {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.0.lock();
         bytes_max > 0
             && at_most > bytes_max
             && last.is_none_or(|last| {
@@ -38,8 +38,7 @@ impl Weighed {
     /// They take so many bytes.
     pub(crate) fn note(&self, epoch: Epoch, at_most: u64, bytes: u64, bytes_max: u64) {
         let until = bytes_max.saturating_sub(bytes).max(bytes_max / STEPS);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Last { epoch, at_most, until });
+        *self.0.lock() = Some(Last { epoch, at_most, until });
     }
 }
 

@@ -11,8 +11,8 @@ use ashlar_types::{
 };
 use async_trait::async_trait;
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Says which extents a range has in its gc queue.
 #[async_trait]
@@ -39,9 +39,9 @@ impl GarbageJudge for Client {
 /// Why nothing of a request was done.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CollectError {
-    #[error("a request names at most {COLLECT_SHARDS_MAX} shards, not {0}")]
+    #[error("the request lists {0} shards; the limit is {COLLECT_SHARDS_MAX}")]
     TooMany(usize),
-    #[error("the range could not be asked whether the extents may go: {0}")]
+    #[error("cannot confirm with the metadata range that the extents are unreferenced: {0}")]
     NotJudged(String),
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct LetGo(Mutex<BTreeMap<DiskId, BTreeSet<ShardKey>>>);
 
 impl LetGo {
     fn disks(&self) -> MutexGuard<'_, BTreeMap<DiskId, BTreeSet<ShardKey>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// To be called before they are deleted.

@@ -18,7 +18,7 @@ use crate::DataNode;
 use crate::gate::SlotPlace;
 use crate::hand_on::{Refusals, Tries};
 use crate::lists::listed;
-use crate::pace::Pace;
+use crate::pace::Priority;
 use crate::waits::Wait;
 use crate::wanted::{
     Listing, Lists, NotListed, Wanted, can_be_computed, count_missing, losses, wanted,
@@ -27,7 +27,7 @@ use ashlar_client::{Client, Column, ColumnFailure, Failure, ShardError};
 use ashlar_host::{Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
-    Cause, ClusterMap, DiskId, ExtentId, LISTED_SHARDS_MAX, ListShards, ListedShard, Margin, PgId,
+    Cause, ClusterMap, DiskId, ExtentId, LISTED_SHARDS_MAX, ListShards, ListedShard, PgId,
     PlacementGroup, SessionId, ShardsListed, Slot, SlotMove, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath, ShardRefusal};
@@ -36,11 +36,12 @@ use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Shards of one move that are copied at once, at most.
@@ -154,19 +155,17 @@ pub(crate) enum CopyError {
     #[error(transparent)]
     NotListed(#[from] NotListed),
     /// `is_refused`: this disk takes nothing more.
-    #[error("{left} shards could not be brought: {why}")]
+    #[error("{left} shards could not be copied: {why}")]
     NotCopied { left: usize, why: String, is_refused: bool },
-    #[error("{0} shards are not here, although each of them was brought")]
+    #[error("{0} copied shards are missing from the target disk")]
     Recount(usize),
-    #[error("the root has not taken it: {0}")]
+    #[error("cannot record the move in the cluster map: {0}")]
     NotSwitched(#[from] Failure),
-    #[error("what is left here from before the slot had moved away cannot be dropped: {0}")]
+    #[error("cannot delete this slot's stale shards from the target disk: {0}")]
     NotDropped(#[from] StoreError),
-    #[error(
-        "whether what is left here from before the slot had moved away may go is not known: {0}"
-    )]
+    #[error("cannot confirm that this slot's stale shards are safe to delete: {0}")]
     NotTold(String),
-    #[error("the disk does not answer")]
+    #[error("the target disk is not responding")]
     Silent,
 }
 
@@ -226,17 +225,17 @@ struct Incoming {
 
 impl IncomingMoves {
     fn moves(&self) -> MutexGuard<'_, BTreeMap<SlotMove, Arc<Incoming>>> {
-        self.moves.lock().unwrap_or_else(PoisonError::into_inner)
+        self.moves.lock()
     }
 
     fn copied(&self, disk: DiskId, cause: Cause, now: Monotonic, bytes: u64) {
-        let mut copied = self.copied_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copied = self.copied_bytes.lock();
         *copied.entry(disk).or_default() += bytes;
         self.meters().entry(cause).or_default().add(now, bytes);
     }
 
     fn meters(&self) -> MutexGuard<'_, BTreeMap<Cause, Meter>> {
-        self.meters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.meters.lock()
     }
 
     /// How fast each work goes that has moved something here lately.
@@ -251,7 +250,7 @@ impl IncomingMoves {
     /// Why moves are held up that are under way.
     pub(crate) fn delays(&self) -> Vec<(SlotMove, String)> {
         let delayed = |(step, incoming): (&SlotMove, &Arc<Incoming>)| {
-            let why = incoming.delayed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let why = incoming.delayed.lock().clone();
             Some((*step, why?))
         };
         self.moves().iter().filter_map(delayed).collect()
@@ -259,7 +258,7 @@ impl IncomingMoves {
 
     fn delay(&self, step: SlotMove, why: Option<String>) {
         if let Some(incoming) = self.moves().get(&step) {
-            *incoming.delayed.lock().unwrap_or_else(PoisonError::into_inner) = why;
+            *incoming.delayed.lock() = why;
         }
     }
 
@@ -278,7 +277,7 @@ impl IncomingMoves {
 
     /// What has been copied to a disk since the start.
     pub(crate) fn copied_bytes(&self, disk: DiskId) -> u64 {
-        let copied = self.copied_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        let copied = self.copied_bytes.lock();
         copied.get(&disk).copied().unwrap_or(0)
     }
 
@@ -318,11 +317,11 @@ impl IncomingMoves {
 
 impl Incoming {
     fn deleted(&self) -> MutexGuard<'_, BTreeSet<ExtentId>> {
-        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deleted.lock()
     }
 
     fn wait(&self) -> MutexGuard<'_, Wait> {
-        self.wait.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wait.lock()
     }
 
     fn is_deleted(&self, extent: ExtentId) -> bool {
@@ -354,7 +353,7 @@ struct Moving<'a> {
     is_home_silent: AtomicBool,
     incoming: Arc<Incoming>,
     source: &'a dyn MoveSource,
-    pace: &'a Pace,
+    node: &'a DataNode,
     clock: Arc<dyn Clock>,
 }
 
@@ -435,7 +434,7 @@ impl DataNode {
                 Ok(Round::Overtaken) => {}
                 Ok(Round::Switched) => {
                     metrics::counter!("ashlar_moves_done_total").increment(1);
-                    tracing::info!(group = %step.group, slot = step.slot.0, disk = %step.to, "a slot has moved here");
+                    tracing::info!(group = %step.group, slot = step.slot.0, disk = %step.to, "slot move completed");
                     // the next map says so
                     self.until_epoch(step.group, step.epoch.next()).await;
                 }
@@ -464,10 +463,10 @@ impl DataNode {
     fn tell_delay(&self, step: SlotMove, error: &CopyError) {
         let SlotMove { group, slot, to, .. } = step;
         metrics::counter!("ashlar_moves_delayed_total").increment(1);
-        tracing::debug!(%group, slot = slot.0, %error, "a slot cannot move now");
+        tracing::debug!(%group, slot = slot.0, %error, "slot move failed; will retry");
         self.incoming.delay(step, Some(error.to_string()));
         if self.incoming.note_failed(step, self.host.clock.now()) {
-            tracing::warn!(%group, slot = slot.0, disk = %to, %error, "a slot has to wait before it can move here");
+            tracing::warn!(%group, slot = slot.0, disk = %to, %error, "slot move delayed");
         }
     }
 
@@ -475,10 +474,12 @@ impl DataNode {
         match Box::pin(self.hand_on(step, source)).await {
             Ok(to) => {
                 tracing::warn!(group = %step.group, slot = step.slot.0, disk = %step.to, %to,
-                    "a disk takes nothing more: the slot that was moving there goes elsewhere");
+                    "target disk rejects writes; redirecting the slot move to another disk");
             }
             Err(why) => {
-                let why = format!("the disk takes nothing more, and the slot cannot go on: {why}");
+                let why = format!(
+                    "the target disk rejects writes and the move cannot be redirected: {why}"
+                );
                 self.incoming.delay(step, Some(why));
             }
         }
@@ -559,7 +560,7 @@ impl DataNode {
             is_home_silent,
             incoming,
             source,
-            pace: &self.pace,
+            node: self,
             clock: self.host.clock.clone(),
         })
     }
@@ -624,12 +625,12 @@ impl DataNode {
         incoming.bytes.store(bytes(&done) + bytes(&absent), Ordering::Relaxed);
         incoming.done_bytes.store(bytes(&done), Ordering::Relaxed);
         let mut left = absent.len();
-        let (cause, margin) = self.map().cause_of_move(&moving.group, moving.step.slot);
+        let (cause, _) = self.map().cause_of_move(&moving.group, moving.step.slot);
         let mut absent = absent.into_iter().map(|wanted| self.bring_one(moving, wanted));
         let mut copies = FuturesUnordered::new();
         let (mut lost, mut why) = (BTreeSet::new(), String::new());
         loop {
-            let room = self.copies_at_once(margin).saturating_sub(copies.len());
+            let room = self.copies_at_once(moving.priority()).saturating_sub(copies.len());
             copies.extend(absent.by_ref().take(room));
             let Some((wanted, end)) = copies.next().await else { break };
             match end {
@@ -654,12 +655,11 @@ impl DataNode {
         if left > 0 { Err(CopyError::NotCopied { left, why, is_refused }) } else { Ok(lost) }
     }
 
-    /// Small shards never come to a limit in bytes: so fewer of them are copied at once while clients go first, but for a group
-    /// that survives no further failure (D4).
-    pub(crate) fn copies_at_once(&self, margin: Margin) -> usize {
-        match margin {
-            Some(0) => COPIES_AT_ONCE,
-            _ => self.courtesy().part_of(COPIES_AT_ONCE),
+    /// Small shards never come to a limit in bytes: so fewer of them are copied at once while clients go first.
+    pub(crate) fn copies_at_once(&self, priority: Priority) -> usize {
+        match priority {
+            Priority::Urgent => COPIES_AT_ONCE,
+            Priority::Yielding => self.courtesy().part_of(COPIES_AT_ONCE),
         }
     }
 
@@ -725,7 +725,9 @@ async fn list(moving: &Moving<'_>, slot: Slot, disk: DiskId) -> Listing {
             ShardsListed::NotYet => {
                 return Err(format!("disk {disk} does not acknowledge {epoch}"));
             }
-            ShardsListed::UnknownDisk => return Err(format!("disk {disk} is not in its node")),
+            ShardsListed::UnknownDisk => {
+                return Err(format!("disk {disk} is not attached to its node"));
+            }
         }
     }
 }
@@ -738,7 +740,7 @@ enum BringError {
     Gone { is_certain: bool, why: String },
     #[error("{0}")]
     Store(#[from] StoreError),
-    #[error("what came is not what its home has")]
+    #[error("shard checksum differs from the source disk's")]
     Differs,
 }
 
@@ -793,9 +795,14 @@ impl Moving<'_> {
             is_home_silent: AtomicBool::new(false),
             incoming: self.incoming.clone(),
             source: self.source,
-            pace: self.pace,
+            node: self.node,
             clock: self.clock.clone(),
         }
+    }
+
+    /// Uses the current map, because a disk may die during a long move.
+    fn priority(&self) -> Priority {
+        Priority::of(&self.node.map(), &self.group)
     }
 
     /// "Done" is said only after what is here was counted again.
@@ -816,7 +823,7 @@ impl Moving<'_> {
     fn tell_losses(&self, lost: &BTreeSet<ExtentId>, here: &BTreeMap<ExtentId, ListedShard>) {
         for extent in losses(lost, here, |extent| self.incoming.is_deleted(extent)) {
             metrics::counter!("ashlar_move_lost_shards_total").increment(1);
-            tracing::warn!(%extent, slot = self.step.slot.0, "an extent has too few shards left to compute one");
+            tracing::warn!(%extent, slot = self.step.slot.0, "cannot rebuild shard: too few shards of the extent remain");
         }
     }
 
@@ -877,7 +884,10 @@ impl Moving<'_> {
         if span.is_empty() {
             return Ok(Bytes::new());
         }
-        self.pace.take(&*self.clock, self.step.to, span.end - span.start).await;
+        self.node
+            .pace
+            .take(&*self.clock, self.step.to, span.end - span.start, self.priority())
+            .await;
         let home = self.home.filter(|_| wanted.is_at_home);
         let (first, last) = match self.is_home_silent.load(Ordering::Relaxed) {
             false => (home, None),
@@ -889,7 +899,10 @@ impl Moving<'_> {
             match self.bytes_of_home(home, extent, span.clone()).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(ShardError::Refused(ShardRefusal::Io)) if bug!("unread-at-home-is-gone") => {
-                    return Err(BringError::Gone { is_certain, why: "its home refuses it".into() });
+                    return Err(BringError::Gone {
+                        is_certain,
+                        why: "the source disk rejected the read".into(),
+                    });
                 }
                 Err(error) => is_certain &= error.is_certain(),
             }

@@ -3,10 +3,12 @@
 //! Without clients moves have all that the configuration allows. With clients they begin at an eighth of it: a second at full
 //! speed would be more than the slowest hundredth of a minute's requests. What requests take while nothing moves is learnt.
 //! When they take a quarter longer while something moves, the rate is halved; otherwise it is raised, a little at each look.
-//! It never falls below that eighth, so that a rebuild ends; what is seen there is as near to what it would be without moves as
+//! It never falls below that eighth, so that a drain ends; what is seen there is as near to what it would be without moves as
 //! can be had, and is learnt too, slowly: so a load that has changed meanwhile slows nothing down for ever.
+//!
+//! Rebuilds are exempt: see `pace::Priority`.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 
 /// Fewer requests say nothing of how long they take: the next look counts them too.
@@ -43,7 +45,7 @@ pub(crate) struct Waiting(Mutex<[(u32, Duration); 2]>);
 
 impl Waiting {
     pub(crate) fn took(&self, awaited: Awaited, time: Duration) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         let (count, sum) = &mut seen[awaited as usize];
         *count = count.saturating_add(1);
         *sum = sum.saturating_add(time);
@@ -51,7 +53,7 @@ impl Waiting {
 
     /// What was seen, which is forgotten.
     pub(crate) fn look(&self) -> Waits {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         let look = |seen: &mut (u32, Duration)| {
             let is_enough = seen.0 >= REQUESTS_MIN;
             is_enough.then(|| std::mem::take(seen)).map(|(count, sum)| sum / count)

@@ -10,8 +10,8 @@
 
 use crate::gate::SlotPlace;
 use ashlar_types::{ClusterMap, DiskId, Epoch, NodeId, PlacementGroup};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The slots that have left this node's disks since its start, and have not come back.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Departures(Mutex<BTreeMap<SlotPlace, Epoch>>);
 
 impl Departures {
     fn slots(&self) -> MutexGuard<'_, BTreeMap<SlotPlace, Epoch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// What of the slot is older than this epoch is from before it left.

@@ -14,10 +14,11 @@ use ashlar_host::Disk;
 use ashlar_store::{Owner, Store, StoreError};
 use ashlar_types::{ClusterId, DiskId, NodeId};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// The disks that are served. A snapshot: disks come and go.
@@ -137,7 +138,7 @@ pub(crate) struct Disks {
 
 impl Disks {
     fn places(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Place>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 
     /// What is served now.
@@ -174,7 +175,7 @@ impl Disks {
     pub(crate) fn why_out(&self, disk: DiskId) -> Option<String> {
         let places = self.places();
         match places.get(&dir_of(&places, disk)?)? {
-            Place::Opening { .. } => Some("it is still being opened".to_owned()),
+            Place::Opening { .. } => Some("the disk is still being opened".to_owned()),
             Place::Out(outage) => Some(outage.why.clone()),
             Place::Open(_) => None,
         }
@@ -373,7 +374,7 @@ fn tell(dir: &Path, known: Option<DiskId>, place: &Place) {
         }
         Place::Open(store) if known.is_some_and(|known| known != store.disk_id()) => {
             let disk = store.disk_id();
-            tracing::warn!(%dir, %disk, "another disk than before is in this directory: it is served as what it is");
+            tracing::warn!(%dir, %disk, "directory holds a different disk than before; serving it under its own disk id");
         }
         Place::Open(_) | Place::Opening { .. } => {}
     }

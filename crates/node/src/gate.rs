@@ -7,8 +7,9 @@
 
 use ashlar_host::Clock;
 use ashlar_types::{DiskId, Epoch, PgId, Slot};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -68,7 +69,7 @@ pub(crate) struct Closed<'a> {
 
 impl Gate {
     fn slots(&self) -> MutexGuard<'_, BTreeMap<SlotPlace, Writes>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Begins a write under the epoch that its sender names; its epoch is to be judged after that.

@@ -21,10 +21,10 @@ use ashlar_wire::shard::{ShardFacts, ShardPath};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// So long a disk takes nothing before a slot that moves to it goes elsewhere: one that hangs may answer again, and one
@@ -68,7 +68,7 @@ pub(crate) struct Tries(Mutex<BTreeMap<DiskId, (u32, Monotonic)>>);
 
 impl Tries {
     fn of_disks(&self) -> MutexGuard<'_, BTreeMap<DiskId, (u32, Monotonic)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn may_begin(&self, disk: DiskId, now: Monotonic) -> bool {
@@ -99,10 +99,12 @@ impl DataNode {
         step: SlotMove,
         source: &dyn MoveSource,
     ) -> Result<DiskId, String> {
-        let store = self.store(step.to).ok_or_else(|| "the disk is not served".to_owned())?;
+        let store = self.store(step.to).ok_or_else(|| "the disk is out of service".to_owned())?;
         let tries = &self.incoming.tries;
         if !tries.may_begin(step.to, self.host.clock.now()) {
-            return Err("slots are sent on from here again and again: it waits".to_owned());
+            return Err(
+                "too many moves were redirected from this disk recently; waiting".to_owned()
+            );
         }
         let to = source.elsewhere(step, self.incoming.bytes_of(step)).await?;
         let handed = self.hand_on_to(&store, step, to, source).await;
@@ -144,7 +146,7 @@ impl DataNode {
             }
         };
         let closed = self.host.clock.timeout(CLOSE_PATIENCE, closing).await;
-        closed.map_err(|_| "writes of the slot are open all the time".to_owned())
+        closed.map_err(|_| "timed out waiting for writes to the slot to finish".to_owned())
     }
 
     /// Brings what is here to another disk, but for what was brought there before. It `is_urgent` while writes wait for it.
@@ -180,7 +182,7 @@ impl DataNode {
         source: &dyn MoveSource,
     ) -> Result<ExtentId, String> {
         if !self.still_moves(step) {
-            return Err("it is paused, or the group has changed".to_owned());
+            return Err("moves are paused or the placement group has changed".to_owned());
         }
         let ListedShard { extent, profile, bucket, length, crc } = shard;
         let path = ShardPath { disk: to, extent, slot: step.slot };
@@ -197,7 +199,7 @@ impl DataNode {
             // A disk to which the slot moves looks for it at all others, as for what a lost disk had. At home nobody would.
             Err(_) if is_lost.load(Ordering::Relaxed) && !self.is_home(step, to) => {
                 tracing::warn!(%extent, slot = step.slot.0, disk = %step.to,
-                    "a shard is damaged, and too few others are left to compute it: its slot goes on without it");
+                    "too few shards remain to rebuild a damaged shard; moving its slot without it");
                 Ok(extent)
             }
             Err(error) => Err(format!("{extent}: {error}")),

@@ -5,7 +5,6 @@
 use crate::DataNode;
 use ashlar_types::{Cause, Job, WorkKind};
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 impl DataNode {
     /// Its part of each piece of work.
@@ -36,7 +35,7 @@ impl DataNode {
     fn why_slowed(&self) -> Option<String> {
         let courtesy = self.courtesy();
         let mib = courtesy.rate() >> 20;
-        courtesy.yields().then(|| format!("clients go first: {mib} MiB/s to a disk"))
+        courtesy.yields().then(|| format!("throttled for client traffic: {mib} MiB/s per disk"))
     }
 
     /// Of all disks together: what the present pass has verified, and what it has not.
@@ -47,7 +46,7 @@ impl DataNode {
             job.done_bytes += done;
             job.left_bytes += store.live_bytes().saturating_sub(done);
         }
-        let mut scrubbed = self.scrubbed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scrubbed = self.scrubbed.lock();
         job.bytes_per_second = scrubbed.rate(self.host.clock.now());
         job
     }

@@ -24,6 +24,7 @@
 
 use crate::copy::{CopyError, MoveSource};
 use crate::gate::SlotPlace;
+use crate::pace::Priority;
 use crate::wanted::Wanted;
 use crate::{DataNode, Stores};
 use ashlar_host::Monotonic;
@@ -122,7 +123,7 @@ impl DataNode {
         source: &dyn MoveSource,
     ) -> GivenUp {
         let is_spared = source.spares().await.unwrap_or_else(|why| {
-            tracing::debug!(why, "whether something is spared is not known: nothing is dropped");
+            tracing::debug!(why, "cannot determine which shards must be retained; deleting none");
             true
         });
         if is_spared {
@@ -131,7 +132,7 @@ impl DataNode {
         let mut ended = Vec::with_capacity(slots.len());
         for at in slots {
             let is_given_up = self.give_up(at).await.unwrap_or_else(|error| {
-                tracing::warn!(?at, %error, "a slot that has moved away cannot be dropped now");
+                tracing::warn!(?at, %error, "cannot delete the old copy of a moved slot; will retry");
                 false
             });
             // while another slot of its group moves nothing of it goes: that may be over before this disk has ended with the others
@@ -237,10 +238,13 @@ impl DataNode {
 
     /// Reads all of a shard, so that its disk knows whether it is damaged: then it is brought again.
     async fn verify(&self, store: &Store, meta: &ShardMeta) -> Result<(), StoreError> {
+        let map = self.map();
+        let priority =
+            map.groups.get(&meta.pg).map_or(Priority::Yielding, |group| Priority::of(&map, group));
         let mut from = 0;
         while from < meta.length {
             let length = PIECE_BYTES.min(meta.length - from);
-            self.pace.take(&*self.host.clock, store.disk_id(), length).await;
+            self.pace.take(&*self.host.clock, store.disk_id(), length, priority).await;
             match store.read(meta.key, from, length).await {
                 Ok(_) => from += length,
                 Err(StoreError::Corrupt | StoreError::NotFound) => return Ok(()),

@@ -28,7 +28,7 @@ mod shards;
 mod waits;
 mod wanted;
 
-pub use ashlar_store::Reached;
+pub use ashlar_store::{Reached, StoreError};
 pub use collect::GarbageJudge;
 pub use copy::{IncomingMove, MoveSource};
 pub use disks::{DiskCondition, DiskReport, Stores, held_disk};

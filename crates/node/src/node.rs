@@ -18,9 +18,10 @@ use ashlar_types::{
 };
 use ashlar_wire::proto::data_server::DataServer;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -68,7 +69,7 @@ pub enum DataNodeError {
     #[error("{0}")]
     NoDisk(String),
     /// A directory that is in use by this node already.
-    #[error("{0} is a disk of this node already: name each directory once")]
+    #[error("{0} is already a disk of this node: list each directory once")]
     Twice(PathBuf),
     /// A disk that is to be added cannot be served.
     #[error("{0}")]
@@ -78,7 +79,7 @@ pub enum DataNodeError {
     NotEmpty(PathBuf),
     /// A directory that is to become a disk holds one of this node that is not served: what it has may be needed.
     #[error(
-        "{dir} holds disk {disk} of this node: name it in the node's configuration and restart the node to use it again; \
+        "{dir} holds disk {disk} of this node: add it to the node's configuration and restart the node to use it again; \
          empty it only if ashlar disk ls does not show the disk, or shows it as dead or removed"
     )]
     HoldsDisk {
@@ -88,7 +89,7 @@ pub enum DataNodeError {
         disk: DiskId,
     },
     /// No disk of this node.
-    #[error("disk {0} is not in this node")]
+    #[error("disk {0} is not attached to this node")]
     NoSuchDisk(DiskId),
 }
 
@@ -156,7 +157,7 @@ impl DataNode {
         }
         let patience = node.host.clock.timeout(OPEN_PATIENCE, disks.all_settled()).await;
         if patience.is_err() {
-            tracing::warn!("some disks take very long to open: the others are served meanwhile");
+            tracing::warn!("some disks are slow to open; serving the others in the meantime");
         }
         disks.start_ended();
         if patience.is_ok() && disks.served().is_empty() {
@@ -226,7 +227,7 @@ impl DataNode {
                 return Err(DataNodeError::NotAdded(why));
             }
             if served.changed().await.is_err() {
-                return Err(DataNodeError::NotAdded("the node stops".to_owned()));
+                return Err(DataNodeError::NotAdded("the node is shutting down".to_owned()));
             }
         }
     }
@@ -326,7 +327,7 @@ impl DataNode {
             match self.host.clock.timeout(LOOK_EVERY, store.measure()).await {
                 Ok(Ok(())) | Err(_) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(disk = %store.disk_id(), %error, "a disk could not be measured");
+                    tracing::warn!(disk = %store.disk_id(), %error, "cannot read disk usage");
                 }
             }
         });
@@ -353,8 +354,8 @@ impl DataNode {
         }
     }
 
-    pub(crate) fn courtesy(&self) -> std::sync::MutexGuard<'_, Courtesy> {
-        self.courtesy.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn courtesy(&self) -> parking_lot::MutexGuard<'_, Courtesy> {
+        self.courtesy.lock()
     }
 
     /// Sets how fast data may move here from now on.
@@ -368,12 +369,12 @@ impl DataNode {
 
     /// From now on this work stands still, and no other.
     pub fn set_pauses(&self, pauses: Pauses) {
-        *self.pauses.lock().unwrap_or_else(PoisonError::into_inner) = pauses;
+        *self.pauses.lock() = pauses;
     }
 
     /// Whether work stands still.
     pub(crate) fn is_paused(&self, kind: WorkKind, margin: Margin) -> bool {
-        self.pauses.lock().unwrap_or_else(PoisonError::into_inner).hold(kind, margin)
+        self.pauses.lock().hold(kind, margin)
     }
 
     /// Serves shards: to be mounted on the internal port.
@@ -497,13 +498,11 @@ fn has_come_to(map: &ClusterMap, pg: PgId, epoch: Epoch) -> bool {
 /// disk that is lost from one that is not mounted.
 fn why_none(reports: &[DiskReport]) -> String {
     if reports.is_empty() {
-        return "no disk is named".to_owned();
+        return "no data directory is configured".to_owned();
     }
     let why: Vec<&str> = reports.iter().filter_map(|report| report.condition.reason()).collect();
     let way_out = match reports.iter().any(|report| report.disk.is_some()) {
-        true => {
-            "; if all are lost, name a directory that has held no disk in the configuration of this node"
-        }
+        true => "; if all disks are lost, add a new, empty directory to this node's configuration",
         false => "",
     };
     format!("{}{way_out}", why.join("; "))
@@ -511,7 +510,7 @@ fn why_none(reports: &[DiskReport]) -> String {
 
 async fn close(host: &Host, store: &Store) {
     if host.clock.timeout(CLOSE_PATIENCE, store.close()).await.is_err() {
-        tracing::warn!(disk = %store.disk_id(), "a disk does not answer and is left as it is: the next start recovers it");
+        tracing::warn!(disk = %store.disk_id(), "disk is not responding and was not closed; it will be recovered at the next start");
     }
 }
 

@@ -1,8 +1,24 @@
 //! How fast what moves may come to each disk, so that clients keep their part of it.
 
 use ashlar_host::{Clock, Monotonic, Turns};
-use ashlar_types::DiskId;
+use ashlar_types::{ClusterMap, DiskId, PlacementGroup};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// Whether a move slows down under client load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    Yielding,
+    /// It runs at the configured limit.
+    Urgent,
+}
+
+impl Priority {
+    /// Any move in a group with a dead disk is urgent: a group moves one slot at a time, so a drain would delay the rebuild.
+    pub(crate) fn of(map: &ClusterMap, group: &PlacementGroup) -> Self {
+        let mut disks = group.profile.slots().flat_map(|slot| group.places(slot));
+        if disks.all(|disk| map.is_read(disk)) { Self::Yielding } else { Self::Urgent }
+    }
+}
 
 /// Lets bytes through at a rate: whoever takes some waits until those before have had their time.
 #[derive(Debug, Default)]
@@ -12,12 +28,18 @@ pub(crate) struct Pace {
     /// This node has done something for a move since the last look.
     has_moved: AtomicBool,
     turns: Turns<DiskId>,
+    /// The configured rate.
+    limit: u64,
+    urgent_turns: Turns<DiskId>,
 }
 
 impl Pace {
     pub(crate) fn new(bytes_per_second: u64) -> Self {
-        let (has_moved, turns) = (AtomicBool::new(false), Turns::default());
-        Self { bytes_per_second: AtomicU64::new(bytes_per_second), has_moved, turns }
+        Self {
+            bytes_per_second: AtomicU64::new(bytes_per_second),
+            limit: bytes_per_second,
+            ..Self::default()
+        }
     }
 
     /// Bytes in a second; 0: as fast as it goes.
@@ -41,12 +63,28 @@ impl Pace {
     }
 
     /// Waits until bytes may be brought to a disk.
-    pub(crate) async fn take(&self, clock: &dyn Clock, disk: DiskId, bytes: u64) {
+    pub(crate) async fn take(
+        &self,
+        clock: &dyn Clock,
+        disk: DiskId,
+        bytes: u64,
+        priority: Priority,
+    ) {
         let now = clock.now();
-        let from = self.book(disk, bytes, now);
+        let from = match priority {
+            Priority::Yielding => self.book(disk, bytes, now),
+            Priority::Urgent => self.book_urgent(disk, bytes, now),
+        };
         if from > now {
             clock.sleep(from - now).await;
         }
+    }
+
+    /// Urgent bytes delay yielding moves, but never wait for them.
+    fn book_urgent(&self, disk: DiskId, bytes: u64, now: Monotonic) -> Monotonic {
+        self.note_move();
+        self.turns.book(disk, bytes, self.limit, now);
+        self.urgent_turns.book(disk, bytes, self.limit, now)
     }
 
     /// When it may begin.
@@ -88,5 +126,15 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(pace.book(DISKS[0], u64::MAX, at(7)), at(7));
         }
+    }
+
+    #[test]
+    fn a_rebuild_keeps_the_configured_rate_while_other_moves_yield() {
+        let pace = Pace::new(8_000);
+        pace.set(1_000);
+        assert_eq!(pace.book(DISKS[0], 8_000, at(0)), at(0));
+        assert_eq!(pace.book_urgent(DISKS[0], 8_000, at(0)), at(0));
+        assert_eq!(pace.book_urgent(DISKS[0], 8_000, at(0)), at(1_000));
+        assert_eq!(pace.book(DISKS[0], 1, at(0)), at(10_000));
     }
 }

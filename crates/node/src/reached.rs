@@ -60,8 +60,10 @@ impl DataNode {
                 Ok(Ok(now)) => {
                     reached.last.insert(disk, now);
                 }
-                Ok(Err(error)) => tracing::debug!(%disk, %error, "a disk is not advanced yet"),
-                Err(_) => tracing::debug!(%disk, "a disk takes long to be advanced"),
+                Ok(Err(error)) => {
+                    tracing::debug!(%disk, %error, "cannot advance the disk's generation yet");
+                }
+                Err(_) => tracing::debug!(%disk, "timed out advancing the disk's generation"),
             }
         }
         reached.due != before

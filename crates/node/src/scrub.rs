@@ -16,7 +16,6 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// Verified at once.
@@ -125,7 +124,7 @@ impl DataNode {
         let verified = metrics::counter!("ashlar_scrub_bytes_total", "disk" => disk.clone());
         verified.increment(step.verified_bytes);
         let now = self.host.clock.now();
-        self.scrubbed.lock().unwrap_or_else(PoisonError::into_inner).add(now, step.verified_bytes);
+        self.scrubbed.lock().add(now, step.verified_bytes);
         for (key, damage) in &step.found {
             tracing::error!(%disk, extent = %key.extent, slot = key.slot.0, ?damage, "the scrub found damage");
             if *damage == Damage::Unreadable && bug!("unreadable-is-dropped") {
@@ -171,7 +170,7 @@ impl DataNode {
                     }
                     // it is tried with each step, and people are told once
                     if missed.is_none() {
-                        tracing::warn!(disk = %store.disk_id(), extent = %key.extent, slot = key.slot.0, %error, "a damaged shard cannot be healed now");
+                        tracing::warn!(disk = %store.disk_id(), extent = %key.extent, slot = key.slot.0, %error, "cannot repair damaged shard; will retry");
                     }
                 }
             }
@@ -196,7 +195,7 @@ impl DataNode {
     }
 
     fn healing<T>(&self, store: &Store, look: impl FnOnce(&mut Healing) -> T) -> T {
-        let mut disks = self.healing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut disks = self.healing.lock();
         look(disks.entry(store.disk_id()).or_default())
     }
 }

@@ -110,7 +110,9 @@ fn store(node: &DataNode, path: &ShardPath) -> Result<Store, Refused> {
     let disk = path.disk;
     node.store(disk).ok_or_else(|| match node.why_out(disk) {
         Some(why) => Refused(ShardRefusal::Io, format!("disk {disk} is out of service: {why}")),
-        None => Refused(ShardRefusal::UnknownDisk, format!("disk {disk} is not in this node")),
+        None => {
+            Refused(ShardRefusal::UnknownDisk, format!("disk {disk} is not attached to this node"))
+        }
     })
 }
 
@@ -123,7 +125,7 @@ fn judge(
 ) -> Result<(), Refused> {
     if node.map_epoch() == Epoch(0) {
         // what it acknowledged before it was started anew is in a map that it does not have yet
-        let text = "this node does not know the cluster map yet".to_owned();
+        let text = "this node has not received the cluster map yet".to_owned();
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
     if let Some(known) = node.pg_epoch(facts.pg).filter(|&known| facts.pg_epoch < known)
@@ -139,15 +141,15 @@ fn judge(
     }
     if node.is_struck_off(facts.pg) {
         // whoever writes there has a map of long ago, and nobody would find it
-        let text = format!("{} exists no more", facts.pg);
+        let text = format!("{} no longer exists", facts.pg);
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
     if node.may_have_handed_on(at) {
-        let text = "the map does not know this start of the node yet".to_owned();
+        let text = "this node's restart is not yet recorded in the cluster map".to_owned();
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
     if facts.length > EXTENT_BYTES_MAX {
-        let text = format!("a shard has at most {EXTENT_BYTES_MAX} bytes");
+        let text = format!("the shard exceeds the limit of {EXTENT_BYTES_MAX} bytes");
         return Err(Refused(ShardRefusal::Malformed, text));
     }
     let Some(announced) = headers.get(CONTENT_LENGTH) else { return Ok(()) };
@@ -207,7 +209,11 @@ async fn put_large(
     meta: ShardMeta,
     mut incoming: Incoming,
 ) -> Result<Stored, Refused> {
-    let mut writer = store.begin(meta).await?;
+    // A sender that knows the checksum has all of the content.
+    let mut writer = match incoming.expected {
+        Some(_) => store.begin_whole(meta).await?,
+        None => store.begin(meta).await?,
+    };
     while let Some(piece) = incoming.next().await? {
         writer.write(piece).await?;
     }
@@ -270,20 +276,20 @@ impl Incoming {
         let patience = self.patience();
         let late = |_| {
             let seconds = patience.as_secs();
-            Refused(ShardRefusal::BadBody, format!("the body sent nothing for {seconds} s"))
+            Refused(ShardRefusal::BadBody, format!("no request data received for {seconds} s"))
         };
         loop {
             let came = tokio::select! {
                 biased;
                 came = self.clock.timeout(patience, self.body.frame()) => came,
                 () = self.open.broken_off() => {
-                    let text = "the group is at a newer epoch by now".to_owned();
+                    let text = "the placement group's epoch changed during the write".to_owned();
                     return Err(Refused(ShardRefusal::StaleEpoch, text));
                 }
             };
             let Some(frame) = came.map_err(late)? else { return Ok(None) };
             let frame = frame.map_err(|error| {
-                Refused(ShardRefusal::BadBody, format!("the body broke off: {error}"))
+                Refused(ShardRefusal::BadBody, format!("cannot read the request body: {error}"))
             })?;
             match frame.into_data() {
                 Ok(data) if data.is_empty() => {}
@@ -305,7 +311,7 @@ impl Incoming {
     /// an extent that was sealed early.
     fn check(&self, announced: u64, came: u64, crc: u32) -> Result<(), Refused> {
         if came != announced && !self.in_trailer {
-            let text = format!("{came} bytes came instead of {announced}");
+            let text = format!("received {came} bytes, expected {announced}");
             return Err(Refused(ShardRefusal::BadBody, text));
         }
         match self.expected {

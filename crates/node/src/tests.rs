@@ -8,6 +8,7 @@ mod moves_model;
 mod scrub;
 mod syncs;
 
+use crate::pace::Priority;
 use crate::{DataConfig, DataNode, GarbageJudge};
 use ashlar_host::{Host, MemoryNetwork, TaskKind};
 use ashlar_types::{
@@ -451,10 +452,11 @@ async fn moves_yield_to_the_reads_of_clients_and_not_to_their_own() {
     };
     let background = ashlar_wire::shard::BACKGROUND_HEADER;
     assert_eq!(said_after_reads(background).await, (8 << 20, 8 << 20, None));
-    assert_eq!(node.copies_at_once(None), 4);
+    assert_eq!(node.copies_at_once(Priority::Yielding), 4);
     assert_eq!(said_after_reads("of-a-client").await, (8 << 20, 8 << 20, Some(125)));
     assert_eq!(said_after_reads(background).await, (8 << 20, 1 << 20, Some(125)));
-    assert_eq!([None, Some(1), Some(0)].map(|margin| node.copies_at_once(margin)), [1, 1, 4]);
+    assert_eq!(node.copies_at_once(Priority::Yielding), 1);
+    assert_eq!(node.copies_at_once(Priority::Urgent), 4);
 }
 
 #[tokio::test]

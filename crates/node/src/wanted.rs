@@ -28,7 +28,7 @@ pub(crate) struct Wanted {
 
 /// Too few disks have listed what they have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{missing} lists are missing: {why}")]
+#[error("cannot list the shards on {missing} disks: {why}")]
 pub(crate) struct NotListed {
     missing: usize,
     why: String,

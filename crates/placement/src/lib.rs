@@ -13,11 +13,13 @@
 //!
 //! The only crate that names `consistent_hash`. No I/O, no clock, no randomness: the same map gives the same plan.
 
+mod best;
 mod choose;
 mod domains;
 mod drain;
 mod exchange;
 mod leaders;
+mod outage;
 mod plan;
 mod replicas;
 mod ring;
@@ -27,10 +29,12 @@ mod survival;
 mod validate;
 mod writes;
 
+pub use best::{better_profile, usable_bytes};
 pub use choose::{Chooser, PerMille};
 pub use drain::{DrainForecast, Survival, drain_forecast};
 pub use exchange::plan_exchange;
 pub use leaders::{LeaderNode, LeaderStep, plan_leaders};
+pub use outage::{is_one_domain, scattered_failures};
 pub use plan::{Settings, extend, groups_for, profiles, rebalance};
 pub use replicas::{ReplicaNode, ReplicaNodeState, ReplicaStep, plan_replicas};
 pub use schedule::{

@@ -60,9 +60,9 @@ pub struct Outlook {
     pub jobs: Vec<Job>,
 }
 
-const NO_PLACE: &str = "no other disk takes slots, has room, and may have them";
-const AWAY: &str = "a disk that is needed does not answer";
-const AT_ONCE: &str = "as many slots move as may at once";
+const NO_PLACE: &str = "no eligible target disk has free space; add a disk";
+const AWAY: &str = "a required disk is offline";
+const AT_ONCE: &str = "the limit on concurrent slot moves is reached";
 
 /// The map as it will be when all moves that have begun have ended. A move to a lost disk ends where it began, unless
 /// the slot has to leave its home.

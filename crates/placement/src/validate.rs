@@ -7,6 +7,8 @@ use ashlar_types::{ClusterMap, DiskId, PgId, PlacementGroup, Profile};
 use std::collections::BTreeSet;
 
 /// A table that breaks an invariant. The same on every replica.
+///
+/// The root stores and hashes these messages: rewording one needs a new apply version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadPlacement {
     /// k is 0, or there are more than 32 slots.

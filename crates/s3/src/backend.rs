@@ -4,16 +4,21 @@
 //! crate. A backend stores, finds, lists and judges write conditions where the write is ordered (C3); it never sees a
 //! header, and nothing of the protocol library.
 
+use crate::access::{BucketSettings, Grant};
 use crate::body::Upload;
+use crate::encryption::KeyService;
 use crate::error::S3Error;
+use ashlar_types::lock::DefaultRetention;
 use ashlar_types::{
-    Bucket, BucketName, Checksum, Description, Etag, Generation, ListEntry, ObjectId, ObjectKey,
-    ObjectRecord, Page, PartRecord, PartSummary, RequestToken, Span, UploadEntry, UploadId,
-    UploadRecord, VersionEntry, VersionName, Versioning, WriteCondition,
+    AttributeChange, AttributeKind, Attributes, Bucket, BucketName, BucketSetting, Checksum,
+    Description, Etag, Generation, ListEntry, ObjectGuard, ObjectId, ObjectKey, ObjectRecord, Page,
+    PageWith, PartRecord, PartSummary, RequestToken, SettingChange, SettingKind, Span, UploadEntry,
+    UploadId, UploadRecord, VersionEntry, VersionName, Versioning, WriteCondition,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use std::sync::Arc;
 
 /// Bytes of an object, in order.
 pub type Content = BoxStream<'static, Result<Bytes, Failure>>;
@@ -25,13 +30,13 @@ pub type Share = Box<dyn Send + Sync>;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Failure {
     /// Nothing was applied.
-    #[error("there is no such bucket")]
+    #[error("the bucket does not exist")]
     NoSuchBucket,
     /// Nothing was applied.
-    #[error("there is no object under this key")]
+    #[error("the key does not exist")]
     NoSuchKey,
     /// Nothing was applied.
-    #[error("there is no such version of this key")]
+    #[error("the version does not exist")]
     NoSuchVersion,
     /// The version that was to be read, named or the newest, is a delete marker.
     #[error("the version is a delete marker")]
@@ -42,7 +47,7 @@ pub enum Failure {
         modified_ms: u64,
     },
     /// Nothing was applied.
-    #[error("there is no such upload")]
+    #[error("the upload does not exist")]
     NoSuchUpload,
     /// The bucket that was to be created exists.
     #[error("the bucket exists")]
@@ -57,10 +62,10 @@ pub enum Failure {
     #[error("the condition of the write is not met")]
     ConditionFailed,
     /// What was read before the write has changed since: read it again.
-    #[error("the object or its parts have changed meanwhile")]
+    #[error("the object or its parts were modified concurrently")]
     Changed,
     /// The span lies outside the object.
-    #[error("the range does not lie in the object, which has {size} bytes")]
+    #[error("the range is outside the object, which has {size} bytes")]
     SpanOutside {
         /// The object's length.
         size: u64,
@@ -81,7 +86,7 @@ pub enum Failure {
     #[error("the bucket's quota is exceeded")]
     QuotaExceeded,
     /// No room; nothing was applied.
-    #[error("no room is left")]
+    #[error("out of disk space")]
     NoSpace,
     /// It happened once or not at all.
     #[error("the outcome is not known: {0}")]
@@ -238,12 +243,56 @@ pub struct ListUploads {
 }
 
 /// A store.
+///
+/// By default it has no bucket settings or object attributes: reads find none, deletes succeed, and
+/// attempts to store one fail with `NotImplemented`.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
     /// Memory for what a request holds until it is answered. Who has some asks for nothing that gets memory of its own: such
     /// requests could all wait for each other.
     async fn memory(&self, _bytes: u64) -> Result<Share, Failure> {
         Ok(Box::new(()))
+    }
+
+    /// This backend for one request: it passes every bucket that it finds by name to [`Grant::check`].
+    /// `None` is safe only for a backend with a single account and no policies.
+    fn restricted(&self, _grant: &Arc<Grant>) -> Option<Box<dyn Backend>> {
+        None
+    }
+    /// A bucket, even one that is being deleted. Unless `fresh` is set, it may come from a cache.
+    async fn find_bucket(&self, name: &BucketName, _fresh: bool) -> Result<Bucket, Failure> {
+        self.bucket(name).await
+    }
+    /// [`Backend::create_bucket`], storing the settings in the same step.
+    async fn create_bucket_with(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        settings: Vec<BucketSetting>,
+    ) -> Result<(), Failure> {
+        nothing_to_store(settings.is_empty())?;
+        self.create_bucket(name, owner).await
+    }
+    /// The attributes of a version, and the guard for a change that depends on them.
+    async fn inspect(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+    ) -> Result<(Attributes, ObjectGuard), Failure> {
+        let (found, attributes) = self.get_with(place, version, Span::Nothing).await?;
+        let ObjectRecord { object, generation, .. } = found.record;
+        Ok((attributes, ObjectGuard { object, generation, revision: 0 }))
+    }
+    /// [`Backend::change_attribute`], failing with [`Failure::Changed`] if the guard does not match.
+    async fn change_attribute_if(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        change: AttributeChange,
+        guard: Option<ObjectGuard>,
+    ) -> Result<Option<VersionName>, Failure> {
+        nothing_to_store(guard.is_none())?;
+        self.change_attribute(place, version, change).await
     }
 
     /// Makes a bucket.
@@ -322,4 +371,174 @@ pub trait Backend: Send + Sync + 'static {
     async fn abort_upload(&self, place: &Place, upload: UploadId) -> Result<(), Failure>;
     /// A page of open uploads: by key, then by age.
     async fn list_uploads(&self, list: ListUploads) -> Result<Page<UploadEntry>, Failure>;
+
+    /// [`Backend::list`], with each entry's attributes of these kinds.
+    async fn list_with(
+        &self,
+        list: List,
+        _kinds: &[AttributeKind],
+    ) -> Result<PageWith<ListEntry>, Failure> {
+        self.list(list).await.map(Page::with_empty_attributes)
+    }
+    /// [`Backend::list_versions`], with each entry's attributes of these kinds.
+    async fn list_versions_with(
+        &self,
+        list: ListVersions,
+        _kinds: &[AttributeKind],
+    ) -> Result<PageWith<VersionEntry>, Failure> {
+        self.list_versions(list).await.map(Page::with_empty_attributes)
+    }
+    /// [`Backend::list_uploads`], with each entry's attributes of these kinds.
+    async fn list_uploads_with(
+        &self,
+        list: ListUploads,
+        _kinds: &[AttributeKind],
+    ) -> Result<PageWith<UploadEntry>, Failure> {
+        self.list_uploads(list).await.map(Page::with_empty_attributes)
+    }
+
+    /// One setting of a bucket; `None` if it is not set.
+    async fn bucket_setting(
+        &self,
+        name: &BucketName,
+        _kind: SettingKind,
+    ) -> Result<Option<BucketSetting>, Failure> {
+        self.bucket(name).await.map(|_| None)
+    }
+    /// All settings of a bucket. Every request calls this, so a backend should cache the result.
+    async fn bucket_settings(&self, bucket: &Bucket) -> Result<Arc<BucketSettings>, Failure> {
+        let mut settings = Vec::new();
+        for &kind in SettingKind::ALL {
+            settings.extend(self.bucket_setting(&bucket.name, kind).await?);
+        }
+        Ok(Arc::new(settings.into_iter().collect()))
+    }
+    /// Sets or removes one setting of a bucket.
+    async fn change_bucket_setting(
+        &self,
+        name: &BucketName,
+        change: SettingChange,
+    ) -> Result<(), Failure> {
+        nothing_to_store(change.value().is_none())?;
+        self.bucket(name).await.map(drop)
+    }
+
+    /// [`Backend::put`], committing the attributes together with the content.
+    async fn put_with(
+        &self,
+        put: PutObject,
+        attributes: Attributes,
+        body: Upload,
+    ) -> Result<Written, Failure> {
+        nothing_to_store(attributes.is_empty())?;
+        self.put(put, body).await
+    }
+    /// [`Backend::create_upload`], with the attributes of the completed object.
+    async fn create_upload_with(
+        &self,
+        place: &Place,
+        record: UploadRecord,
+        attributes: Attributes,
+    ) -> Result<UploadId, Failure> {
+        nothing_to_store(attributes.is_empty())?;
+        self.create_upload(place, record).await
+    }
+    /// [`Backend::redescribe`], replacing the attributes unless they are `None`.
+    async fn redescribe_with(
+        &self,
+        redescribe: Redescribe,
+        attributes: Option<Attributes>,
+    ) -> Result<Written, Failure> {
+        nothing_to_store(attributes.as_ref().is_none_or(Attributes::is_empty))?;
+        self.redescribe(redescribe).await
+    }
+    /// The keys for server-side encryption. A backend that has them must use [`Upload::take_encryptor`]
+    /// and [`Upload::etag`], and implement [`Backend::parts_with`].
+    fn key_service(&self) -> Option<&dyn KeyService> {
+        None
+    }
+    /// [`Backend::parts`], with the upload's attributes.
+    async fn parts_with(
+        &self,
+        place: &Place,
+        upload: UploadId,
+        after: u16,
+        limit: u32,
+    ) -> Result<(Parts, Attributes), Failure> {
+        Ok((self.parts(place, upload, after, limit).await?, Attributes::default()))
+    }
+    /// [`Backend::get`], with the attributes from the same read. The content of an encrypted object
+    /// is the ciphertext of [`Attributes::stored_span`]. The record may list only the parts in the
+    /// span, as in [`ashlar_types::RangeAnswer::ObjectSpan`].
+    async fn get_with(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        span: Span,
+    ) -> Result<(Found, Attributes), Failure> {
+        Ok((self.get(place, version, span).await?, Attributes::default()))
+    }
+    /// The record with all its parts, and the attributes from the same read.
+    async fn get_part_list(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+    ) -> Result<(Found, Attributes), Failure> {
+        self.get_with(place, version, Span::Nothing).await
+    }
+    /// [`Backend::get_to_copy`], with the result of [`Backend::get_with`].
+    async fn get_to_copy_with(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        span: Span,
+    ) -> Result<(Found, Attributes), Failure> {
+        Ok((self.get_to_copy(place, version, span).await?, Attributes::default()))
+    }
+    /// Sets or removes one attribute of a version (`None`: the newest). Returns the version, as in
+    /// [`Found::version`].
+    async fn change_attribute(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        change: AttributeChange,
+    ) -> Result<Option<VersionName>, Failure> {
+        nothing_to_store(change.value().is_none())?;
+        Ok(self.get(place, version, Span::Nothing).await?.version)
+    }
+
+    /// [`Backend::complete_upload`], with the retention for an upload that specified none.
+    async fn complete_upload_with(
+        &self,
+        complete: CompleteUpload,
+        retention: Option<DefaultRetention>,
+    ) -> Result<Written, Failure> {
+        nothing_to_store(retention.is_none())?;
+        self.complete_upload(complete).await
+    }
+    /// [`Backend::delete_version`] in a bucket with object lock. A backend that stores locks must enforce them.
+    async fn delete_lockable_version(
+        &self,
+        place: &Place,
+        version: VersionName,
+        _bypass_governance: bool,
+    ) -> Result<Deleted, Failure> {
+        self.delete_version(place, version).await
+    }
+    /// [`Backend::change_attribute_if`] for a retention period.
+    async fn change_retention(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        change: AttributeChange,
+        guard: Option<ObjectGuard>,
+        _bypass_governance: bool,
+    ) -> Result<Option<VersionName>, Failure> {
+        self.change_attribute_if(place, version, change, guard).await
+    }
+}
+
+fn nothing_to_store(is_empty: bool) -> Result<(), Failure> {
+    let feature = "storing bucket settings or object attributes in this backend";
+    if is_empty { Ok(()) } else { Err(S3Error::not_implemented(feature).into()) }
 }

@@ -7,11 +7,14 @@
 use crate::backend::{Backend, Content, Failure, Share};
 use crate::checksum::{self, Hasher};
 use crate::chunked::Decoder;
+use crate::encryption::Concealer;
 use crate::error::{Code, S3Error, S3Result};
 use crate::request::Request;
 use crate::response::{done, refusal};
+use crate::sha256::Sha256;
 use crate::signature::ChunkSigner;
-use ashlar_types::{Checksum, ChecksumAlgorithm};
+use ashlar_crypto::Encryptor;
+use ashlar_types::{Checksum, ChecksumAlgorithm, Etag};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
@@ -19,7 +22,6 @@ use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
 use md5::{Digest as _, Md5};
-use sha2::Sha256;
 
 /// An error of a body, of whatever type.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -33,6 +35,7 @@ const XML_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 enum Source {
     Plain(RequestBody),
+    FormFile(RequestBody),
     Chunked {
         body: RequestBody,
         decoder: Box<Decoder>,
@@ -60,6 +63,8 @@ pub struct Upload {
     content_md5: Option<[u8; 16]>,
     trailers: Vec<(String, String)>,
     is_held: bool,
+    encryptor: Option<Box<Encryptor>>,
+    concealer: Option<Box<Concealer>>,
 }
 
 impl std::fmt::Debug for Upload {
@@ -69,36 +74,33 @@ impl std::fmt::Debug for Upload {
 }
 
 /// How the body of a request is framed and signed.
-pub(crate) struct Framing {
-    /// For signed chunks.
-    pub(crate) signer: Option<ChunkSigner>,
+pub(crate) enum Framing {
+    Plain {
+        sha256: Option<[u8; 32]>,
+    },
+    Chunked {
+        signer: Option<ChunkSigner>,
+        has_trailer: bool,
+    },
+    /// The file of a form. `Content-Length` is only an upper bound.
+    FormFile,
 }
 
 impl Upload {
     /// The body of a request.
     pub(crate) fn of(request: &Request, body: RequestBody, framing: Framing) -> S3Result<Self> {
-        let payload = request.header("x-amz-content-sha256")?.unwrap_or("UNSIGNED-PAYLOAD");
-        let is_chunked = payload.starts_with("STREAMING-");
-        let has_trailer = payload.ends_with("-TRAILER");
-        let length = if is_chunked {
-            declared(request, "x-amz-decoded-content-length")?
-        } else {
-            declared(request, "content-length")?
+        let has_trailer = matches!(framing, Framing::Chunked { has_trailer: true, .. });
+        let (source, length_header, sha256) = match framing {
+            Framing::FormFile => (Source::FormFile(body), "content-length", None),
+            Framing::Plain { sha256 } => (Source::Plain(body), "content-length", sha256),
+            Framing::Chunked { signer, has_trailer } => {
+                let decoder = Box::new(Decoder::new(signer, has_trailer));
+                let source = Source::Chunked { body, decoder, pending: Bytes::new() };
+                (source, "x-amz-decoded-content-length", None)
+            }
         };
-        let source = if is_chunked {
-            let decoder = Box::new(Decoder::new(framing.signer, has_trailer));
-            Source::Chunked { body, decoder, pending: Bytes::new() }
-        } else {
-            Source::Plain(body)
-        };
-        let mut payload_sha256 = None;
-        if !is_chunked && payload != "UNSIGNED-PAYLOAD" {
-            let mut digest = [0; 32];
-            hex::decode_to_slice(payload, &mut digest).map_err(|_| {
-                S3Error::new(Code::InvalidArgument, "x-amz-content-sha256 is not valid")
-            })?;
-            payload_sha256 = Some((Box::default(), digest));
-        }
+        let length = declared(request, length_header)?;
+        let payload_sha256 = sha256.map(|digest| (Box::default(), digest));
         Ok(Self {
             source,
             length,
@@ -109,6 +111,8 @@ impl Upload {
             content_md5: content_md5(request)?,
             trailers: Vec::new(),
             is_held: false,
+            encryptor: None,
+            concealer: None,
         })
     }
 
@@ -124,6 +128,8 @@ impl Upload {
             content_md5: None,
             trailers: Vec::new(),
             is_held: false,
+            encryptor: None,
+            concealer: None,
         }
     }
 
@@ -137,9 +143,33 @@ impl Upload {
         self.is_held
     }
 
+    /// Whether the bytes come from this process rather than from a client's connection.
+    pub fn is_copied(&self) -> bool {
+        matches!(self.source, Source::Copied(_))
+    }
+
     /// How many bytes were declared.
     pub fn length(&self) -> u64 {
         self.length
+    }
+
+    /// False for the file of a form, whose [`Upload::length`] is only an upper bound.
+    pub fn is_length_exact(&self) -> bool {
+        !matches!(self.source, Source::FormFile(_))
+    }
+
+    pub(crate) fn encrypt(&mut self, encryptor: Encryptor, concealer: Option<Concealer>) {
+        (self.encryptor, self.concealer) = (Some(Box::new(encryptor)), concealer.map(Box::new));
+    }
+
+    /// If there is one, the bytes must pass through it before they reach any disk.
+    pub fn take_encryptor(&mut self) -> Option<Box<Encryptor>> {
+        self.encryptor.take()
+    }
+
+    /// The ETag, given the MD5 of the plaintext.
+    pub fn etag(&self, md5: [u8; 16]) -> Etag {
+        Etag { md5: self.concealer.as_ref().map_or(md5, |concealer| concealer.etag(md5)), parts: 0 }
     }
 
     /// The algorithm of the checksum that the client gives.
@@ -174,7 +204,7 @@ impl Upload {
         if self.received > self.length {
             return Err(S3Error::new(
                 Code::IncompleteBody,
-                "the body is longer than it was declared",
+                "the body is longer than its declared length",
             ));
         }
         if let Some((digest, _)) = &mut self.payload_sha256 {
@@ -190,7 +220,7 @@ impl Upload {
             let decoder = std::mem::replace(decoder, Box::new(Decoder::new(None, false)));
             self.trailers = decoder.finish()?;
         }
-        if self.received < self.length {
+        if self.received < self.length && self.is_length_exact() {
             return Err(Code::IncompleteBody.into());
         }
         Ok(())
@@ -198,7 +228,7 @@ impl Upload {
 
     async fn pull(&mut self) -> S3Result<Option<Bytes>> {
         match &mut self.source {
-            Source::Plain(body) => data(body).await,
+            Source::Plain(body) | Source::FormFile(body) => data(body).await,
             Source::Copied(content) => {
                 content.next().await.transpose().map_err(|failure| refusal(&failure))
             }
@@ -217,7 +247,7 @@ impl Upload {
     /// The verdict over all the bytes, given their MD5: the checksums to be stored with them.
     pub fn finish(self, md5: [u8; 16]) -> Result<Vec<Checksum>, Failure> {
         if !self.ended {
-            return Err(Failure::Internal("a body was judged before its end".into()));
+            return Err(Failure::Internal("the body was verified before it was fully read".into()));
         }
         if self.content_md5.is_some_and(|given| given != md5) {
             let message = "the Content-MD5 does not match the bytes that were received";
@@ -230,8 +260,11 @@ impl Upload {
         }
         let mut checksums = Vec::with_capacity(self.checksums.len());
         for (hasher, expected) in self.checksums {
-            let computed = hasher.finish();
+            let mut computed = hasher.finish();
             compare(&computed, &expected, &self.trailers)?;
+            if let Some(concealer) = &self.concealer {
+                concealer.seal(&mut computed);
+            }
             checksums.push(computed);
         }
         Ok(checksums)
@@ -240,7 +273,8 @@ impl Upload {
     /// All of a small body, verified, and memory for it and for what is read from it: to be held until the request is answered.
     pub(crate) async fn xml(mut self, backend: &dyn Backend) -> S3Result<(Bytes, Share)> {
         if self.length > XML_BYTES_MAX {
-            let message = format!("the XML has {} bytes, {XML_BYTES_MAX} are allowed", self.length);
+            let message =
+                format!("the XML has {} bytes; the limit is {XML_BYTES_MAX}", self.length);
             return Err(S3Error::new(Code::MaxMessageLengthExceeded, message));
         }
         let share = done(backend.memory(2 * self.length).await)?;
@@ -255,7 +289,7 @@ impl Upload {
 }
 
 /// The next data of a body. A connection that breaks or stalls makes the body incomplete.
-async fn data(body: &mut RequestBody) -> S3Result<Option<Bytes>> {
+pub(crate) async fn data(body: &mut RequestBody) -> S3Result<Option<Bytes>> {
     loop {
         let frame = match body.frame().await {
             None => return Ok(None),
@@ -271,7 +305,9 @@ async fn data(body: &mut RequestBody) -> S3Result<Option<Bytes>> {
 fn broken(error: &BodyError) -> S3Error {
     match error.downcast_ref::<S3Error>() {
         Some(error) => error.clone(),
-        None => S3Error::new(Code::IncompleteBody, format!("the body broke off: {error}")),
+        None => {
+            S3Error::new(Code::IncompleteBody, format!("cannot read the request body: {error}"))
+        }
     }
 }
 
@@ -287,7 +323,8 @@ fn compare(
         Expected::Trailer => {
             let value = trailers.iter().find(|(name, _)| name == header);
             let missing = || {
-                let message = format!("the trailer {header} was announced and did not come");
+                let message =
+                    format!("the trailer {header} is declared in x-amz-trailer but missing");
                 S3Error::new(Code::InvalidRequest, message)
             };
             checksum::decode(computed.algorithm, &value.ok_or_else(missing)?.1)?
@@ -297,7 +334,7 @@ fn compare(
         return Ok(());
     }
     let name = checksum::name(computed.algorithm);
-    let message = format!("the {name} that was given does not match the bytes that were received");
+    let message = format!("the supplied {name} checksum does not match the received data");
     Err(S3Error::new(Code::BadDigest, message))
 }
 
@@ -305,7 +342,9 @@ fn declared(request: &Request, header: &str) -> S3Result<u64> {
     let Some(text) = request.header(header)? else {
         // a POST or PUT without a body may say nothing
         let may_come = request.headers.contains_key(http::header::TRANSFER_ENCODING);
-        let is_put = request.method == http::Method::PUT && request.key.is_some();
+        let is_put = request.method == http::Method::PUT
+            && request.key.is_some()
+            && !request.query.has("acl");
         return if may_come || is_put || header != "content-length" {
             Err(Code::MissingContentLength.into())
         } else {
@@ -326,7 +365,7 @@ fn content_md5(request: &Request) -> S3Result<Option<[u8; 16]>> {
 fn expected_checksums(request: &Request, has_trailer: bool) -> S3Result<Vec<(Hasher, Expected)>> {
     let mut found = Vec::new();
     // on completion, the header is about the parts together, not about the XML
-    if !request.query.has("uploadId") || request.query.has("partNumber") {
+    if !request.query.has("uploadId") || request.method != http::Method::POST {
         for (algorithm, _, header, _) in checksum::ALL {
             if let Some(text) = request.header(header)? {
                 let value = checksum::decode(algorithm, text)?;
@@ -348,7 +387,10 @@ fn expected_checksums(request: &Request, has_trailer: bool) -> S3Result<Vec<(Has
         }
     }
     if found.len() > 1 {
-        return Err(S3Error::new(Code::InvalidRequest, "one x-amz-checksum- value is expected"));
+        return Err(S3Error::new(
+            Code::InvalidRequest,
+            "only one x-amz-checksum-* value is allowed",
+        ));
     }
     for header in ["x-amz-sdk-checksum-algorithm", "x-amz-checksum-algorithm"] {
         let Some(name) = request.header(header)? else { continue };
@@ -357,7 +399,7 @@ fn expected_checksums(request: &Request, has_trailer: bool) -> S3Result<Vec<(Has
             None => found.push((Hasher::new(algorithm), Expected::Nothing)),
             Some((hasher, _)) if hasher.algorithm() == algorithm => {}
             Some(_) => {
-                let message = format!("{header} names another algorithm than the checksum");
+                let message = format!("{header} does not match the supplied checksum");
                 return Err(S3Error::new(Code::InvalidRequest, message));
             }
         }

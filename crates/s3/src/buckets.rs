@@ -1,14 +1,18 @@
-//! Operations on buckets: make, find, delete, and what is true of every one of them (location, ACL, no tags).
+//! Operations on buckets: list, create, find, locate and delete.
 
+use crate::access::{BodyKeys, keys_of_tags};
 use crate::backend::Failure;
 use crate::body::Upload;
 use crate::error::{Code, S3Error, S3Result};
 use crate::handler::Handler;
+use crate::permissions::parse_ownership;
 use crate::response::{Answer, document, done, empty, set};
+use crate::tagging;
 use crate::time::iso;
-use crate::versions::{not_read, set_version};
 use crate::xml::{self, Xml};
-use ashlar_types::{Bucket, Span, VersionName};
+use ashlar_types::access::Ownership;
+use ashlar_types::identity::account_of_owner;
+use ashlar_types::{Bucket, BucketSetting, SettingKind};
 use http::StatusCode;
 
 /// The region whose buckets say nothing of their location, and whose owner may create a bucket again.
@@ -23,9 +27,16 @@ impl Handler<'_> {
         let after = query.get("continuation-token").filter(|token| !token.is_empty());
         let limit = self.request.number("max-buckets")?.unwrap_or(BUCKETS_MAX);
         if !(1..=BUCKETS_MAX).contains(&limit) {
-            return Err(S3Error::new(Code::InvalidArgument, "max-buckets is 1 to 10000"));
+            return Err(S3Error::new(
+                Code::InvalidArgument,
+                "max-buckets must be between 1 and 10000",
+            ));
         }
-        let mut buckets = done(self.backend.buckets().await)?;
+        let mut buckets = self.listable(done(self.backend.buckets().await)?)?;
+        let region = query.get("bucket-region").filter(|region| !region.is_empty());
+        if region.is_some_and(|region| region != self.config.region) {
+            buckets.clear();
+        }
         buckets.retain(|bucket| {
             let name = bucket.name.as_str();
             name.starts_with(prefix) && after.is_none_or(|after| name > after)
@@ -34,7 +45,7 @@ impl Handler<'_> {
         let more = buckets.len() > limit;
         buckets.truncate(limit);
         Ok(document("ListAllMyBucketsResult", |xml| {
-            self.owner(xml, "Owner");
+            xml.element("Owner", |xml| self.account_fields(xml, &self.caller.account.id));
             xml.element("Buckets", |xml| {
                 buckets.iter().for_each(|bucket| self.bucket_row(xml, bucket));
             });
@@ -56,16 +67,18 @@ impl Handler<'_> {
     }
 
     pub(crate) async fn create_bucket(&self, body: Upload) -> S3Result<Answer> {
-        crate::description::check_values(&self.request)?;
-        self.check_bucket_settings()?;
         let (text, _share) = body.xml(self.backend).await?;
-        if !text.is_empty() {
-            self.check_location(&xml::parse(&text)?)?;
+        let mut configuration = xml::Element::default();
+        if !text.trim_ascii().is_empty() {
+            configuration = xml::parse(&text)?;
+            self.check_location(&configuration)?;
         }
-        let name = self.bucket()?;
-        match self.backend.create_bucket(name, &self.config.owner).await {
-            // S3 in its first region answers success to whoever owns the bucket already
-            Err(Failure::BucketExists) if self.config.region == CLASSIC_REGION => {}
+        let (name, settings) = (self.bucket()?, self.initial_settings(&configuration)?);
+        // Earlier releases store the configured name for the first account.
+        let is_legacy = account_of_owner(&self.config.owner) == self.caller.account.id;
+        let owner = if is_legacy { &self.config.owner } else { &self.caller.account.id };
+        match self.backend.create_bucket_with(name, owner, settings.clone()).await {
+            Err(Failure::BucketExists) => self.check_existing(&settings).await?,
             other => done(other)?,
         }
         let mut answer = empty(StatusCode::OK);
@@ -73,26 +86,83 @@ impl Handler<'_> {
         Ok(answer)
     }
 
-    fn check_bucket_settings(&self) -> S3Result<()> {
-        let lock = self.request.header("x-amz-bucket-object-lock-enabled")?;
-        if lock.is_some_and(|value| !value.eq_ignore_ascii_case("false")) {
-            return Err(S3Error::not_implemented("object lock"));
+    /// Authorises CreateBucket, and returns the settings that the bucket starts with.
+    fn initial_settings(&self, configuration: &xml::Element) -> S3Result<Vec<BucketSetting>> {
+        let tags = configuration.child("Tags").map(tagging::of_new_bucket).transpose()?.flatten();
+        let mut keys: BodyKeys = tags
+            .iter()
+            .flat_map(|tags| keys_of_tags(tags, "aws:requesttag/", "aws:tagkeys"))
+            .collect();
+        let location = configuration.text("LocationConstraint");
+        keys.insert("s3:locationconstraint".into(), location.into_iter().collect());
+        let require = |action| self.require_with(action, &keys);
+        require("s3:CreateBucket")?;
+
+        let mut settings = Vec::new();
+        let ownership = match self.request.header("x-amz-object-ownership")? {
+            Some(name) => {
+                require("s3:PutBucketOwnershipControls")?;
+                parse_ownership(name, Code::InvalidArgument)?
+            }
+            None if self.access_rules.acls_in_new_buckets => Ownership::NoControls,
+            None => Ownership::default(),
+        };
+        if ownership != Ownership::default() {
+            settings.push(BucketSetting::Ownership(ownership));
         }
-        match self.request.header("x-amz-object-ownership")? {
-            None | Some("BucketOwnerEnforced") => Ok(()),
-            Some(other) => Err(S3Error::not_implemented(format!("the object ownership '{other}'"))),
+        if let Some(acl) = self.acl_of_new_bucket(ownership)? {
+            require("s3:PutBucketAcl")?;
+            settings.push(BucketSetting::Acl(acl));
         }
+        if crate::object_lock::flag(&self.request, "x-amz-bucket-object-lock-enabled")? {
+            require("s3:PutBucketObjectLockConfiguration")?;
+            require("s3:PutBucketVersioning")?;
+            settings.push(BucketSetting::ObjectLock(None));
+        }
+        if let Some(tags) = tags {
+            require("s3:TagResource").or_else(|_| require("s3:PutBucketTagging"))?;
+            settings.push(BucketSetting::Tags(tags));
+        }
+        Ok(settings)
+    }
+
+    /// In its first region S3 lets an owner create a bucket again. That changes nothing here, so it
+    /// succeeds only if the bucket already has the requested settings.
+    async fn check_existing(&self, requested: &[BucketSetting]) -> S3Result<()> {
+        // The bucket may have been deleted since.
+        let gone = |failure| match failure {
+            Failure::NoSuchBucket => Failure::BucketBusy,
+            other => other,
+        };
+        let bucket = done(self.backend.bucket(self.bucket()?).await.map_err(gone))?;
+        if account_of_owner(&bucket.owner) != self.caller.account.id {
+            return Err(Code::BucketAlreadyExists.into());
+        }
+        let settings = done(self.backend.bucket_settings(&bucket).await.map_err(gone))?;
+        let sets_ownership = self.request.headers.contains_key("x-amz-object-ownership");
+        let is_met = |one: &BucketSetting| {
+            settings.get(one.kind()) == Some(one)
+                || (one.kind() == SettingKind::Ownership && !sets_ownership)
+        };
+        if self.config.region == CLASSIC_REGION && requested.iter().all(is_met) {
+            return Ok(());
+        }
+        Err(Code::BucketAlreadyOwnedByYou.into())
     }
 
     fn check_location(&self, root: &xml::Element) -> S3Result<()> {
         if root.name != "CreateBucketConfiguration" {
             return Err(Code::MalformedXML.into());
         }
-        if let Some(other) = root.children.iter().find(|child| child.name != "LocationConstraint") {
-            return Err(S3Error::not_implemented(format!("the element {}", other.name)));
+        if let Some(other) = root.children.iter().find(|child| {
+            !matches!(&*child.name, "LocationConstraint" | "Tags") && !child.is_empty()
+        }) {
+            return Err(S3Error::not_implemented(format!("CreateBucket with <{}>", other.name)));
         }
         match root.text("LocationConstraint") {
-            Some(region) if !region.is_empty() && region != self.config.region => {
+            Some(region)
+                if self.strict_region && !region.is_empty() && region != self.config.region =>
+            {
                 let message =
                     format!("the buckets of this service are in '{}'", self.config.region);
                 Err(S3Error::new(Code::InvalidLocationConstraint, message)
@@ -119,52 +189,5 @@ impl Handler<'_> {
         let region = self.config.region.as_str();
         let shown = if region == CLASSIC_REGION { "" } else { region };
         Ok(document("LocationConstraint", |xml| xml.escaped(shown)))
-    }
-
-    pub(crate) async fn bucket_acl(&self) -> S3Result<Answer> {
-        done(self.backend.bucket(self.bucket()?).await)?;
-        Ok(self.acl())
-    }
-
-    pub(crate) async fn object_acl(&self) -> S3Result<Answer> {
-        self.found_version().await?;
-        Ok(self.acl())
-    }
-
-    pub(crate) async fn object_tagging(&self) -> S3Result<Answer> {
-        let version = self.found_version().await?;
-        let mut answer = document("Tagging", |xml| xml.element("TagSet", |_| {}));
-        set_version(&mut answer, version);
-        Ok(answer)
-    }
-
-    /// Which version a request speaks of: it is there, and an object.
-    async fn found_version(&self) -> S3Result<Option<VersionName>> {
-        let version = self.version()?;
-        let found = self.backend.get(&self.place()?, version, Span::Nothing).await;
-        found.map(|found| found.version).map_err(|failure| not_read(&failure, version))
-    }
-
-    /// The owner alone, with full control.
-    fn acl(&self) -> Answer {
-        document("AccessControlPolicy", |xml| {
-            self.owner(xml, "Owner");
-            xml.element("AccessControlList", |xml| {
-                xml.element("Grant", |xml| {
-                    xml.grantee(|xml| self.owner_fields(xml));
-                    xml.text("Permission", "FULL_CONTROL");
-                });
-            });
-        })
-    }
-
-    /// The owner as an element of this name.
-    pub(crate) fn owner(&self, xml: &mut Xml, name: &str) {
-        xml.element(name, |xml| self.owner_fields(xml));
-    }
-
-    fn owner_fields(&self, xml: &mut Xml) {
-        xml.text("ID", &self.config.owner);
-        xml.text("DisplayName", &self.config.owner);
     }
 }

@@ -2,19 +2,27 @@
 
 use crate::error::{Code, S3Error, S3Result};
 use ashlar_types::{Checksum, ChecksumAlgorithm, ChecksumType};
+use aws_lc_rs::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
-use sha2::Digest as _;
+use md5::{Digest as _, Md5};
+use xxhash_rust::xxh3::Xxh3Default;
+use xxhash_rust::xxh64::Xxh64;
 
 /// All algorithms, each with its name in headers and in elements.
-pub(crate) const ALL: [(ChecksumAlgorithm, &str, &str, &str); 5] = [
+pub(crate) const ALL: [(ChecksumAlgorithm, &str, &str, &str); 10] = [
     (ChecksumAlgorithm::Crc32, "CRC32", "x-amz-checksum-crc32", "ChecksumCRC32"),
     (ChecksumAlgorithm::Crc32c, "CRC32C", "x-amz-checksum-crc32c", "ChecksumCRC32C"),
     (ChecksumAlgorithm::Crc64Nvme, "CRC64NVME", "x-amz-checksum-crc64nvme", "ChecksumCRC64NVME"),
     (ChecksumAlgorithm::Sha1, "SHA1", "x-amz-checksum-sha1", "ChecksumSHA1"),
     (ChecksumAlgorithm::Sha256, "SHA256", "x-amz-checksum-sha256", "ChecksumSHA256"),
+    (ChecksumAlgorithm::Sha512, "SHA512", "x-amz-checksum-sha512", "ChecksumSHA512"),
+    (ChecksumAlgorithm::Md5, "MD5", "x-amz-checksum-md5", "ChecksumMD5"),
+    (ChecksumAlgorithm::XxHash64, "XXHASH64", "x-amz-checksum-xxhash64", "ChecksumXXHASH64"),
+    (ChecksumAlgorithm::XxHash3, "XXHASH3", "x-amz-checksum-xxhash3", "ChecksumXXHASH3"),
+    (ChecksumAlgorithm::XxHash128, "XXHASH128", "x-amz-checksum-xxhash128", "ChecksumXXHASH128"),
 ];
 
 fn row(
@@ -55,9 +63,13 @@ pub(crate) fn of_header(header: &str) -> Option<ChecksumAlgorithm> {
 pub(crate) fn length(algorithm: ChecksumAlgorithm) -> usize {
     match algorithm {
         ChecksumAlgorithm::Crc32 | ChecksumAlgorithm::Crc32c => 4,
-        ChecksumAlgorithm::Crc64Nvme => 8,
+        ChecksumAlgorithm::Crc64Nvme | ChecksumAlgorithm::XxHash64 | ChecksumAlgorithm::XxHash3 => {
+            8
+        }
+        ChecksumAlgorithm::Md5 | ChecksumAlgorithm::XxHash128 => 16,
         ChecksumAlgorithm::Sha1 => 20,
         ChecksumAlgorithm::Sha256 => 32,
+        ChecksumAlgorithm::Sha512 => 64,
     }
 }
 
@@ -92,64 +104,79 @@ pub(crate) fn encode(checksum: &Checksum, parts: usize) -> String {
 
 /// The bytes of a value that a client gave.
 pub(crate) fn decode(algorithm: ChecksumAlgorithm, text: &str) -> S3Result<Bytes> {
-    let bad = || {
-        let header = header(algorithm);
-        S3Error::new(Code::InvalidRequest, format!("the value of {header} is not valid"))
-    };
-    let bytes = STANDARD.decode(text).map_err(|_| bad())?;
-    if bytes.len() == length(algorithm) { Ok(bytes.into()) } else { Err(bad()) }
+    let (header, length) = (header(algorithm), length(algorithm));
+    let bad = |code| S3Error::new(code, format!("{header} must be {length} bytes in base64"));
+    let bytes = STANDARD.decode(text).map_err(|_| bad(Code::BadDigest))?;
+    if bytes.len() == length { Ok(bytes.into()) } else { Err(bad(Code::InvalidRequest)) }
 }
 
 /// Computes a checksum while the bytes pass.
-pub(crate) enum Hasher {
-    Crc(ChecksumAlgorithm, Box<crc_fast::Digest>),
-    Sha1(Box<sha1::Sha1>),
-    Sha256(Box<sha2::Sha256>),
+pub(crate) struct Hasher {
+    algorithm: ChecksumAlgorithm,
+    state: State,
 }
 
-fn crc(algorithm: ChecksumAlgorithm) -> Option<CrcAlgorithm> {
+enum State {
+    Crc(Box<crc_fast::Digest>),
+    Sha(Box<digest::Context>),
+    Md5(Box<Md5>),
+    XxHash64(Box<Xxh64>),
+    XxHash3(Box<Xxh3Default>),
+    XxHash128(Box<Xxh3Default>),
+}
+
+/// `None` for hash functions, whose part checksums cannot be combined into a full-object checksum.
+pub(crate) fn crc(algorithm: ChecksumAlgorithm) -> Option<CrcAlgorithm> {
     match algorithm {
         ChecksumAlgorithm::Crc32 => Some(CrcAlgorithm::Crc32IsoHdlc),
         ChecksumAlgorithm::Crc32c => Some(CrcAlgorithm::Crc32Iscsi),
         ChecksumAlgorithm::Crc64Nvme => Some(CrcAlgorithm::Crc64Nvme),
-        ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => None,
+        _ => None,
     }
 }
 
 impl Hasher {
     pub(crate) fn new(algorithm: ChecksumAlgorithm) -> Self {
-        match (crc(algorithm), algorithm) {
-            (Some(crc), _) => Self::Crc(algorithm, Box::new(crc_fast::Digest::new(crc))),
-            (None, ChecksumAlgorithm::Sha1) => Self::Sha1(Box::default()),
-            (None, _) => Self::Sha256(Box::default()),
-        }
+        let crc = |crc| State::Crc(Box::new(crc_fast::Digest::new(crc)));
+        let sha = |sha| State::Sha(Box::new(digest::Context::new(sha)));
+        let state = match algorithm {
+            ChecksumAlgorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc),
+            ChecksumAlgorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
+            ChecksumAlgorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
+            ChecksumAlgorithm::Sha1 => sha(&SHA1_FOR_LEGACY_USE_ONLY),
+            ChecksumAlgorithm::Sha256 => sha(&SHA256),
+            ChecksumAlgorithm::Sha512 => sha(&SHA512),
+            ChecksumAlgorithm::Md5 => State::Md5(Box::default()),
+            ChecksumAlgorithm::XxHash64 => State::XxHash64(Box::default()),
+            ChecksumAlgorithm::XxHash3 => State::XxHash3(Box::default()),
+            ChecksumAlgorithm::XxHash128 => State::XxHash128(Box::default()),
+        };
+        Self { algorithm, state }
     }
 
     pub(crate) fn algorithm(&self) -> ChecksumAlgorithm {
-        match self {
-            Self::Crc(algorithm, _) => *algorithm,
-            Self::Sha1(_) => ChecksumAlgorithm::Sha1,
-            Self::Sha256(_) => ChecksumAlgorithm::Sha256,
-        }
+        self.algorithm
     }
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Crc(_, digest) => digest.update(bytes),
-            Self::Sha1(digest) => digest.update(bytes),
-            Self::Sha256(digest) => digest.update(bytes),
+        match &mut self.state {
+            State::Crc(digest) => crc_fast::Digest::update(digest, bytes),
+            State::Sha(hash) => hash.update(bytes),
+            State::Md5(hash) => hash.update(bytes),
+            State::XxHash64(hash) => hash.update(bytes),
+            State::XxHash3(hash) | State::XxHash128(hash) => hash.update(bytes),
         }
     }
 
     pub(crate) fn finish(self) -> Checksum {
-        let (algorithm, value) = match self {
-            Self::Crc(algorithm, digest) => (algorithm, crc_bytes(algorithm, digest.finalize())),
-            Self::Sha1(digest) => {
-                (ChecksumAlgorithm::Sha1, Bytes::copy_from_slice(&digest.finalize()))
-            }
-            Self::Sha256(digest) => {
-                (ChecksumAlgorithm::Sha256, Bytes::copy_from_slice(&digest.finalize()))
-            }
+        let Self { algorithm, state } = self;
+        let value = match state {
+            State::Crc(digest) => crc_bytes(algorithm, crc_fast::Digest::finalize(&digest)),
+            State::Sha(hash) => Bytes::copy_from_slice(hash.finish().as_ref()),
+            State::Md5(hash) => Bytes::copy_from_slice(&hash.finalize()),
+            State::XxHash64(hash) => Bytes::copy_from_slice(&hash.digest().to_be_bytes()),
+            State::XxHash3(hash) => Bytes::copy_from_slice(&hash.digest().to_be_bytes()),
+            State::XxHash128(hash) => Bytes::copy_from_slice(&hash.digest128().to_be_bytes()),
         };
         Checksum { algorithm, kind: ChecksumType::FullObject, value }
     }

@@ -9,9 +9,9 @@
 //! chunk of size 0 is refused.
 
 use crate::error::{Code, S3Error, S3Result};
+use crate::sha256::Sha256;
 use crate::signature::ChunkSigner;
 use bytes::{Buf as _, Bytes};
-use sha2::{Digest as _, Sha256};
 
 /// Longer than any line of framing: a size, a signature.
 const LINE_BYTES_MAX: usize = 1024;
@@ -42,7 +42,10 @@ fn bad_framing() -> S3Error {
 }
 
 fn bad_signature() -> S3Error {
-    S3Error::new(Code::SignatureDoesNotMatch, "the signature of a chunk does not match")
+    S3Error::new(
+        Code::SignatureDoesNotMatch,
+        "the signature of a chunk or trailer does not match the data received",
+    )
 }
 
 impl Decoder {
@@ -52,7 +55,7 @@ impl Decoder {
             state: State::Head,
             line: Vec::new(),
             signer,
-            chunk_hash: Sha256::new(),
+            chunk_hash: Sha256::default(),
             chunk_signature: String::new(),
             trailers: Vec::new(),
             trailer_bytes: 0,
@@ -92,7 +95,7 @@ impl Decoder {
 
     fn verify_chunk(&mut self) -> S3Result<()> {
         let Some(signer) = &mut self.signer else { return Ok(()) };
-        let sha256 = self.chunk_hash.finalize_reset();
+        let sha256 = std::mem::take(&mut self.chunk_hash).finalize();
         if signer.chunk(&sha256, &self.chunk_signature) { Ok(()) } else { Err(bad_signature()) }
     }
 
@@ -138,7 +141,8 @@ impl Decoder {
     }
 
     fn add_trailer(&mut self, line: &str) -> S3Result<()> {
-        self.trailer_bytes += line.len();
+        // Line ends count too, so that empty lines cannot continue without limit.
+        self.trailer_bytes += line.len() + 1;
         if self.trailer_bytes > TRAILER_BYTES_MAX {
             return Err(bad_framing());
         }
@@ -235,5 +239,7 @@ mod tests {
             assert!(decode(bad.as_bytes(), 3).is_err(), "{bad:?}");
         }
         assert!(decode(&[b'1'; 5000], 100).is_err());
+        let endless = format!("0{}", "\r\n".repeat(2 * TRAILER_BYTES_MAX));
+        assert!(decode(endless.as_bytes(), 100).is_err());
     }
 }

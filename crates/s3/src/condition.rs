@@ -3,26 +3,30 @@
 
 use crate::error::{Code, S3Error, S3Result};
 use crate::request::Request;
-use crate::time::{http_date, parse_http_date};
+use crate::time::parse_http_date;
 use ashlar_types::{Etag, ObjectRecord, WriteCondition};
 
 /// The four headers of a read's condition.
-struct Headers<'a> {
-    matches: Option<&'a str>,
-    none_match: Option<&'a str>,
+struct Headers {
+    matches: Option<String>,
+    none_match: Option<String>,
     modified_since: Option<i64>,
     unmodified_since: Option<i64>,
 }
 
-impl<'a> Headers<'a> {
-    fn of(request: &'a Request, prefix: &str) -> S3Result<Self> {
-        let header = |name: &str| request.header(&format!("{prefix}{name}"));
-        let date = |name: &str| header(name).map(|text| text.and_then(parse_http_date));
+impl Headers {
+    fn of(request: &Request, prefix: &str) -> S3Result<Self> {
+        let header = |name: &str| {
+            request
+                .list(&format!("{prefix}{name}"))
+                .map(|list| Some(list).filter(|list| !list.is_empty()))
+        };
+        let date = |name: &str| date(request, &format!("{prefix}{name}"));
         Ok(Self {
             matches: header("if-match")?,
             none_match: header("if-none-match")?,
-            modified_since: date("if-modified-since")?,
-            unmodified_since: date("if-unmodified-since")?,
+            modified_since: date("if-modified-since"),
+            unmodified_since: date("if-unmodified-since"),
         })
     }
 
@@ -30,16 +34,17 @@ impl<'a> Headers<'a> {
     fn judge(&self, record: &ObjectRecord) -> Verdict {
         let etag = record.etag.to_string();
         let modified = i64::try_from(record.modified_ms / 1000).unwrap_or(i64::MAX);
-        let held = match (self.matches, self.unmodified_since) {
-            (Some(list), _) => names(list, &etag),
+        let held = match (&self.matches, self.unmodified_since) {
+            (Some(list), _) => tags(list).any(|tag| tag == "*" || unquoted(tag) == etag),
             (None, Some(date)) => modified <= date,
             (None, None) => true,
         };
         if !held {
             return Verdict::Failed;
         }
-        let is_new = match (self.none_match, self.modified_since) {
-            (Some(list), _) => !names(list, &etag),
+        let is_new = match (&self.none_match, self.modified_since) {
+            (Some(list), _) => !tags(list)
+                .any(|tag| tag == "*" || unquoted(tag.strip_prefix("W/").unwrap_or(tag)) == etag),
             (None, Some(date)) => modified > date,
             (None, None) => true,
         };
@@ -53,15 +58,24 @@ enum Verdict {
     NotModified,
 }
 
-/// Whether a list of ETags, with or without quotes, names this one.
-fn names(list: &str, etag: &str) -> bool {
-    list.split(',').map(bare).any(|name| name == "*" || name == etag)
+/// The members of an entity-tag list. A comma between quotes belongs to its tag.
+fn tags(list: &str) -> impl Iterator<Item = &str> {
+    let mut quoted = false;
+    let is_separator = move |letter| {
+        quoted ^= letter == '"';
+        letter == ',' && !quoted
+    };
+    list.split(is_separator).map(str::trim).filter(|tag| !tag.is_empty())
 }
 
-fn bare(tag: &str) -> &str {
-    let tag = tag.trim();
-    let tag = tag.strip_prefix("W/").unwrap_or(tag);
+/// S3 accepts tags without quotes. A weak tag keeps its `W/`, so it fails a strong comparison.
+fn unquoted(tag: &str) -> &str {
     tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).unwrap_or(tag)
+}
+
+/// A date header in seconds since 1970. An invalid or repeated one is ignored (RFC 9110, 13.1.3).
+pub(crate) fn date(request: &Request, name: &str) -> Option<i64> {
+    parse_http_date(request.header(name).ok()??)
 }
 
 /// Whether a request has conditions of a read at all.
@@ -76,9 +90,7 @@ pub(crate) fn check_read(request: &Request, record: &ObjectRecord) -> S3Result<(
     match Headers::of(request, "")?.judge(record) {
         Verdict::Holds => Ok(()),
         Verdict::Failed => Err(Code::PreconditionFailed.into()),
-        Verdict::NotModified => Err(S3Error::from(Code::NotModified)
-            .header("etag", format!("\"{}\"", record.etag))
-            .header("last-modified", http_date(record.modified_ms))),
+        Verdict::NotModified => Err(Code::NotModified.into()),
     }
 }
 
@@ -94,22 +106,35 @@ pub(crate) fn check_copy_source(request: &Request, record: &ObjectRecord) -> S3R
 pub(crate) fn range_holds(request: &Request, record: &ObjectRecord) -> S3Result<bool> {
     let Some(text) = request.header("if-range")? else { return Ok(true) };
     let modified = i64::try_from(record.modified_ms / 1000).unwrap_or(i64::MAX);
-    Ok(names(text, &record.etag.to_string()) || parse_http_date(text) == Some(modified))
+    Ok(unquoted(text) == record.etag.to_string() || parse_http_date(text) == Some(modified))
 }
 
 /// The condition of a write.
 pub(crate) fn of_write(request: &Request) -> S3Result<WriteCondition> {
-    match (request.header("if-match")?, request.header("if-none-match")?) {
-        (None, None) => Ok(WriteCondition::Always),
-        (None, Some("*")) => Ok(WriteCondition::Absent),
-        (None, Some(_)) => {
-            Err(S3Error::not_implemented("If-None-Match with anything but '*' on a write"))
-        }
-        (Some(list), None) => Ok(matches(list)),
-        (Some(_), Some(_)) => {
-            Err(S3Error::not_implemented("If-Match together with If-None-Match on a write"))
+    // An empty If-Match matches nothing. Ignoring it would make a compare-and-set unconditional.
+    let if_match =
+        request.headers.contains_key("if-match").then(|| request.list("if-match")).transpose()?;
+    let if_none_match = request.list("if-none-match")?;
+    let mut excluded = tags(&if_none_match).peekable();
+    match (if_match, excluded.peek().is_some()) {
+        (None, false) => Ok(WriteCondition::Always),
+        (Some(list), false) => Ok(matches(&list)),
+        (None, true) if excluded.any(|tag| tag == "*") => Ok(WriteCondition::Absent),
+        (None, true) => Err(S3Error::not_implemented("a write with If-None-Match other than '*'")),
+        (Some(_), true) => {
+            Err(S3Error::not_implemented("a write with both If-Match and If-None-Match"))
         }
     }
+}
+
+/// The ETags in `If-None-Match`, if that is the only condition and is not `*`.
+pub(crate) fn excluded_etags(request: &Request) -> S3Result<Option<Vec<Etag>>> {
+    let list = request.list("if-none-match")?;
+    let applies = tags(&list).next().is_some()
+        && tags(&list).all(|tag| tag != "*")
+        && !request.headers.contains_key("if-match");
+    let parse = |tag: &str| tag.strip_prefix("W/").unwrap_or(tag).parse().ok();
+    Ok(applies.then(|| tags(&list).filter_map(parse).collect()))
 }
 
 /// The same, for a write that may only take the place of this content; `None`: it is not met there anyway.
@@ -124,9 +149,9 @@ pub(crate) fn narrow(condition: &WriteCondition, etag: Etag) -> Option<WriteCond
 
 /// What `If-Match` asks for.
 pub(crate) fn matches(list: &str) -> WriteCondition {
-    if list.split(',').any(|tag| bare(tag) == "*") {
+    if tags(list).any(|tag| tag == "*") {
         return WriteCondition::Present;
     }
-    let etags: Vec<Etag> = list.split(',').filter_map(|tag| bare(tag).parse().ok()).collect();
+    let etags: Vec<Etag> = tags(list).filter_map(|tag| unquoted(tag).parse().ok()).collect();
     if etags.is_empty() { WriteCondition::MatchesNothing } else { WriteCondition::Matches(etags) }
 }

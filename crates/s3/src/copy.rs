@@ -6,16 +6,20 @@ use crate::body::{OBJECT_BYTES_MAX, Upload};
 use crate::checksum;
 use crate::condition;
 use crate::description;
+use crate::encryption::{self, reveal};
 use crate::error::{Code, S3Error, S3Result};
 use crate::handler::Handler;
 use crate::objects::{parse_range, part_number};
-use crate::request::{Query, parse_bucket, parse_key};
-use crate::response::{Answer, document, done, refusal, set};
+use crate::request::{Query, Request, parse_bucket, parse_key};
+use crate::response::{Answer, document, done, refusal};
+use crate::stored;
 use crate::time::iso;
-use crate::versions::{not_copied, parse_version, set_version};
+use crate::versions::{not_copied, parse_version, set_source_version, set_written_version};
 use crate::xml::Xml;
+use ashlar_types::encryption::Scheme;
 use ashlar_types::{
-    Checksum, ChecksumAlgorithm, Description, Etag, ObjectRecord, Span, VersionName,
+    AttributeChange, AttributeKind, Attributes, Checksum, ChecksumAlgorithm, ChecksumType,
+    Description, Etag, ObjectRecord, Span, VersionName,
 };
 use percent_encoding::percent_decode_str;
 
@@ -23,68 +27,103 @@ use percent_encoding::percent_decode_str;
 const TRIES_MAX: usize = 4;
 
 /// Where a copy comes from: a version of a key, or its newest one.
-struct Source {
-    place: Place,
-    version: Option<VersionName>,
+pub(crate) struct Source {
+    pub(crate) place: Place,
+    pub(crate) version: Option<VersionName>,
 }
 
-impl Handler<'_> {
-    fn source(&self) -> S3Result<Source> {
+impl Source {
+    pub(crate) fn of(request: &Request) -> S3Result<Self> {
         let bad =
             |what: &str| S3Error::new(Code::InvalidArgument, format!("x-amz-copy-source {what}"));
-        let text = self.request.header("x-amz-copy-source")?.ok_or_else(|| bad("is missing"))?;
+        let text = request.header("x-amz-copy-source")?.ok_or_else(|| bad("is missing"))?;
         let (path, query) = text.split_once('?').unwrap_or((text, ""));
         let path = percent_decode_str(path).decode_utf8().map_err(|_| bad("is not UTF-8"))?;
         let path = path.strip_prefix('/').unwrap_or(&path);
-        let (bucket, key) = path.split_once('/').ok_or_else(|| bad("is not bucket/key"))?;
+        if path.starts_with("arn:") {
+            return Err(S3Error::not_implemented("copying from an access point"));
+        }
+        let (bucket, key) = path
+            .split_once('/')
+            .filter(|(_, key)| !key.is_empty())
+            .ok_or_else(|| bad("must have the form bucket/key"))?;
         let version = match Query::parse(query)?.0.as_slice() {
             [] => None,
             [(name, id)] if name == "versionId" => Some(parse_version(id)?),
-            _ => return Err(S3Error::not_implemented(format!("'{query}' of a copy source"))),
+            _ => return Err(bad("accepts only ?versionId; URL-encode the key")),
         };
         let place = Place { bucket: parse_bucket(bucket)?, key: parse_key(key)? };
-        Ok(Source { place, version })
+        Ok(Self { place, version })
     }
+}
 
-    async fn read_source(&self, source: &Source, span: Span) -> S3Result<Found> {
-        let found = self.backend.get_to_copy(&source.place, source.version, span).await;
-        let found = found.map_err(|failure| not_copied(&failure, source.version))?;
+impl Handler<'_> {
+    async fn read_source(&self, source: &Source, span: Span) -> S3Result<(Found, Attributes)> {
+        let found = self.backend.get_to_copy_with(&source.place, source.version, span).await;
+        let found = self.served(&source.place, source.version, found).await;
+        let (found, attributes) = found.map_err(|failure| not_copied(&failure, source.version))?;
         condition::check_copy_source(&self.request, &found.record)?;
-        Ok(found)
+        let mut found = self.decrypt_source(found, &attributes).await?;
+        found.content = self.confirmed_content(found.content);
+        Ok((found, attributes))
     }
 
     pub(crate) async fn copy_object(&self) -> S3Result<Answer> {
-        let (source, target) = (self.source()?, self.place()?);
-        let described = description::read(&self.request)?;
-        let replaces = self.replaces_description()?;
-        self.check_tagging_directive()?;
+        let (source, target) = (Source::of(&self.request)?, self.place()?);
+        let has = |name| self.request.headers.contains_key(name);
+        if has("x-amz-copy-source-range") {
+            let message = "CopyObject cannot copy a range; use UploadPartCopy";
+            return Err(S3Error::new(Code::InvalidArgument, message));
+        }
+        let replacement =
+            self.replaces_description()?.then(|| description::read(&self.request)).transpose()?;
         let asked = self.request.header("x-amz-checksum-algorithm")?;
         let asked = asked.map(checksum::parse_name).transpose()?;
+        let changes = replacement.is_some()
+            || asked.is_some()
+            || has(description::REDIRECT)
+            || has("x-amz-storage-class");
         for _ in 0..TRIES_MAX {
-            let found = self.read_source(&source, Span::All).await?;
+            let (found, of_source) = self.read_source(&source, Span::All).await?;
+            self.require_copied_tags(&of_source)?;
+            let mut attributes =
+                self.owned(stored::attributes_of_copy(&self.request, &of_source)?)?;
+            let keys = self.new_keys(&mut attributes).await?;
+            let is_encrypted = keys.is_some() || of_source.encryption().is_some();
             let (from, keeps_versions) = (found.version, found.version.is_some());
             let onto_itself = source.place == target;
             // a version that is named becomes the newest again: that is a change
             let restores = keeps_versions && source.version.is_some();
-            if onto_itself && !replaces && !restores {
+            if onto_itself && !changes && !is_encrypted && !restores {
                 return Err(useless_copy());
             }
-            let keeps_bytes = asked.is_none_or(|algorithm| has_checksum(&found.record, algorithm));
+            let described = match &replacement {
+                Some(replacement) => replacement.clone(),
+                None => description::copied(&self.request, &found.record.description)?,
+            };
+            let keeps_bytes = asked.is_none_or(|algorithm| has_checksum(&found.record, algorithm))
+                && (!is_encrypted || self.keeps_data_key(&of_source, &attributes));
             let written = if onto_itself && keeps_bytes && !keeps_versions {
-                self.redescribe(&target, &found.record, &described).await
+                if let Some(key) = of_source.get(AttributeKind::Encryption) {
+                    attributes.change(AttributeChange::Put(key.clone()));
+                }
+                // Unchanged attributes are not sent, so a concurrent change to them survives.
+                let changed = (attributes != of_source).then_some(attributes);
+                self.redescribe(&target, &found.record, &described, changed).await
             } else {
-                let described = if replaces { &described } else { &found.record.description };
-                let described = described.clone();
                 // what was written there meanwhile is newer than what was read, and stays
                 let replaced = (onto_itself && !restores).then_some(found.record.etag);
-                self.copy_bytes(target.clone(), found, described, asked, replaced).await
+                let mut body = body_of(found, asked)?;
+                self.encrypt(&mut body, keys.as_ref(), None);
+                self.copy_bytes(target.clone(), body, described, attributes, from, replaced).await
             };
             match written {
                 Err(Failure::Changed) => {}
                 other => {
-                    let written = done(other)?;
+                    let mut written = done(other)?;
+                    reveal(keys.as_ref(), &mut written.checksums);
                     let mut answer = copied("CopyObjectResult", &written, from);
-                    set_version(&mut answer, written.version);
+                    set_written_version(&mut answer, written.version);
                     return Ok(answer);
                 }
             }
@@ -92,13 +131,23 @@ impl Handler<'_> {
         Err(refusal(&Failure::Changed))
     }
 
+    /// Whether an SSE-S3 object stays one by the bucket's default. An explicit header asks for a new key.
+    fn keeps_data_key(&self, source: &Attributes, copy: &Attributes) -> bool {
+        let is_managed = |object: &Attributes| {
+            object.encryption().is_some_and(|encryption| encryption.scheme == Scheme::Managed)
+        };
+        is_managed(source) && is_managed(copy) && !encryption::is_requested(&self.request)
+    }
+
     async fn redescribe(
         &self,
         place: &Place,
         record: &ObjectRecord,
         description: &Description,
+        attributes: Option<Attributes>,
     ) -> Result<crate::Written, Failure> {
-        let condition = condition::of_write(&self.request)?;
+        let precondition = self.precondition(place).await?;
+        let condition = precondition.condition.clone();
         let redescribe = Redescribe {
             place: place.clone(),
             condition,
@@ -107,34 +156,27 @@ impl Handler<'_> {
             checksums: record.checksums.clone(),
             token: self.token(),
         };
-        self.backend.redescribe(redescribe).await
+        precondition.outcome(self.backend.redescribe_with(redescribe, attributes).await)
     }
 
     async fn copy_bytes(
         &self,
         place: Place,
-        source: Found,
+        body: Upload,
         description: Description,
-        asked: Option<ChecksumAlgorithm>,
+        attributes: Attributes,
+        from: Option<VersionName>,
         replaced: Option<Etag>,
     ) -> Result<crate::Written, Failure> {
-        if source.record.size > OBJECT_BYTES_MAX {
-            let message = "the source is larger than the 5 GiB of one copy: copy it in parts";
-            return Err(S3Error::new(Code::InvalidRequest, message).into());
-        }
-        let mut body = Upload::copied(source.content, source.record.size).held();
-        let kept = source.record.checksums.first().map(|sum| sum.algorithm);
-        if let Some(algorithm) = asked.or(kept) {
-            body.compute(algorithm);
-        }
-        let condition = condition::of_write(&self.request)?;
+        let precondition = self.precondition(&place).await?;
+        let condition = precondition.condition.clone();
         let narrowed = replaced.and_then(|etag| condition::narrow(&condition, etag));
         let is_narrowed = narrowed.is_some();
         let condition = narrowed.unwrap_or(condition);
         let put = PutObject { place, condition, description, token: self.token() };
-        match self.backend.put(put, body).await {
+        match self.keeping_alive(from, self.backend.put_with(put, attributes, body)).await {
             Err(Failure::ConditionFailed) if is_narrowed => Err(Failure::Changed),
-            written => written,
+            written => precondition.outcome(written),
         }
     }
 
@@ -143,39 +185,28 @@ impl Handler<'_> {
             None | Some("COPY") => Ok(false),
             Some("REPLACE") => Ok(true),
             Some(_) => {
-                let message = "x-amz-metadata-directive is COPY or REPLACE";
-                Err(S3Error::new(Code::InvalidArgument, message))
-            }
-        }
-    }
-
-    /// There are no tags, so copying and replacing them (by none) come to the same.
-    fn check_tagging_directive(&self) -> S3Result<()> {
-        match self.request.header("x-amz-tagging-directive")? {
-            None | Some("COPY" | "REPLACE") => Ok(()),
-            Some(_) => {
-                let message = "x-amz-tagging-directive is COPY or REPLACE";
+                let message = "x-amz-metadata-directive must be COPY or REPLACE";
                 Err(S3Error::new(Code::InvalidArgument, message))
             }
         }
     }
 
     pub(crate) async fn upload_part_copy(&self) -> S3Result<Answer> {
-        let (source, target) = (self.source()?, self.place()?);
+        let (source, target) = (Source::of(&self.request)?, self.place()?);
         let upload = self.upload_id()?;
         let number = part_number(self.request.number("partNumber")?.unwrap_or_default())?;
-        let open = done(self.backend.parts(&target, upload, 0, 1).await)?;
+        let (open, keys) = self.open_upload().await?;
         let span = match self.request.header("x-amz-copy-source-range")? {
             None => Span::All,
             Some(text) => match parse_range(text) {
                 Some(span @ Span::Between { .. }) => span,
                 _ => {
-                    let message = "x-amz-copy-source-range is bytes=first-last";
+                    let message = "x-amz-copy-source-range must have the form bytes=first-last";
                     return Err(S3Error::new(Code::InvalidArgument, message));
                 }
             },
         };
-        let found = self.read_source(&source, span).await?;
+        let (found, _) = self.read_source(&source, span).await?;
         let from = found.version;
         check_span(span, found.record.size)?;
         crate::objects::check_size(found.to - found.from)?;
@@ -183,16 +214,32 @@ impl Handler<'_> {
         if let Some((algorithm, _)) = open.record.checksum {
             body.compute(algorithm);
         }
-        let written = done(self.backend.put_part(&target, upload, number, body).await)?;
+        self.encrypt(&mut body, keys.as_ref(), Some((upload, number)));
+        let write = self.backend.put_part(&target, upload, number, body);
+        let mut written = done(self.keeping_alive(from, write).await)?;
+        reveal(keys.as_ref(), &mut written.checksums);
         Ok(copied("CopyPartResult", &written, from))
     }
+}
+
+fn body_of(source: Found, asked: Option<ChecksumAlgorithm>) -> S3Result<Upload> {
+    if source.record.size > OBJECT_BYTES_MAX {
+        let message = "the source exceeds the 5 GiB limit of CopyObject; use UploadPartCopy";
+        return Err(S3Error::new(Code::InvalidRequest, message));
+    }
+    let mut body = Upload::copied(source.content, source.record.size).held();
+    let kept = source.record.checksums.first().map(|sum| sum.algorithm);
+    if let Some(algorithm) = asked.or(kept) {
+        body.compute(algorithm);
+    }
+    Ok(body)
 }
 
 /// Unlike a GET's, the range of a copied part must lie in the source.
 fn check_span(span: Span, size: u64) -> S3Result<()> {
     match span {
         Span::Between { last, .. } if last >= size => {
-            let message = format!("the range does not lie in the source, which has {size} bytes");
+            let message = format!("the range extends beyond the source, which has {size} bytes");
             Err(S3Error::new(Code::InvalidArgument, message))
         }
         _ => Ok(()),
@@ -200,7 +247,11 @@ fn check_span(span: Span, size: u64) -> S3Result<()> {
 }
 
 fn has_checksum(record: &ObjectRecord, algorithm: ChecksumAlgorithm) -> bool {
-    record.checksums.iter().any(|sum| sum.algorithm == algorithm)
+    // A copy has a full-object checksum, even if its source has a composite one.
+    record
+        .checksums
+        .iter()
+        .any(|sum| sum.algorithm == algorithm && sum.kind == ChecksumType::FullObject)
 }
 
 fn useless_copy() -> S3Error {
@@ -216,9 +267,7 @@ fn copied(root: &str, written: &crate::Written, from: Option<VersionName>) -> An
         xml.text("ETag", format!("\"{}\"", written.etag));
         checksum_elements(xml, &written.checksums, 0);
     });
-    if let Some(version) = from {
-        set(&mut answer, "x-amz-copy-source-version-id", version.to_string());
-    }
+    set_source_version(&mut answer, from);
     answer
 }
 

@@ -14,55 +14,46 @@ const HEADERS: [(ContentHeader, &str); 7] = [
     (ContentHeader::Disposition, "content-disposition"),
     (ContentHeader::CacheControl, "cache-control"),
     (ContentHeader::Expires, "expires"),
-    (ContentHeader::WebsiteRedirect, "x-amz-website-redirect-location"),
+    (ContentHeader::WebsiteRedirect, REDIRECT),
 ];
+pub(crate) const REDIRECT: &str = "x-amz-website-redirect-location";
 const META: &str = "x-amz-meta-";
 
 /// Reads it.
 pub(crate) fn read(request: &Request) -> S3Result<Description> {
     let mut description = Description::default();
     for (header, name) in HEADERS {
-        let text = if header == ContentHeader::Encoding {
-            without_framing(&joined(request, name)?)
-        } else {
-            request.header(name)?.unwrap_or_default().to_owned()
+        let text = match header {
+            ContentHeader::Encoding => without_framing(&request.list(name)?),
+            ContentHeader::Language | ContentHeader::CacheControl => request.list(name)?,
+            _ => request.header(name)?.unwrap_or_default().to_owned(),
         };
         if !text.is_empty() {
             description.headers.push((header, text));
         }
     }
     description.metadata = metadata(request)?;
-    check_values(request)?;
     Ok(description)
-}
-
-/// All lines of a header are one list (RFC 9110, 5.3): the SDKs for Java and Go say in a line of its own how the body travels.
-fn joined(request: &Request, name: &str) -> S3Result<String> {
-    let values = request.headers.get_all(name).iter().map(|value| {
-        std::str::from_utf8(value.as_bytes()).map(str::trim).map_err(|_| {
-            S3Error::new(Code::InvalidArgument, format!("the value of {name} is not UTF-8"))
-        })
-    });
-    Ok(values.collect::<S3Result<Vec<_>>>()?.join(","))
 }
 
 /// `aws-chunked` is how the body travelled, not what the object is.
 fn without_framing(encoding: &str) -> String {
-    let kept = encoding.split(',').map(str::trim).filter(|part| *part != "aws-chunked");
-    kept.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
+    let is_kept = |coding: &str| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked");
+    let kept: Vec<_> = encoding.split(',').filter(|coding| is_kept(coding.trim())).collect();
+    kept.join(",").trim().to_owned()
 }
 
 fn metadata(request: &Request) -> S3Result<Vec<(String, String)>> {
     let mut metadata: Vec<(String, String)> = Vec::new();
     for name in request.headers.keys() {
         let Some(short) = name.as_str().strip_prefix(META) else { continue };
-        metadata.push((short.to_owned(), joined(request, name.as_str())?));
+        metadata.push((short.to_owned(), request.list(name.as_str())?));
     }
     metadata.sort();
     let bytes: usize = metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > METADATA_BYTES_MAX {
         let message =
-            format!("the user metadata has {bytes} bytes, {METADATA_BYTES_MAX} are allowed");
+            format!("the user metadata has {bytes} bytes; the limit is {METADATA_BYTES_MAX}");
         return Err(S3Error::new(Code::MetadataTooLarge, message)
             .fact("Size", bytes.to_string())
             .fact("MaxSizeAllowed", METADATA_BYTES_MAX.to_string()));
@@ -70,21 +61,15 @@ fn metadata(request: &Request) -> S3Result<Vec<(String, String)>> {
     Ok(metadata)
 }
 
-/// Refuses values that ask for something else than what holds anyway.
-pub(crate) fn check_values(request: &Request) -> S3Result<()> {
-    // all buckets have one owner, so his full control is private too
-    if let Some(acl) = request.header("x-amz-acl")?
-        && !matches!(acl, "private" | "bucket-owner-full-control")
-    {
-        return Err(S3Error::not_implemented(format!("the ACL '{acl}'")));
+/// The description of a copy that keeps its source's metadata. S3 never copies the redirect
+/// location: it comes from the request.
+pub(crate) fn copied(request: &Request, source: &Description) -> S3Result<Description> {
+    let mut description = source.clone();
+    description.headers.retain(|(header, _)| *header != ContentHeader::WebsiteRedirect);
+    if let Some(location) = request.header(REDIRECT)? {
+        description.headers.push((ContentHeader::WebsiteRedirect, location.to_owned()));
     }
-    match request.header("x-amz-storage-class")? {
-        None | Some("STANDARD") => Ok(()),
-        Some(class) if class.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') => {
-            Err(S3Error::not_implemented(format!("the storage class '{class}'")))
-        }
-        Some(_) => Err(Code::InvalidStorageClass.into()),
-    }
+    Ok(description)
 }
 
 /// The headers that an answer carries.

@@ -1,28 +1,39 @@
 //! One request on its way to the backend: what all handlers share, and which one is called.
 
+use crate::access::{Authorizer, Caller, Origin, RequestRecord};
 use crate::backend::{Backend, Place};
 use crate::body::{Framing, RequestBody, Upload};
-use crate::config::S3Config;
+use crate::config::{AccessRules, S3Config};
+use crate::encryption::ResponseHeaders;
 use crate::error::{Code, S3Error, S3Result};
 use crate::operation::Operation;
 use crate::request::Request;
 use crate::response::Answer;
+use crate::sha256::Sha256;
 use ashlar_types::{BucketName, RequestToken};
-use sha2::{Digest as _, Sha256};
+use std::sync::Arc;
 
 /// See the module.
 pub(crate) struct Handler<'a> {
     pub(crate) backend: &'a dyn Backend,
     pub(crate) config: &'a S3Config,
-    pub(crate) request: Request,
-    pub(crate) principal: String,
+    /// Whether regions other than the configured one are rejected.
+    pub(crate) strict_region: bool,
+    pub(crate) access_rules: &'a AccessRules,
+    pub(crate) request: Arc<Request>,
+    pub(crate) caller: &'a Caller,
+    pub(crate) origin: Origin,
+    pub(crate) authorizer: Arc<Authorizer>,
+    pub(crate) record: &'a RequestRecord,
     pub(crate) operation: Operation,
+    pub(crate) encryption_headers: ResponseHeaders,
+    pub(crate) lifecycle_day_ms: u64,
 }
 
 impl Handler<'_> {
     /// Does what is asked.
-    pub(crate) async fn handle(self, body: RequestBody, framing: Framing) -> S3Result<Answer> {
-        let upload = || Upload::of(&self.request, body, framing);
+    pub(crate) async fn handle(&self, body: RequestBody, framing: Framing) -> S3Result<Answer> {
+        let upload = || Upload::of(&self.request, self.confirmed_body(body), framing);
         match self.operation {
             Operation::ListBuckets => self.list_buckets().await,
             Operation::CreateBucket => self.create_bucket(upload()?).await,
@@ -33,21 +44,31 @@ impl Handler<'_> {
             Operation::PutBucketVersioning => self.set_bucket_versioning(upload()?).await,
             Operation::GetBucketAcl => self.bucket_acl().await,
             Operation::GetBucketSetting(setting) => self.bucket_setting(setting).await,
+            Operation::DeleteAbsentSetting(..) => self.delete_absent_setting().await,
+            Operation::GetBucketPolicyStatus => self.policy_status(),
+            Operation::PutBucketAcl => self.put_bucket_acl(upload()?).await,
+            Operation::PutObjectAcl => self.put_object_acl(upload()?).await,
             Operation::ListObjects => self.list_objects().await,
             Operation::ListObjectsV2 => self.list_objects_v2().await,
             Operation::ListObjectVersions => self.list_versions().await,
             Operation::ListMultipartUploads => self.list_uploads().await,
             Operation::DeleteObjects => self.delete_objects(upload()?).await,
             Operation::PutObject => self.put_object(upload()?).await,
-            Operation::CopyObject => self.copy_object().await,
+            Operation::CopyObject => self.with_expiration(self.copy_object().await?).await,
             Operation::GetObject | Operation::HeadObject => self.get_object().await,
+            Operation::GetObjectAttributes => self.object_attributes().await,
             Operation::DeleteObject => self.delete_object().await,
-            Operation::GetObjectTagging => self.object_tagging().await,
+            Operation::StoredSetting(_, resource) => self.stored_setting(resource, upload).await,
+            Operation::StoredAttribute(_, resource) => {
+                self.stored_attribute(resource, upload).await
+            }
             Operation::GetObjectAcl => self.object_acl().await,
             Operation::CreateMultipartUpload => self.create_upload().await,
             Operation::UploadPart => self.upload_part(upload()?).await,
             Operation::UploadPartCopy => self.upload_part_copy().await,
-            Operation::CompleteMultipartUpload => self.complete_upload(upload()?).await,
+            Operation::CompleteMultipartUpload => {
+                self.with_expiration(self.complete_upload(upload()?).await?).await
+            }
             Operation::AbortMultipartUpload => self.abort_upload().await,
             Operation::ListParts => self.list_parts().await,
         }
@@ -61,27 +82,34 @@ impl Handler<'_> {
     /// The object of an operation that has one.
     pub(crate) fn place(&self) -> S3Result<Place> {
         let key = self.request.key.clone();
-        let key = key.ok_or_else(|| S3Error::new(Code::InvalidRequest, "a key is expected"))?;
+        let key =
+            key.ok_or_else(|| S3Error::new(Code::InvalidRequest, "an object key is required"))?;
         Ok(Place { bucket: self.bucket()?.clone(), key })
     }
 
     /// What makes a retry of this very call recognisable (C7): the SDK's invocation id, which its own retries keep.
     pub(crate) fn token(&self) -> Option<RequestToken> {
-        let invocation = self.request.headers.get("amz-sdk-invocation-id")?;
-        let mut hash = Sha256::new();
-        let upload = self.request.query.get("uploadId").unwrap_or_default();
-        let parts: [&[u8]; 5] = [
-            self.principal.as_bytes(),
-            invocation.as_bytes(),
-            self.operation.name().as_bytes(),
-            self.request.resource.as_bytes(),
-            upload.as_bytes(),
-        ];
-        for part in parts {
-            hash.update((part.len() as u64).to_le_bytes());
-            hash.update(part);
-        }
-        let digest = hash.finalize();
-        Some(RequestToken(std::array::from_fn(|at| digest[at])))
+        token_of(&self.authorizer)
     }
+}
+
+/// See [`Handler::token`].
+pub(crate) fn token_of(authorizer: &Authorizer) -> Option<RequestToken> {
+    let Authorizer { request, operation, signer, .. } = authorizer;
+    let invocation = request.headers.get("amz-sdk-invocation-id")?;
+    let mut hash = Sha256::default();
+    let upload = request.query.get("uploadId").unwrap_or_default();
+    let parts: [&[u8]; 5] = [
+        signer.access_key.as_bytes(),
+        invocation.as_bytes(),
+        operation.name().as_bytes(),
+        request.resource.as_bytes(),
+        upload.as_bytes(),
+    ];
+    for part in parts {
+        hash.update((part.len() as u64).to_le_bytes());
+        hash.update(part);
+    }
+    let digest = hash.finalize();
+    Some(RequestToken(std::array::from_fn(|at| digest[at])))
 }

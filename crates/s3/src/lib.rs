@@ -1,14 +1,15 @@
 //! S3 on the wire: from HTTP to a [`Backend`] in the words of `ashlar-types`, and back.
 //!
 //! ```text
-//! head ─ check size ─ claims of the signature ─ library judges it ─ target ─ operation and allow-list ─ handler ─ Backend
-//! body ────────────────────────────────────── Upload: framing, hashes, trailers ─────────────────────────────┘
+//! head ─ check size ─ parse ─ verify signature ─ route ─ authorise ─ handler ─ Backend
+//! body ─────────── Upload: framing, hashes, trailers ──────────────────┘
 //! ```
-//! The protocol library (s3s) judges signatures and is named in one file. What acts on the request is ours: an
-//! allow-list of parameters and headers (anything else is 501), conditions, checksums, limits, XML, error codes.
 //!
-//! What it leaves out: clusters, policies, POST forms, and everything else that it answers 501.
+//! What it leaves out: clusters, and everything else that it answers 501.
 
+pub mod access;
+mod acl;
+pub mod audit;
 mod backend;
 mod body;
 mod buckets;
@@ -17,21 +18,39 @@ mod chunked;
 mod condition;
 mod config;
 mod copy;
+mod cors;
+mod derived_key;
 mod description;
+mod encryption;
 mod error;
+mod form;
 mod handler;
-mod library;
+mod keep_alive;
+mod lifecycle;
 mod lists;
 mod multipart;
+mod object_attributes;
+mod object_lock;
 mod objects;
 mod operation;
+mod permissions;
+mod precondition;
+mod query_api;
 mod request;
 mod response;
 mod service;
 mod settings;
+mod sha256;
 mod signature;
+mod storage_class;
+mod stored;
+mod subresource;
+mod tagging;
 mod time;
+mod unsupported;
+mod url;
 mod versions;
+mod website;
 mod xml;
 
 pub use backend::{
@@ -39,7 +58,13 @@ pub use backend::{
     Parts, Place, PutObject, Redescribe, Share, Written,
 };
 pub use body::{BodyError, RequestBody, Upload};
-pub use config::{Credentials, RandomSource, S3Config, SecretKey};
+pub use config::{
+    AccessRules, Credentials, DEFAULT_REGION, RandomSource, S3Config, SecretKey, SignatureRules,
+    WallClock,
+};
+pub use encryption::{KeyService, ObjectKeys};
 pub use error::{Code, S3Error, S3Result};
+pub use keep_alive::Timer;
+pub use lifecycle::parse_lifecycle;
 pub use response::ResponseBody;
 pub use service::{S3Service, Summary, service};

@@ -10,7 +10,9 @@ use crate::handler::Handler;
 use crate::response::{Answer, document, done};
 use crate::time::iso;
 use crate::xml::Xml;
-use ashlar_types::{ListEntry, PAGE_ENTRIES_MAX, Page, Summary};
+use ashlar_types::{
+    AttributeKind, Attributes, ListEntry, PAGE_ENTRIES_MAX, Page, PageWith, Summary,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -20,6 +22,10 @@ const KEPT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/').remove(b'*');
 /// The first byte of a token: its format.
 const TOKEN_FORMAT: u8 = 1;
+
+/// The attributes that listings show.
+pub(crate) const LISTED: &[AttributeKind] =
+    &[AttributeKind::Acl, AttributeKind::Initiator, AttributeKind::StorageClass];
 
 /// How a list prints keys.
 #[derive(Clone, Copy)]
@@ -63,7 +69,9 @@ impl Handler<'_> {
         let url = match query.get("encoding-type") {
             None | Some("") => false,
             Some("url") => true,
-            Some(_) => return Err(S3Error::new(Code::InvalidArgument, "encoding-type is 'url'")),
+            Some(_) => {
+                return Err(S3Error::new(Code::InvalidArgument, "encoding-type must be 'url'"));
+            }
         };
         let most = u64::from(PAGE_ENTRIES_MAX);
         let limit = self.request.number(limit)?.unwrap_or(most).min(most);
@@ -79,18 +87,19 @@ impl Handler<'_> {
     fn check_attributes(&self) -> S3Result<()> {
         match self.request.header("x-amz-optional-object-attributes")? {
             None | Some("RestoreStatus") => Ok(()),
-            Some(other) => {
-                Err(S3Error::not_implemented(format!("the attribute '{other}' of a list")))
-            }
+            Some(other) => Err(S3Error::new(
+                Code::InvalidArgument,
+                format!("unknown object attribute '{other}'"),
+            )),
         }
     }
 
-    async fn page(&self, asked: &Asked, after: &[u8]) -> S3Result<Page<ListEntry>> {
+    async fn page(&self, asked: &Asked, after: &[u8]) -> S3Result<PageWith<ListEntry>> {
         if asked.limit == 0 {
             done(self.backend.bucket(self.bucket()?).await)?;
             return Ok(Page { entries: Vec::new(), more: false });
         }
-        done(self.backend.list(self.list_behind(asked, after)?).await)
+        done(self.backend.list_with(self.list_behind(asked, after)?, LISTED).await)
     }
 
     /// What a backend is asked for.
@@ -126,7 +135,8 @@ impl Handler<'_> {
             head = self.head(xml, &asked, page.more);
             asked.names.print(xml, "Marker", marker);
             // without a delimiter the last key says the same
-            if let (true, Some(last), Some(_)) = (page.more, page.entries.last(), &asked.delimiter)
+            if let (true, Some((last, _)), Some(_)) =
+                (page.more, page.entries.last(), &asked.delimiter)
             {
                 asked.names.print(xml, "NextMarker", &name_of(last));
             }
@@ -140,11 +150,12 @@ impl Handler<'_> {
         let query = &self.request.query;
         let token = query.get("continuation-token");
         let start = query.get("start-after").filter(|text| !text.is_empty());
-        let after = match token {
+        let after = match token.filter(|token| !token.is_empty()) {
             Some(token) => unpack(token)?,
             None => start.unwrap_or_default().as_bytes().to_vec(),
         };
-        let with_owner = query.get("fetch-owner") == Some("true");
+        let with_owner =
+            query.get("fetch-owner").is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let page = self.page(&asked, &after).await?;
         let mut head = Ok(());
         let answer = document("ListBucketResult", |xml| {
@@ -156,7 +167,7 @@ impl Handler<'_> {
             if let Some(start) = start {
                 asked.names.print(xml, "StartAfter", start);
             }
-            if let (true, Some(last)) = (page.more, page.entries.last()) {
+            if let (true, Some((last, _))) = (page.more, page.entries.last()) {
                 xml.text("NextContinuationToken", pack(name_bytes(last)));
             }
             self.contents(xml, &asked, &page.entries, with_owner);
@@ -164,17 +175,30 @@ impl Handler<'_> {
         head.map(|()| answer)
     }
 
-    fn contents(&self, xml: &mut Xml, asked: &Asked, entries: &[ListEntry], with_owner: bool) {
-        for (name, summary) in keys(entries) {
+    fn contents(
+        &self,
+        xml: &mut Xml,
+        asked: &Asked,
+        entries: &[(ListEntry, Attributes)],
+        with_owner: bool,
+    ) {
+        for (entry, attributes) in entries {
+            let ListEntry::Key { key, summary } = entry else { continue };
             xml.element("Contents", |xml| {
-                asked.names.print(xml, "Key", &name);
-                self.summary(xml, summary, with_owner);
+                asked.names.print(xml, "Key", &lossy(key));
+                self.summary(xml, summary, attributes, with_owner);
             });
         }
         prefixes(xml, asked, entries);
     }
 
-    pub(crate) fn summary(&self, xml: &mut Xml, summary: &Summary, with_owner: bool) {
+    pub(crate) fn summary(
+        &self,
+        xml: &mut Xml,
+        summary: &Summary,
+        attributes: &Attributes,
+        with_owner: bool,
+    ) {
         xml.text("LastModified", iso(summary.modified_ms));
         xml.text("ETag", format!("\"{}\"", summary.etag));
         for (algorithm, kind) in &summary.checksums {
@@ -183,21 +207,14 @@ impl Handler<'_> {
         }
         xml.value("Size", summary.size);
         if with_owner {
-            self.owner(xml, "Owner");
+            self.owner(xml, attributes);
         }
-        xml.text("StorageClass", "STANDARD");
+        xml.text("StorageClass", attributes.storage_class());
     }
 }
 
-fn keys(entries: &[ListEntry]) -> impl Iterator<Item = (String, &Summary)> {
-    entries.iter().filter_map(|entry| match entry {
-        ListEntry::Key { key, summary } => Some((lossy(key), summary)),
-        ListEntry::CommonPrefix(_) => None,
-    })
-}
-
-fn prefixes(xml: &mut Xml, asked: &Asked, entries: &[ListEntry]) {
-    for entry in entries {
+fn prefixes(xml: &mut Xml, asked: &Asked, entries: &[(ListEntry, Attributes)]) {
+    for (entry, _) in entries {
         if let ListEntry::CommonPrefix(prefix) = entry {
             asked.names.print_common(xml, prefix);
         }

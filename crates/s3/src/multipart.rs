@@ -4,19 +4,19 @@
 //! the parts that it saw; if they have changed by then, it reads them again. A repeated completion answers the same
 //! (C10), one with another list is refused.
 
-use crate::backend::{CompleteUpload, Failure, ListUploads, Parts, Written};
+use crate::backend::{CompleteUpload, Failure, ListUploads, Parts, Place, Written};
 use crate::body::Upload;
 use crate::checksum;
-use crate::condition;
 use crate::copy::checksum_elements;
 use crate::description;
+use crate::encryption::{ObjectKeys, reveal};
 use crate::error::{Code, S3Error, S3Result};
 use crate::handler::Handler;
-use crate::lists::lossy;
+use crate::lists::{LISTED, lossy};
 use crate::objects::{check_size, part_number};
 use crate::response::{Answer, document, done, empty, refusal, set};
 use crate::time::iso;
-use crate::versions::set_version;
+use crate::versions::set_written_version;
 use crate::xml::{self, Xml};
 use ashlar_types::{
     Checksum, ChecksumAlgorithm, ChecksumType, Etag, Generation, ObjectId, ObjectRecord, Page,
@@ -60,7 +60,6 @@ impl Handler<'_> {
     pub(crate) async fn create_upload(&self) -> S3Result<Answer> {
         let place = self.place()?;
         let checksum = self.upload_checksum()?;
-        self.check_directive()?;
         let record = UploadRecord {
             // both are given where the upload is stored
             generation: Generation(0),
@@ -68,27 +67,20 @@ impl Handler<'_> {
             description: description::read(&self.request)?,
             checksum,
         };
-        let upload = done(self.backend.create_upload(&place, record).await)?;
+        let mut attributes = self.initiated(self.new_attributes()?);
+        self.new_keys(&mut attributes).await?;
+        let upload = done(self.backend.create_upload_with(&place, record, attributes).await)?;
         let mut answer = document("InitiateMultipartUploadResult", |xml| {
             xml.text("Bucket", place.bucket.as_str());
             xml.text("Key", place.key.as_str());
             xml.value("UploadId", upload);
         });
+        self.set_abort_headers(&mut answer, self.origin.now_ms);
         if let Some((algorithm, kind)) = checksum {
             set(&mut answer, "x-amz-checksum-algorithm", checksum::name(algorithm));
             set(&mut answer, "x-amz-checksum-type", checksum::kind_name(kind));
         }
         Ok(answer)
-    }
-
-    /// s3fs says of an upload whose parts it copies that they do not bring what is said of their source: they never do.
-    fn check_directive(&self) -> S3Result<()> {
-        match self.request.header("x-amz-metadata-directive")? {
-            None | Some("REPLACE") => Ok(()),
-            Some(other) => {
-                Err(S3Error::not_implemented(format!("the directive '{other}' of an upload")))
-            }
-        }
     }
 
     fn upload_checksum(&self) -> S3Result<Option<(ChecksumAlgorithm, ChecksumType)>> {
@@ -105,8 +97,7 @@ impl Handler<'_> {
             };
         };
         let only_full = algorithm == ChecksumAlgorithm::Crc64Nvme;
-        let only_composite =
-            matches!(algorithm, ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256);
+        let only_composite = checksum::crc(algorithm).is_none();
         let default = if only_full { ChecksumType::FullObject } else { ChecksumType::Composite };
         let kind = kind.unwrap_or(default);
         if (only_full || only_composite) && kind != default {
@@ -122,17 +113,19 @@ impl Handler<'_> {
         let number = part_number(self.request.number("partNumber")?.unwrap_or_default())?;
         check_size(body.length())?;
         // before the body is sent: is the upload there, and which checksum do its parts carry?
-        let open = done(self.backend.parts(&place, upload, 0, 1).await)?;
+        let (open, keys) = self.open_upload().await?;
         if let Some((algorithm, kind)) = open.record.checksum {
             self.check_checksum_type(kind)?;
             if body.algorithm().is_some_and(|given| given != algorithm) {
                 let name = checksum::name(algorithm);
-                let message = format!("the parts of this upload carry {name} checksums");
+                let message = format!("this upload requires {name} part checksums");
                 return Err(S3Error::new(Code::InvalidRequest, message));
             }
             body.compute(algorithm);
         }
-        let written = done(self.backend.put_part(&place, upload, number, body).await)?;
+        self.encrypt(&mut body, keys.as_ref(), Some((upload, number)));
+        let mut written = done(self.backend.put_part(&place, upload, number, body).await)?;
+        reveal(keys.as_ref(), &mut written.checksums);
         let mut answer = empty(StatusCode::OK);
         set(&mut answer, "etag", format!("\"{}\"", written.etag));
         for sum in &written.checksums {
@@ -150,31 +143,49 @@ impl Handler<'_> {
         let (place, upload) = (self.place()?, self.upload_id()?);
         let (text, _share) = body.xml(self.backend).await?;
         let named = parse_parts(&xml::parse(&text)?)?;
-        let condition = condition::of_write(&self.request)?;
+        self.keeping_alive(None, self.complete_parts(place, upload, &named)).await
+    }
+
+    async fn complete_parts(
+        &self,
+        place: Place,
+        upload: UploadId,
+        named: &[Named],
+    ) -> S3Result<Answer> {
         for _ in 0..TRIES_MAX {
-            let open = self.all_parts().await?;
+            let precondition = done(self.precondition(&place).await)?;
+            let (open, keys) = self.all_parts().await?;
             if let Some(done) = open.completed {
-                if etag_of(&named) != Some(done.etag) {
+                if etag_of(named) != Some(done.etag) {
                     return Err(no_such_upload(upload));
                 }
                 let version = self.version_of(&done).await?;
                 return Ok(self.completed(done.etag, &done.checksums, version));
             }
-            let whole = choose(&named, &open)?;
+            let mut whole = choose(named, &open)?;
             self.check_whole(&whole, open.record.checksum)?;
+            if let Some(concealer) =
+                keys.as_ref().and_then(|keys| self.concealer(keys, Some((upload, 0))))
+            {
+                let of_parts =
+                    whole.parts.iter_mut().filter_map(|(part, _)| part.checksum.as_mut());
+                of_parts.chain(&mut whole.checksums).for_each(|sum| concealer.seal(sum));
+            }
             let complete = CompleteUpload {
                 place: place.clone(),
                 upload,
-                condition: condition.clone(),
+                condition: precondition.condition.clone(),
                 parts: whole.parts,
                 etag: whole.etag,
                 checksums: whole.checksums,
                 token: self.token(),
             };
-            match self.backend.complete_upload(complete).await {
+            let completion = self.backend.complete_upload_with(complete, self.default_retention());
+            match precondition.outcome(completion.await) {
                 Err(Failure::Changed) => {}
                 other => {
-                    let Written { etag, checksums, version, .. } = done(other)?;
+                    let Written { etag, mut checksums, version, .. } = done(other)?;
+                    reveal(keys.as_ref(), &mut checksums);
                     return Ok(self.completed(etag, &checksums, version));
                 }
             }
@@ -183,9 +194,10 @@ impl Handler<'_> {
     }
 
     /// The upload with all its parts.
-    async fn all_parts(&self) -> S3Result<Parts> {
+    async fn all_parts(&self) -> S3Result<(Parts, Option<ObjectKeys>)> {
         let (place, upload) = (self.place()?, self.upload_id()?);
-        let mut all = done(self.backend.parts(&place, upload, 0, PARTS_PAGE).await)?;
+        let (mut all, attributes) =
+            done(self.backend.parts_with(&place, upload, 0, PARTS_PAGE).await)?;
         while all.more {
             let after = all.parts.last().map_or(0, |part| part.number);
             let page = done(self.backend.parts(&place, upload, after, PARTS_PAGE).await)?;
@@ -194,7 +206,8 @@ impl Handler<'_> {
             all.completed = page.completed;
             all.parts.extend(page.parts);
         }
-        Ok(all)
+        let keys = self.decrypt_parts(&mut all, &attributes).await?;
+        Ok((all, keys))
     }
 
     /// Compares what the client says of the whole with what its parts make.
@@ -212,13 +225,14 @@ impl Handler<'_> {
         if let Some(kind) = self.request.header("x-amz-checksum-type")?
             && declared.map(|(_, kind)| kind) != Some(checksum::parse_kind(kind)?)
         {
-            let message = "x-amz-checksum-type is not that of the upload";
+            let message = "x-amz-checksum-type differs from the type set by CreateMultipartUpload";
             return Err(S3Error::new(Code::InvalidRequest, message));
         }
         for (algorithm, _, header, _) in checksum::ALL {
             let Some(text) = self.request.header(header)? else { continue };
             let Some(sum) = whole.checksums.iter().find(|sum| sum.algorithm == algorithm) else {
-                let message = format!("{header} is not the checksum of this upload");
+                let message =
+                    format!("{header} differs from the algorithm set by CreateMultipartUpload");
                 return Err(S3Error::new(Code::InvalidRequest, message));
             };
             let bare = text.split_once('-').map_or(text, |(value, _)| value);
@@ -247,13 +261,17 @@ impl Handler<'_> {
         let bucket = self.request.bucket.as_ref().map_or("", ashlar_types::BucketName::as_str);
         let key = self.request.key.as_ref().map_or("", ashlar_types::ObjectKey::as_str);
         let mut answer = document("CompleteMultipartUploadResult", |xml| {
-            xml.text("Location", format!("http://{}{}", self.request.host, self.request.resource));
+            let scheme = crate::url::scheme(self.request.is_https);
+            xml.text(
+                "Location",
+                format!("{scheme}://{}{}", self.request.host, self.request.resource),
+            );
             xml.text("Bucket", bucket);
             xml.text("Key", key);
             xml.text("ETag", format!("\"{etag}\""));
             checksum_elements(xml, checksums, parts);
         });
-        set_version(&mut answer, version);
+        set_written_version(&mut answer, version);
         answer
     }
 
@@ -263,7 +281,8 @@ impl Handler<'_> {
         let marker = self.request.number("part-number-marker")?.unwrap_or(0);
         let after = u16::try_from(marker)
             .map_err(|_| S3Error::new(Code::InvalidArgument, "part-number-marker is too large"))?;
-        let mut page = done(self.backend.parts(&place, upload, after, asked.limit.max(1)).await)?;
+        let (mut page, attributes) =
+            done(self.backend.parts_with(&place, upload, after, asked.limit.max(1)).await)?;
         if page.completed.is_some() {
             return Err(no_such_upload(upload));
         }
@@ -271,22 +290,25 @@ impl Handler<'_> {
             page.parts.clear();
             page.more = false;
         }
+        self.decrypt_parts(&mut page, &attributes).await?;
         let next = page.parts.last().map_or(after, |part| part.number);
-        Ok(document("ListPartsResult", |xml| {
+        let mut answer = document("ListPartsResult", |xml| {
             xml.text("Bucket", place.bucket.as_str());
             asked.names.print(xml, "Key", place.key.as_str());
             asked.names.print_type(xml);
             xml.value("UploadId", upload);
-            self.owner(xml, "Initiator");
-            self.owner(xml, "Owner");
-            xml.text("StorageClass", "STANDARD");
+            self.initiator(xml, &attributes);
+            self.owner(xml, &attributes);
+            xml.text("StorageClass", attributes.storage_class());
             upload_checksum_elements(xml, page.record.checksum);
             xml.value("PartNumberMarker", after);
             xml.value("NextPartNumberMarker", next);
             xml.value("MaxParts", asked.limit);
             xml.value("IsTruncated", page.more);
             page.parts.iter().for_each(|part| part_element(xml, part));
-        }))
+        });
+        self.set_abort_headers(&mut answer, page.record.created_ms);
+        Ok(answer)
     }
 
     pub(crate) async fn list_uploads(&self) -> S3Result<Answer> {
@@ -298,7 +320,7 @@ impl Handler<'_> {
         let after_upload = match id_marker.filter(|_| !key_marker.is_empty()) {
             None => None,
             Some(text) => Some(text.parse().map_err(|_| {
-                S3Error::new(Code::InvalidArgument, "the upload-id-marker is not an upload's id")
+                S3Error::new(Code::InvalidArgument, "upload-id-marker is not a valid upload id")
             })?),
         };
         let list = self.list_behind(&asked, key_marker.as_bytes())?;
@@ -306,7 +328,7 @@ impl Handler<'_> {
             done(self.backend.bucket(self.bucket()?).await)?;
             Page { entries: Vec::new(), more: false }
         } else {
-            done(self.backend.list_uploads(ListUploads { list, after_upload }).await)?
+            done(self.backend.list_uploads_with(ListUploads { list, after_upload }, LISTED).await)?
         };
         let bucket = self.bucket()?.as_str();
         Ok(document("ListMultipartUploadsResult", |xml| {
@@ -314,7 +336,8 @@ impl Handler<'_> {
             asked.names.print(xml, "KeyMarker", key_marker);
             xml.text("UploadIdMarker", id_marker.unwrap_or_default());
             if page.more {
-                let (key, upload) = page.entries.last().map(next_upload).unwrap_or_default();
+                let (key, upload) =
+                    page.entries.last().map(|(entry, _)| next_upload(entry)).unwrap_or_default();
                 asked.names.print(xml, "NextKeyMarker", &key);
                 xml.text("NextUploadIdMarker", upload);
             }
@@ -325,14 +348,14 @@ impl Handler<'_> {
             asked.names.print_type(xml);
             xml.value("MaxUploads", asked.limit);
             xml.value("IsTruncated", page.more);
-            for entry in &page.entries {
+            for (entry, attributes) in &page.entries {
                 match entry {
                     UploadEntry::Upload { key, upload, record } => xml.element("Upload", |xml| {
                         asked.names.print(xml, "Key", &lossy(key));
                         xml.value("UploadId", upload);
-                        self.owner(xml, "Initiator");
-                        self.owner(xml, "Owner");
-                        xml.text("StorageClass", "STANDARD");
+                        self.initiator(xml, attributes);
+                        self.owner(xml, attributes);
+                        xml.text("StorageClass", attributes.storage_class());
                         xml.text("Initiated", iso(record.created_ms));
                         upload_checksum_elements(xml, record.checksum);
                     }),
@@ -376,7 +399,8 @@ fn parse_parts(root: &xml::Element) -> S3Result<Vec<Named>> {
         _ => Err(Code::MalformedXML.into()),
     });
     let named = named.collect::<S3Result<Vec<_>>>()?;
-    if root.name != "CompleteMultipartUpload" || named.is_empty() || named.len() > PARTS_MAX {
+    // The root is not checked: some SDKs name it after their own type, `CompletedMultipartUpload`.
+    if named.is_empty() || named.len() > PARTS_MAX {
         return Err(Code::MalformedXML.into());
     }
     if named.windows(2).any(|pair| pair[0].number >= pair[1].number) {
@@ -390,13 +414,17 @@ fn parse_part(part: &xml::Element) -> S3Result<Named> {
     let number = part_number(number.ok_or(Code::MalformedXML)?)?;
     let etag = part.text("ETag").ok_or(Code::MalformedXML)?.parse().ok();
     let mut checksums = Vec::new();
-    for field in &part.children {
+    for field in part.children.iter().filter(|field| !field.is_empty()) {
         match checksum::ALL.iter().find(|row| row.3 == field.name) {
             Some((algorithm, ..)) => {
                 let text = part.text(&field.name).unwrap_or_default();
                 checksums.push((*algorithm, checksum::decode(*algorithm, &text)?));
             }
-            None if matches!(field.name.as_str(), "PartNumber" | "ETag") => {}
+            // Some clients send the entries of ListParts back unchanged.
+            None if matches!(
+                field.name.as_str(),
+                "PartNumber" | "ETag" | "Size" | "LastModified"
+            ) => {}
             None => return Err(Code::MalformedXML.into()),
         }
     }

@@ -1,20 +1,26 @@
 //! Operations on objects: put, get, head, delete, delete many.
 
+use crate::access::RequestRecord;
 use crate::backend::{Deleted, Failure, Found, Place, PutObject};
 use crate::body::{OBJECT_BYTES_MAX, Upload};
 use crate::checksum;
 use crate::condition;
 use crate::description;
+use crate::encryption::reveal;
 use crate::error::{Code, S3Error, S3Result};
 use crate::handler::Handler;
+use crate::lifecycle::set_expiration;
 use crate::operation::Operation;
 use crate::request::parse_key;
 use crate::response::{Answer, content, document, done, empty, refusal, set};
+use crate::stored;
 use crate::time::http_date;
-use crate::versions::{DELETE_MARKER, not_read, parse_version, set_version};
+use crate::versions::{
+    DELETE_MARKER, VERSION_ID, not_read, parse_version, set_version, set_written_version,
+};
 use crate::xml::{self, Xml};
 use ashlar_types::{
-    Checksum, ChecksumType, ObjectKey, ObjectRecord, Span, VersionName, WriteCondition,
+    Attributes, Checksum, ChecksumType, ObjectKey, ObjectRecord, Span, VersionName, WriteCondition,
 };
 use futures::StreamExt as _;
 use http::StatusCode;
@@ -23,6 +29,16 @@ use http::StatusCode;
 const DELETES_MAX: usize = 1000;
 /// How many of them are under way at once: enough to fill a batch of each range's log.
 const DELETES_AT_ONCE: usize = 64;
+
+/// The headers that a `response-<header>` parameter can override.
+const OVERRIDABLE: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
 
 /// A key or a version to be deleted, or why it cannot be.
 struct Doomed {
@@ -33,20 +49,29 @@ struct Doomed {
 }
 
 impl Handler<'_> {
-    pub(crate) async fn put_object(&self, body: Upload) -> S3Result<Answer> {
+    pub(crate) async fn put_object(&self, mut body: Upload) -> S3Result<Answer> {
         check_size(body.length())?;
         self.check_checksum_type(ChecksumType::FullObject)?;
+        let place = self.place()?;
+        let precondition = done(self.precondition(&place).await)?;
         let put = PutObject {
-            place: self.place()?,
-            condition: condition::of_write(&self.request)?,
+            place,
+            condition: precondition.condition.clone(),
             description: description::read(&self.request)?,
             token: self.token(),
         };
-        let written = done(self.backend.put(put, body).await)?;
+        let mut attributes = self.new_attributes()?;
+        let expiration = self.expiration(body.length(), self.origin.now_ms, &attributes);
+        let keys = self.new_keys(&mut attributes).await?;
+        self.encrypt(&mut body, keys.as_ref(), None);
+        let mut written =
+            done(precondition.outcome(self.backend.put_with(put, attributes, body).await))?;
+        reveal(keys.as_ref(), &mut written.checksums);
         let mut answer = empty(StatusCode::OK);
         set(&mut answer, "etag", format!("\"{}\"", written.etag));
         set_checksums(&mut answer, &written.checksums, 0);
-        set_version(&mut answer, written.version);
+        set_written_version(&mut answer, written.version);
+        set_expiration(&mut answer, expiration);
         Ok(answer)
     }
 
@@ -57,35 +82,83 @@ impl Handler<'_> {
         if asked.is_none_or(|asked| asked == kind) {
             return Ok(());
         }
-        let message = format!("the checksum type is {}", checksum::kind_name(kind));
+        let message = format!("x-amz-checksum-type must be {}", checksum::kind_name(kind));
         Err(S3Error::new(Code::InvalidRequest, message))
+    }
+
+    /// Reads the object in the URL, and authorises the request against it.
+    pub(crate) async fn read(
+        &self,
+        place: &Place,
+        version: Option<VersionName>,
+        span: Span,
+    ) -> Result<(Found, Attributes), Failure> {
+        self.served(place, version, self.backend.get_with(place, version, span).await).await
     }
 
     pub(crate) async fn get_object(&self) -> S3Result<Answer> {
         let version = self.version()?;
         let place = self.place()?;
+        if self.caller.is_anonymous() && self.overrides().next().is_some() {
+            let message = "response-* parameters require a signed request";
+            return Err(S3Error::new(Code::InvalidRequest, message));
+        }
         let is_head = self.operation == Operation::HeadObject;
         let wanted = self.span()?;
         let span = match wanted {
             Span::All if is_head => Span::Nothing,
             other => other,
         };
-        let mut found = match self.backend.get(&place, version, span).await {
+        let (mut found, mut attributes) = match self.read(&place, version, span).await {
             Err(failure @ (Failure::SpanOutside { .. } | Failure::NoSuchPart)) => {
                 self.without_range(&place, version, &failure).await?
             }
+            Err(failure @ Failure::NoSuchKey) => {
+                return Err(refusal(&failure).header(DELETE_MARKER, "false"));
+            }
             other => other.map_err(|failure| not_read(&failure, version))?,
         };
-        condition::check_read(&self.request, &found.record)?;
+        self.check_read(&found)?;
         let mut is_part = !matches!(wanted, Span::All);
         if is_part && !condition::range_holds(&self.request, &found.record)? {
             let span = if is_head { Span::Nothing } else { Span::All };
-            found = done(self.backend.get(&place, version, span).await)?;
+            (found, attributes) = done(self.read(&place, version, span).await)?;
             // it may be another one by now
-            condition::check_read(&self.request, &found.record)?;
+            self.check_read(&found)?;
             is_part = false;
         }
-        self.object_answer(found, wanted, is_part, is_head)
+        let found = self.decrypt(found, &attributes).await?;
+        let expiration = self.expiration(found.record.size, found.record.modified_ms, &attributes);
+        let mut answer = self.object_answer(found, wanted, is_part, is_head)?;
+        set_expiration(&mut answer, expiration.filter(|_| version.is_none()));
+        stored::set_attribute_headers(&mut answer, &self.visible(attributes));
+        Ok(answer)
+    }
+
+    /// Evaluates the preconditions. A 304 repeats the headers that caches need (RFC 9110, 15.4.5).
+    pub(crate) fn check_read(&self, found: &Found) -> S3Result<()> {
+        let mut error = match condition::check_read(&self.request, &found.record) {
+            Err(error) if error.code == Code::NotModified => error,
+            other => return other,
+        };
+        let stored = description::headers(&found.record.description);
+        for name in ["cache-control", "expires"] {
+            let stored = stored.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            let found = self.overrides().chain(stored).find(|header| header.0 == name);
+            error.headers.extend(found.map(|header| (name, header.1.to_owned())));
+        }
+        error.headers.extend(found.version.map(|version| (VERSION_ID, version.to_string())));
+        Err(error
+            .header("etag", format!("\"{}\"", found.record.etag))
+            .header("last-modified", http_date(found.record.modified_ms)))
+    }
+
+    /// The response headers that the query sets.
+    fn overrides(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.request.query.0.iter().filter_map(|(name, value)| {
+            let header = name.strip_prefix("response-")?;
+            (OVERRIDABLE.contains(&header) && !value.is_empty()).then_some((header, value.as_str()))
+        })
     }
 
     /// What there is where the range lies outside of it. Conditions come before the range, and where `If-Range` does not hold
@@ -95,12 +168,12 @@ impl Handler<'_> {
         place: &Place,
         version: Option<VersionName>,
         failure: &Failure,
-    ) -> S3Result<Found> {
+    ) -> S3Result<(Found, Attributes)> {
         if condition::reads_conditionally(&self.request) {
-            let whole = done(self.backend.get(place, version, Span::Nothing).await)?;
-            condition::check_read(&self.request, &whole.record)?;
+            let (whole, attributes) = done(self.read(place, version, Span::Nothing).await)?;
+            self.check_read(&whole)?;
             if !condition::range_holds(&self.request, &whole.record)? {
-                return Ok(whole);
+                return Ok((whole, attributes));
             }
         }
         Err(refusal(failure))
@@ -108,12 +181,12 @@ impl Handler<'_> {
 
     /// Which bytes are wanted. What is not one well-formed range is no range (RFC 9110, 14.2): the whole is answered.
     fn span(&self) -> S3Result<Span> {
-        let range = self.request.header("range")?;
+        let range = self.request.list("range")?;
         let Some(part) = self.request.number("partNumber")? else {
-            return Ok(range.and_then(parse_range).unwrap_or(Span::All));
+            return Ok(parse_range(&range).unwrap_or(Span::All));
         };
-        if range.is_some() {
-            let message = "Range and partNumber cannot be asked for together";
+        if !range.is_empty() {
+            let message = "Range and partNumber cannot be used together";
             return Err(S3Error::new(Code::InvalidRequest, message));
         }
         Ok(Span::Part(part_number(part)?))
@@ -128,24 +201,23 @@ impl Handler<'_> {
     ) -> S3Result<Answer> {
         let Found { record, version, from, to, content: bytes } = found;
         let (from, to) = if is_part { (from, to) } else { (0, record.size) };
-        let status = if is_part { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
+        // An empty part has no Content-Range, which a 206 requires.
+        let status =
+            if is_part && to > from { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
         let mut answer = if is_head { empty(status) } else { content(status, bytes) };
         describe(&mut answer, &record);
         set_version(&mut answer, version);
+        crate::cors::set_vary(&mut answer, &self.state()?.settings);
         set(&mut answer, "accept-ranges", "bytes");
         set(&mut answer, "content-length", (to - from).to_string());
         if is_part && to > from {
             set(&mut answer, "content-range", format!("bytes {from}-{}/{}", to - 1, record.size));
         }
-        if matches!(wanted, Span::Part(_)) && !record.parts.is_empty() {
-            set(&mut answer, "x-amz-mp-parts-count", record.parts.len().to_string());
+        if matches!(wanted, Span::Part(_)) && record.etag.parts > 0 {
+            set(&mut answer, "x-amz-mp-parts-count", record.etag.parts.to_string());
         }
         self.set_read_checksums(&mut answer, &record, if is_part { wanted } else { Span::All })?;
-        for (name, value) in &self.request.query.0 {
-            if let Some(header) = name.strip_prefix("response-") {
-                set(&mut answer, header, value);
-            }
-        }
+        self.overrides().for_each(|(name, value)| set(&mut answer, name, value));
         Ok(answer)
     }
 
@@ -161,14 +233,15 @@ impl Handler<'_> {
             // SDKs differ in how they write it
             Some(mode) if mode.eq_ignore_ascii_case("ENABLED") => {}
             Some(other) => {
-                let message = format!("x-amz-checksum-mode is ENABLED or absent, not '{other}'");
+                let message = format!("x-amz-checksum-mode must be ENABLED, not '{other}'");
                 return Err(S3Error::new(Code::InvalidArgument, message));
             }
         }
         match span {
             Span::All | Span::Nothing => {
-                set_checksums(answer, &record.checksums, record.parts.len());
+                set_checksums(answer, &record.checksums, record.etag.parts as usize);
             }
+            Span::Part(_) if record.etag.parts == 0 => set_checksums(answer, &record.checksums, 0),
             Span::Part(number) => {
                 let part = record.parts.iter().find(|part| part.number == number);
                 if let Some(sum) = part.and_then(|part| part.checksum.as_ref()) {
@@ -177,6 +250,8 @@ impl Handler<'_> {
                         0,
                     );
                     set(answer, checksum::header(sum.algorithm), value);
+                    let kind = record.checksums.first().map_or(sum.kind, |whole| whole.kind);
+                    set(answer, "x-amz-checksum-type", checksum::kind_name(kind));
                 }
             }
             Span::Between { .. } | Span::From(_) | Span::Last(_) => {}
@@ -208,7 +283,11 @@ impl Handler<'_> {
             return done(self.backend.delete(place, condition, self.token()).await);
         };
         if condition != WriteCondition::Always {
-            return Err(S3Error::not_implemented("a condition on deleting a named version"));
+            return Err(S3Error::not_implemented("a conditional delete with a version id"));
+        }
+        if self.has_object_lock() {
+            let bypass = self.bypasses_governance(&place.key, Some(version))?;
+            return done(self.backend.delete_lockable_version(place, version, bypass).await);
         }
         done(self.backend.delete_version(place, version).await)
     }
@@ -216,8 +295,6 @@ impl Handler<'_> {
     pub(crate) async fn delete_objects(&self, body: Upload) -> S3Result<Answer> {
         let (text, _share) = body.xml(self.backend).await?;
         let (doomed, quiet) = parse_deletes(&xml::parse(&text)?)?;
-        // a bucket that is not there is one error, not a thousand
-        done(self.backend.bucket(self.bucket()?).await)?;
         let outcomes: Vec<(Doomed, S3Result<Deleted>)> = futures::stream::iter(doomed)
             .map(|doomed| async {
                 let outcome = self.delete_one(&doomed).await;
@@ -226,7 +303,7 @@ impl Handler<'_> {
             .buffered(DELETES_AT_ONCE)
             .collect()
             .await;
-        Ok(document("DeleteResult", |xml| {
+        let mut answer = document("DeleteResult", |xml| {
             for (doomed, outcome) in &outcomes {
                 match outcome {
                     Ok(_) if quiet => {}
@@ -241,11 +318,21 @@ impl Handler<'_> {
                     }),
                 }
             }
-        }))
+        });
+        let entries = outcomes.into_iter().map(|(Doomed { key, version, .. }, outcome)| {
+            (key, version, outcome.err().map(|error| error.code.as_str()))
+        });
+        let record = RequestRecord { deleted: entries.collect(), ..self.record.clone() };
+        answer.extensions_mut().insert(record);
+        Ok(answer)
     }
 
     async fn delete_one(&self, doomed: &Doomed) -> S3Result<Deleted> {
         let (key, version) = doomed.parsed.clone()?;
+        self.require_on(&key, version, "s3:DeleteObject")?;
+        if matches!(doomed.condition, WriteCondition::Matches(_)) {
+            self.require_on(&key, version, "s3:GetObject")?;
+        }
         let place = Place { bucket: self.bucket()?.clone(), key };
         self.delete(&place, version, doomed.condition.clone()).await
     }
@@ -276,7 +363,11 @@ fn parse_deletes(root: &xml::Element) -> S3Result<(Vec<Doomed>, bool)> {
     for child in &root.children {
         match child.name.as_str() {
             "Object" => doomed.push(parse_delete(child)?),
-            "Quiet" => quiet = root.text("Quiet").as_deref() == Some("true"),
+            "Quiet" => {
+                quiet = root
+                    .text("Quiet")
+                    .is_some_and(|text| text == "1" || text.eq_ignore_ascii_case("true"));
+            }
             _ => return Err(malformed()),
         }
     }
@@ -294,11 +385,15 @@ fn parse_delete(object: &xml::Element) -> S3Result<Doomed> {
             "ETag" => {
                 condition = condition::matches(&object.text("ETag").unwrap_or_default());
             }
-            other => return Err(S3Error::not_implemented(format!("the element {other}"))),
+            _ if field.is_empty() => {}
+            name @ ("LastModifiedTime" | "Size") => {
+                return Err(S3Error::not_implemented(format!("DeleteObjects with <{name}>")));
+            }
+            _ => return Err(Code::MalformedXML.into()),
         }
     }
     let key = object.raw_text("Key").ok_or(Code::MalformedXML)?.to_owned();
-    let version = object.text("VersionId");
+    let version = object.text("VersionId").filter(|id| !id.is_empty());
     let named = version.as_deref().map(parse_version).transpose();
     let parsed = parse_key(&key).and_then(|key| named.map(|version| (key, version)));
     Ok(Doomed { key, version, parsed, condition })
@@ -325,7 +420,8 @@ pub(crate) fn check_size(bytes: u64) -> S3Result<()> {
     if bytes <= OBJECT_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("{bytes} bytes are more than the {OBJECT_BYTES_MAX} of one request");
+    let message =
+        format!("{bytes} bytes exceed the 5 GiB limit per request; upload in smaller parts");
     Err(S3Error::new(Code::EntityTooLarge, message)
         .fact("ProposedSize", bytes.to_string())
         .fact("MaxSizeAllowed", OBJECT_BYTES_MAX.to_string()))
@@ -334,12 +430,17 @@ pub(crate) fn check_size(bytes: u64) -> S3Result<()> {
 /// A part's number: 1 to 10,000.
 pub(crate) fn part_number(number: u64) -> S3Result<u16> {
     let number = u16::try_from(number).ok().filter(|number| (1..=10_000).contains(number));
-    number.ok_or_else(|| S3Error::new(Code::InvalidArgument, "a part number is 1 to 10000"))
+    number.ok_or_else(|| {
+        S3Error::new(Code::InvalidArgument, "partNumber must be between 1 and 10000")
+    })
 }
 
 /// One range of bytes, or nothing that is one.
 pub(crate) fn parse_range(text: &str) -> Option<Span> {
-    let (first, last) = text.strip_prefix("bytes=")?.trim().split_once('-')?;
+    let (_, ranges) =
+        text.split_once('=').filter(|(unit, _)| unit.eq_ignore_ascii_case("bytes"))?;
+    // A list may have empty members (RFC 9110, 5.6.1.2).
+    let (first, last) = ranges.trim_matches([',', ' ', '\t']).split_once('-')?;
     let number = |text: &str| {
         let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         // beyond any object, so no more than its end

@@ -1,15 +1,44 @@
 //! A request after its parsing: target, query, headers. Everything a handler reads, it reads from here.
 
 use crate::error::{Code, S3Error, S3Result};
+use crate::keep_alive::KeepAlive;
+use crate::subresource;
 use ashlar_types::{BadKey, BucketName, ObjectKey};
 use http::request::Parts;
+use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use percent_encoding::percent_decode_str;
+use std::collections::BTreeSet;
 
 /// The head of a request may have so many bytes: target, names and values.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// More than the metadata in a pre-signed URL comes to. Each is compared with all others, whoever sends them.
-const PARAMETERS_MAX: usize = 256;
+/// More than the metadata in a pre-signed URL comes to.
+const PARAMETERS_MAX: usize = 1024;
+/// Parameters that we read, besides subresources, `response-*` and `x-amz-*`.
+const PARAMETERS: &[&str] = &[
+    "AWSAccessKeyId",
+    "Expires",
+    "Signature",
+    "bucket-region",
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "fetch-owner",
+    "key-marker",
+    "list-type",
+    "marker",
+    "max-buckets",
+    "max-keys",
+    "max-parts",
+    "max-uploads",
+    "part-number-marker",
+    "partNumber",
+    "prefix",
+    "start-after",
+    "upload-id-marker",
+    "version-id-marker",
+    "versionId",
+];
 
 /// A decoded query: in the order in which it came.
 #[derive(Debug, Clone, Default)]
@@ -35,14 +64,21 @@ impl Query {
         self.get(name).is_some()
     }
 
-    /// A parameter that stands twice: which one would act?
+    /// A meaningful parameter that appears twice. Signatures do not cover the order of the values.
     fn repeated(&self) -> Option<&str> {
-        let is_repeated = |at: usize| self.0[..at].iter().any(|pair| pair.0 == self.0[at].0);
-        (0..self.0.len()).find(|at| is_repeated(*at)).map(|at| self.0[at].0.as_str())
+        let mut seen = BTreeSet::new();
+        self.0.iter().map(|pair| pair.0.as_str()).find(|name| !seen.insert(*name) && is_known(name))
     }
 }
 
-fn decode(text: &str) -> S3Result<String> {
+fn is_known(parameter: &str) -> bool {
+    PARAMETERS.contains(&parameter)
+        || subresource::exists(parameter)
+        || parameter.starts_with("response-")
+        || parameter.to_ascii_lowercase().starts_with("x-amz-")
+}
+
+pub(crate) fn decode(text: &str) -> S3Result<String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(std::borrow::Cow::into_owned).map_err(|_| Code::InvalidURI.into())
 }
@@ -54,10 +90,16 @@ pub(crate) struct Request {
     /// As the client named it, for error documents.
     pub(crate) resource: String,
     pub(crate) host: String,
+    /// Whether the bucket is named by the host and not by the path.
+    pub(crate) virtual_hosted: bool,
     pub(crate) query: Query,
     pub(crate) headers: HeaderMap,
     pub(crate) bucket: Option<BucketName>,
     pub(crate) key: Option<ObjectKey>,
+    /// Whether the client uses TLS, to us or to a proxy. Only for building URLs.
+    pub(crate) is_https: bool,
+    pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) extensions: http::Extensions,
 }
 
 /// Refuses a head that is too large.
@@ -81,50 +123,22 @@ pub(crate) fn query_of(uri: &Uri) -> S3Result<Query> {
     match query.repeated() {
         None => Ok(query),
         Some(name) => {
-            Err(S3Error::new(Code::InvalidArgument, format!("the parameter '{name}' stands twice")))
+            Err(S3Error::new(Code::InvalidArgument, format!("the parameter '{name}' is repeated")))
         }
     }
-}
-
-/// Moves what a pre-signed URL carries for headers to where headers are read. A header that is also sent must agree.
-fn hoist(query: &mut Query, headers: &mut HeaderMap) -> S3Result<()> {
-    const SIGNATURE: [&str; 6] = [
-        "X-Amz-Algorithm",
-        "X-Amz-Credential",
-        "X-Amz-Date",
-        "X-Amz-Expires",
-        "X-Amz-SignedHeaders",
-        "X-Amz-Signature",
-    ];
-    query.0.retain(|pair| !SIGNATURE.contains(&pair.0.as_str()));
-    let is_header = |pair: &(String, String)| pair.0.to_ascii_lowercase().starts_with("x-amz-");
-    for (name, value) in query.0.extract_if(.., |pair| is_header(pair)) {
-        let bad = || S3Error::new(Code::InvalidArgument, format!("'{name}' is not valid"));
-        let header: HeaderName = name.to_ascii_lowercase().parse().map_err(|_| bad())?;
-        let value = HeaderValue::from_str(&value).map_err(|_| bad())?;
-        if headers.insert(header, value.clone()).is_some_and(|sent| sent != value) {
-            return Err(bad());
-        }
-    }
-    Ok(())
 }
 
 impl Request {
-    /// Parses what was verified.
-    pub(crate) fn parse(
-        parts: Parts,
-        mut query: Query,
-        presigned: bool,
-        domains: &[String],
-    ) -> S3Result<Self> {
+    /// Parses the target. The request is not yet authenticated.
+    pub(crate) fn parse(parts: Parts, query: Query, domains: &[String]) -> S3Result<Self> {
+        let (host, is_https) = (host_of(&parts), is_https(&parts));
         let mut headers = parts.headers;
-        if presigned {
-            hoist(&mut query, &mut headers)?;
-        }
-        let host = host_of(&parts.uri, &headers);
+        add_host(&mut headers, &parts.uri);
         let path = decode(parts.uri.path())?;
         let path = path.strip_prefix('/').ok_or(Code::InvalidURI)?;
-        let (bucket, key) = match bucket_in_host(&host, domains) {
+        let host_bucket = bucket_in_host(&host, domains);
+        let virtual_hosted = host_bucket.is_some();
+        let (bucket, key) = match host_bucket {
             Some(bucket) => (bucket, path),
             None => path.split_once('/').unwrap_or((path, "")),
         };
@@ -134,28 +148,70 @@ impl Request {
         let bucket = (!bucket.is_empty()).then(|| parse_bucket(bucket)).transpose()?;
         let key = (!key.is_empty()).then(|| parse_key(key)).transpose()?;
         let resource = parts.uri.path().to_owned();
-        Ok(Self { method: parts.method, resource, host, query, headers, bucket, key })
+        let keep_alive = parts.extensions.get().cloned();
+        Ok(Self {
+            method: parts.method,
+            resource,
+            host,
+            virtual_hosted,
+            query,
+            headers,
+            bucket,
+            key,
+            is_https,
+            keep_alive,
+            extensions: parts.extensions,
+        })
     }
 
     /// A header's text. Names that stand twice are refused: which one would act?
     pub(crate) fn header(&self, name: &str) -> S3Result<Option<&str>> {
         let mut values = self.headers.get_all(name).iter();
         let Some(value) = values.next() else { return Ok(None) };
-        let bad = |what: &str| S3Error::new(Code::InvalidArgument, format!("{name}: {what}"));
+        let bad =
+            |what: &str| S3Error::new(Code::InvalidArgument, format!("the {name} header {what}"));
         if values.next().is_some() {
-            return Err(bad("stands twice"));
+            return Err(bad("must not be repeated"));
         }
         let text = std::str::from_utf8(value.as_bytes()).map_err(|_| bad("is not UTF-8"))?;
         Ok(Some(text.trim()))
     }
 
+    /// All lines of a list-valued header, joined by commas (RFC 9110, 5.3).
+    pub(crate) fn list(&self, name: &str) -> S3Result<String> {
+        let bad =
+            |_| S3Error::new(Code::InvalidArgument, format!("the {name} header is not UTF-8"));
+        let lines = self
+            .headers
+            .get_all(name)
+            .iter()
+            .map(|line| std::str::from_utf8(line.as_bytes().trim_ascii()).map_err(bad));
+        Ok(lines.collect::<S3Result<Vec<_>>>()?.join(","))
+    }
+
     /// A number in the query.
     pub(crate) fn number(&self, name: &str) -> S3Result<Option<u64>> {
         let parse = |text: &str| {
-            let bad = || format!("'{name}' is not a number from 0 on");
+            let bad = || format!("'{name}' must be a non-negative integer");
             text.parse().map_err(|_| S3Error::new(Code::InvalidArgument, bad()))
         };
         self.query.get(name).filter(|text| !text.is_empty()).map(parse).transpose()
+    }
+}
+
+/// An empty `x-amz-*` option counts as absent. Metadata may be empty, and an empty copy source must
+/// not turn a copy into a PUT of zero bytes.
+pub(crate) fn remove_empty_options(headers: &mut HeaderMap) {
+    let is_option = |name: &str| {
+        name.starts_with("x-amz-")
+            && !name.starts_with("x-amz-meta-")
+            && !matches!(name, "x-amz-copy-source" | "x-amz-content-sha256")
+    };
+    let is_empty = |name: &HeaderName| headers.get_all(name).iter().all(HeaderValue::is_empty);
+    let empty: Vec<_> =
+        headers.keys().filter(|name| is_option(name.as_str()) && is_empty(name)).cloned().collect();
+    for name in empty {
+        headers.remove(name);
     }
 }
 
@@ -174,16 +230,36 @@ pub(crate) fn parse_key(text: &str) -> S3Result<ObjectKey> {
     })
 }
 
-fn host_of(uri: &Uri, headers: &HeaderMap) -> String {
-    let header = headers.get(http::header::HOST).and_then(|value| value.to_str().ok());
-    let authority = || uri.authority().map(http::uri::Authority::as_str);
-    header.or_else(authority).unwrap_or_default().to_ascii_lowercase()
+/// HTTP/2 carries the host in the target.
+pub(crate) fn add_host(headers: &mut HeaderMap, uri: &Uri) {
+    if let Some(host) = uri.authority().and_then(|host| host.as_str().parse().ok()) {
+        headers.entry(http::header::HOST).or_insert(host);
+    }
+}
+
+/// The host and port of a request, in lower case.
+pub(crate) fn host_of(parts: &Parts) -> String {
+    let host = match parts.headers.get(http::header::HOST) {
+        Some(header) => header.to_str().ok(),
+        None => parts.uri.authority().map(http::uri::Authority::as_str),
+    };
+    host.unwrap_or_default().to_ascii_lowercase()
+}
+
+/// See [`Request::is_https`].
+pub(crate) fn is_https(parts: &Parts) -> bool {
+    parts.extensions.get() == Some(&Scheme::HTTPS)
+        || parts.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
+}
+
+pub(crate) fn without_port(host: &str) -> &str {
+    let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
+    host.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(host, |pair| pair.0)
 }
 
 /// The bucket that stands before one of the domains.
-fn bucket_in_host<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
-    let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
-    let name = host.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(host, |pair| pair.0);
+pub(crate) fn bucket_in_host<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
+    let name = without_port(host);
     domains.iter().find_map(|domain| name.strip_suffix(domain.as_str())?.strip_suffix('.'))
 }
 
@@ -195,7 +271,7 @@ mod tests {
         let request =
             http::Request::builder().uri(uri).header("host", host).body(()).expect("valid");
         let query = query_of(request.uri())?;
-        Request::parse(request.into_parts().0, query, false, &["s3.example".to_owned()])
+        Request::parse(request.into_parts().0, query, &["s3.example".to_owned()])
     }
 
     #[test]

@@ -16,6 +16,8 @@ use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 pub type ResponseBody = UnsyncBoxBody<Bytes, BodyError>;
 pub(crate) type Answer = Response<ResponseBody>;
 
+/// Marks an error after which the write may or may not have been applied (C7).
+pub(crate) const OUTCOME: &str = "x-ashlar-outcome";
 /// How long a client that was told to slow down should wait, in seconds.
 const RETRY_AFTER: &str = "1";
 
@@ -117,14 +119,13 @@ pub(crate) fn refusal(failure: &Failure) -> S3Error {
             return S3Error::from(Code::SlowDown).header("retry-after", RETRY_AFTER);
         }
         Failure::Unavailable(why) => {
-            tracing::warn!(why, "unavailable");
+            tracing::warn!(why, "request failed: service unavailable");
             return S3Error::from(Code::ServiceUnavailable).header("retry-after", RETRY_AFTER);
         }
         Failure::Unknown(why) => {
-            tracing::warn!(why, "outcome unknown");
-            let message = "the outcome of this write is not known: it happened once or not at all";
-            return S3Error::new(Code::InternalError, message)
-                .header("x-ashlar-outcome", "unknown");
+            tracing::warn!(why, "write outcome unknown");
+            let message = "the write may or may not have been applied; check the result or retry";
+            return S3Error::new(Code::InternalError, message).header(OUTCOME, "unknown");
         }
         Failure::Internal(why) => {
             tracing::error!(why, "internal error");

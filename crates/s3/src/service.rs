@@ -1,23 +1,32 @@
-//! The way of a request: head checked, signature judged, target parsed, operation found and allowed, handler, answer.
+//! The request pipeline: parse, authenticate, route, authorise, handle, respond.
 //!
 //! Authentication comes before routing, and there is one way through it (S1). Every answer carries the request's ids,
 //! whatever happened.
 
+mod browser;
+
+use crate::access::{
+    Authority, Authorizer, Identities, Origin, QueryApi, RequestRecord, Signer, StaticIdentities,
+    Throttle,
+};
 use crate::backend::Backend;
 use crate::body::{BodyError, Framing, RequestBody};
-use crate::config::S3Config;
+use crate::config::{AccessRules, DEFAULT_REGION, S3Config, SignatureRules, WallClock};
 use crate::error::{Code, S3Error, S3Result};
 use crate::handler::Handler;
-use crate::library::Verifier;
+use crate::keep_alive::{self, Started, Timer};
 use crate::operation::Operation;
-use crate::request::{Query, Request, check_head, query_of};
-use crate::response::{self, Answer, ResponseBody};
-use crate::signature::{self, ChunkSigner, Claims};
+use crate::query_api;
+use crate::request::{Request, check_head, query_of, remove_empty_options};
+use crate::response::{self, Answer, ResponseBody, done};
+use crate::signature::{Authenticated, Scope, Signature, session_token};
+use crate::versions::VERSION_ID;
+use crate::{form, website};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response};
 use http_body::Frame;
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, Full};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -27,10 +36,28 @@ use tracing::{Instrument as _, Span};
 #[derive(Clone)]
 pub struct S3Service(Arc<Inner>);
 
+#[derive(Clone)]
 struct Inner {
-    backend: Arc<dyn Backend>,
+    authority: Authority,
     config: S3Config,
-    verifier: Verifier,
+    rules: SignatureRules,
+    clock: WallClock,
+    timer: Option<Timer>,
+    access_rules: AccessRules,
+    throttle: Option<Arc<dyn Throttle>>,
+    query_api: Option<Arc<dyn QueryApi>>,
+    website_domains: Vec<String>,
+    lifecycle_day_ms: u64,
+}
+
+/// A request whose sender is known.
+pub(crate) struct Call {
+    pub(crate) request: Request,
+    pub(crate) framing: Framing,
+    pub(crate) signer: Signer,
+    /// The scope of a Version 4 signature, which is checked after routing.
+    pub(crate) scope: Option<Scope>,
+    pub(crate) origin: Origin,
 }
 
 impl std::fmt::Debug for S3Service {
@@ -52,22 +79,122 @@ pub struct Summary {
 
 /// Makes the service.
 pub fn service(backend: Arc<dyn Backend>, config: S3Config) -> S3Service {
-    let verifier = Verifier::new(Arc::clone(&config.credentials));
-    S3Service(Arc::new(Inner { backend, config, verifier }))
+    let clock = Arc::new(|| jiff::Timestamp::now().as_millisecond().try_into().unwrap_or_default());
+    let identities =
+        Arc::new(StaticIdentities::new(Arc::clone(&config.credentials), &config.owner));
+    S3Service(Arc::new(Inner {
+        authority: Authority { backend, identities, region: config.region.as_str().into() },
+        config,
+        rules: SignatureRules::default(),
+        clock,
+        timer: None,
+        website_domains: Vec::new(),
+        access_rules: AccessRules::default(),
+        throttle: None,
+        lifecycle_day_ms: ashlar_types::metering::DAY_MS,
+        query_api: None,
+    }))
 }
 
 impl S3Service {
-    /// Answers a request.
+    /// Looks up keys and accounts here instead of in [`S3Config::credentials`].
+    #[must_use]
+    pub fn with_identities(mut self, identities: Arc<dyn Identities>) -> Self {
+        Arc::make_mut(&mut self.0).authority.identities = identities;
+        self
+    }
+
+    /// Replaces the default settings of access control.
+    #[must_use]
+    pub fn with_access_rules(mut self, rules: AccessRules) -> Self {
+        Arc::make_mut(&mut self.0).access_rules = rules;
+        self
+    }
+
+    /// Asks `throttle` before every operation.
+    #[must_use]
+    pub fn with_throttle(mut self, throttle: Arc<dyn Throttle>) -> Self {
+        Arc::make_mut(&mut self.0).throttle = Some(throttle);
+        self
+    }
+
+    /// Serves IAM and STS on the same endpoint.
+    #[must_use]
+    pub fn with_query_api(mut self, api: Arc<dyn QueryApi>) -> Self {
+        Arc::make_mut(&mut self.0).query_api = Some(api);
+        self
+    }
+
+    /// Keeps connections alive during long copies and multipart completions, as S3 does.
+    #[must_use]
+    pub fn with_keep_alive(mut self, timer: Timer) -> Self {
+        Arc::make_mut(&mut self.0).timer = Some(timer);
+        self
+    }
+
+    /// Sets the length of a day in new lifecycle rules.
+    #[must_use]
+    pub fn with_lifecycle_day(mut self, day_ms: u64) -> Self {
+        Arc::make_mut(&mut self.0).lifecycle_day_ms = day_ms;
+        self
+    }
+
+    /// Replaces the default rules for signatures.
+    #[must_use]
+    pub fn with_signature_rules(mut self, rules: SignatureRules) -> Self {
+        Arc::make_mut(&mut self.0).rules = rules;
+        self
+    }
+
+    /// Checks the time of signatures against `clock` instead of the system clock.
+    #[must_use]
+    pub fn with_clock(mut self, clock: WallClock) -> Self {
+        Arc::make_mut(&mut self.0).clock = clock;
+        self
+    }
+
+    /// Answers a request. One that arrived over TLS should have the extension
+    /// [`http::uri::Scheme::HTTPS`]. The peer's address is read from the extension
+    /// [`std::net::SocketAddr`].
     pub async fn call<B>(&self, request: http::Request<B>) -> Response<ResponseBody>
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BodyError>,
     {
-        let random = (self.0.config.random)();
-        let request_id = format!("{:016X}", random >> 64);
-        let host_id = format!("{random:032x}");
         let (parts, body) = request.into_parts();
         let body = body.map_err(Into::into).boxed_unsync();
+        let cors = self.cors_of(&parts).await;
+        let mut answer = self.respond_in_time(parts, body).await;
+        if let Some((request, settings)) = cors {
+            request.set_headers(&mut answer, &settings);
+        }
+        answer
+    }
+
+    /// Starts the response early if the operation takes long.
+    async fn respond_in_time(&self, mut parts: Parts, body: RequestBody) -> Answer {
+        let random = (self.0.config.random)();
+        let may_be_long = parts.method == Method::POST || parts.method == Method::PUT;
+        let Some(timer) = self.0.timer.as_ref().filter(|_| may_be_long) else {
+            return self.respond(parts, body, random).await;
+        };
+        let service = self.clone();
+        let started = keep_alive::run(timer, move |keep_alive| {
+            parts.extensions.insert(keep_alive);
+            Box::pin(async move { service.respond(parts, body, random).await })
+        });
+        match started.await {
+            Started::Finished(answer) => answer,
+            Started::Early(record, mut answer) => {
+                let (request_id, host_id) = ids(random);
+                identify(&mut answer, *record, request_id, &host_id);
+                answer
+            }
+        }
+    }
+
+    async fn respond(&self, parts: Parts, body: RequestBody, random: u128) -> Answer {
+        let (request_id, host_id) = ids(random);
         let span = tracing::info_span!(
             "request",
             request_id,
@@ -75,20 +202,24 @@ impl S3Service {
             path = parts.uri.path(),
             operation = tracing::field::Empty
         );
+        let is_website = self.is_website(&parts);
         let is_head = parts.method == Method::HEAD;
         let resource = parts.uri.path().to_owned();
-        let mut operation = "-";
-        let result =
-            Box::pin(self.answer(parts, body, &mut operation)).instrument(span.clone()).await;
-        let code = result.as_ref().err().map(|error| error.code.as_str());
-        let mut answer = result.unwrap_or_else(|error| {
-            span.in_scope(|| tracing::debug!(%error, "refused"));
-            response::refused(&error, &resource, &request_id, &host_id, !is_head)
+        let origin = Origin::of(&parts, &self.0.access_rules.trusted_proxies, (self.0.clock)());
+        let mut record = RequestRecord {
+            api: "s3",
+            operation: "-",
+            source: origin.source,
+            ..RequestRecord::default()
+        };
+        let answering = Box::pin(self.answer(parts, body, origin, &request_id, &mut record));
+        let mut answer = answering.instrument(span.clone()).await.unwrap_or_else(|error| {
+            record.error = Some(error.code.as_str());
+            span.in_scope(|| tracing::debug!(%error, "request rejected"));
+            let answer = response::refused(&error, &resource, &request_id, &host_id, !is_head);
+            if is_website { website::error_page(answer, &error, &request_id) } else { answer }
         });
-        response::set(&mut answer, "x-amz-request-id", &request_id);
-        response::set(&mut answer, "x-amz-id-2", &host_id);
-        response::set(&mut answer, "server", "ashlar");
-        answer.extensions_mut().insert(Summary { operation, request_id, code });
+        identify(&mut answer, record, request_id, &host_id);
         answer.map(|body| Spanned { body, span }.boxed_unsync())
     }
 
@@ -96,93 +227,177 @@ impl S3Service {
         &self,
         parts: Parts,
         body: RequestBody,
-        operation: &mut &'static str,
+        origin: Origin,
+        request_id: &str,
+        record: &mut RequestRecord,
     ) -> S3Result<Answer> {
-        let authentic = self.authenticate(parts).await?;
-        self.dispatch(authentic, body, operation).await
-    }
-
-    /// Who sends this?
-    async fn authenticate(&self, parts: Parts) -> S3Result<Authentic> {
         check_head(&parts)?;
-        refuse_forms(&parts)?;
+        if parts.method == Method::OPTIONS || self.is_website(&parts) {
+            return Box::pin(self.answer_browser(&parts, origin, record)).await;
+        }
+        let domains = &self.0.config.domains;
+        if let Some(api) = &self.0.query_api
+            && query_api::is_addressed(&parts, domains)
+        {
+            let body = query_api::read(body).await?;
+            let noted = NoteOnDrop(self.0.throttle.as_deref(), record, parts.extensions.clone());
+            let answer = api.call(parts, body, origin, request_id, noted.1).await;
+            return Ok(answer.map(|body| Full::new(body).map_err(Into::into).boxed_unsync()));
+        }
         let query = query_of(&parts.uri)?;
-        let claims = signature::claims(&parts.headers, &query)?.ok_or_else(|| {
-            S3Error::new(Code::AccessDenied, "anonymous access is not allowed: sign the request")
-        })?;
-        claims.check(&self.0.config.region, &parts.headers)?;
-        let principal = self.0.verifier.verify(&parts).await?.0;
-        Ok(Authentic { parts, query, claims, principal })
+        let request = Request::parse(parts, query, domains)?;
+        (record.bucket, record.key) = (request.bucket.clone(), request.key.clone());
+        record.version = request.query.get("versionId").map(str::to_owned);
+        if form::is_form(&request) && Signature::parse(&request.headers, &request.query)?.is_none()
+        {
+            let result = Box::pin(self.post_object(request, body, origin, record)).await;
+            record.operation = form::OPERATION;
+            return result;
+        }
+        let call = self.authenticate(request, origin, record).await?;
+        self.run(call, body, record).await
     }
 
-    async fn dispatch(
+    /// A request with any part of a signature is never treated as anonymous.
+    async fn authenticate(
         &self,
-        authentic: Authentic,
+        request: Request,
+        origin: Origin,
+        record: &mut RequestRecord,
+    ) -> S3Result<Call> {
+        let call = |Authenticated { request, scope, framing }, signer| Call {
+            request,
+            framing,
+            signer,
+            scope,
+            origin,
+        };
+        let Some(signature) = Signature::parse(&request.headers, &request.query)? else {
+            if request.bucket.is_none() {
+                let message = "anonymous access is not allowed: sign the request";
+                return Err(S3Error::new(Code::AccessDenied, message));
+            }
+            return Ok(call(Authenticated::anonymous(request)?, Signer::anonymous()));
+        };
+        record.access_key = Some(signature.access_key().to_owned());
+        if matches!(signature, Signature::V2(_)) {
+            self.check_version_2()?;
+        }
+        let identities = &*self.0.authority.identities;
+        let token = session_token(&request.headers, &request.query)?;
+        let (secret, mut signer) =
+            Signer::resolve(identities, signature.access_key(), token).await?;
+        signer.signing = Some(signature.signing());
+        Ok(call(signature.verify(request, &secret, origin.now_ms)?, signer))
+    }
+
+    fn check_version_2(&self) -> S3Result<()> {
+        if !self.0.rules.version_2 {
+            // Clients match on this text, which is S3's.
+            let message = "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.";
+            return Err(S3Error::new(Code::InvalidRequest, message));
+        }
+        Ok(())
+    }
+
+    /// Routes, authorises and handles a request. There is no other way to a handler.
+    pub(crate) async fn run(
+        &self,
+        call: Call,
         body: RequestBody,
-        name: &mut &'static str,
+        record: &mut RequestRecord,
     ) -> S3Result<Answer> {
-        let Authentic { parts, query, claims, principal } = authentic;
-        let config = &self.0.config;
-        let request = Request::parse(parts, query, claims.presigned, &config.domains)?;
+        let Call { mut request, framing, signer, scope, origin } = call;
+        let authority = &self.0.authority;
+        record.caller = Some(Arc::clone(&signer.caller));
+        if signer.caller.is_anonymous() {
+            authority.identities.admit_anonymous().await?;
+        } else {
+            authority.identities.used(&signer.access_key, "s3");
+        }
+        remove_empty_options(&mut request.headers);
         let operation = Operation::of(&request)?;
-        *name = operation.name();
+        record.operation = operation.name();
         Span::current().record("operation", operation.name());
-        check_version(&request)?;
-        check_owner(&request, "x-amz-expected-bucket-owner", &config.owner)?;
-        check_owner(&request, "x-amz-source-expected-bucket-owner", &config.owner)?;
-        let framing = Framing { signer: self.chunk_signer(&request, &claims)? };
-        let backend = self.0.backend.as_ref();
-        let handler = Handler { backend, config, request, principal, operation };
-        handler.handle(body, framing).await
-    }
-
-    /// For a body whose chunks are signed.
-    fn chunk_signer(&self, request: &Request, claims: &Claims) -> S3Result<Option<ChunkSigner>> {
-        let payload = request.header("x-amz-content-sha256")?.unwrap_or_default();
-        if !payload.starts_with("STREAMING-AWS4-HMAC-SHA256-PAYLOAD") {
-            return Ok(None);
+        if let Some(scope) = scope {
+            scope.require_service("s3")?;
+            // Clients call GetBucketLocation to learn the region.
+            if self.is_region_strict() && operation != Operation::GetBucketLocation {
+                scope.require_region(&self.0.config.region)?;
+            }
         }
-        let date = request.header("x-amz-date")?.ok_or(Code::MissingSecurityHeader)?;
-        let secret = self.0.config.credentials.secret(&claims.access_key);
-        let secret = secret.ok_or(Code::InvalidAccessKeyId)?;
-        Ok(Some(ChunkSigner::new(claims, date, secret)))
-    }
-}
-
-/// A request whose signature is good.
-struct Authentic {
-    parts: Parts,
-    query: Query,
-    claims: Claims,
-    principal: String,
-}
-
-/// Uploads by HTML form carry their signature in the body: not supported.
-fn refuse_forms(parts: &Parts) -> S3Result<()> {
-    let kind = parts.headers.get(http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let is_form =
-        kind.is_some_and(|kind| kind.to_ascii_lowercase().starts_with("multipart/form-data"));
-    if parts.method == Method::POST && is_form {
-        return Err(S3Error::not_implemented("an upload by form"));
-    }
-    Ok(())
-}
-
-/// The SDK for C++ says with each request which version of S3 it speaks, that for .NET with some. There is one.
-fn check_version(request: &Request) -> S3Result<()> {
-    match request.header("x-amz-api-version")? {
-        None | Some("2006-03-01") => Ok(()),
-        Some(other) => Err(S3Error::not_implemented(format!("version '{other}' of the API"))),
-    }
-}
-
-fn check_owner(request: &Request, header: &str, owner: &str) -> S3Result<()> {
-    match request.header(header)? {
-        Some(expected) if expected != owner => {
-            Err(S3Error::new(Code::AccessDenied, "the bucket has another owner than was expected"))
+        let mut authorizer = Authorizer::new(authority, request, operation, signer, origin)?;
+        let admitted = authorizer.begin().await;
+        let bucket = authorizer.grant.target.as_ref();
+        record.bucket_account = bucket.map(|bucket| bucket.account().to_owned());
+        admitted?;
+        if let Some(throttle) = &self.0.throttle {
+            throttle.admit(record, &authorizer.request.extensions)?;
         }
-        _ => Ok(()),
+        self.handle(Arc::new(authorizer), body, framing, record).await
     }
+
+    async fn handle(
+        &self,
+        authorizer: Arc<Authorizer>,
+        body: RequestBody,
+        framing: Framing,
+        record: &RequestRecord,
+    ) -> S3Result<Answer> {
+        let (backend, grant) = (&*self.0.authority.backend, &authorizer.grant);
+        let restricted = grant.target.as_ref().and_then(|_| backend.restricted(grant));
+        let handler = Handler {
+            backend: restricted.as_deref().unwrap_or(backend),
+            config: &self.0.config,
+            strict_region: self.is_region_strict(),
+            lifecycle_day_ms: self.0.lifecycle_day_ms,
+            access_rules: &self.0.access_rules,
+            request: Arc::clone(&authorizer.request),
+            caller: &authorizer.signer.caller,
+            origin: authorizer.origin,
+            operation: authorizer.operation,
+            encryption_headers: Default::default(),
+            authorizer: Arc::clone(&authorizer),
+            record,
+        };
+        let mut answer = handler.handle(body, framing).await?;
+        handler.encryption_headers.add_to(&mut answer);
+        done(authorizer.finish()).map(|()| answer)
+    }
+
+    pub(crate) fn is_region_strict(&self) -> bool {
+        self.0.rules.strict_region.unwrap_or(self.0.config.region != DEFAULT_REGION)
+    }
+}
+
+/// Calls [`Throttle::note`] even if the request is cancelled.
+struct NoteOnDrop<'a>(Option<&'a dyn Throttle>, &'a mut RequestRecord, http::Extensions);
+
+impl Drop for NoteOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Self(Some(throttle), record, extensions) = self {
+            throttle.note(record, extensions);
+        }
+    }
+}
+
+/// The request id and the host id.
+fn ids(random: u128) -> (String, String) {
+    (format!("{:016X}", random >> 64), format!("{random:032x}"))
+}
+
+/// Adds the headers and the summary that every response carries.
+fn identify(answer: &mut Answer, record: RequestRecord, request_id: String, host_id: &str) {
+    // A handler may have left a more detailed record.
+    let mut record = answer.extensions_mut().remove().unwrap_or(record);
+    let version = answer.headers().get(VERSION_ID).and_then(|version| version.to_str().ok());
+    record.version = version.map(str::to_owned).or(record.version);
+    let summary = Summary { operation: record.operation, request_id, code: record.error };
+    answer.extensions_mut().insert(record);
+    response::set(answer, "x-amz-request-id", &summary.request_id);
+    response::set(answer, "x-amz-id-2", host_id);
+    response::set(answer, "server", "ashlar");
+    answer.extensions_mut().insert(summary);
 }
 
 /// The bytes of an answer are sent after the handler has returned, but their log lines belong to the request too.

@@ -1,12 +1,13 @@
 //! Settings that no bucket has here: reading one says so, or says what holds without it, in the words of S3.
 //!
 //! Tools read all settings of a bucket before they touch it, and some stop at a 501. That there is none pretends nothing;
-//! to make one stays 501, by the allow-list. A setting that is to be kept leaves this table, and gets operations.
+//! to make one stays 501. A setting that is to be kept moves from this table to `stored`.
 
 use crate::error::{Code, S3Result};
 use crate::handler::Handler;
 use crate::request::Query;
-use crate::response::{Answer, document, done};
+use crate::response::{Answer, document, done, empty};
+use http::StatusCode;
 
 /// A setting of buckets.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,6 +19,13 @@ pub(crate) struct Setting {
     answer: Fixed,
 }
 
+impl Setting {
+    /// Whether reading it returns 404, so that deleting it has nothing to do.
+    pub(crate) fn is_absent(&self) -> bool {
+        matches!(self.answer, Fixed::Absent(_))
+    }
+}
+
 /// What is answered for every bucket.
 #[derive(Debug, PartialEq, Eq)]
 enum Fixed {
@@ -27,28 +35,8 @@ enum Fixed {
     Document(&'static str, &'static str),
 }
 
-static SETTINGS: [Setting; 15] = [
-    absent("policy", "GetBucketPolicy", Code::NoSuchBucketPolicy),
-    absent("policyStatus", "GetBucketPolicyStatus", Code::NoSuchBucketPolicy),
-    absent("lifecycle", "GetBucketLifecycleConfiguration", Code::NoSuchLifecycleConfiguration),
-    absent("object-lock", "GetObjectLockConfiguration", Code::ObjectLockConfigurationNotFoundError),
-    absent("cors", "GetBucketCors", Code::NoSuchCORSConfiguration),
-    absent("tagging", "GetBucketTagging", Code::NoSuchTagSet),
-    absent(
-        "encryption",
-        "GetBucketEncryption",
-        Code::ServerSideEncryptionConfigurationNotFoundError,
-    ),
-    absent("website", "GetBucketWebsite", Code::NoSuchWebsiteConfiguration),
+pub(crate) static SETTINGS: &[Setting] = &[
     absent("replication", "GetBucketReplication", Code::ReplicationConfigurationNotFoundError),
-    absent("publicAccessBlock", "GetPublicAccessBlock", Code::NoSuchPublicAccessBlockConfiguration),
-    // not absent: CreateBucket accepts this value, because it holds of every bucket, of one owner and without other ACLs
-    holds(
-        "ownershipControls",
-        "GetBucketOwnershipControls",
-        "OwnershipControls",
-        "<Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule>",
-    ),
     holds("logging", "GetBucketLogging", "BucketLoggingStatus", ""),
     holds("notification", "GetBucketNotificationConfiguration", "NotificationConfiguration", ""),
     holds("accelerate", "GetBucketAccelerateConfiguration", "AccelerateConfiguration", ""),
@@ -79,6 +67,11 @@ pub(crate) fn asked(query: &Query) -> Option<&'static Setting> {
 }
 
 impl Handler<'_> {
+    pub(crate) async fn delete_absent_setting(&self) -> S3Result<Answer> {
+        done(self.backend.bucket(self.bucket()?).await)?;
+        Ok(empty(StatusCode::NO_CONTENT))
+    }
+
     pub(crate) async fn bucket_setting(&self, setting: &Setting) -> S3Result<Answer> {
         done(self.backend.bucket(self.bucket()?).await)?;
         match setting.answer {

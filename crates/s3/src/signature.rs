@@ -1,206 +1,221 @@
-//! What a request says of its own signature, and the chain of signatures over the chunks of a streaming upload.
+//! Request authentication.
 //!
-//! The signature itself is judged by the library (`library`). Here its claims are read first, so that a wrong region is
-//! answered with the right one, and so that no `x-amz-*` header acts that was not signed.
+//! [`Signature::parse`] reads the credentials once and rejects anything ambiguous. [`Signature::verify`] checks them
+//! against the same [`Request`] that handlers read, so the signed request and the executed request cannot differ.
+//!
+//! The caller looks up the secret between the two steps and decides which [`Scope`] it serves. This module therefore
+//! does not depend on where keys are stored or on which API is called.
 
+pub(crate) mod buffered;
+pub(crate) mod form;
+mod payload;
+mod query_headers;
+mod v2;
+mod v4;
+
+pub(crate) use v4::{ChunkSigner, Scope};
+
+use crate::access::Signing;
+use crate::body::Framing;
 use crate::config::SecretKey;
 use crate::error::{Code, S3Error, S3Result};
-use crate::request::Query;
-use hmac::{Hmac, Mac};
+use crate::request::{Query, Request};
+use crate::time::iso;
 use http::HeaderMap;
-use sha2::{Digest as _, Sha256};
+use jiff::fmt::rfc2822::DateTimeParser;
+use jiff::tz::Offset;
+use jiff::{Timestamp, civil};
+use subtle::ConstantTimeEq as _;
 
-/// The longest life of a pre-signed URL: 7 days.
-const PRESIGN_SECONDS_MAX: u32 = 7 * 24 * 3600;
-/// SHA-256 of nothing.
-const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+/// The largest accepted difference between the clocks of client and server.
+const SKEW_MS_MAX: u64 = 15 * 60 * 1000;
+/// ISO 8601 basic format: `20130524T000000Z`.
+const AMZ_DATE: &str = "%Y%m%dT%H%M%SZ";
 
-/// The claims of a signature.
-#[derive(Debug, Clone)]
-pub(crate) struct Claims {
-    pub(crate) access_key: String,
-    pub(crate) date: String,
-    pub(crate) region: String,
-    pub(crate) service: String,
-    pub(crate) signed_headers: Vec<String>,
-    pub(crate) signature: String,
-    pub(crate) presigned: bool,
+/// The unverified signature of a request.
+pub(crate) enum Signature {
+    V2(v2::Signature),
+    V4(v4::Signature),
 }
 
-/// Reads the claims. `None`: the request is anonymous.
-pub(crate) fn claims(headers: &HeaderMap, query: &Query) -> S3Result<Option<Claims>> {
-    refuse_version_2(headers, query)?;
-    let in_query = query.has("X-Amz-Signature") || query.has("X-Amz-Algorithm");
-    let in_header = headers.contains_key(http::header::AUTHORIZATION);
-    match (in_header, in_query) {
-        (false, false) => Ok(None),
-        (true, true) => Err(S3Error::new(
-            Code::InvalidArgument,
-            "only one way of signing is allowed: the Authorization header or X-Amz-* in the query",
-        )),
-        (true, false) => header_claims(headers).map(Some),
-        (false, true) => query_claims(query).map(Some),
-    }
+/// A request whose signature has been verified.
+pub(crate) struct Authenticated {
+    pub(crate) request: Request,
+    /// Signature Version 2 has no scope.
+    pub(crate) scope: Option<Scope>,
+    /// How the body must be verified as it is read.
+    pub(crate) framing: Framing,
 }
 
-fn refuse_version_2(headers: &HeaderMap, query: &Query) -> S3Result<()> {
-    let header = headers.get(http::header::AUTHORIZATION);
-    let is_old = header.is_some_and(|value| value.as_bytes().starts_with(b"AWS "));
-    if is_old || query.has("AWSAccessKeyId") || query.has("Signature") {
-        let message = "this way of signing is not supported: use AWS4-HMAC-SHA256";
-        return Err(S3Error::new(Code::InvalidRequest, message));
-    }
-    Ok(())
-}
-
-fn header_claims(headers: &HeaderMap) -> S3Result<Claims> {
-    let bad = |what: &str| {
-        S3Error::new(
-            Code::AuthorizationHeaderMalformed,
-            format!("the authorization header is malformed: {what}"),
-        )
-    };
-    let mut values = headers.get_all(http::header::AUTHORIZATION).iter();
-    let (Some(value), None) = (values.next(), values.next()) else {
-        return Err(bad("one is expected"));
-    };
-    let text = value.to_str().map_err(|_| bad("it is not ASCII"))?;
-    let Some(fields) = text.strip_prefix("AWS4-HMAC-SHA256") else {
-        return Err(bad("AWS4-HMAC-SHA256 is expected"));
-    };
-    let field =
-        |name: &str| fields.split(',').map(str::trim).find_map(|field| field.strip_prefix(name));
-    let credential = field("Credential=").ok_or_else(|| bad("Credential is missing"))?;
-    let signed = field("SignedHeaders=").ok_or_else(|| bad("SignedHeaders is missing"))?;
-    let signature = field("Signature=").ok_or_else(|| bad("Signature is missing"))?;
-    scope(credential, signed, signature, false).ok_or_else(|| bad("Credential is not a scope"))
-}
-
-fn query_claims(query: &Query) -> S3Result<Claims> {
-    let bad = |what: String| S3Error::new(Code::AuthorizationQueryParametersError, what);
-    let one = |name: &str| query.get(name).ok_or_else(|| bad(format!("{name} is missing")));
-    if one("X-Amz-Algorithm")? != "AWS4-HMAC-SHA256" {
-        return Err(bad("X-Amz-Algorithm only supports AWS4-HMAC-SHA256".into()));
-    }
-    one("X-Amz-Date")?;
-    let expires = one("X-Amz-Expires")?.parse::<u32>();
-    if !expires.is_ok_and(|seconds| (1..=PRESIGN_SECONDS_MAX).contains(&seconds)) {
-        return Err(bad(format!("X-Amz-Expires is a number from 1 to {PRESIGN_SECONDS_MAX}")));
-    }
-    let signature = one("X-Amz-Signature")?;
-    scope(one("X-Amz-Credential")?, one("X-Amz-SignedHeaders")?, signature, true)
-        .ok_or_else(|| bad("X-Amz-Credential is not a scope".into()))
-}
-
-fn scope(credential: &str, signed: &str, signature: &str, presigned: bool) -> Option<Claims> {
-    // an access key may have slashes, the rest of a scope has none
-    let mut parts = credential.rsplitn(5, '/');
-    let ("aws4_request", service, region, date, access_key) =
-        (parts.next()?, parts.next()?, parts.next()?, parts.next()?, parts.next()?)
-    else {
-        return None;
-    };
-    Some(Claims {
-        access_key: access_key.to_owned(),
-        date: date.to_owned(),
-        region: region.to_owned(),
-        service: service.to_owned(),
-        // as they stand: the library looks for headers of these very names, and signs nothing where it finds none
-        signed_headers: signed.split(';').map(str::to_owned).collect(),
-        signature: signature.to_owned(),
-        presigned,
-    })
-}
-
-impl Claims {
-    /// Refuses another region, another service, and headers that act without being signed.
-    pub(crate) fn check(&self, region: &str, headers: &HeaderMap) -> S3Result<()> {
-        if self.region != region {
-            let code = if self.presigned {
-                Code::AuthorizationQueryParametersError
-            } else {
-                Code::AuthorizationHeaderMalformed
-            };
-            let message = format!("the region '{}' is wrong; expecting '{region}'", self.region);
-            // an answer to HEAD has no body: there SDKs learn of the right one from the header
-            let error = S3Error::new(code, message).fact("Region", region);
-            return Err(error.header("x-amz-bucket-region", region));
+impl Authenticated {
+    /// A request without a signature.
+    pub(crate) fn anonymous(request: Request) -> S3Result<Self> {
+        if session_token(&request.headers, &request.query)?.is_some() {
+            let message = "the request has a session token but no signature";
+            return Err(S3Error::new(Code::AccessDenied, message));
         }
-        if self.service != "s3" {
-            let message = format!("the service '{}' is wrong; expecting 's3'", self.service);
-            return Err(S3Error::new(Code::AuthorizationHeaderMalformed, message));
+        Ok(Self { framing: payload::framing(&request, None)?, request, scope: None })
+    }
+}
+
+impl Signature {
+    /// Returns `None` for an anonymous request.
+    pub(crate) fn parse(headers: &HeaderMap, query: &Query) -> S3Result<Option<Self>> {
+        let header = single(headers, "authorization", Code::AuthorizationHeaderMalformed)?;
+        let v4_query = ["X-Amz-Signature", "X-Amz-Algorithm"].iter().any(|name| query.has(name))
+            || (header.is_none() && query.has("X-Amz-Credential"));
+        let v2_query = query.has("AWSAccessKeyId")
+            || (header.is_none() && !v4_query && query.has("Signature") && query.has("Expires"));
+        Ok(Some(match (header.filter(|text| !text.is_empty()), v4_query, v2_query) {
+            (None, false, false) => return Ok(None),
+            (None, true, false) => Self::V4(v4::Signature::from_query(query)?),
+            (None, false, true) => Self::V2(v2::Signature::from_query(query)?),
+            (Some(text), false, false) => match text.strip_prefix("AWS ") {
+                Some(fields) => Self::V2(v2::Signature::from_header(fields, headers)?),
+                None => Self::V4(v4::Signature::from_header(text, headers)?),
+            },
+            _ => {
+                let message = "the request has more than one signature; use only one of the \
+                               Authorization header, X-Amz-Algorithm and AWSAccessKeyId";
+                return Err(S3Error::new(Code::InvalidArgument, message));
+            }
+        }))
+    }
+
+    /// The key that the request claims to be signed with.
+    pub(crate) fn access_key(&self) -> &str {
+        match self {
+            Self::V2(signature) => &signature.access_key,
+            Self::V4(signature) => &signature.access_key,
         }
-        let is_signed = |name: &str| self.signed_headers.iter().any(|signed| signed == name);
-        let unsigned = headers
-            .keys()
-            .map(http::HeaderName::as_str)
-            .filter(|name| name.starts_with("x-amz-"))
-            // the payload's hash is part of what is signed in any case, or means nothing in a pre-signed URL
-            .find(|name| *name != "x-amz-content-sha256" && !is_signed(name));
-        match unsigned {
-            None if is_signed("host") => Ok(()),
-            None => Err(S3Error::new(Code::AccessDenied, "the Host header was not signed")),
-            Some(name) => Err(S3Error::new(
-                Code::AccessDenied,
-                format!("there were headers present in the request which were not signed: {name}"),
-            )
-            .fact("HeadersNotSigned", name)),
+    }
+
+    pub(crate) fn signing(&self) -> Signing {
+        let (version, validity) = match self {
+            Self::V2(signature) => ("AWS", signature.validity),
+            Self::V4(signature) => ("AWS4-HMAC-SHA256", signature.validity),
+        };
+        let (auth_type, signed_ms) = match validity {
+            Validity::Header { signed_ms } => ("REST-HEADER", signed_ms),
+            Validity::Presigned { signed_ms, .. } => ("REST-QUERY-STRING", signed_ms),
+        };
+        Signing { auth_type, version, signed_ms }
+    }
+
+    /// Verifies the signature and its period of validity.
+    pub(crate) fn verify(
+        self,
+        request: Request,
+        secret: &SecretKey,
+        now_ms: u64,
+    ) -> S3Result<Authenticated> {
+        // Host may name the bucket, so it must have exactly one reading.
+        if single(&request.headers, "host", Code::InvalidRequest)?
+            .is_some_and(|host| !host.is_ascii())
+        {
+            return Err(S3Error::new(Code::InvalidRequest, "the Host header must be ASCII"));
+        }
+        match self {
+            Self::V2(signature) => signature.verify(request, secret, now_ms),
+            Self::V4(signature) => signature.verify(request, secret, now_ms),
         }
     }
 }
 
-/// Verifies the signatures of chunks, each over the one before it.
-pub(crate) struct ChunkSigner {
-    key: [u8; 32],
-    prefix: String,
-    previous: String,
+/// The session token of temporary credentials, from a header or the query.
+pub(crate) fn session_token<'a>(
+    headers: &'a HeaderMap,
+    query: &'a Query,
+) -> S3Result<Option<&'a str>> {
+    const NAME: &str = "x-amz-security-token";
+    let in_query = query.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(NAME));
+    let token = single(headers, NAME, Code::InvalidToken)?.or_else(|| Some(&in_query?.1));
+    Ok(token.filter(|token| !token.is_empty()))
 }
 
-impl ChunkSigner {
-    /// Begins with the verified signature of the request's head.
-    pub(crate) fn new(claims: &Claims, amz_date: &str, secret: &SecretKey) -> Self {
-        let Claims { date, region, service, .. } = claims;
-        let mut key = sign(format!("AWS4{}", secret.expose()).as_bytes(), date.as_bytes());
-        for part in [region.as_str(), service.as_str(), "aws4_request"] {
-            key = sign(&key, part.as_bytes());
+/// When a signature is accepted.
+#[derive(Clone, Copy)]
+enum Validity {
+    /// Near the time of signing.
+    Header { signed_ms: u64 },
+    /// From the time of signing until it expires.
+    Presigned { signed_ms: u64, expires_ms: u64 },
+}
+
+impl Validity {
+    fn is_presigned(self) -> bool {
+        matches!(self, Self::Presigned { .. })
+    }
+
+    fn check(self, now_ms: u64) -> S3Result<()> {
+        let (signed_ms, skew_ms) = match self {
+            Self::Header { signed_ms } => (signed_ms, signed_ms.abs_diff(now_ms)),
+            Self::Presigned { expires_ms, .. } if now_ms > expires_ms => {
+                // Clients match on this text, which is S3's.
+                return Err(S3Error::new(Code::AccessDenied, "Request has expired")
+                    .fact("Expires", iso(expires_ms))
+                    .fact("ServerTime", iso(now_ms)));
+            }
+            Self::Presigned { signed_ms, .. } => (signed_ms, signed_ms.saturating_sub(now_ms)),
+        };
+        if skew_ms > SKEW_MS_MAX {
+            let message = "the request time differs from the server time by more than 15 minutes; \
+                           check both clocks";
+            return Err(S3Error::new(Code::RequestTimeTooSkewed, message)
+                .fact("RequestTime", iso(signed_ms))
+                .fact("ServerTime", iso(now_ms))
+                .fact("MaxAllowedSkewMilliseconds", SKEW_MS_MAX.to_string()));
         }
-        let prefix = format!("{amz_date}\n{date}/{region}/{service}/aws4_request");
-        Self { key, prefix, previous: claims.signature.clone() }
-    }
-
-    /// Whether `signature` is that of a chunk with this SHA-256.
-    pub(crate) fn chunk(&mut self, sha256: &[u8], signature: &str) -> bool {
-        let text = format!(
-            "AWS4-HMAC-SHA256-PAYLOAD\n{}\n{}\n{EMPTY_SHA256}\n{}",
-            self.prefix,
-            self.previous,
-            hex::encode(sha256)
-        );
-        self.judge(&text, signature)
-    }
-
-    /// Whether `signature` is that of these trailing headers in canonical form.
-    pub(crate) fn trailer(&mut self, canonical: &str, signature: &str) -> bool {
-        let sha256 = hex::encode(Sha256::digest(canonical));
-        let text =
-            format!("AWS4-HMAC-SHA256-TRAILER\n{}\n{}\n{sha256}", self.prefix, self.previous);
-        self.judge(&text, signature)
-    }
-
-    fn judge(&mut self, text: &str, signature: &str) -> bool {
-        let Ok(given) = hex::decode(signature) else { return false };
-        let genuine = mac(&self.key, text.as_bytes()).verify_slice(&given).is_ok();
-        signature.clone_into(&mut self.previous);
-        genuine
+        Ok(())
     }
 }
 
-fn mac(key: &[u8], text: &[u8]) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(text);
-    mac
+/// The time of signing.
+struct SigningTime {
+    ms: u64,
+    /// In the [`AMZ_DATE`] format.
+    text: String,
 }
 
-fn sign(key: &[u8], text: &[u8]) -> [u8; 32] {
-    mac(key, text).finalize().into_bytes().into()
+impl SigningTime {
+    /// Reads `x-amz-date`, or `Date` in its absence.
+    fn from_headers(headers: &HeaderMap) -> S3Result<Self> {
+        let name = if headers.contains_key("x-amz-date") { "x-amz-date" } else { "date" };
+        let text = single(headers, name, Code::AccessDenied)?.unwrap_or_default();
+        let rfc2822 = || DateTimeParser::new().relaxed_weekday(true).parse_timestamp(text).ok();
+        Self::parse(text).or_else(|| Self::at(rfc2822()?)).ok_or_else(|| {
+            let message = "a signed request requires a valid x-amz-date or Date header";
+            S3Error::new(Code::AccessDenied, message)
+        })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let time = civil::DateTime::strptime(AMZ_DATE, text).ok()?;
+        Self::at(Offset::UTC.to_timestamp(time).ok()?).filter(|time| time.text == text)
+    }
+
+    fn at(time: Timestamp) -> Option<Self> {
+        let ms = time.as_millisecond().try_into().ok()?;
+        Some(Self { ms, text: time.strftime(AMZ_DATE).to_string() })
+    }
+}
+
+/// The text of a header that may appear at most once.
+fn single<'a>(headers: &'a HeaderMap, name: &str, code: Code) -> S3Result<Option<&'a str>> {
+    let mut values = headers.get_all(name).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    match (std::str::from_utf8(value.as_bytes()), values.next()) {
+        (Ok(text), None) => Ok(Some(text.trim_ascii())),
+        _ => Err(S3Error::new(code, format!("the {name} header must appear once and be UTF-8"))),
+    }
+}
+
+/// Parses decimal digits, without the sign that `str::parse` allows.
+fn parse_seconds(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|_| !text.starts_with('+'))
+}
+
+/// Compares signatures in constant time.
+fn is_same(computed: &str, given: &str) -> bool {
+    computed.as_bytes().ct_eq(given.as_bytes()).into()
 }

@@ -1,4 +1,4 @@
-//! Times as S3 writes them: ISO 8601 with milliseconds in XML, the date of HTTP in headers.
+//! Times as S3 writes them: ISO 8601 in XML, the date of HTTP in headers.
 
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
@@ -8,9 +8,19 @@ fn timestamp(ms: u64) -> Timestamp {
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
 }
 
-/// `2026-11-23T12:41:26.000Z`
+/// `2026-11-23T12:41:26.000Z`: whole seconds, because clients compare it with `Last-Modified`.
 pub(crate) fn iso(ms: u64) -> String {
-    timestamp(ms).strftime("%Y-%m-%dT%H:%M:%S.%3fZ").to_string()
+    timestamp(ms).strftime("%Y-%m-%dT%H:%M:%S.000Z").to_string()
+}
+
+/// Like [`iso`], with milliseconds.
+pub(crate) fn iso_exact(ms: u64) -> String {
+    format!("{:.3}", timestamp(ms))
+}
+
+/// The milliseconds since 1970 of an RFC 3339 time.
+pub(crate) fn parse_iso(text: &str) -> Option<u64> {
+    text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()
 }
 
 /// `Mon, 23 Nov 2026 12:41:26 GMT`
@@ -22,7 +32,9 @@ pub(crate) fn http_date(ms: u64) -> String {
 
 /// The seconds since 1970 of a date of HTTP; `None` for anything else, which then counts as absent (RFC 9110, 13.1.3).
 pub(crate) fn parse_http_date(text: &str) -> Option<i64> {
-    let parsed = rfc2822::DateTimeParser::new().parse_timestamp(text).ok();
+    let parsed = rfc2822::DateTimeParser::new().relaxed_weekday(true).parse_timestamp(text).ok();
+    // The obsolete RFC 850 and asctime forms.
+    let parsed = parsed.or_else(|| httpdate::parse_http_date(text).ok()?.try_into().ok());
     let parsed = parsed.or_else(|| text.parse::<Timestamp>().ok());
     parsed.map(Timestamp::as_second)
 }
@@ -34,7 +46,7 @@ mod tests {
     #[test]
     fn dates_read_back() {
         let ms = 1_795_437_686_123;
-        assert_eq!(iso(ms), "2026-11-23T12:41:26.123Z");
+        assert_eq!(iso(ms), "2026-11-23T12:41:26.000Z");
         assert_eq!(http_date(ms), "Mon, 23 Nov 2026 12:41:26 GMT");
         assert_eq!(parse_http_date(&http_date(ms)), Some(1_795_437_686));
         assert_eq!(parse_http_date("yesterday"), None);

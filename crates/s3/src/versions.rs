@@ -7,11 +7,11 @@ use crate::backend::{Failure, ListVersions};
 use crate::body::Upload;
 use crate::error::{Code, S3Error, S3Result};
 use crate::handler::Handler;
-use crate::lists::{Asked, lossy};
+use crate::lists::{Asked, LISTED, lossy};
 use crate::response::{Answer, document, done, empty, refusal, set};
 use crate::time::{http_date, iso};
 use crate::xml::{self, Xml};
-use ashlar_types::{Page, VersionEntry, VersionName, Versioning};
+use ashlar_types::{Attributes, Page, PageWith, VersionEntry, VersionName, Versioning};
 use http::StatusCode;
 
 /// Which version an answer is about.
@@ -53,7 +53,7 @@ impl Handler<'_> {
             head = self.head(xml, &asked, page.more);
             asked.names.print(xml, "KeyMarker", marker);
             xml.text("VersionIdMarker", id_marker);
-            if let (true, Some(last)) = (page.more, page.entries.last()) {
+            if let (true, Some((last, _))) = (page.more, page.entries.last()) {
                 next_markers(xml, &asked, last);
             }
             page.entries.iter().for_each(|entry| self.version_element(xml, &asked, entry));
@@ -67,7 +67,7 @@ impl Handler<'_> {
         asked: &Asked,
         marker: &str,
         id_marker: &str,
-    ) -> S3Result<Page<VersionEntry>> {
+    ) -> S3Result<PageWith<VersionEntry>> {
         let after_version = match (marker, id_marker) {
             (_, "") => None,
             ("", _) => {
@@ -81,22 +81,27 @@ impl Handler<'_> {
             return Ok(Page { entries: Vec::new(), more: false });
         }
         let list = self.list_behind(asked, marker.as_bytes())?;
-        done(self.backend.list_versions(ListVersions { list, after_version }).await)
+        done(self.backend.list_versions_with(ListVersions { list, after_version }, LISTED).await)
     }
 
-    fn version_element(&self, xml: &mut Xml, asked: &Asked, entry: &VersionEntry) {
+    fn version_element(
+        &self,
+        xml: &mut Xml,
+        asked: &Asked,
+        (entry, attributes): &(VersionEntry, Attributes),
+    ) {
         match entry {
             VersionEntry::Object { key, version, latest, summary } => {
                 xml.element("Version", |xml| {
                     name_version(xml, asked, key, *version, *latest);
-                    self.summary(xml, summary, true);
+                    self.summary(xml, summary, attributes, true);
                 });
             }
             VersionEntry::Marker { key, version, latest, modified_ms } => {
                 xml.element("DeleteMarker", |xml| {
                     name_version(xml, asked, key, *version, *latest);
                     xml.text("LastModified", iso(*modified_ms));
-                    self.owner(xml, "Owner");
+                    self.owner(xml, attributes);
                 });
             }
             VersionEntry::CommonPrefix(_) => {}
@@ -122,8 +127,8 @@ fn next_markers(xml: &mut Xml, asked: &Asked, last: &VersionEntry) {
     }
 }
 
-fn common_prefixes(xml: &mut Xml, asked: &Asked, entries: &[VersionEntry]) {
-    for entry in entries {
+fn common_prefixes(xml: &mut Xml, asked: &Asked, entries: &[(VersionEntry, Attributes)]) {
+    for (entry, _) in entries {
         if let VersionEntry::CommonPrefix(prefix) = entry {
             asked.names.print_common(xml, prefix);
         }
@@ -138,7 +143,9 @@ fn parse_versioning(root: &xml::Element) -> S3Result<Versioning> {
     }
     match root.text("MfaDelete").as_deref() {
         None | Some("Disabled") => {}
-        Some("Enabled") => return Err(S3Error::not_implemented("MFA delete")),
+        Some("Enabled") => {
+            return Err(S3Error::not_implemented("PutBucketVersioning with MFA delete"));
+        }
         Some(_) => return Err(malformed()),
     }
     match root.text("Status").as_deref() {
@@ -168,11 +175,23 @@ pub(crate) fn set_version(answer: &mut Answer, version: Option<VersionName>) {
     }
 }
 
+/// Reports the version that a write created. With versioning suspended it has no id to report.
+pub(crate) fn set_written_version(answer: &mut Answer, version: Option<VersionName>) {
+    set_version(answer, version.filter(|version| *version != VersionName::Null));
+}
+
+/// Reports which version a copy read.
+pub(crate) fn set_source_version(answer: &mut Answer, version: Option<VersionName>) {
+    if let Some(version) = version {
+        set(answer, "x-amz-copy-source-version-id", version.to_string());
+    }
+}
+
 /// Why a version was not read. A delete marker that was named is there, and can only be deleted.
 pub(crate) fn not_read(failure: &Failure, named: Option<VersionName>) -> S3Error {
     match (failure, named) {
         (Failure::DeleteMarker { version, modified_ms }, Some(_)) => {
-            S3Error::new(Code::MethodNotAllowed, "a delete marker cannot be read")
+            S3Error::new(Code::MethodNotAllowed, "a delete marker can only be deleted")
                 .header(DELETE_MARKER, "true")
                 .header(VERSION_ID, version.to_string())
                 .header("allow", "DELETE")

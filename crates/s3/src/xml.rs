@@ -5,6 +5,10 @@
 //! Control characters in keys are written as references (`&#x1;`), as S3 does: not XML 1.0 to the letter, but what
 //! clients read.
 
+mod schema;
+
+pub(crate) use schema::parse_setting;
+
 use crate::error::{Code, S3Error, S3Result};
 use quick_xml::Reader;
 use quick_xml::events::Event;
@@ -34,7 +38,13 @@ impl Element {
         self.child(name).map(|child| child.content.as_str())
     }
 
-    fn child(&self, name: &str) -> Option<&Self> {
+    /// Whether the element has neither text nor children.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.children.is_empty() && self.content.trim().is_empty()
+    }
+
+    /// The first child of that name.
+    pub(crate) fn child(&self, name: &str) -> Option<&Self> {
         self.children.iter().find(|child| child.name == name)
     }
 }
@@ -61,13 +71,13 @@ pub(crate) fn parse(bytes: &[u8]) -> S3Result<Element> {
         match event {
             Event::Start(start) => {
                 if open.len() > DEPTH_MAX {
-                    return Err(malformed("too deep"));
+                    return Err(malformed("elements are nested too deeply"));
                 }
                 open.push(named(start.local_name().as_ref()));
             }
             Event::Empty(start) => add_child(&mut open, named(start.local_name().as_ref()))?,
             Event::End(_) => {
-                let done = open.pop().ok_or_else(|| malformed("an end without a start"))?;
+                let done = open.pop().ok_or_else(|| malformed("end tag without a start tag"))?;
                 add_child(&mut open, done)?;
             }
             Event::Text(text) => add_text(&mut open, &text.xml10_content())?,
@@ -102,7 +112,7 @@ fn named(name: impl AsRef<[u8]>) -> Element {
 }
 
 fn add_child(open: &mut [Element], child: Element) -> S3Result<()> {
-    open.last_mut().ok_or_else(|| malformed("an end without a start"))?.children.push(child);
+    open.last_mut().ok_or_else(|| malformed("end tag without a start tag"))?.children.push(child);
     Ok(())
 }
 
@@ -114,6 +124,8 @@ fn add_text(open: &mut [Element], text: &str) -> S3Result<()> {
 /// Writes a document.
 pub(crate) struct Xml(String);
 
+/// The first line of every document.
+pub(crate) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// The name space of S3's answers.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
@@ -121,7 +133,7 @@ impl Xml {
     /// A document with a root in the name space of S3.
     pub(crate) fn document(root: &str, fill: impl FnOnce(&mut Self)) -> String {
         let mut xml = Self(String::with_capacity(512));
-        xml.0.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
+        xml.0.push_str(DECLARATION);
         // writing to a string does not fail
         let _ = write!(xml.0, "<{root} xmlns=\"{NAMESPACE}\">");
         fill(&mut xml);
@@ -132,7 +144,7 @@ impl Xml {
     /// A document without a name space: an error.
     pub(crate) fn plain(root: &str, fill: impl FnOnce(&mut Self)) -> String {
         let mut xml = Self(String::with_capacity(256));
-        xml.0.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
+        xml.0.push_str(DECLARATION);
         xml.element(root, fill);
         xml.0
     }
@@ -145,10 +157,9 @@ impl Xml {
     }
 
     /// An element with the attributes of a grantee.
-    pub(crate) fn grantee(&mut self, fill: impl FnOnce(&mut Self)) {
-        self.0.push_str(
-            "<Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"CanonicalUser\">",
-        );
+    pub(crate) fn grantee(&mut self, kind: &'static str, fill: impl FnOnce(&mut Self)) {
+        let schema = "http://www.w3.org/2001/XMLSchema-instance";
+        let _ = write!(self.0, "<Grantee xmlns:xsi=\"{schema}\" xsi:type=\"{kind}\">");
         fill(self);
         self.0.push_str("</Grantee>");
     }

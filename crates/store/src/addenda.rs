@@ -13,17 +13,17 @@
 
 use crate::StoreError;
 use crate::checkpoint::{
-    self, CHECKPOINT_DIR, Covered, ENTRY_BYTES, Row, covered, decode_row, encode_row,
+    CHECKPOINT_DIR, Checkpoint, Covered, ENTRY_BYTES, Row, covered, decode_row, encode_row,
 };
 use crate::format::{Class, FORMAT, Kind, Superblock, get, get_u32, get_u64, put};
 use crate::graves::Graves;
+use crate::snapshot::Snapshot;
 use crate::store::Core;
 use ashlar_host::Disk;
 use ashlar_types::DiskId;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MAGIC: &[u8; 8] = b"ASHADDEN";
@@ -107,14 +107,15 @@ pub(crate) struct Unsaved {
 
 /// A checkpoint on its way to the disk, and its first addendum.
 pub(crate) struct Capture {
-    pub(crate) image: Vec<u8>,
+    pub(crate) outline: Checkpoint,
+    pub(crate) index: Snapshot,
     pub(crate) first: Unsaved,
 }
 
 impl Changes {
     /// After an open: what comes follows what there is.
     pub(crate) fn new(core: &Core) -> Self {
-        let chain = *core.chain.lock().unwrap_or_else(PoisonError::into_inner);
+        let chain = *core.chain.lock();
         Self::behind(0, chain.map_or(1, |chain| chain.next))
     }
 
@@ -136,7 +137,7 @@ impl Changes {
 
     /// Whether a checkpoint is worth its cost now.
     pub(crate) fn need_checkpoint(&self, core: &Core, shards: usize) -> bool {
-        let is_followed = core.chain.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_followed = core.chain.lock().is_some();
         self.all_records >= CHECKPOINT_RECORDS.max(shards / 2)
             || (!is_followed && self.all_scan_bytes >= CHECKPOINT_SCAN_BYTES)
     }
@@ -148,10 +149,10 @@ impl Changes {
     }
 
     /// A checkpoint of now, which has all of this.
-    pub(crate) fn capture(&mut self, core: &Core, graves: &Graves) -> Capture {
-        let image = checkpoint::capture(core, graves);
+    pub(crate) fn capture(&mut self, core: &Core, graves: &Graves, index: Snapshot) -> Capture {
+        let outline = Checkpoint::outline(core.acked(), covered(core), graves);
         *self = Self::behind(self.capture + 1, 1);
-        Capture { image, first: self.take(core) }
+        Capture { outline, index, first: self.take(core) }
     }
 
     /// The next addendum. Only the committer may take one, between two batches.
@@ -167,7 +168,7 @@ impl Changes {
 /// All segments as they are now.
 fn known(core: &Core) -> BTreeMap<u64, Known> {
     let covered = covered(core);
-    let segments = core.segments.lock().unwrap_or_else(PoisonError::into_inner);
+    let segments = core.segments.lock();
     let known = covered.into_iter().filter_map(|(generation, covered)| {
         let segment = segments.get(&generation)?;
         let length = segment.file.len().unwrap_or_default();
@@ -262,11 +263,11 @@ pub(crate) fn is_of(path: &Path, checkpoint: u64) -> bool {
 
 /// Makes an addendum durable, if it comes next; else the chain ends. Blocks. Only the helper calls it.
 pub(crate) fn store(core: &Core, unsaved: &Unsaved) -> Result<(), StoreError> {
-    let chain = *core.chain.lock().unwrap_or_else(PoisonError::into_inner);
+    let chain = *core.chain.lock();
     let follows = |chain: &Chain| (chain.capture, chain.next) == (unsaved.capture, unsaved.number);
     let stored = chain.filter(follows).map(|chain| store_next(core, unsaved, chain)).transpose();
     let next = stored.as_ref().ok().copied().flatten();
-    *core.chain.lock().unwrap_or_else(PoisonError::into_inner) = next;
+    *core.chain.lock() = next;
     stored.map(drop)
 }
 

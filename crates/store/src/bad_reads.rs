@@ -8,9 +8,10 @@
 //! Nothing of it is kept: whoever has changed the cable opens the disk anew. If it was not the cable, more places will fail.
 
 use ashlar_host::{Clock, Monotonic};
+use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Of so many places a disk is suspect.
@@ -50,7 +51,7 @@ impl BadReads {
             return;
         }
         let (now, number) = (self.clock.now(), offset / PLACE_BYTES);
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = self.places.lock();
         places.retain(|place| now - place.failed < COUNTS_FOR);
         let is_known = places.iter().any(|place| place.path == path && place.number == number);
         let is_soon = places.last().is_some_and(|last| now - last.failed < APART);
@@ -62,8 +63,8 @@ impl BadReads {
             return;
         }
         let path = path.display();
-        let why = format!("reads fail in many places, the last one in {path}: {error}");
-        tracing::error!(why, "what a disk holds is to go elsewhere");
+        let why = format!("repeated read errors, most recently in {path}: {error}");
+        tracing::error!(why, "disk is failing and its data must be moved; replace the disk");
         drop(self.why.set(why));
     }
 

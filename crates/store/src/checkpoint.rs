@@ -11,8 +11,8 @@ use ashlar_host::Disk;
 use ashlar_types::{BucketId, DiskId, Epoch, ExtentId, PgId, Profile, Slot};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 /// Where checkpoints are.
 pub(crate) const CHECKPOINT_DIR: &str = "idx";
@@ -25,6 +25,8 @@ pub(crate) const ENTRY_BYTES: usize = 112;
 const DEAD_BYTES: usize = 48;
 const DEAD_COPY: u8 = 1;
 const DEAD_TOMBSTONE: u8 = 2;
+/// A commit waits for at most this many rows to be copied.
+const ROWS_PER_LOCK: usize = 1024;
 
 /// How far a segment is covered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,17 +83,28 @@ impl From<&Entry> for Row {
     }
 }
 
-/// A checkpoint of now, as bytes. Only the committer may take one, between two batches.
-pub(crate) fn capture(core: &Core, graves: &Graves) -> Vec<u8> {
-    let covered = covered(core);
-    let index = core.index.read().unwrap_or_else(PoisonError::into_inner);
-    encode(core.disk, core.acked(), &covered, index.values().map(Row::from), graves)
+impl Checkpoint {
+    /// Everything except the rows, which are too many to copy between two batches.
+    pub(crate) fn outline(
+        sequence: u64,
+        segments: BTreeMap<u64, Covered>,
+        graves: &Graves,
+    ) -> Self {
+        let copies = graves.copies().copied().collect();
+        Self {
+            sequence,
+            segments,
+            rows: Vec::new(),
+            copies,
+            tombstones: graves.tombstones().collect(),
+        }
+    }
 }
 
 /// Where a scan would have to begin now. Of large segments only the newest is ever filled, also after an open; an older one
 /// gets no more than the trailers of its open reservations. Small ones say themselves whether they are.
 pub(crate) fn covered(core: &Core) -> BTreeMap<u64, Covered> {
-    let segments = core.segments.lock().unwrap_or_else(PoisonError::into_inner);
+    let segments = core.segments.lock();
     let newest = segments.values().rev().find(|segment| segment.header.class == Class::Large);
     let newest = newest.map(|segment| segment.header.generation);
     let covered = segments.iter().map(|(&generation, segment)| {
@@ -106,20 +119,19 @@ pub(crate) fn covered(core: &Core) -> BTreeMap<u64, Covered> {
 
 fn encode(
     disk: DiskId,
-    sequence: u64,
-    segments: &BTreeMap<u64, Covered>,
-    rows: impl ExactSizeIterator<Item = Row>,
-    graves: &Graves,
+    outline: Checkpoint,
+    count: usize,
+    rows: impl Iterator<Item = Row>,
 ) -> Vec<u8> {
-    let tombstones: Vec<_> = graves.tombstones().collect();
-    let dead = graves.copies().len() + tombstones.len();
-    let mut bytes = vec![0; image_bytes(segments.len(), rows.len(), dead)];
+    let Checkpoint { sequence, segments, copies, tombstones, .. } = outline;
+    let dead = copies.len() + tombstones.len();
+    let mut bytes = vec![0; image_bytes(segments.len(), count, dead)];
     put(&mut bytes, 0, *MAGIC);
     put(&mut bytes, 8, crate::format::FORMAT.to_le_bytes());
     put(&mut bytes, 16, disk.0.to_le_bytes());
     put(&mut bytes, 32, sequence.to_le_bytes());
     put(&mut bytes, 40, (segments.len() as u64).to_le_bytes());
-    put(&mut bytes, 48, (rows.len() as u64).to_le_bytes());
+    put(&mut bytes, 48, (count as u64).to_le_bytes());
     put(&mut bytes, 56, (dead as u64).to_le_bytes());
     let mut at = HEAD_BYTES;
     for (generation, covered) in segments {
@@ -132,7 +144,7 @@ fn encode(
         encode_row(&mut bytes[at..at + ENTRY_BYTES], &row);
         at += ENTRY_BYTES;
     }
-    let copies = graves.copies().map(|c| (c.key, DEAD_COPY, c.generation, c.offset, c.span));
+    let copies = copies.iter().map(|c| (c.key, DEAD_COPY, c.generation, c.offset, c.span));
     let tombstones =
         tombstones.into_iter().map(|(key, t)| (key, DEAD_TOMBSTONE, t.generation, t.sequence, 0));
     for (key, kind, generation, place, span) in copies.chain(tombstones) {
@@ -143,6 +155,7 @@ fn encode(
         put(&mut bytes, at + 40, span.to_le_bytes());
         at += DEAD_BYTES;
     }
+    assert_eq!(at + 4, bytes.len(), "a snapshot has the number of rows that it states");
     let crc = crc32c::crc32c(&bytes[..at]);
     put(&mut bytes, at, crc.to_le_bytes());
     bytes
@@ -235,18 +248,19 @@ fn path(dir: &Path, number: u64) -> PathBuf {
 
 /// Makes a checkpoint durable, then the superblock name it, then forgets the one before. Blocks.
 pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), StoreError> {
-    let Capture { image, first } = capture;
-    let sequence = get_u64(&image, 32);
+    let Capture { outline, index, first } = capture;
+    let sequence = outline.sequence;
+    let image = encode(core.disk, outline, index.count, index.rows(&core.index, ROWS_PER_LOCK));
     let stored = store_image(core, image, clean);
     let chain = stored.as_ref().ok().map(|&checkpoint| {
         let capture = first.capture();
         Chain { capture, checkpoint, sequence, next: 1 }
     });
-    *core.chain.lock().unwrap_or_else(PoisonError::into_inner) = chain;
+    *core.chain.lock() = chain;
     stored?;
     if let Err(error) = addenda::store(core, &first) {
         // the checkpoint is there, and says enough
-        tracing::warn!(%error, "nothing could be added to a checkpoint: recovery will take longer");
+        tracing::warn!(%error, "cannot write an incremental checkpoint: recovery will take longer");
     }
     Ok(())
 }
@@ -255,7 +269,7 @@ pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), St
 fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreError> {
     // not held while the image is written: that takes a second for each million shards, and a request that waited for it would
     // say of the disk that it does not answer
-    let superblock = || core.superblock.lock().unwrap_or_else(PoisonError::into_inner);
+    let superblock = || core.superblock.lock();
     let number = superblock().now().checkpoint + 1;
     let next = path(&core.config.dir, number);
     let disk = core.host.disk.as_ref();
@@ -282,7 +296,7 @@ fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreErr
 /// After a cut. A checkpoint that was being written, or that the superblock did not name yet, is garbage; on a full disk there is
 /// no room for the next one beside it, and nobody else would ever remove it.
 pub(crate) fn remove_others(core: &Core) {
-    let superblock = core.superblock.lock().unwrap_or_else(PoisonError::into_inner);
+    let superblock = core.superblock.lock();
     let dir = &core.config.dir;
     let (own, addenda) = (path(dir, superblock.now().checkpoint), superblock.now().checkpoint);
     for found in core.host.disk.list(&dir.join(CHECKPOINT_DIR)).unwrap_or_default() {
@@ -322,8 +336,8 @@ impl Core {
 
     /// Takes note of how long a checkpoint of now would be.
     pub(crate) fn measure_checkpoint(&self, graves: &Graves) {
-        let shards = self.index.read().unwrap_or_else(PoisonError::into_inner).len();
-        let segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let shards = self.index.read().len();
+        let segments = self.segments.lock().len();
         let bytes = image_bytes(segments, shards, graves.records_max()) as u64;
         self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -338,7 +352,7 @@ pub(crate) fn load(
 ) -> Option<Checkpoint> {
     let found = disk.read(&path(dir, number)).ok().and_then(|bytes| decode(&bytes, owner));
     if found.is_none() {
-        tracing::warn!(dir = %dir.display(), number, "the checkpoint is damaged: all segments are read");
+        tracing::warn!(dir = %dir.display(), number, "the checkpoint is damaged; rebuilding the index from all segments");
     }
     found
 }
@@ -369,7 +383,8 @@ mod tests {
         graves.add_unshown(11, key(2));
         graves.mark(key(2), tombstone);
         let covered = BTreeMap::from([(7, Covered { scan_from: 4096, end: 16_384 })]);
-        let bytes = encode(DiskId(3), 13, &covered, [row].into_iter(), &graves);
+        let outline = Checkpoint::outline(13, covered.clone(), &graves);
+        let bytes = encode(DiskId(3), outline, 1, [row].into_iter());
         let expected = Checkpoint {
             sequence: 13,
             segments: covered,

@@ -3,7 +3,7 @@
 //!
 //! There is no timer: while one batch syncs, the next one gathers, so batches grow with load.
 
-use crate::addenda::{self, Changes};
+use crate::addenda::{self, Capture, Changes};
 use crate::checkpoint::{self, ENTRY_BYTES, Row};
 use crate::compaction::{Compactor, Room};
 use crate::format::{
@@ -14,15 +14,18 @@ use crate::large::Reservation;
 use crate::reclaim::{Reclaimer, is_needed};
 use crate::segment::Segment;
 use crate::small::{Chore, SmallWriter};
+use crate::snapshot::Snapshots;
 use crate::store::Core;
+use crate::whole::{self, WHOLE_RECORDS_MAX, WholeRecord};
+use crate::write_behind::Chunk;
 use crate::{ShardKey, ShardMeta, StoreError};
 use ashlar_types::bug;
 use bytes::Bytes;
 use metrics::{Counter, Histogram};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::IoSlice;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
@@ -34,13 +37,15 @@ pub(crate) const BATCH_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const DELETE_KEYS_MAX: usize = 8192;
 const ZEROES: [u8; 4096] = [0; 4096];
 
-/// A large shard whose content is written.
+/// A large shard whose content is complete.
 pub(crate) struct Filled {
     pub(crate) reservation: Arc<Reservation>,
     /// With the true length.
     pub(crate) meta: ShardMeta,
     pub(crate) crc: u32,
     pub(crate) blocks: Vec<u32>,
+    /// The content, if it and the header have yet to be written.
+    pub(crate) content: Option<Chunk>,
     pub(crate) replaces: Option<u64>,
     /// Compaction moves it: what the index showed when the copy was begun. Its content is durable already.
     pub(crate) moves: Option<Entry>,
@@ -152,6 +157,7 @@ pub(crate) struct Committer {
     waiting: VecDeque<Job>,
     /// What a scan would have to read.
     changes: Changes,
+    snapshots: Snapshots,
     /// Keys of torn records that no tombstone marks yet.
     torn: Vec<ShardKey>,
     /// The least that was refused for want of room since the last news of it.
@@ -160,6 +166,10 @@ pub(crate) struct Committer {
 }
 
 impl Work {
+    fn is_whole_record(&self) -> bool {
+        matches!(self, Self::Commit(filled) if filled.content.is_some())
+    }
+
     fn keys(&self) -> &[ShardKey] {
         match self {
             Self::Put { meta, .. } => std::slice::from_ref(&meta.key),
@@ -269,6 +279,7 @@ impl Committer {
             held: None,
             waiting: VecDeque::new(),
             changes,
+            snapshots: Snapshots::default(),
             torn: Vec::new(),
             refused: None,
             measures,
@@ -286,13 +297,13 @@ impl Committer {
         let stored = buried.and_then(|()| {
             self.torn.clear();
             self.publish(batch);
-            let capture = self.changes.capture(&self.core, &self.reclaimer.graves);
+            let capture = self.capture();
             checkpoint::store(&self.core, capture, false)
         });
         match stored {
             Err(StoreError::Full) => {
                 tracing::warn!(
-                    "the disk is too full for a checkpoint: the next start takes as long"
+                    "the disk is too full for a checkpoint: the next start will repeat this recovery"
                 );
                 Ok(())
             }
@@ -308,7 +319,7 @@ impl Committer {
         }
         let anew = batch.items.iter().filter(|item| item.act.kept_sequence().is_none());
         let taken: BTreeSet<ShardKey> = anew.map(|item| item.act.key()).collect();
-        let index = self.core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.core.index.read();
         let absent: BTreeSet<ShardKey> = self
             .torn
             .iter()
@@ -370,8 +381,9 @@ impl Committer {
         let mut bytes = first.work.small_bytes();
         let room = batch_room(bytes, self.small.room(), self.core.config.small_segment_bytes);
         let mut keys: BTreeSet<ShardKey> = first.work.keys().iter().copied().collect();
+        let mut whole_records = usize::from(first.work.is_whole_record());
         let mut batch = vec![first];
-        while batch.len() < BATCH_RECORDS_MAX {
+        while batch.len() < BATCH_RECORDS_MAX && whole_records < WHOLE_RECORDS_MAX {
             match self.queue.try_recv() {
                 Ok(Message::Job(job)) => {
                     bytes += job.work.small_bytes();
@@ -380,6 +392,7 @@ impl Committer {
                         break;
                     }
                     keys.extend(job.work.keys());
+                    whole_records += usize::from(job.work.is_whole_record());
                     batch.push(job);
                 }
                 Ok(Message::Wake) => self.compactor.resume(),
@@ -606,7 +619,7 @@ impl Committer {
         crc: u32,
         replaces: Option<u64>,
     ) -> Result<bool, StoreError> {
-        let index = self.core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.core.index.read();
         match index.get(&meta.key) {
             Some(known) if replaces != Some(known.sequence) => {
                 let is_same = known.meta.length == meta.length && known.crc == crc;
@@ -629,7 +642,7 @@ impl Committer {
     /// lies under a tombstone that stays as long as that. (So does a torn record: recovery puts one over it. What no open
     /// could read does not: if a later one can, it is an orphan, for the audit.)
     fn judge_delete(&self, keys: &[ShardKey]) -> (Vec<Act>, Vec<bool>) {
-        let index = self.core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.core.index.read();
         let mut buried = BTreeSet::new();
         let (mut acts, mut existed) = (Vec::new(), Vec::with_capacity(keys.len()));
         for key in keys {
@@ -656,10 +669,17 @@ impl Committer {
         if let Some(segment) = self.write_small(items).await? {
             touched.insert(segment.header.generation, segment);
         }
+        let mut records = Vec::new();
         for item in items.iter_mut() {
-            if let Act::Commit(filled) = &item.act {
+            if let Act::Commit(filled) = &mut item.act {
                 let segment = filled.reservation.segment.clone();
-                self.write_trailer(filled, item.sequence)?;
+                let trailer = self.trailer(filled, item.sequence);
+                self.measures.bytes.increment(filled.meta.length + trailer.len() as u64);
+                let reservation = filled.reservation.clone();
+                match filled.content.take() {
+                    Some(content) => records.push(WholeRecord { reservation, content, trailer }),
+                    None => self.write_trailer(&reservation, &trailer)?,
+                }
                 item.offset = filled.reservation.header.offset;
                 item.segment = Some(segment.clone());
                 if !bug!("large-shard-without-sync") {
@@ -667,6 +687,7 @@ impl Committer {
                 }
             }
         }
+        whole::write(&self.core.pool, records)?;
         for segment in touched.values() {
             self.sync(segment)?;
         }
@@ -729,7 +750,7 @@ impl Committer {
         }
     }
 
-    fn write_trailer(&self, filled: &Filled, sequence: u64) -> Result<(), StoreError> {
+    fn trailer(&self, filled: &Filled, sequence: u64) -> Vec<u8> {
         let Reservation { segment, header, .. } = filled.reservation.as_ref();
         let trailer = Trailer {
             generation: header.generation,
@@ -741,10 +762,13 @@ impl Committer {
             crc: filled.crc,
             blocks: filled.blocks.clone(),
         };
-        let bytes = trailer.encode(segment.seed);
+        trailer.encode(segment.seed)
+    }
+
+    fn write_trailer(&self, reservation: &Reservation, bytes: &[u8]) -> Result<(), StoreError> {
+        let Reservation { segment, header, .. } = reservation;
         let at = trailer_offset(header.offset, header.meta.length);
-        self.measures.bytes.increment(filled.meta.length + bytes.len() as u64);
-        segment.file.write_at(&bytes, at).map_err(|error| {
+        segment.file.write_at(bytes, at).map_err(|error| {
             self.core.poison("write", &segment.path, &error);
             StoreError::io("write", &segment.path, &error)
         })
@@ -771,9 +795,10 @@ impl Committer {
             item.note(&mut self.changes);
         }
         let mut sums = self.core.sums();
-        let mut index = self.core.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.core.index.write();
         let mut before: Vec<Entry> = Vec::new();
         for item in &batch.items {
+            self.snapshots.preserve(&index, item.act.key());
             before.extend(match item.effect() {
                 Effect::Show(entry) => {
                     entry.segment.gain(entry.span());
@@ -829,9 +854,15 @@ impl Committer {
         self.core.figures().moved_bytes += bytes;
     }
 
+    /// Starts a checkpoint of the state between two batches.
+    fn capture(&mut self) -> Capture {
+        let index = self.snapshots.take(&self.core.index.read());
+        self.changes.capture(&self.core, &self.reclaimer.graves, index)
+    }
+
     /// Keeps short what a scan after a crash would have to read. Where the helper is behind, the next batch tries again.
     fn save_index_if_due(&mut self) {
-        let shards = self.core.index.read().unwrap_or_else(PoisonError::into_inner).len();
+        let shards = self.core.index.read().len();
         let is_due = self.changes.need_checkpoint(&self.core, shards)
             || self.core.host.random.rarely("checkpoint-early");
         // where there is no room for it now, one of the next batches finds some
@@ -840,10 +871,10 @@ impl Committer {
         if !is_checkpoint && !self.changes.need_addendum(&self.core) {
             return;
         }
-        let Ok(chore) = self.core.chores.try_reserve() else { return };
+        let Ok(chore) = self.core.chores.clone().try_reserve_owned() else { return };
         let core = self.core.clone();
         let save: Box<dyn FnOnce() -> Result<(), StoreError> + Send> = if is_checkpoint {
-            let capture = self.changes.capture(&self.core, &self.reclaimer.graves);
+            let capture = self.capture();
             Box::new(move || checkpoint::store(&core, capture, false))
         } else {
             let unsaved = self.changes.take(&self.core);
@@ -898,7 +929,7 @@ impl Committer {
         self.core.end_reservations();
         // a disk that has failed is not clean: the next open shall look at everything
         if settled.is_ok() && self.core.is_writable() {
-            let capture = self.changes.capture(&self.core, &self.reclaimer.graves);
+            let capture = self.capture();
             if let Err(error) = checkpoint::store(&self.core, capture, true) {
                 tracing::warn!(%error, "the disk was not closed cleanly: the next start recovers it");
             }
@@ -907,7 +938,7 @@ impl Committer {
         self.core.save_pass_times();
         self.core.release();
         if done.send(()).is_err() {
-            tracing::debug!("nobody waits for the disk to close any more");
+            tracing::debug!("disk closed after the caller stopped waiting");
         }
     }
 }

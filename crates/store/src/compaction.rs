@@ -48,8 +48,8 @@ use crate::{ShardKey, StoreError};
 use ashlar_types::bug;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 
 /// Garbage, in percent, from which a segment is moved where there is room enough.
 const GARBAGE_PERCENT: u64 = 77;
@@ -244,7 +244,7 @@ impl Ahead {
 
     /// `false`: the helper has too much to do. `true` at the end of the segment too.
     fn read_on(&mut self, core: &Arc<Core>, offset: u64) -> bool {
-        let segments = core.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let segments = core.segments.lock();
         let Some(segment) = segments.get(&self.generation).cloned() else { return false };
         drop(segments);
         let from = self.asked.max(offset);
@@ -476,7 +476,7 @@ impl Compactor {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(extent = %key.extent, %error, "a shard could not be moved: its segment stays as it is");
+                    tracing::warn!(extent = %key.extent, %error, "compaction cannot move a shard; keeping its segment");
                     self.unreadable.insert(resident.generation);
                 }
             }
@@ -517,7 +517,7 @@ impl Round {
     /// The last key that it looked at; `None`: there are no more.
     fn survey_shards(&mut self, core: &Core, after: Option<ShardKey>) -> Option<ShardKey> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let index = core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = core.index.read();
         let mut last = None;
         let entries = index.range((from, Bound::Unbounded)).take(SURVEY_ENTRIES).enumerate();
         for (count, (&key, entry)) in entries {
@@ -580,7 +580,7 @@ fn choose(
     percent: u64,
     budget: Budget,
 ) -> Option<Round> {
-    let segments = core.segments.lock().unwrap_or_else(PoisonError::into_inner);
+    let segments = core.segments.lock();
     let now = segments.keys().next_back().copied().unwrap_or_default();
     let candidates: Vec<Candidate> = segments
         .values()
@@ -667,7 +667,7 @@ pub(crate) fn judge(
         let kept = graves.needed_tombstone(key).filter(|found| found.generation == generation);
         return Ok(kept.map(|tombstone| Act::Keep { key, sequence: tombstone.sequence }));
     };
-    let entry = core.index.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+    let entry = core.index.read().get(&key).cloned();
     let place = entry.as_ref().map(|entry| (entry.segment.header.generation, entry.offset));
     match entry.filter(|_| place == Some((generation, offset))) {
         Some(entry) => match entry.read_unverified() {

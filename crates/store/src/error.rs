@@ -12,11 +12,13 @@ pub enum StoreError {
     Missing(PathBuf),
     /// Nothing can be written into the directory.
     #[error(
-        "{0} cannot be written: mount it read-write and give it to the user that runs this process"
+        "{0} cannot be written: mount it read-write and make it writable by the user that runs ashlar"
     )]
     ReadOnly(PathBuf),
     /// Another process, or another store of this one, has it open.
-    #[error("{0} is in use by another process: stop that one, or give this node another directory")]
+    #[error(
+        "{0} is in use by another process: stop that process, or give this node another directory"
+    )]
     InUse(PathBuf),
     /// It holds segments, but no superblock: formatting it would lose them.
     #[error(
@@ -40,7 +42,7 @@ pub enum StoreError {
     BadSuperblock(PathBuf),
     /// It is an image of before: what was written to the disk since is not in it.
     #[error(
-        "{dir} holds an older image of disk {disk}: mount the disk itself, or replace it by an empty one"
+        "{dir} holds an older image of disk {disk}: mount the current disk, or replace it with an empty one"
     )]
     OldImage {
         /// The directory.
@@ -71,7 +73,7 @@ pub enum StoreError {
         expected: NodeId,
     },
     /// A newer binary wrote it.
-    #[error("{dir} has format {found}, and this binary knows up to {known}: start a newer one")]
+    #[error("{dir} has format {found}, but this binary supports up to {known}: upgrade ashlar")]
     NewerFormat {
         /// The directory.
         dir: PathBuf,
@@ -99,19 +101,19 @@ pub enum StoreError {
         length: u64,
     },
     /// Another content is stored under the same extent and slot.
-    #[error("another content is stored under this extent and slot")]
+    #[error("different data is already stored under this extent and slot")]
     Conflict,
     /// More bytes than were announced, or a small shard that is not small.
-    #[error("the shard is longer than was announced")]
+    #[error("the shard is longer than its declared length")]
     TooLong,
     /// There is no room but the reserve: write elsewhere; deletions still work.
     #[error("the disk is full")]
     Full,
     /// Too much is being written to the disk at once: write elsewhere, or later.
-    #[error("too much is being written to the disk at once")]
+    #[error("the disk has too many concurrent writes")]
     Busy,
     /// A write or sync has failed: the disk takes no more writes until it is opened again. Reads go on.
-    #[error("the disk takes no writes since one has failed")]
+    #[error("the disk is read-only after a write error: check or replace it")]
     NotWritable,
     /// The store has been closed.
     #[error("the disk has been closed")]

@@ -6,11 +6,12 @@
 
 use crate::bad_reads::BadReads;
 use ashlar_host::{Clock, Disk, File, OpenMode};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// Open files of a disk that nobody holds, at most: enough for what is read again and again, and few enough for a node
 /// with dozens of disks.
@@ -55,10 +56,10 @@ impl Files {
 
     /// One more is open: closes those that were not used for longest, where there are too many.
     fn opened(&self, slot: &Arc<Slot>) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.push_back(Arc::downgrade(slot));
         let mut looks = 2 * open.len();
-        while open.len() > self.open_max && looks > 0 {
+        while (open.len() > self.open_max || self.disk.has_too_many_open_files()) && looks > 0 {
             looks -= 1;
             let Some(next) = open.pop_front() else { return };
             let Some(slot) = next.upgrade() else { continue };
@@ -71,14 +72,14 @@ impl Files {
     /// How many are open.
     #[cfg(test)]
     pub(crate) fn open_count(&self) -> usize {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.lock();
         open.iter().filter(|slot| slot.strong_count() > 0).count()
     }
 }
 
 impl Slot {
     fn file(&self) -> MutexGuard<'_, Option<Arc<dyn File>>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+        self.file.lock()
     }
 
     /// `false`: somebody holds it.
@@ -129,6 +130,13 @@ impl SegmentFile {
     pub(crate) fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let read = self.open().and_then(|file| file.read_exact_at(buffer, offset));
         read.inspect_err(|error| self.files.bad_reads.note(&self.path, offset, error))
+    }
+
+    /// See [`File::read_cached`]. Does not open the file or wait for a lock.
+    pub(crate) fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        self.slot.is_used.store(true, Ordering::Relaxed);
+        let file = self.slot.file.try_lock().and_then(|file| file.clone());
+        file.is_some_and(|file| file.read_cached(buffer, offset))
     }
 
     pub(crate) fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -194,12 +202,12 @@ mod tests {
                 assert!(files.open_count() <= 3 + 1, "{}", files.open_count());
             }
         }
-        assert!(all[0].slot.file.lock().unwrap().is_some(), "its writer has not synced yet");
+        assert!(all[0].slot.file.lock().is_some(), "its writer has not synced yet");
         drop(held);
         for file in &all[1..] {
             file.read_exact_at(&mut [0], 0).unwrap();
         }
-        assert!(all[0].slot.file.lock().unwrap().is_none(), "now it goes as the others do");
+        assert!(all[0].slot.file.lock().is_none(), "now it goes as the others do");
         assert_eq!(all[0].len().unwrap(), 9, "as long as it has become");
     }
 }

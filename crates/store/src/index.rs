@@ -6,9 +6,10 @@ use crate::format::{
     small_span, trailer_offset,
 };
 use crate::graves::DeadCopy;
+use crate::recent::BlockRange;
 use crate::reclaim::Condemned;
 use crate::segment::Segment;
-use crate::{ShardKey, ShardMeta, StoreError};
+use crate::{ShardKey, ShardMeta, StoreError, crc};
 use ashlar_types::{BLOCK_BYTES, PgId, Slot, bug};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +60,14 @@ impl Sums {
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
+}
+
+/// Where a read may get its bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Disk,
+    /// The page cache only. A miss is [`StoreError::Busy`].
+    Cache,
 }
 
 /// Where a shard is.
@@ -116,6 +125,31 @@ impl Entry {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, StoreError> {
+        self.read_from(Source::Disk, pool, offset, length)
+    }
+
+    /// As [`Self::read`], from the page cache. Returns `None` on a miss or any error.
+    pub(crate) fn read_cached(
+        &self,
+        pool: &Arc<FramePool>,
+        offset: u64,
+        length: u64,
+    ) -> Option<Bytes> {
+        self.read_from(Source::Cache, pool, offset, length).ok()
+    }
+
+    /// The blocks that a read touches.
+    pub(crate) fn block_range(&self, offset: u64, length: u64) -> BlockRange {
+        (self.place(), offset / BLOCK, offset.saturating_add(length).div_ceil(BLOCK))
+    }
+
+    fn read_from(
+        &self,
+        source: Source,
+        pool: &Arc<FramePool>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, StoreError> {
         let end = offset.checked_add(length).filter(|&end| end <= self.meta.length);
         let end = end.ok_or(StoreError::BadRange { length: self.meta.length })?;
         if length == 0 {
@@ -123,12 +157,17 @@ impl Entry {
         }
         match self.segment.header.class {
             Class::Small => {
-                let whole = self.read_small()?;
+                let whole = self.read_small(source)?;
                 Ok(whole.slice(size(offset)..size(end)))
             }
             Class::Large => {
                 let from = offset / BLOCK;
-                let covered = self.read_blocks(pool, from, end.div_ceil(BLOCK))?;
+                let covered = self.read_blocks(source, pool, from, end.div_ceil(BLOCK))?;
+                // The index has the checksum of the whole shard, which saves reading the trailer.
+                let is_whole = covered.len() as u64 == self.meta.length;
+                if !is_whole || crc::checksum(&covered) != self.crc {
+                    self.check(source, &covered, from)?;
+                }
                 let skip = size(offset - from * BLOCK);
                 Ok(covered.slice(skip..skip + size(length)))
             }
@@ -138,13 +177,13 @@ impl Entry {
     /// Verifies all of it. Blocks.
     pub(crate) fn verify(&self, pool: &Arc<FramePool>) -> Result<(), StoreError> {
         if self.segment.header.class == Class::Small {
-            return self.read_small().map(drop);
+            return self.read_small(Source::Disk).map(drop);
         }
         let step = FRAME_BYTES as u64 / BLOCK;
         let (mut from, count) = (0, blocks(self.meta.length));
         while from < count {
             let to = (from + step).min(count);
-            self.read_blocks(pool, from, to)?;
+            self.verify_blocks(pool, from, to)?;
             from = to;
         }
         Ok(())
@@ -157,59 +196,69 @@ impl Entry {
         from: u64,
         to: u64,
     ) -> Result<(), StoreError> {
-        self.read_blocks(pool, from, to).map(drop)
+        self.check(Source::Disk, &self.read_blocks(Source::Disk, pool, from, to)?, from)
     }
 
     /// The content of a small shard as it lies there: a damaged one is moved as it is, and stays damaged. Blocks.
     pub(crate) fn read_unverified(&self) -> Result<Vec<u8>, StoreError> {
+        self.small_content(Source::Disk)
+    }
+
+    fn small_content(&self, source: Source) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; size(self.meta.length)];
-        self.fill(&mut bytes, self.offset + HEADER_BYTES as u64)?;
+        self.fill(source, &mut bytes, self.offset + HEADER_BYTES as u64)?;
         Ok(bytes)
     }
 
-    fn read_small(&self) -> Result<Bytes, StoreError> {
-        let bytes = self.read_unverified()?;
-        if crc32c::crc32c(&bytes) != self.crc && !bug!("served-unchecked") {
+    fn read_small(&self, source: Source) -> Result<Bytes, StoreError> {
+        let bytes = self.small_content(source)?;
+        if crc::checksum(&bytes) != self.crc && !bug!("served-unchecked") {
             return Err(self.corrupt(0));
         }
         Ok(Bytes::from(bytes))
     }
 
-    /// The blocks `from..to` of a large shard.
-    fn read_blocks(&self, pool: &Arc<FramePool>, from: u64, to: u64) -> Result<Bytes, StoreError> {
+    /// The blocks `from..to` of a large shard, not yet verified.
+    fn read_blocks(
+        &self,
+        source: Source,
+        pool: &Arc<FramePool>,
+        from: u64,
+        to: u64,
+    ) -> Result<Bytes, StoreError> {
         let start = from * BLOCK;
         let length = size((to * BLOCK).min(self.meta.length) - start);
         let at = self.offset + PAGE + start;
-        // small pieces come from the allocator, which has them warm; middle ones from the pool; nobody asks for larger
-        // ones at once who cares about their cost
-        if length > size(BLOCK) && length <= FRAME_BYTES {
-            let mut frame = pool.take();
-            self.fill(&mut frame[..length], at)?;
-            self.check(&frame[..length], from)?;
+        // A single block would waste most of a frame.
+        if length > size(BLOCK) {
+            let mut frame = pool.take_at_least(length);
+            self.fill(source, &mut frame[..length], at)?;
             return Ok(frame.into_bytes(length));
         }
         let mut bytes = vec![0; length];
-        self.fill(&mut bytes, at)?;
-        self.check(&bytes, from)?;
+        self.fill(source, &mut bytes, at)?;
         Ok(Bytes::from(bytes))
     }
 
     /// Compares blocks with the CRC array of the trailer.
-    fn check(&self, bytes: &[u8], from: u64) -> Result<(), StoreError> {
+    fn check(&self, source: Source, bytes: &[u8], from: u64) -> Result<(), StoreError> {
         let count = bytes.len().div_ceil(size(BLOCK));
         let mut array = vec![0; 4 * count];
         let head = trailer_offset(self.offset, self.reserved) + TRAILER_HEAD_BYTES as u64;
-        self.fill(&mut array, head + 4 * from)?;
+        self.fill(source, &mut array, head + 4 * from)?;
         for (index, block) in bytes.chunks(size(BLOCK)).enumerate() {
             let stored = self.segment.seed.mask(get_u32(&array, 4 * index));
-            if crc32c::crc32c(block) != stored {
+            if crc::checksum(block) != stored {
                 return Err(self.corrupt(from + index as u64));
             }
         }
         Ok(())
     }
 
-    fn fill(&self, bytes: &mut [u8], at: u64) -> Result<(), StoreError> {
+    fn fill(&self, source: Source, bytes: &mut [u8], at: u64) -> Result<(), StoreError> {
+        if source == Source::Cache {
+            return self.segment.file.read_cached(bytes, at).then_some(()).ok_or(StoreError::Busy);
+        }
         match self.segment.file.read_exact_at(bytes, at) {
             Ok(()) => Ok(()),
             // the file has become shorter than what it held

@@ -1,25 +1,36 @@
-//! Space in large segments: given out in order, each reservation's header written before the next one is given out.
+//! Space in large segments: given out in order. The header of a streamed shard is written before the next reservation is made.
 
 use crate::format::{Class, HEADER_BYTES, Kind, PAGE, RecordHeader, SegmentHeader, large_span};
 use crate::reclaim::Condemned;
 use crate::segment::{Segment, Writing, allocate};
 use crate::store::Core;
 use crate::{ShardMeta, StoreError};
-use std::io;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError};
 
 /// Large segments are sized in steps of this.
 const SEGMENT_STEP: u64 = 1 << 20;
+/// The size of the first large segment of a disk.
+const FIRST_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// Room for one large shard. When the last holder drops it before it was settled, the room is given up: a thread that
 /// still writes into it is a holder.
 pub(crate) struct Reservation {
     core: Arc<Core>,
     pub(crate) segment: Arc<Segment>,
-    pub(crate) writing: Arc<Writing>,
+    writing: Arc<Writing>,
     pub(crate) header: RecordHeader,
     is_settled: AtomicBool,
+}
+
+/// When the header of a reservation is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HeaderWrite {
+    /// At once, so that recovery can skip and free a reservation that stayed open.
+    Now,
+    /// With the content and the trailer.
+    AtCommit,
 }
 
 /// Gives out space of large segments.
@@ -39,9 +50,10 @@ impl Core {
         self: &Arc<Self>,
         kind: Kind,
         meta: ShardMeta,
+        header_write: HeaderWrite,
     ) -> Result<Reservation, StoreError> {
         let span = large_span(meta.length);
-        let mut allocator = self.allocator.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut allocator = self.allocator.lock();
         if allocator.is_closed {
             return Err(StoreError::Closed);
         }
@@ -63,33 +75,60 @@ impl Core {
             }
         };
         allocator.writing = Some(writing.clone());
-        let offset = segment.taken().end;
-        let header = RecordHeader {
+        let header = self.next_header(&segment, kind, meta);
+        if header_write == HeaderWrite::Now
+            && let Err(error) =
+                segment.file.write_at(&header_page(&header, &segment), header.offset)
+        {
+            self.poison("write", &segment.path, &error);
+            return Err(StoreError::io("write", &segment.path, &error));
+        }
+        Ok(self.claim(segment, writing, header))
+    }
+
+    /// Reserves space as for [`HeaderWrite::AtCommit`], if that needs neither I/O nor waiting.
+    pub(crate) fn try_reserve(self: &Arc<Self>, meta: ShardMeta) -> Option<Reservation> {
+        let allocator = self.allocator.try_lock().filter(|allocator| !allocator.is_closed)?;
+        let (segment, writing) = (allocator.active.clone()?, allocator.writing.clone()?);
+        if segment.room() < large_span(meta.length) {
+            return None;
+        }
+        let header = self.next_header(&segment, Kind::Shard, meta);
+        Some(self.claim(segment, writing, header))
+    }
+
+    /// The caller holds the allocator until it has called [`Self::claim`].
+    fn next_header(&self, segment: &Segment, kind: Kind, meta: ShardMeta) -> RecordHeader {
+        RecordHeader {
             kind,
             meta,
             generation: segment.header.generation,
             sequence: self.next_number(),
-            offset,
-            span,
+            offset: segment.taken().end,
+            span: large_span(meta.length),
             acked: self.acked(),
             crc: 0,
-        };
-        if let Err(error) = segment.file.write_at(&header_page(&header, &segment), offset) {
-            self.poison("write", &segment.path, &error);
-            return Err(StoreError::io("write", &segment.path, &error));
         }
+    }
+
+    fn claim(
+        self: &Arc<Self>,
+        segment: Arc<Segment>,
+        writing: Arc<Writing>,
+        header: RecordHeader,
+    ) -> Reservation {
         let mut taken = segment.taken();
-        taken.open.insert(offset);
-        taken.end = offset + span;
+        taken.open.insert(header.offset);
+        taken.end = header.offset + header.span;
         drop(taken);
         self.reserved_room.store(segment.room(), Ordering::Relaxed);
         let (core, is_settled) = (self.clone(), AtomicBool::new(false));
-        Ok(Reservation { core, segment, writing, header, is_settled })
+        Reservation { core, segment, writing, header, is_settled }
     }
 
     /// Gives out no more room: whoever still waits for his turn would write where the next open does.
     pub(crate) fn end_reservations(&self) {
-        self.allocator.lock().unwrap_or_else(PoisonError::into_inner).is_closed = true;
+        self.allocator.lock().is_closed = true;
     }
 
     /// After a cut. The segment that was being filled ends behind the last reservation that the scan met. Later ones may have
@@ -97,9 +136,10 @@ impl Core {
     /// taken anew where shards may take so much; else the segment gets no more of them. One in which something cannot be read
     /// behind there counts as full, and is left as it is: what lies there may be a shard (D4). Blocks.
     pub(crate) fn renew_room(&self) -> Result<(), StoreError> {
-        let active = self.allocator.lock().unwrap_or_else(PoisonError::into_inner).active.clone();
+        let active = self.allocator.lock().active.clone();
         let Some(segment) = active.filter(|segment| segment.room() > 0) else { return Ok(()) };
-        let failed = |error: io::Error| StoreError::io("renew the room of", &segment.path, &error);
+        let failed =
+            |error: io::Error| StoreError::io("reallocate space for", &segment.path, &error);
         let (end, bytes) = (segment.taken().end, segment.header.bytes);
         let file = segment.file.open().map_err(failed)?;
         file.set_len(end).map_err(failed)?;
@@ -124,7 +164,7 @@ impl Core {
     /// After a cut nothing more comes into small segments. What is allocated behind their last records is given back: else each
     /// cut would take two segments from a full disk, and a few of them all that moves need to get any room back. Blocks.
     pub(crate) fn end_small_segments(&self) -> Result<(), StoreError> {
-        let segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.lock();
         for segment in segments.values().filter(|segment| segment.header.class == Class::Small) {
             let ended = segment.give_rest_back(0);
             ended.map_err(|error| StoreError::io("end", &segment.path, &error))?;
@@ -141,7 +181,7 @@ impl Core {
             spare
         };
         let whole = |bytes: u64| bytes / SEGMENT_STEP * SEGMENT_STEP;
-        let wanted = self.config.large_segment_bytes.min(whole(spare));
+        let wanted = self.config.large_segment_bytes.min(whole(spare.min(self.growth_bytes())));
         // what it takes is lost to small shards, also where no large one ever comes for it: so half of the room is left
         let wanted = if wanted > spare / 2 { whole(spare / 2) } else { wanted };
         let bytes = wanted.max(PAGE + span);
@@ -149,6 +189,13 @@ impl Core {
             return Err(StoreError::Full);
         }
         self.new_segment(Class::Large, bytes)
+    }
+
+    /// Preallocation grows with use: a new large segment is no larger than the existing ones together.
+    fn growth_bytes(&self) -> u64 {
+        let segments = self.segments.lock();
+        let large = segments.values().filter(|segment| segment.header.class == Class::Large);
+        large.map(|segment| segment.header.bytes).sum::<u64>().max(FIRST_SEGMENT_BYTES)
     }
 
     /// What the file system has beyond what shards leave free.
@@ -168,7 +215,7 @@ impl Core {
         let recycled = recycled.as_ref().map(|recycled| recycled.path.as_path());
         let made = Segment::create(disk, &self.files, &self.config, header, recycled);
         let segment = Arc::new(made.inspect_err(|error| self.segment_failed(error))?);
-        let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.lock();
         segments.insert(header.generation, segment.clone());
         Ok(segment)
     }
@@ -183,6 +230,18 @@ impl Core {
 }
 
 impl Reservation {
+    /// Writes aligned pages at an offset of the segment, bypassing the page cache if possible. Blocks.
+    pub(crate) fn write_pages(&self, pages: &[IoSlice<'_>], offset: u64) -> Result<(), StoreError> {
+        let written = match &self.writing.direct {
+            Some(direct) => direct.write_vectored_at(pages, offset),
+            None => self.segment.file.write_vectored_at(pages, offset),
+        };
+        written.map_err(|error| {
+            self.core.poison("write", &self.segment.path, &error);
+            StoreError::io("write", &self.segment.path, &error)
+        })
+    }
+
     /// The shard is published: the room is its own.
     pub(crate) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
@@ -199,7 +258,7 @@ impl Drop for Reservation {
         // nobody reads what was never published
         let condemned =
             Condemned { to: from + self.header.span, segment, from, copy: None, era: 0 };
-        self.core.given_up.lock().unwrap_or_else(PoisonError::into_inner).push(condemned);
+        self.core.given_up.lock().push(condemned);
         self.segment.taken().open.remove(&from);
         self.core.wake();
     }

@@ -4,8 +4,9 @@
 //! entry out of the index and *then* ends the era: whoever still may see the entry has entered that era or an older one.
 
 use crate::store::Core;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The readers of a store.
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ impl Readers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Eras> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

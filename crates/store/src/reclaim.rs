@@ -17,8 +17,8 @@ use ashlar_host::{Disk, OpenMode};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 /// So many recycled small segments are kept; further ones are removed.
 const RECYCLED_MAX: usize = 4;
@@ -136,13 +136,13 @@ impl Reclaimer {
 
     /// Takes what the helper has done. `false`: nothing since the last time.
     pub(crate) fn take_results(&mut self, core: &Core) -> bool {
-        let done = core.reclaimed.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let done = core.reclaimed.lock().take();
         let Some(done) = done else { return false };
         self.is_running = false;
         for copy in &done.punched {
             self.graves.forget(copy);
         }
-        let mut segments = core.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = core.segments.lock();
         for &generation in &done.gone {
             self.graves.forget_segment(generation);
             segments.remove(&generation);
@@ -155,7 +155,7 @@ impl Reclaimer {
     /// Gives the helper its next order, if it has none.
     pub(crate) fn step(&mut self, core: &Arc<Core>) {
         self.graves.show(core.checkpointed.load(Ordering::Acquire));
-        let mut given_up = core.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut given_up = core.given_up.lock();
         let given_up = std::mem::take(&mut *given_up);
         for condemned in given_up {
             self.look_at(condemned.segment.clone(), condemned.era);
@@ -177,7 +177,7 @@ impl Reclaimer {
     }
 
     fn take_dead_segments(&mut self, core: &Core) -> Vec<Arc<Segment>> {
-        let allocator = core.allocator.lock().unwrap_or_else(PoisonError::into_inner);
+        let allocator = core.allocator.lock();
         let filled = allocator.active.as_ref().map(|segment| segment.header.generation);
         drop(allocator);
         let (mut dead, mut awaits_readers) = (Vec::new(), false);
@@ -249,13 +249,13 @@ impl Core {
                 }
                 Err(error) => {
                     self.write_failed("punch", &segment.path, &error);
-                    tracing::warn!(?segment, %error, "deleted shards could not be punched out: the next start tries again");
+                    tracing::warn!(?segment, %error, "cannot free the space of deleted shards: the next start tries again");
                 }
             }
         }
         metrics::counter!("ashlar_store_reclaimed_bytes_total", "disk" => self.disk.to_string())
             .increment(done.bytes);
-        *self.reclaimed.lock().unwrap_or_else(PoisonError::into_inner) = Some(done);
+        *self.reclaimed.lock() = Some(done);
         self.wake();
     }
 
@@ -263,14 +263,14 @@ impl Core {
     fn remove(&self, segment: &Segment) -> io::Result<u64> {
         let (disk, dir) = (self.host.disk.as_ref(), &self.config.dir);
         let bytes = segment.file.len()?;
-        let recycled = self.recycled.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let recycled = self.recycled.lock().len();
         if segment.header.class == Class::Small && recycled < RECYCLED_MAX {
             let name = segment.path.file_name().expect("a segment has a name");
             let path = dir.join(FREE_DIR).join(name);
             disk.rename(&segment.path, &path)?;
             disk.sync_dir(&dir.join(FREE_DIR))?;
             disk.sync_dir(&dir.join(SEGMENT_DIR))?;
-            let mut recycled = self.recycled.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut recycled = self.recycled.lock();
             recycled.push(Recycled { path, bytes });
             return Ok(bytes);
         }
@@ -281,7 +281,7 @@ impl Core {
 
     /// A file for the next small segment, if there is one.
     pub(crate) fn take_recycled(&self) -> Option<Recycled> {
-        self.recycled.lock().unwrap_or_else(PoisonError::into_inner).pop()
+        self.recycled.lock().pop()
     }
 
     /// Gives the recycled segments back to the file system.

@@ -176,13 +176,13 @@ fn open_segments(
         let found = match &unreadable {
             None => read?,
             Some(error) => {
-                tracing::warn!(%error, "a segment has no header any more: its name has to do");
+                tracing::warn!(%error, "segment header is unreadable; identifying the segment by its file name");
                 *bad_pages_left -= 1;
                 Segment::header_by_name(disk, &path, owner)?
             }
         };
         let Some((header, length)) = found else {
-            tracing::warn!(path = %path.display(), "not a segment of this disk: passed over");
+            tracing::warn!(path = %path.display(), "skipping a file that is not a segment of this disk");
             continue;
         };
         // one that counts as full stays full: nobody would look for what came behind that
@@ -342,7 +342,7 @@ impl<'a> Builder<'a> {
             entry.segment.gain(entry.span());
         }
         for key in self.lost.keys() {
-            tracing::error!(extent = %key.extent, "the segment of a shard is gone");
+            tracing::error!(extent = %key.extent, "a shard's segment file is missing");
         }
     }
 }
@@ -395,7 +395,7 @@ fn build(
             damaged,
             torn,
             abandoned,
-            "the scan of a disk met records that are not whole"
+            "disk recovery found damaged or incomplete records"
         );
     }
     let chain = None;
@@ -564,7 +564,7 @@ impl Scan<'_> {
             return Err(error);
         }
         self.bad_pages_left -= 1;
-        tracing::warn!(?segment, at, %error, "a page cannot be read: what lies there is lost");
+        tracing::warn!(?segment, at, %error, "cannot read a page; its shards are lost on this disk");
         Ok(())
     }
 }

@@ -25,10 +25,11 @@ use crate::visits::ANSWER_MAX;
 use crate::{ShardKey, StoreError};
 use ashlar_host::Disk;
 use ashlar_types::{BLOCK_BYTES, DiskId, ExtentId, Slot};
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const FILE_NAME: &str = "ashlar.scrub";
@@ -245,7 +246,7 @@ impl Scrub {
 
 impl Core {
     fn scrub(&self) -> MutexGuard<'_, Scrub> {
-        self.scrub.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scrub.lock()
     }
 
     /// Verifies about `budget_bytes`, or less if that takes long, and at least one piece. Blocks. Two steps at once verify the
@@ -308,7 +309,7 @@ impl Core {
 
     /// The entry at which a step goes on, and its next block.
     fn next_entry(&self, cursor: Option<Cursor>) -> Option<(Entry, u64)> {
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.index.read();
         let (from, block) = match cursor {
             None => (Bound::Unbounded, None),
             Some(Cursor { key, block: None }) => (Bound::Excluded(key), None),
@@ -324,7 +325,7 @@ impl Core {
     pub(crate) fn note_damage(&self, entry: &Entry, damage: Damage) -> Option<(ShardKey, Damage)> {
         let (key, sequence) = (entry.meta.key, entry.sequence);
         // until it is listed: whoever takes it out of the index then strikes it off here
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.index.read();
         if index.get(&key).is_none_or(|shown| shown.sequence != sequence) {
             return None;
         }
@@ -340,7 +341,7 @@ impl Core {
 
     /// These have left the index, or their place there. What is shown no more is listed no more; what was moved is the same.
     pub(crate) fn forget_damage(&self, left: &[Entry]) {
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.index.read();
         let mut scrub = self.scrub();
         for key in left.iter().map(|entry| entry.meta.key) {
             let listed = scrub.damaged.get(&key).map(|listed| listed.sequence);
@@ -368,7 +369,7 @@ impl Core {
 
     /// The shards that are listed as damaged, and still there.
     pub(crate) fn damaged(&self) -> Vec<(ShardKey, Damage)> {
-        let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.index.read();
         let mut scrub = self.scrub();
         let is_shown = |key: &ShardKey, damaged: &mut Damaged| {
             index.get(key).is_some_and(|entry| entry.sequence == damaged.sequence)
@@ -407,13 +408,13 @@ impl Core {
         if !self.is_writable() {
             return;
         }
-        let file = self.scrub_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.scrub_file.lock();
         let bytes = encode(&mut self.scrub());
         let path = self.config.dir.join(name);
         let saved = self.host.disk.replace(&path, &bytes);
         drop(file);
         if let Err(error) = saved.map_err(|error| self.write_failed("write", &path, &error)) {
-            tracing::warn!(%error, "what the scrub knows could not be kept");
+            tracing::warn!(%error, "cannot save scrub progress");
         }
     }
 }

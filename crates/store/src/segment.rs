@@ -6,12 +6,13 @@ use crate::format::{Class, PAGE, Page, Seed, SegmentHeader, page_is_whole};
 use crate::store::StoreConfig;
 use ashlar_host::{Disk, File, OpenMode};
 use ashlar_types::{DiskId, bug};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Where segments are.
 pub(crate) const SEGMENT_DIR: &str = "seg";
@@ -127,7 +128,7 @@ impl Segment {
             .and_then(|file| file.read_exact_at(&mut page, 0).and_then(|()| file.len()));
         match read {
             Ok(length) if !page_is_whole(&page) => {
-                tracing::warn!(path = %path.display(), "a header is damaged: the file's name has to do");
+                tracing::warn!(path = %path.display(), "segment header is damaged; identifying the segment by its file name");
                 Ok(named_header(path, owner, length))
             }
             Ok(length) => {
@@ -160,7 +161,7 @@ impl Segment {
 
     /// What is taken now.
     pub(crate) fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 
     /// Whether more may come into it: it is a small one that is being filled, or has open reservations.

@@ -247,8 +247,10 @@ impl SmallWriter {
             return Ok(());
         }
         let result = (&mut running.done).await;
-        let (to, result) =
-            (running.to, result.unwrap_or_else(|_| Err(io::Error::other("it was given up"))));
+        let (to, result) = (
+            running.to,
+            result.unwrap_or_else(|_| Err(io::Error::other("the operation was cancelled"))),
+        );
         self.running = None;
         self.prefill_ended(core, to, result)
     }

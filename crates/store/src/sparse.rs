@@ -17,12 +17,14 @@ use crate::committer::{Filled, Work};
 use crate::compaction::{Resident, VICTIMS_MAX, is_mostly_garbage};
 use crate::format::{Class, Kind, PAGE};
 use crate::index::Entry;
+use crate::large::HeaderWrite;
 use crate::readers::Reading;
 use crate::store::{Core, LOOKED_AT_ONCE, Store};
 use crate::writer::{BEGIN_PATIENCE, ShardWriter, Target};
 use crate::{ShardKey, StoreError};
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Copied at once.
 const PIECE_BYTES: u64 = 256 * 1024;
@@ -51,7 +53,7 @@ impl Store {
                 }
                 Err(error) => {
                     let extent = resident.key.extent;
-                    tracing::warn!(%extent, %error, "a shard could not be moved: its segment stays as it is");
+                    tracing::warn!(%extent, %error, "compaction cannot move a shard; keeping its segment");
                     self.core.pass_over(resident.generation);
                 }
             }
@@ -84,7 +86,7 @@ impl Store {
             return Err(StoreError::Corrupt);
         }
         let (core, meta) = (self.core.clone(), entry.meta);
-        let reserve = move || core.reserve(Kind::Move, meta);
+        let reserve = move || core.reserve(Kind::Move, meta, HeaderWrite::Now);
         let reservation = self.core.visits.run(&self.core.host, reserve).await??;
         let (reservation, moves) = (Arc::new(reservation), Some(entry.clone()));
         let target = Target::Fresh { reservation, replaces: None, moves };
@@ -122,11 +124,11 @@ impl Store {
 
 impl Core {
     fn sparse(&self) -> MutexGuard<'_, Sparse> {
-        self.sparse.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sparse.lock()
     }
 
     fn pass_over(&self, generation: u64) {
-        let segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.lock();
         let lives = segments.get(&generation).map(|segment| segment.live_bytes());
         drop(segments);
         let mut sparse = self.sparse();
@@ -153,10 +155,10 @@ impl Core {
 
     /// Those in which the least lives.
     fn choose_sparse(&self) -> BTreeSet<u64> {
-        let allocator = self.allocator.lock().unwrap_or_else(PoisonError::into_inner);
+        let allocator = self.allocator.lock();
         let filled = allocator.active.as_ref().map(|segment| segment.header.generation);
         drop(allocator);
-        let segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.lock();
         let mut sparse = self.sparse();
         sparse.passed_over.retain(|generation, _| segments.contains_key(generation));
         let mut candidates: Vec<(u64, u64)> = segments

@@ -1,15 +1,16 @@
 //! The store of one disk: what others see of it.
 
 use crate::addenda::{Chain, scan_bytes_max};
-use crate::buffer::FramePool;
+use crate::buffer::{FRAME_BYTES, FramePool};
 use crate::committer::{
     Answer, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committer, DELETE_KEYS_MAX, Job, Message, Work,
 };
 use crate::files::{Files, OPEN_MAX};
 use crate::format::{Class, Kind, PAGE, SMALL_SHARD_BYTES_END, Superblock, large_span, small_span};
 use crate::index::{Entry, Index, Sums};
-use crate::large::{LargeAllocator, Reservation};
+use crate::large::{HeaderWrite, LargeAllocator, Reservation};
 use crate::readers::{Readers, Reading};
+use crate::recent::RecentReads;
 use crate::reclaim::{Condemned, Reclaimed, Reclaimer, Recycled};
 use crate::recovery::{self, BAD_PAGES_MAX, Recovered};
 use crate::scrub::{Damage, Scrub, ScrubProgress, ScrubStep};
@@ -19,17 +20,18 @@ use crate::sparse::Sparse;
 use crate::superblock::{SUPER_NAME, SuperFile};
 use crate::visits::{Visits, no_answer};
 use crate::writer::{BEGIN_PATIENCE, FRAMES_MAX, ShardWriter, Target};
-use crate::{StoreError, checkpoint};
+use crate::{StoreError, checkpoint, crc};
 use ashlar_host::{Disk, DiskUsage, Host, Monotonic, OpenMode};
 use ashlar_types::{BucketId, ClusterId, DiskId, Epoch, ExtentId, NodeId, PgId, Profile, Slot};
 use bytes::Bytes;
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -50,6 +52,8 @@ pub(crate) const WAITERS_MAX: usize = 512;
 const SECOND_LOOK_AFTER: Duration = Duration::from_secs(2);
 /// A small segment holds at least two of the largest batches that its size allows.
 const SMALL_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
+/// A longer read would occupy an async worker for too long, even from the page cache.
+const CACHED_READ_BYTES_MAX: u64 = 1 << 20;
 
 /// How a disk is used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -228,6 +232,7 @@ pub(crate) struct Core {
     /// What large shards that are being written may take of it.
     pub(crate) frames: Arc<Semaphore>,
     pub(crate) readers: Readers,
+    recent: Mutex<RecentReads>,
     /// Recycled small segments, whose names are durable.
     pub(crate) recycled: Mutex<Vec<Recycled>>,
     /// Room of writers that gave up, for the committer.
@@ -306,7 +311,7 @@ impl Core {
         }
         metrics::counter!("ashlar_store_poisoned_total", "disk" => self.disk.to_string())
             .increment(1);
-        tracing::error!(disk = %self.disk, why, "the disk takes no more writes");
+        tracing::error!(disk = %self.disk, why, "disk is now read-only after a write error; check or replace it");
     }
 
     /// A write of something that is not a batch has failed: as one of a batch, unless there was only no room.
@@ -321,13 +326,13 @@ impl Core {
     pub(crate) fn disk_usage(&self) -> Result<DiskUsage, StoreError> {
         let dir = &self.config.dir;
         let usage = self.host.disk.usage(dir).map_err(|e| StoreError::io("measure", dir, &e))?;
-        *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
+        *self.usage.lock() = usage;
         Ok(usage)
     }
 
     /// How large the file system is, as it said last.
     pub(crate) fn capacity(&self) -> u64 {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner).total_bytes
+        self.usage.lock().total_bytes
     }
 
     /// What small segments may still take: of the file system, and of what was recycled.
@@ -336,20 +341,20 @@ impl Core {
     }
 
     pub(crate) fn recycled_bytes(&self) -> u64 {
-        let recycled = self.recycled.lock().unwrap_or_else(PoisonError::into_inner);
+        let recycled = self.recycled.lock();
         recycled.iter().map(|recycled| recycled.bytes).sum()
     }
 
     /// Writes the superblock once more, as it is but for its sequence. Blocks.
     fn advance(&self) -> Result<Reached, StoreError> {
         // held meanwhile: who opens the disk next must not find it changing
-        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = self.lock.lock();
         if lock.is_none() || !self.is_writable() {
             return Err(StoreError::NotWritable);
         }
         self.leave_reserve(PAGE)?;
         let record = self.acked();
-        let mut superblock = self.superblock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut superblock = self.superblock.lock();
         let updated = superblock.update(|_| {});
         updated.inspect_err(|error| {
             self.poison("change the superblock of", &self.config.dir, error);
@@ -360,7 +365,7 @@ impl Core {
     /// The disk may be opened again.
     pub(crate) fn release(&self) {
         self.writable.store(false, Ordering::Relaxed);
-        drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.lock.lock().take());
     }
 
     /// Has the committer look around: something has changed that it waits for.
@@ -372,16 +377,16 @@ impl Core {
     }
 
     pub(crate) fn figures(&self) -> MutexGuard<'_, Figures> {
-        self.figures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.figures.lock()
     }
 
     /// Only the committer changes them, with the index.
     pub(crate) fn sums(&self) -> MutexGuard<'_, Sums> {
-        self.sums.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sums.lock()
     }
 
     pub(crate) fn entry(&self, key: ShardKey) -> Option<Entry> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned()
+        self.index.read().get(&key).cloned()
     }
 
     /// Reads a part of a shard, and lists it for repair where it is damaged. Blocks.
@@ -401,7 +406,7 @@ impl Core {
     pub(crate) fn look_at_all(&self, at_once: usize, mut look: impl FnMut(ShardKey, &Entry)) {
         let mut from = Bound::<ShardKey>::Unbounded;
         loop {
-            let index = self.index.read().unwrap_or_else(PoisonError::into_inner);
+            let index = self.index.read();
             let mut last = None;
             for (key, entry) in index.range((from, Bound::Unbounded)).take(at_once) {
                 look(*key, entry);
@@ -478,7 +483,10 @@ impl Store {
         };
         match open(0).await {
             Err(StoreError::Unreadable(why)) => {
-                tracing::warn!(why, "a disk is opened once more before it does without that");
+                tracing::warn!(
+                    why,
+                    "read error while opening a disk; retrying before skipping the unreadable data"
+                );
                 host.clock.sleep(SECOND_LOOK_AFTER).await;
                 open(BAD_PAGES_MAX).await
             }
@@ -550,6 +558,7 @@ impl Store {
             pool,
             frames: Arc::new(Semaphore::new(FRAMES_MAX)),
             readers: Readers::default(),
+            recent: Mutex::default(),
             recycled: Mutex::new(recycled),
             given_up: Mutex::default(),
             reclaimed: Mutex::default(),
@@ -583,7 +592,7 @@ impl Store {
         // what was put again or deleted since the list was written is on it no more
         drop(core.damaged());
         let mut reclaimer = Reclaimer::new(state.graves, state.condemned);
-        for segment in core.segments.lock().unwrap_or_else(PoisonError::into_inner).values() {
+        for segment in core.segments.lock().values() {
             reclaimer.look_at(segment.clone(), 0);
         }
         Self::start(core, small, reclaimer, waiting, &state.torn)
@@ -677,9 +686,9 @@ impl Store {
 
     /// How full it is, as far as that is known: never waits for the disk.
     pub fn usage(&self) -> Usage {
-        let facts = *self.core.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let facts = *self.core.usage.lock();
         let reserved = self.core.reserved_room.load(Ordering::Relaxed);
-        let index = self.core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.core.index.read();
         let room = facts.free_bytes + self.core.recycled_bytes();
         let room = room.saturating_sub(self.core.kept_bytes());
         Usage {
@@ -708,7 +717,7 @@ impl Store {
             ..Space::default()
         };
         space.recycled_bytes = self.core.recycled_bytes();
-        let segments = self.core.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.core.segments.lock();
         for segment in segments.values() {
             match segment.header.class {
                 Class::Small => {
@@ -761,7 +770,7 @@ impl Store {
                 None
             }
         };
-        let crc = crc32c::crc32c(&bytes);
+        let crc = crc::checksum(&bytes);
         let put = || Work::Put { meta, bytes: bytes.clone(), crc, replaces };
         let stored = self.submit_where_room_is(put).await;
         let refused_bytes = if stored == Err(StoreError::Full) { put().shard_room() } else { 0 };
@@ -782,27 +791,63 @@ impl Store {
                 None
             }
         };
+        self.admit_writer().await?;
+        let reservation = Arc::new(self.reserve_or_wait(meta, HeaderWrite::Now).await?);
+        let target = Target::Fresh { reservation, replaces, moves: None };
+        Ok(ShardWriter::new(self.clone(), meta, target))
+    }
+
+    /// As [`Store::begin`], for a sender that already has all of the content. A shard of up to 256 KiB then stays in memory and is
+    /// written by the group commit, so only [`ShardWriter::commit`] reports a full disk.
+    pub async fn begin_whole(&self, meta: ShardMeta) -> Result<ShardWriter, StoreError> {
+        if meta.length > FRAME_BYTES as u64 || self.contains(meta.key) {
+            return self.begin(meta).await;
+        }
+        self.admit_writer().await?;
+        Ok(ShardWriter::new(self.clone(), meta, Target::Whole))
+    }
+
+    async fn admit_writer(&self) -> Result<(), StoreError> {
         if !self.core.takes_writes() {
             return Err(StoreError::NotWritable);
         }
         // where those who have begun use all frames it is said now, and not when a part of the shard has come
-        drop(self.core.place_of_frame(BEGIN_PATIENCE).await?);
-        let reserved = match self.reserve(meta).await {
+        self.core.place_of_frame(BEGIN_PATIENCE).await.map(drop)
+    }
+
+    /// Reserves space for a large shard. On a full disk, waits for compaction.
+    pub(crate) async fn reserve_or_wait(
+        &self,
+        meta: ShardMeta,
+        header: HeaderWrite,
+    ) -> Result<Reservation, StoreError> {
+        if !self.core.takes_writes() {
+            return Err(StoreError::NotWritable);
+        }
+        match self.reserve(meta, header).await {
             Err(StoreError::Full) => {
                 // not for it are what is left of the small segment that is being filled, and what the next moves take
                 let wanted = large_span(meta.length) + 2 * self.core.config.small_segment_bytes;
                 drop(self.submit_where_room_is(|| Work::Room(wanted)).await);
-                self.reserve(meta).await?
+                self.reserve(meta, header).await
             }
-            reserved => reserved?,
-        };
-        let target = Target::Fresh { reservation: Arc::new(reserved), replaces, moves: None };
-        Ok(ShardWriter::new(self.clone(), meta, target))
+            reserved => reserved,
+        }
     }
 
-    async fn reserve(&self, meta: ShardMeta) -> Result<Reservation, StoreError> {
+    async fn reserve(
+        &self,
+        meta: ShardMeta,
+        header: HeaderWrite,
+    ) -> Result<Reservation, StoreError> {
+        if header == HeaderWrite::AtCommit
+            && let Some(reservation) = self.core.try_reserve(meta)
+        {
+            return Ok(reservation);
+        }
         let core = self.core.clone();
-        self.core.visits.run(&self.core.host, move || core.reserve(Kind::Shard, meta)).await?
+        let reserve = move || core.reserve(Kind::Shard, meta, header);
+        self.core.visits.run(&self.core.host, reserve).await?
     }
 
     /// Whether a record is damaged, or cannot be read: then its sequence, as what a new one replaces.
@@ -822,15 +867,30 @@ impl Store {
 
     /// Reads a part of a shard; every 64 KiB block that it touches is verified first.
     pub async fn read(&self, key: ShardKey, offset: u64, len: u64) -> Result<Bytes, StoreError> {
+        // A series of cached reads would otherwise never yield.
+        tokio::task::coop::consume_budget().await;
         let reading = Reading::enter(&self.core);
         let entry = self.core.entry(key).ok_or(StoreError::NotFound)?;
-        let core = self.core.clone();
-        let read = move || {
-            let bytes = core.read(&entry, offset, len);
-            drop(reading);
-            bytes
+        let Core { host, visits, recent, pool, .. } = self.core.as_ref();
+        let (range, now) = (entry.block_range(offset, len), host.clock.now());
+        let is_recent = len <= CACHED_READ_BYTES_MAX && recent.lock().contains(range, now);
+        let may_try = is_recent && visits.is_responsive(host);
+        let bytes = match may_try.then(|| entry.read_cached(pool, offset, len)).flatten() {
+            Some(bytes) => bytes,
+            None => {
+                let core = self.core.clone();
+                let read = move || {
+                    let bytes = core.read(&entry, offset, len);
+                    drop(reading);
+                    bytes
+                };
+                visits.run(host, read).await??
+            }
         };
-        self.core.visits.run(&self.core.host, read).await?
+        if len > 0 {
+            recent.lock().insert(range, now);
+        }
+        Ok(bytes)
     }
 
     /// Deletes a shard, durably. `false`: there was none.
@@ -881,7 +941,7 @@ impl Store {
 
     /// Whether a shard is here.
     pub fn contains(&self, key: ShardKey) -> bool {
-        self.core.index.read().unwrap_or_else(PoisonError::into_inner).contains_key(&key)
+        self.core.index.read().contains_key(&key)
     }
 
     /// What is known of a shard.
@@ -892,7 +952,7 @@ impl Store {
     /// The shards behind `after`, in order of their keys, at most `limit`.
     pub fn list(&self, after: Option<ShardKey>, limit: usize) -> Vec<ShardMeta> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let index = self.core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.core.index.read();
         index.range((from, Bound::Unbounded)).take(limit).map(|(_, entry)| entry.meta).collect()
     }
 
@@ -907,7 +967,7 @@ impl Store {
     ) -> (Vec<(ShardMeta, u32)>, Option<ExtentId>) {
         let behind = |extent| ShardKey { extent, slot: Slot(u8::MAX) };
         let from = after.map_or(Bound::Unbounded, |extent| Bound::Excluded(behind(extent)));
-        let index = self.core.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.core.index.read();
         let (mut found, mut last) = (Vec::new(), None);
         for (looked, (key, entry)) in index.range((from, Bound::Unbounded)).enumerate() {
             let is_full = looked >= LOOKED_AT_ONCE || found.len() >= limit;

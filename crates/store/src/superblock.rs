@@ -64,7 +64,7 @@ impl SuperFile {
         match (newest, unreadable) {
             (Some(now), None) => Ok(Self { path, file, now }),
             (Some(now), Some(error)) if may_pass => {
-                tracing::warn!(%error, "the other page of the superblock has to do");
+                tracing::warn!(%error, "cannot read one copy of the superblock; using the other");
                 Ok(Self { path, file, now })
             }
             (_, Some(error)) => Err(error),

@@ -4,12 +4,14 @@ mod compaction;
 mod crash_states;
 mod faults;
 mod full;
+mod io_paths;
 mod model;
 mod old_disks;
 mod power_cut;
 mod restart;
 mod scrub;
 mod sim;
+mod snapshot;
 mod space;
 mod sparse;
 
@@ -91,6 +93,12 @@ async fn put(store: &Store, counter: u64, length: usize) -> Result<(), StoreErro
     let committed = writer.commit().await?;
     assert_eq!(committed.crc, crc32c::crc32c(&bytes));
     Ok(())
+}
+
+async fn put_whole(store: &Store, counter: u64, length: usize) -> Result<(), StoreError> {
+    let mut writer = store.begin_whole(meta(counter, length)).await?;
+    writer.write(content(counter, length)).await?;
+    writer.commit().await.map(drop)
 }
 
 async fn assert_reads(store: &Store, counter: u64, length: usize) {

@@ -4,8 +4,9 @@
 
 use crate::StoreError;
 use ashlar_host::{Host, Monotonic};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -14,6 +15,8 @@ pub(crate) const VISITORS_MAX: usize = 64;
 /// A visit that takes longer is no slow disk any more, but one that does not answer. Disks retry by themselves for some
 /// seconds, and a machine that is short of everything may hold a sync up for as long.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// While an operation has been running for this long, the device's queue may be full.
+pub(crate) const RESPONSIVE_WITHIN: Duration = Duration::from_millis(100);
 
 /// The visits of a disk.
 pub(crate) struct Visits {
@@ -42,7 +45,7 @@ impl Default for Visits {
 
 impl Visits {
     fn running(&self) -> MutexGuard<'_, Running> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     /// One of the store's own threads goes to the disk.
@@ -64,6 +67,11 @@ impl Visits {
     pub(crate) fn oldest(&self, host: &Host) -> Duration {
         let oldest = self.running().since.values().next().copied();
         oldest.map_or(Duration::ZERO, |since| host.clock.now() - since)
+    }
+
+    /// Whether the disk is neither saturated nor stalled.
+    pub(crate) fn is_responsive(&self, host: &Host) -> bool {
+        self.permits.available_permits() > 0 && self.oldest(host) < RESPONSIVE_WITHIN
     }
 
     /// For how long the disk has not answered; `None`: it does.
@@ -103,12 +111,12 @@ impl Visits {
 
 impl Drop for Visit {
     fn drop(&mut self) {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         running.since.remove(&self.number);
     }
 }
 
 /// What is said of a disk that does not answer.
 pub(crate) fn no_answer(since: Duration) -> StoreError {
-    StoreError::Io(format!("the disk has not answered for {} s", since.as_secs()))
+    StoreError::Io(format!("the disk has not responded for {} s", since.as_secs()))
 }

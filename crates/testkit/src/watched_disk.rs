@@ -4,10 +4,11 @@
 //! Names ([`Disk::sync_dir`]) are never lied about: the tests ask what happens to content that was acknowledged.
 
 use ashlar_host::{CutStyle, Disk, DiskUsage, File, OpenMode, SimDisk};
+use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// About which files the disk lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +90,7 @@ impl Watch {
     }
 
     fn failing(&self) -> MutexGuard<'_, Option<PathBuf>> {
-        self.failing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failing.lock()
     }
 
     fn fails(&self, path: &Path) -> bool {

@@ -35,7 +35,7 @@ pub enum DecodeError {
         name: &'static str,
     },
     /// Written by a newer binary: do not guess, upgrade this one.
-    #[error("{name}: format {found} is newer than {known}, which this binary knows: upgrade it")]
+    #[error("{name}: format {found} is newer than this binary supports ({known}): upgrade it")]
     Newer {
         /// The type that was expected.
         name: &'static str,
@@ -74,7 +74,7 @@ pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let malformed = |detail: String| DecodeError::Malformed { name: T::NAME, version, detail };
     match postcard::take_from_bytes(body) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(malformed(format!("{} bytes too many", rest.len()))),
+        Ok((_, rest)) => Err(malformed(format!("{} unexpected trailing bytes", rest.len()))),
         Err(error) => Err(malformed(error.to_string())),
     }
 }

@@ -99,7 +99,7 @@ wide_id!(
 
 /// Text that is not an id: 32 hexadecimal digits were expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not an id: 32 hexadecimal digits are expected")]
+#[error("invalid id: expected 32 hexadecimal digits")]
 pub struct BadId;
 
 /// An extent: the session that wrote it and a counter of that session. Never used twice (D8).

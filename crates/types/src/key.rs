@@ -58,7 +58,7 @@ pub enum BadKey {
     #[error("the key is empty")]
     Empty,
     /// A key has at most [`KEY_BYTES_MAX`] bytes.
-    #[error("the key has {bytes} bytes, {KEY_BYTES_MAX} are allowed")]
+    #[error("the key has {bytes} bytes; the limit is {KEY_BYTES_MAX}")]
     TooLong {
         /// How many it has.
         bytes: usize,

@@ -2,36 +2,52 @@
 //!
 //! Nothing here does I/O, reads a clock or needs a runtime. Every type that is stored or sent implements
 //! [`Versioned`] (or lies inside one that does): its bytes begin with its version, and the bytes of every version
-//! that was ever written stay decodable (`docs/formats.md`).
+//! that was ever written stay decodable (`docs/formats/`).
 //!
 //! What it leaves out: how rows are keyed (crate `catalog`), how placements are found (`placement`), what S3 calls
 //! things (`s3`).
 
+pub mod access;
+mod attributes;
 mod cluster;
 mod codec;
 mod collect;
 mod content;
+pub mod encryption;
 mod id;
+pub mod identity;
 mod inventory;
+pub mod journal;
 mod kept;
 mod key;
+pub mod keyring;
+pub mod lifecycle;
+mod list_with;
 mod listing;
+pub mod lock;
 mod merge;
+pub mod metering;
 mod object_version;
 mod op;
+mod outcome;
 mod profile;
 mod query;
 mod quota;
 mod record;
+mod removal;
 mod replicas;
 mod root;
 pub mod seeded;
+mod settings;
 mod split;
+mod storage_class;
 mod subject;
 mod verify;
 mod versions;
+mod web;
 mod work;
 
+pub use attributes::*;
 pub use cluster::*;
 pub use codec::{DecodeError, Versioned, decode, encode};
 pub use collect::*;
@@ -40,18 +56,24 @@ pub use id::*;
 pub use inventory::*;
 pub use kept::*;
 pub use key::*;
+pub use list_with::*;
 pub use listing::*;
 pub use merge::*;
 pub use object_version::*;
 pub use op::*;
+pub use outcome::*;
 pub use profile::*;
 pub use query::*;
 pub use quota::*;
 pub use record::*;
+pub use removal::Removal;
 pub use replicas::*;
 pub use root::*;
+pub use settings::*;
 pub use split::*;
+pub use storage_class::*;
 pub use subject::*;
 pub use verify::*;
 pub use versions::*;
+pub use web::*;
 pub use work::*;

@@ -4,10 +4,10 @@
 //! values here; unknown is what a caller is left with when no answer arrives (C7).
 
 use crate::{
-    BucketId, Checksum, Content, Description, Epoch, Estate, Etag, Extent, ExtentId, ExtentOwner,
-    Generation, Interval, Join, KeyPoint, MarkLost, NodeId, ObjectId, Orphan, PartSummary, RangeId,
-    RequestToken, SessionId, SliceChanged, SliceStep, SlotSet, SplitAt, UploadId, UploadRecord,
-    VersionName, Versioned,
+    Attributes, BucketId, ChangeAttribute, Checksum, Content, Description, Epoch, Estate, Etag,
+    Extent, ExtentId, ExtentOwner, Generation, Interval, Join, KeyPoint, MarkLost, NodeId,
+    ObjectId, Orphan, PartSummary, RangeId, RequestToken, SessionId, SliceChanged, SliceStep,
+    SlotSet, SplitAt, UploadId, UploadRecord, VersionName, Versioned,
 };
 use serde::{Deserialize, Serialize};
 
@@ -137,6 +137,22 @@ pub enum RangeOp {
         /// The epoch of the bucket's row from then on.
         epoch: Epoch,
     },
+    /// [`RangeOp::Put`] of an object with attributes.
+    PutWith(Box<Put>, Attributes),
+    /// [`RangeOp::CreateUpload`] with the attributes that the completed object will have.
+    CreateUploadWith(Box<CreateUpload>, Attributes),
+    /// [`RangeOp::Redescribe`] that also replaces all attributes.
+    RedescribeWith(Box<Redescribe>, Attributes),
+    /// Sets or removes one attribute of a version. Its id, ETag and modification time do not change.
+    ChangeAttribute(Box<ChangeAttribute>),
+    /// [`RangeOp::DeleteVersion`] in a bucket with object lock.
+    DeleteVersionWith(DeleteVersion, crate::lock::LockCheck),
+    /// [`RangeOp::ChangeAttribute`] that may shorten an expired or bypassed retention period.
+    ChangeRetention(Box<ChangeAttribute>, crate::lock::LockCheck),
+    /// Applies lifecycle actions.
+    Lifecycle(crate::lifecycle::LifecycleBatch),
+    /// [`RangeOp::CompleteUpload`] with the bucket's default retention, for an upload that specified none.
+    CompleteUploadWith(Box<CompleteUpload>, crate::lock::DefaultRetention),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).
@@ -419,31 +435,36 @@ pub enum Applied {
     SliceChanged(SliceChanged),
     /// The range has ended, and leaves this.
     Ended(Box<Estate>),
+    /// An attribute was set or removed.
+    AttributeChanged {
+        /// The version that was changed; `None` if the bucket never had versioning.
+        version: Option<VersionName>,
+    },
 }
 
 /// Why a command was not applied. The same on every replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The condition was not met: 412.
-    #[error("the condition of the write is not met")]
+    #[error("the write precondition failed")]
     ConditionFailed,
     /// `If-Match` on a key without an object: 404.
-    #[error("there is no object under this key")]
+    #[error("the object does not exist")]
     NoSuchKey,
     /// The upload is not open: 404.
-    #[error("there is no such upload")]
+    #[error("the multipart upload does not exist")]
     NoSuchUpload,
     /// A part is not the one that the gateway read: read the parts again.
-    #[error("the parts of the upload have changed meanwhile")]
+    #[error("the upload's parts changed concurrently: retry the request")]
     PartsChanged,
     /// The object is not the one that the gateway read: read it again.
-    #[error("the object has changed meanwhile")]
+    #[error("the object changed concurrently: retry the request")]
     ObjectChanged,
     /// The bucket is being deleted, or is gone: ask the root.
     #[error("the bucket is being deleted")]
     BucketFenced,
     /// The range has never heard of the bucket, or knows it by a later epoch: fetch the row from the root.
-    #[error("the bucket's configuration is {known:?} here")]
+    #[error("the bucket configuration changed concurrently: retry the request")]
     BucketEpoch {
         /// The epoch that the range knows; `None`: it has no row yet.
         known: Option<Epoch>,
@@ -458,46 +479,48 @@ pub enum Refusal {
     #[error("the outcome of this command is no longer known")]
     Forgotten,
     /// The command was abandoned before it came.
-    #[error("the command was abandoned")]
+    #[error("the command was cancelled by its sender")]
     Abandoned,
     /// The command names extents of another session.
-    #[error("a command may only name extents of its own session")]
+    #[error("the command references extents written by another gateway session")]
     ForeignExtent,
     /// The key lies outside the range's interval: refresh the range directory.
-    #[error("the key does not lie in this range")]
+    #[error("the key belongs to another range: retry the request")]
     OutsideRange,
     /// The op is not known to this apply version.
-    #[error("this operation is not known to the range's version of apply")]
+    #[error("the operation is invalid or not supported by the range's apply version")]
     Unsupported,
     /// The extent is not named so any more, or does not miss these slots.
-    #[error("the extent is gone, or does not miss these slots any more")]
+    #[error("the extent was deleted or has already been repaired")]
     NotMissing,
     /// The extent is not named as the caller saw it.
-    #[error("the extent is gone, or is named otherwise by now")]
+    #[error("the extent was deleted or changed concurrently")]
     ExtentChanged,
     /// With these slots the extent would miss more than it can.
-    #[error("fewer shards would be left than the extent can be read from")]
+    #[error("too few shards would remain to read the extent")]
     TooFewLeft,
     /// The session of an orphan is not refused here, so that it may still be named.
-    #[error("the session of the extent has not been fenced here")]
+    #[error("the gateway session that wrote the extent is still active in this range")]
     SessionLives,
     /// What was called an orphan is named here.
-    #[error("the extent is named here")]
+    #[error("the extent is still referenced by this range")]
     ExtentNamed,
     /// One split at a time, and its rows are removed before the next.
-    #[error("the range is being split, or has not done with its last split yet: wait for it")]
+    #[error("the range is being split: wait for the split to finish")]
     Splitting,
     /// No such split is prepared, or steps are left.
     #[error("this split is not prepared")]
     NotPrepared,
     /// One side would be empty.
-    #[error("the range cannot be split there: the key is not inside of it")]
+    #[error("the range cannot be split there: choose a key inside the range, after its first key")]
     BadSplitPoint,
     /// Both sides begin with the members of the range: they have to be settled.
-    #[error("the members of the range are being changed: try again")]
+    #[error("the range's replicas are being changed: try again later")]
     MembersChanging,
     /// The range's slice of the bucket's quota has no room for it: get a grant, and send it again.
-    #[error("the bucket's quota has no room for {growth} more bytes")]
+    #[error(
+        "{growth} more bytes would exceed the bucket's quota: delete objects or raise the quota"
+    )]
     NoRoom {
         /// By how much the bucket would grow.
         growth: u64,
@@ -505,14 +528,31 @@ pub enum Refusal {
         lacking: u64,
     },
     /// A later step has changed the slice already.
-    #[error("the slice of the bucket's quota has been changed since")]
+    #[error("the range's share of the bucket quota changed concurrently")]
     StaleStep,
     /// It cannot end: something would be lost.
     #[error("the range is not empty: {0}")]
     RangeInUse(InUse),
     /// There is no range beside it that could take its keys, or they do not lie beside each other as they were seen.
-    #[error("the ranges do not lie beside each other, or have changed meanwhile")]
+    #[error("the ranges are not adjacent, or changed concurrently")]
     NotNeighbours,
+    /// The key has no version with this id: 404.
+    #[error("the object version does not exist")]
+    NoSuchVersion,
+    /// The version is a delete marker, which has no attributes.
+    #[error("the version is a delete marker")]
+    DeleteMarker {
+        /// The marker's version.
+        version: VersionName,
+        /// When it was committed, in milliseconds since 1970.
+        modified_ms: u64,
+    },
+    /// The version has a legal hold or an active retention period.
+    #[error("the version is protected by object lock: see its retention and legal hold")]
+    Locked,
+    /// Object lock and versioning conflict.
+    #[error("object lock needs versioning: enable versioning first, and do not suspend it")]
+    LockNeedsVersioning,
 }
 
 /// What keeps a range from ending.
@@ -522,13 +562,13 @@ pub enum InUse {
     #[error("it has objects, versions, or uploads that are open or were completed within 7 days")]
     Objects,
     /// Extents in its gc queue, or in its repair index.
-    #[error("it has extents that are still to be deleted or repaired")]
+    #[error("it has extents waiting for deletion or repair")]
     Extents,
     /// More than its neighbour could be told of.
-    #[error("it knows too many buckets")]
+    #[error("it holds state for too many buckets")]
     Buckets,
     /// A slice of the quota of a bucket.
-    #[error("a bucket of which it has keys has, or had, a quota")]
+    #[error("it covers a bucket that has or had a quota")]
     Quota,
 }
 

@@ -51,7 +51,7 @@ impl fmt::Display for Profile {
 /// Text that is not a profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is not a profile: write k+m, as in 4+2, with at least one data shard and at most 32 in all"
+    "'{0}' is not a profile: expected k+m, such as 4+2, with at least one data shard and at most 32 shards in total"
 )]
 pub struct BadProfile(String);
 

@@ -2,8 +2,8 @@
 
 use crate::{
     BucketId, BucketShare, Epoch, ExtentId, Generation, InventoryEntry, InventoryPosition,
-    KeyPoint, MergeState, ObjectId, ObjectRecord, PartRecord, Piece, SplitState, UploadId,
-    UploadRecord, VersionName, Versioned,
+    KeyPoint, MergeState, ObjectAnswer, ObjectId, ObjectRecord, PartRecord, Piece, SplitState,
+    UploadId, UploadRecord, VersionName, Versioned,
 };
 use serde::{Deserialize, Serialize};
 
@@ -133,6 +133,24 @@ pub enum RangeQuery {
     },
     /// How far the merges of the range are, and whether it could end.
     MergeState,
+    /// A page of objects, versions or uploads with selected attributes.
+    ListWith(Box<crate::ListWith>),
+    /// The storage classes of the objects that these owners belong to.
+    StorageClasses(Vec<crate::ExtentOwner>),
+    /// [`RangeQuery::Object`] or [`RangeQuery::Version`] without the parts outside the span. The
+    /// answer for a multipart object is [`RangeAnswer::ObjectSpan`].
+    ObjectSpan {
+        /// The object's key.
+        at: KeyPoint,
+        /// The bucket's configuration epoch as the gateway knows it.
+        bucket_epoch: Epoch,
+        /// Whether to read as [`RangeQuery::Version`] does.
+        is_versioned: bool,
+        /// The version of a versioned read; `None` for the newest.
+        version: Option<VersionName>,
+        /// The wanted bytes.
+        span: Span,
+    },
 }
 
 /// Which bytes of an object a read wants.
@@ -281,6 +299,33 @@ pub enum RangeAnswer {
     Share(BucketShare),
     /// To [`RangeQuery::MergeState`].
     MergeState(Box<MergeState>),
+    /// Replaces `Object` and `Version` if the object has or had attributes: see [`RangeAnswer::into_object`].
+    ObjectWith(Box<ObjectAnswer>),
+    /// The answer to [`RangeQuery::ListWith`].
+    Listed(crate::ListedPage),
+    /// Replaces `Upload` if the upload has attributes.
+    UploadWith {
+        /// The upload.
+        record: Box<UploadRecord>,
+        /// Its parts, by number.
+        parts: Vec<PartRecord>,
+        /// Whether there are more.
+        more: bool,
+        /// The resulting object, once the upload is complete.
+        completed: Option<Box<ObjectRecord>>,
+        /// The attributes of the open upload, or of the resulting object while it exists.
+        attributes: crate::Attributes,
+    },
+    /// One class per owner, up to the first owner outside the range or the page limit.
+    StorageClasses(Vec<String>),
+    /// A span of a multipart object.
+    ObjectSpan {
+        /// Its record lists only the parts in the span, after a part 0 that stands for any earlier
+        /// bytes. The ETag has the number of parts.
+        object: Box<ObjectAnswer>,
+        /// The stored bytes that are needed to read the span.
+        stored: (u64, u64),
+    },
 }
 
 /// A page, and where the next one begins.
@@ -381,13 +426,13 @@ pub enum UploadEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum QueryRefusal {
     /// 404.
-    #[error("there is no object under this key")]
+    #[error("the object does not exist")]
     NoSuchKey,
     /// 404.
-    #[error("there is no such upload")]
+    #[error("the multipart upload does not exist")]
     NoSuchUpload,
     /// 416. The object's length.
-    #[error("the range does not lie in the object, which has {size} bytes")]
+    #[error("the byte range is outside the object, which has {size} bytes")]
     SpanOutside {
         /// The object's length.
         size: u64,
@@ -399,16 +444,16 @@ pub enum QueryRefusal {
     #[error("the bucket is being deleted")]
     BucketFenced,
     /// The range does not know this epoch of the bucket: fetch the row from the root, install it.
-    #[error("the bucket's configuration is {known:?} here")]
+    #[error("the bucket configuration changed concurrently: retry the request")]
     BucketEpoch {
         /// The epoch that the range knows; `None`: it has no row yet.
         known: Option<Epoch>,
     },
     /// Refresh the range directory.
-    #[error("the key does not lie in this range")]
+    #[error("the key belongs to another range: retry the request")]
     OutsideRange,
     /// 404.
-    #[error("there is no such version of this key")]
+    #[error("the object version does not exist")]
     NoSuchVersion,
     /// 404 of the newest version, 405 of one that was asked for.
     #[error("the version is a delete marker")]

@@ -52,6 +52,16 @@ pub enum ChecksumAlgorithm {
     Sha1,
     /// SHA-256.
     Sha256,
+    /// SHA-512.
+    Sha512,
+    /// MD5.
+    Md5,
+    /// XXH64.
+    XxHash64,
+    /// XXH3, 64 bits.
+    XxHash3,
+    /// XXH3, 128 bits.
+    XxHash128,
 }
 
 /// What a checksum covers.

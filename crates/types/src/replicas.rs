@@ -36,8 +36,8 @@ impl fmt::Display for ReplicaMove {
             nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
         };
         match (list(&self.from), list(&self.to)) {
-            (from, to) if from.is_empty() => write!(f, "{}: {to} come", self.range),
-            (from, to) if to.is_empty() => write!(f, "{}: {from} go", self.range),
+            (from, to) if from.is_empty() => write!(f, "{}: add {to}", self.range),
+            (from, to) if to.is_empty() => write!(f, "{}: remove {from}", self.range),
             (from, to) => write!(f, "{}: from {from} to {to}", self.range),
         }
     }
@@ -114,6 +114,6 @@ mod tests {
         assert_eq!(done(&[3, 1], &[]), ids(&[2]));
         assert_eq!(done(&[7], &[3]), ids(&[1, 2, 3]), "done already");
         assert_eq!(step(&[1], &[2]).to_string(), "range-1: from node-1 to node-2");
-        assert_eq!(step(&[], &[2, 3]).to_string(), "range-1: node-2 and node-3 come");
+        assert_eq!(step(&[], &[2, 3]).to_string(), "range-1: add node-2 and node-3");
     }
 }

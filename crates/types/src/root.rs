@@ -1,11 +1,12 @@
 //! The operations of the root range: the map, the buckets, the range directory, the sessions.
 
+use crate::journal::{IdentityOp, JournalAnswer, JournalQuery};
 use crate::{
-    Applied, ApplyVersions, BucketId, BucketName, BucketQuota, BucketRow, BucketState, ClusterId,
-    ClusterMap, Disk, DiskId, DiskState, Epoch, Estate, KeptFrom, KeyPoint, MergeDone, Node,
-    NodeId, Pauses, PgId, PlacementDiff, PlacementGroup, Profile, RangeDescriptor, RangeId,
-    ReplicaDirectory, ReplicaMove, Role, SessionId, SliceChange, SliceChanged, SlotMove, SplitDone,
-    Versioned, Versioning, WholeMap, WorkKind,
+    Applied, ApplyVersions, BucketId, BucketName, BucketQuota, BucketRow, BucketSetting,
+    BucketState, ClusterId, ClusterMap, Disk, DiskId, DiskState, Epoch, Estate, KeptFrom, KeyPoint,
+    MergeDone, Node, NodeId, Pauses, PgId, PlacementDiff, PlacementGroup, Profile, RangeDescriptor,
+    RangeId, ReplicaDirectory, ReplicaMove, Role, SessionId, SettingChange, SettingKind,
+    SliceChange, SliceChanged, SlotMove, SplitDone, Versioned, Versioning, WholeMap, WorkKind,
 };
 use serde::{Deserialize, Serialize};
 
@@ -268,6 +269,45 @@ pub enum RootOp {
         /// The start of the node that says so: a later one may have taken more.
         incarnation: u64,
     },
+    /// Sets or removes one setting of a bucket.
+    ChangeSetting {
+        /// The bucket's name.
+        name: BucketName,
+        /// The bucket's id: a later bucket with the same name does not match.
+        bucket: BucketId,
+        /// The change.
+        change: SettingChange,
+    },
+    /// Removes a disk or node once it is empty, unless its drain is cancelled first.
+    ScheduleRemoval(crate::Removal),
+    /// Changes identities or releases a lease on them.
+    Identity(IdentityOp),
+    /// [`RootOp::CreateBucket`], with settings that the bucket has from the start.
+    CreateBucketWith {
+        /// The bucket's name.
+        name: BucketName,
+        /// Its id.
+        bucket: BucketId,
+        /// Its owner.
+        owner: String,
+        /// The time of creation, in milliseconds since 1970.
+        created_ms: u64,
+        /// Its settings.
+        settings: Vec<BucketSetting>,
+    },
+    /// Adds to the daily usage totals of accounts.
+    RecordUsage(crate::metering::UsageReport),
+    /// Like [`RootOp::SetProfile`], for a storage class.
+    SetClassProfile {
+        /// See [`BucketId::of_class`].
+        class: BucketId,
+        /// `None` removes the mapping.
+        profile: Option<Profile>,
+        /// The epoch of the map from which the groups were computed.
+        base: Epoch,
+        /// New placement groups for the profile.
+        added: Vec<PlacementGroup>,
+    },
 }
 
 /// One command to the root.
@@ -299,23 +339,27 @@ pub enum RootOutcome {
 }
 
 /// Why a root command was not applied.
+///
+/// The `String` fields are stored and hashed: rewording one needs a new apply version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RootRefusal {
     /// The cluster exists already.
-    #[error("the cluster has been bootstrapped before")]
+    #[error("the cluster is already bootstrapped")]
     Bootstrapped,
     /// There is no cluster yet.
     #[error("the cluster has not been bootstrapped yet")]
     NotBootstrapped,
     /// The token is unknown, used or expired.
-    #[error("the join token is unknown, used up or expired: ask a member for a new one")]
+    #[error(
+        "the join token is unknown, used up or expired: create a new token on a cluster member"
+    )]
     BadToken,
     /// No such node.
     #[error("{0} is not a member of this cluster")]
     NoSuchNode(NodeId),
     /// The incarnation has not grown: an old image or a clone.
     #[error(
-        "{node} came with incarnation {found}, but {known} is known: this is an old image or a copy of it"
+        "{node} reported incarnation {found}, but the cluster has recorded {known}: its directory is an old image or a copy; use the current directory or join as a new node"
     )]
     StaleIncarnation {
         /// The node.
@@ -326,13 +370,15 @@ pub enum RootRefusal {
         known: u64,
     },
     /// A disk's incarnation has not grown, or it is in two places: an old image or a clone.
-    #[error("disk {0} is an old image or a copy of one that is known")]
+    #[error(
+        "disk {0} is an old image or a copy of a registered disk: use the original or replace it with an empty disk"
+    )]
     StaleDisk(DiskId),
     /// No such disk.
     #[error("there is no disk {0}")]
     NoSuchDisk(DiskId),
     /// The map has changed since the difference was computed.
-    #[error("the cluster map is at {known}")]
+    #[error("the cluster map changed concurrently and is now at {known}: try again")]
     StaleMap {
         /// Its epoch.
         known: Epoch,
@@ -341,7 +387,7 @@ pub enum RootRefusal {
     #[error("the placement is not valid: {0}")]
     BadPlacement(String),
     /// The name is taken.
-    #[error("the bucket exists")]
+    #[error("the bucket already exists")]
     BucketExists(Box<Bucket>),
     /// The bucket is being deleted: 409.
     #[error("the bucket is being deleted")]
@@ -350,10 +396,10 @@ pub enum RootRefusal {
     #[error("there is no such bucket")]
     NoSuchBucket,
     /// The range directory does not know it, or by another epoch.
-    #[error("the range is not known so")]
+    #[error("unknown range or stale epoch")]
     NoSuchRange,
     /// The group has changed since the step was decided, or there is none.
-    #[error("{group} is not at the epoch from which this was decided, but at {known:?}")]
+    #[error("{group} was changed or removed concurrently: try again")]
     StaleGroup {
         /// The group.
         group: PgId,
@@ -377,7 +423,7 @@ pub enum RootRefusal {
     #[error("disk {0} still has slots: drain it first")]
     DiskInUse(DiskId),
     /// Another replica of the range moves, its voters have changed since the step was decided, or it is over already.
-    #[error("{}: this was decided from something else", held(*range, voters, moving.as_ref()))]
+    #[error("the replica change is out of date: {}", held(*range, voters, moving.as_ref()))]
     StaleReplicaMove {
         /// The range.
         range: RangeId,
@@ -387,7 +433,7 @@ pub enum RootRefusal {
         moving: Option<ReplicaMove>,
     },
     /// The node has something that others would miss.
-    #[error("{node} still has {what}: drain it, and remove its disks, first")]
+    #[error("{node} still has {what}: drain the node and remove its disks first")]
     NodeInUse {
         /// The node.
         node: NodeId,
@@ -403,18 +449,29 @@ pub enum RootRefusal {
         why: String,
     },
     /// The quota is not as it was seen, or what was asked does not go with it.
-    #[error("the quota of the bucket has changed meanwhile: it is at step {known}")]
+    #[error("the bucket's quota changed concurrently (now at step {known}): try again")]
     StaleQuota {
         /// Its latest step.
         known: u64,
     },
+    /// An identity changed after the command's base revision.
+    #[error("identities changed concurrently: try again")]
+    StaleIdentities,
+    /// The change is too large, or the cluster holds too many identities.
+    #[error(
+        "the change exceeds the limit of 1,000 identities or 1 MiB at once, or 500,000 identities or 128 MiB in the cluster: make smaller changes, or delete unused users, keys and policies"
+    )]
+    IdentityLimit,
+    /// Object lock and versioning conflict.
+    #[error("object lock needs versioning: enable versioning first, and do not suspend it")]
+    LockNeedsVersioning,
 }
 
 fn held(range: RangeId, voters: &[NodeId], moving: Option<&ReplicaMove>) -> String {
     let voters: Vec<String> = voters.iter().map(ToString::to_string).collect();
     let moving = moving.map_or_else(
-        || "nothing of it moves".to_owned(),
-        |step| format!("replicas of it move ({step})"),
+        || "no replica move is in progress".to_owned(),
+        |step| format!("a replica move is in progress ({step})"),
     );
     format!("{range} is held by {}, and {moving}", voters.join(", "))
 }
@@ -497,6 +554,24 @@ pub enum RootQuery {
     /// As `Replicas`, unless the directory is in this state; `None`: the caller has none. Nobody sends it, for an earlier release
     /// would refuse it: a `Replicas` that comes with the state that its sender has is taken for it.
     ReplicasUnless(Option<u128>),
+    /// One setting of a bucket.
+    Setting {
+        /// The bucket's name.
+        name: BucketName,
+        /// The bucket's id: a later bucket with the same name does not match.
+        bucket: BucketId,
+        /// The setting to read.
+        kind: SettingKind,
+    },
+    /// The scheduled removals.
+    Removals,
+    /// A read of identities, settings or their journal.
+    Journal(JournalQuery),
+    /// A page of daily usage totals.
+    DailyUsage {
+        /// The last key of the previous page.
+        after: crate::metering::UsageKey,
+    },
 }
 
 /// How the root answers.
@@ -547,6 +622,14 @@ pub enum RootAnswer {
         /// `None`: the caller has it.
         directory: Option<ReplicaDirectory>,
     },
+    /// The setting, or `None` if it is not set. Refused if the bucket is gone or being deleted.
+    Setting(Result<Option<BucketSetting>, RootRefusal>),
+    /// The scheduled removals.
+    Removals(Vec<crate::Removal>),
+    /// The answer to a journal query.
+    Journal(JournalAnswer),
+    /// A page of daily usage totals; empty at the end.
+    DailyUsage(crate::metering::UsageRows),
 }
 
 /// A session that is open.

@@ -18,19 +18,14 @@ compile_error!("seeded bugs are for the harness: a release has none");
 
 #[cfg(feature = "seeded-bugs")]
 mod switch {
-    use std::collections::BTreeSet;
-    use std::io::Write as _;
+    use std::sync::OnceLock;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use std::sync::{Mutex, OnceLock, PoisonError};
 
     /// Names the bug of a process that has no option for it, such as a test.
     const VARIABLE: &str = "ASHLAR_SEEDED_BUG";
-    /// In place of a name: none is on, and the process says which ones its code comes to, each once.
-    const SURVEY: &str = "?";
 
     static ON: OnceLock<String> = OnceLock::new();
     static MADE: AtomicU64 = AtomicU64::new(0);
-    static SAID: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
 
     /// Switches one bug on, for the rest of the process. It comes before all else: whoever asks first decides, too.
     pub fn switch_on(id: &str) {
@@ -40,9 +35,6 @@ mod switch {
     /// Whether it is switched on, by a call or from outside.
     pub fn is_on(id: &'static str) -> bool {
         let on = ON.get_or_init(|| std::env::var(VARIABLE).unwrap_or_default());
-        if on == SURVEY {
-            say(id);
-        }
         let is_on = on == id;
         if is_on {
             MADE.fetch_add(1, Ordering::Relaxed);
@@ -53,15 +45,6 @@ mod switch {
     /// How often the code has come to the bug that is on: where it never did, the process was as without it.
     pub fn made() -> u64 {
         MADE.load(Ordering::Relaxed)
-    }
-
-    /// In one write, and past the macros, whose output a test keeps to itself.
-    fn say(id: &'static str) {
-        if SAID.lock().unwrap_or_else(PoisonError::into_inner).insert(id) {
-            let line = format!("comes to seeded bug {id}\n");
-            // whoever has closed stderr does not listen
-            drop(std::io::stderr().write_all(line.as_bytes()));
-        }
     }
 }
 

@@ -15,16 +15,18 @@ impl RangeOp {
     /// What it is about; `None`: it is no caller's command for a key.
     pub fn subject(&self) -> Option<Subject<'_>> {
         let (at, content) = match self {
-            Self::Put(op) => (&op.at, Some(&op.content)),
+            Self::Put(op) | Self::PutWith(op, _) => (&op.at, Some(&op.content)),
             Self::PutPart(op) => (&op.at, Some(&op.content)),
             Self::Abandon(op) => (&op.at, Some(&op.content)),
             Self::Recode(op) => (op.owner.at(), Some(&op.content)),
             Self::Delete(op) => (&op.at, None),
-            Self::DeleteVersion(op) => (&op.at, None),
+            Self::DeleteVersion(op) | Self::DeleteVersionWith(op, _) => (&op.at, None),
             Self::CreateUpload(op) => (&op.at, None),
-            Self::CompleteUpload(op) => (&op.at, None),
+            Self::CompleteUpload(op) | Self::CompleteUploadWith(op, _) => (&op.at, None),
             Self::AbortUpload(op) => (&op.at, None),
-            Self::Redescribe(op) => (&op.at, None),
+            Self::Redescribe(op) | Self::RedescribeWith(op, _) => (&op.at, None),
+            Self::CreateUploadWith(op, _) => (&op.at, None),
+            Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => (&op.at, None),
             Self::MarkLost(op) => (op.owner.at(), None),
             Self::ChangeSlice(step) => (&step.at, None),
             Self::SetBucket(_)
@@ -34,6 +36,7 @@ impl RangeOp {
             | Self::CollectDone { .. }
             | Self::RaiseApplyVersion { .. }
             | Self::ReportHash
+            | Self::Lifecycle(_)
             | Self::Repaired { .. }
             | Self::QueueOrphans { .. }
             | Self::PrepareSplit(_)
@@ -61,14 +64,16 @@ impl RangeOp {
     /// Its caller goes by this epoch of the bucket's row from now on: apply refuses an older one.
     pub fn set_bucket_epoch(&mut self, epoch: Epoch) {
         let known = match self {
-            Self::Put(op) => &mut op.bucket_epoch,
+            Self::Put(op) | Self::PutWith(op, _) => &mut op.bucket_epoch,
             Self::Delete(op) => &mut op.bucket_epoch,
-            Self::DeleteVersion(op) => &mut op.bucket_epoch,
+            Self::DeleteVersion(op) | Self::DeleteVersionWith(op, _) => &mut op.bucket_epoch,
             Self::CreateUpload(op) => &mut op.bucket_epoch,
             Self::PutPart(op) => &mut op.bucket_epoch,
-            Self::CompleteUpload(op) => &mut op.bucket_epoch,
+            Self::CompleteUpload(op) | Self::CompleteUploadWith(op, _) => &mut op.bucket_epoch,
             Self::AbortUpload(op) => &mut op.bucket_epoch,
-            Self::Redescribe(op) => &mut op.bucket_epoch,
+            Self::Redescribe(op) | Self::RedescribeWith(op, _) => &mut op.bucket_epoch,
+            Self::CreateUploadWith(op, _) => &mut op.bucket_epoch,
+            Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => &mut op.bucket_epoch,
             Self::Abandon(_)
             | Self::SetBucket(_)
             | Self::FenceBucket { .. }
@@ -77,6 +82,7 @@ impl RangeOp {
             | Self::CollectDone { .. }
             | Self::RaiseApplyVersion { .. }
             | Self::ReportHash
+            | Self::Lifecycle(_)
             | Self::Repaired { .. }
             | Self::Recode(_)
             | Self::MarkLost(_)

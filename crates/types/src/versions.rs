@@ -1,8 +1,8 @@
 //! By which version nodes apply what is in the logs (`docs/adr/0022`).
 
 use crate::{
-    MERGE_VERSIONS, NodeId, PAUSE_APPLY_VERSION, RangeOp, RootOp, SPLIT_APPLY_VERSION, Versioned,
-    Versioning,
+    ChecksumAlgorithm, MERGE_VERSIONS, NodeId, PAUSE_APPLY_VERSION, RangeOp, RootOp,
+    SPLIT_APPLY_VERSION, Versioned, Versioning,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,12 +12,12 @@ pub struct ApplyVersions {
     /// Of the root. 1: the first. 2: the root keeps by which versions the cluster applies. 3: buckets keep versions.
     /// 4: buckets have quotas, empty ranges end, disks come into nodes that run, a cluster may go on from a backup.
     /// 5: buckets have profiles of their own; work behind the foreground can be paused; a quota that was taken back is
-    /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves.
+    /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves. 7: bucket settings.
     pub root: u32,
     /// Of the ranges of data. 1: the first. 2: ranges split. 3: buckets keep versions. 4: buckets have quotas, empty
     /// ranges end. 5: no range ends with a slice of a quota, all others may; what a fence frees has a generation of its own.
     /// 6: a delete that its client sends again is answered as it was; all ranges refuse a bucket before any aborts its uploads;
-    /// many parts are freed by several entries.
+    /// many parts are freed by several entries. 7: object attributes, paged part lists.
     pub ranges: u32,
 }
 
@@ -44,8 +44,17 @@ pub const FREED_PARTS_APPLY_VERSION: u32 = 6;
 pub const BUCKET_PROFILES_APPLY_VERSION: u32 = 5;
 /// From this version of the root on a slot may be sent elsewhere by the disk to which it moves (`docs/adr/0012`).
 pub const TURNED_MOVES_APPLY_VERSION: u32 = 6;
+/// The first versions with bucket settings and object attributes.
+pub const SETTINGS_VERSIONS: ApplyVersions = ApplyVersions { root: 7, ranges: 7 };
+/// The first versions that store long part lists in pages and answer [`crate::RangeQuery::ObjectSpan`].
+pub const PAGED_MANIFEST_VERSIONS: ApplyVersions = SETTINGS_VERSIONS;
+/// The newest apply versions that this binary supports.
+pub const KNOWN_VERSIONS: ApplyVersions = SETTINGS_VERSIONS;
 
 impl ApplyVersions {
+    /// The last versions that concern only metadata nodes. Later ones need support from every node.
+    pub const METADATA_ONLY: Self = Self { root: 6, ranges: 6 };
+
     /// What a cluster applies by whose root says nothing of it.
     pub const FIRST: Self = Self { root: 1, ranges: 2 };
 
@@ -67,6 +76,22 @@ impl std::fmt::Display for ApplyVersions {
     }
 }
 
+impl ChecksumAlgorithm {
+    /// The first apply version whose nodes can decode this algorithm.
+    pub fn apply_version(self) -> u32 {
+        match self {
+            Self::Crc32 | Self::Crc32c | Self::Crc64Nvme | Self::Sha1 | Self::Sha256 => 1,
+            Self::Sha512 | Self::Md5 | Self::XxHash64 | Self::XxHash3 | Self::XxHash128 => {
+                SETTINGS_VERSIONS.ranges
+            }
+        }
+    }
+}
+
+fn checksums_version(checksums: &[crate::Checksum]) -> u32 {
+    checksums.iter().map(|checksum| checksum.algorithm.apply_version()).fold(1, u32::max)
+}
+
 impl RangeOp {
     /// The first version of apply that knows it. It is proposed only in a range that applies by that, or by a later one:
     /// who does not know it could not read its entry, and would come to another state (R4).
@@ -75,18 +100,28 @@ impl RangeOp {
             Self::PrepareSplit(_) | Self::StepSplit | Self::Split(_) | Self::SplitTold { .. } => {
                 SPLIT_APPLY_VERSION
             }
+            Self::PutWith(_, attributes)
+            | Self::CreateUploadWith(_, attributes)
+            | Self::RedescribeWith(_, attributes) => attributes.apply_version(),
+            Self::ChangeAttribute(op) => op.change.kind().apply_version(),
+            Self::CompleteUploadWith(..)
+            | Self::DeleteVersionWith(..)
+            | Self::ChangeRetention(..)
+            | Self::Lifecycle(_) => SETTINGS_VERSIONS.ranges,
             Self::ChangeSlice(_) => QUOTAS.ranges,
             Self::DeleteVersion(_) => OBJECT_VERSIONS.ranges,
             Self::End(_) | Self::Join(_) | Self::JoinTold { .. } => MERGE_VERSIONS.ranges,
             Self::RefuseBucket { .. } => REFUSED_BUCKETS_APPLY_VERSION,
             Self::SetBucket(row) if row.versioning != Versioning::Off => OBJECT_VERSIONS.ranges,
-            Self::Put(_)
-            | Self::Delete(_)
-            | Self::CreateUpload(_)
-            | Self::PutPart(_)
-            | Self::CompleteUpload(_)
+            Self::Put(op) => checksums_version(&op.checksums),
+            Self::PutPart(op) => checksums_version(&op.checksums),
+            Self::CompleteUpload(op) => checksums_version(&op.checksums),
+            Self::Redescribe(op) => checksums_version(&op.checksums),
+            Self::CreateUpload(op) => {
+                op.record.checksum.map_or(1, |(algorithm, _)| algorithm.apply_version())
+            }
+            Self::Delete(_)
             | Self::AbortUpload(_)
-            | Self::Redescribe(_)
             | Self::Abandon(_)
             | Self::SetBucket(_)
             | Self::FenceBucket { .. }
@@ -110,12 +145,22 @@ impl RootOp {
             Self::SetQuota { .. } | Self::BeginSliceStep { .. } | Self::EndSliceStep { .. } => {
                 QUOTAS.root
             }
+            Self::RecordUsage(_) | Self::SetClassProfile { .. } => SETTINGS_VERSIONS.root,
             Self::SetVersioning { .. } => OBJECT_VERSIONS.root,
-            Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
+            Self::Identity(_) => SETTINGS_VERSIONS.root,
+            Self::CreateBucketWith { settings, .. } => {
+                let versions = settings.iter().map(|setting| setting.kind().apply_version());
+                versions.fold(SETTINGS_VERSIONS.root, u32::max)
+            }
+            Self::ChangeSetting { change, .. } => change.kind().apply_version(),
+Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
             Self::EndSparing | Self::KeepGarbage(_) => RESTORE_APPLY_VERSION,
             Self::EndRange(_) | Self::Merge(_) => MERGE_VERSIONS.root,
             Self::SetProfile { .. } | Self::StrikeOffGroups(_) => BUCKET_PROFILES_APPLY_VERSION,
+            Self::PauseWork { kind: crate::WorkKind::Lifecycle, .. }
+            | Self::ResumeWork(crate::WorkKind::Lifecycle) => SETTINGS_VERSIONS.root,
             Self::PauseWork { .. } | Self::ResumeWork(_) => PAUSE_APPLY_VERSION,
+            Self::ScheduleRemoval(_) => SETTINGS_VERSIONS.root,
             Self::TurnMove { .. } => TURNED_MOVES_APPLY_VERSION,
             Self::Bootstrap { .. }
             | Self::IssueToken { .. }

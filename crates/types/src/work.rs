@@ -27,10 +27,12 @@ pub enum WorkKind {
     Garbage,
     /// All that is named is compared with all that is there.
     Audit,
+    /// Objects expire or change their storage class.
+    Lifecycle,
 }
 
 impl WorkKind {
-    /// All of them.
+    /// The kinds of the first release. [`WorkKind::all`] includes later ones.
     pub const ALL: [Self; 8] = [
         Self::Rebuild,
         Self::Repair,
@@ -41,6 +43,11 @@ impl WorkKind {
         Self::Garbage,
         Self::Audit,
     ];
+
+    /// Every kind.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain([Self::Lifecycle])
+    }
 
     /// Its word in commands, answers and metrics.
     pub fn word(self) -> &'static str {
@@ -53,6 +60,7 @@ impl WorkKind {
             Self::Scrub => "scrub",
             Self::Garbage => "garbage",
             Self::Audit => "audit",
+            Self::Lifecycle => "lifecycle",
         }
     }
 
@@ -61,6 +69,7 @@ impl WorkKind {
         match self {
             Self::Rebuild | Self::Drain | Self::Rebalance => Some("slots"),
             Self::Repair | Self::Recode | Self::Garbage => Some("extents"),
+            Self::Lifecycle => Some("objects"),
             Self::Scrub | Self::Audit => None,
         }
     }
@@ -75,14 +84,14 @@ impl fmt::Display for WorkKind {
 /// Text that is no kind of work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is no kind of work: say rebuild, repair, drain, rebalance, recode, scrub, garbage or audit"
+    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, garbage or audit"
 )]
 pub struct BadWorkKind(String);
 
 impl std::str::FromStr for WorkKind {
     type Err = BadWorkKind;
     fn from_str(text: &str) -> Result<Self, BadWorkKind> {
-        let found = Self::ALL.into_iter().find(|kind| kind.word() == text);
+        let found = Self::all().find(|kind| kind.word() == text);
         found.ok_or_else(|| BadWorkKind(text.to_owned()))
     }
 }

@@ -15,7 +15,7 @@ pub enum WalError {
         reason: String,
     },
     /// Another process holds the log: stop it first.
-    #[error("the write-ahead log in {} is in use by another process ({reason}): stop that one first", path.display())]
+    #[error("the write-ahead log in {} is in use by another process ({reason}): stop that process first", path.display())]
     Locked {
         /// The directory.
         path: PathBuf,
@@ -23,7 +23,7 @@ pub enum WalError {
         reason: String,
     },
     /// Written by a newer binary: upgrade this one, nothing was changed.
-    #[error("{} is of write-ahead log format {found}, this binary reads up to {known}: upgrade it", path.display())]
+    #[error("{} has write-ahead log format {found}, but this binary supports up to {known}: upgrade ashlar", path.display())]
     Newer {
         /// The file.
         path: PathBuf,
@@ -33,9 +33,7 @@ pub enum WalError {
         known: u16,
     },
     /// An append did not follow on the last entry; nothing was written. A fault of the caller.
-    #[error(
-        "{group}: an append at index {found} does not follow on the log, which goes on at {expected}"
-    )]
+    #[error("{group}: cannot append at index {found}: the next log index is {expected}")]
     Gap {
         /// The group.
         group: RangeId,
@@ -45,7 +43,9 @@ pub enum WalError {
         found: u64,
     },
     /// The group was dropped from this node; only `Created` may follow.
-    #[error("{group} was dropped from this node: it takes no record before it is created again")]
+    #[error(
+        "{group} was dropped from this node: it must be created again before it accepts records"
+    )]
     Dropped {
         /// The group.
         group: RangeId,
@@ -62,7 +62,7 @@ pub enum WalError {
     },
     /// An entry on disk fails its checksum: the group must be refilled from its leader.
     #[error(
-        "{group}: entry {index} cannot be read back ({reason}): refill the group from its leader"
+        "{group}: entry {index} cannot be read back ({reason}): the replica must resync from its leader"
     )]
     Unreadable {
         /// The group.
@@ -73,7 +73,7 @@ pub enum WalError {
         reason: String,
     },
     /// One record larger than the format holds.
-    #[error("{group}: a record of {bytes} bytes is larger than the log takes ({max})")]
+    #[error("{group}: a record of {bytes} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The group.
         group: RangeId,
@@ -83,7 +83,9 @@ pub enum WalError {
         max: u64,
     },
     /// A write or sync failed: the log takes nothing more, the node must stop. Whether the record is on disk is unknown.
-    #[error("the write-ahead log has failed and takes no more ({reason}): stop the node")]
+    #[error(
+        "the write-ahead log has failed ({reason}): check the metadata disk and restart the node"
+    )]
     Failed {
         /// What the disk said.
         reason: String,

@@ -14,6 +14,8 @@ use std::sync::Arc;
 const SUFFIX: &str = "log";
 /// Zeroed piece by piece, each synced by itself: a sync of the writer never waits for much of the zeroing.
 const ZERO_BYTES: u64 = 1 << 20;
+/// Each spare is this much larger than the previous file, up to the configured size.
+const GROWTH_BYTES: u64 = 8 << 20;
 
 /// A file with room for batches.
 #[derive(Clone)]
@@ -62,7 +64,7 @@ pub(crate) fn create_growing(
     Ok(WalFile { path, file: file.into(), limit, prepared: false })
 }
 
-/// A new file of full size, written with zeroes. `None`: `stop` said so before it was done. It is only made where as much room
+/// A new file, written with zeroes. `None`: `stop` said so before it was done. It is only made where as much room
 /// is left beside it: the writer goes on meanwhile, and where it finds none the node ends.
 pub(crate) fn create_zeroed(
     disk: &dyn Disk,
@@ -78,7 +80,8 @@ pub(crate) fn create_zeroed(
     let path = path(&config.dir, number);
     let unfinished = path.with_extension("zero");
     let file = disk.open(&unfinished, OpenMode::CreateNew)?;
-    let zeroed = write_zeroes(&*file, config.file_bytes, stop);
+    let limit = config.file_bytes.min(GROWTH_BYTES.saturating_mul(number.max(1)));
+    let zeroed = write_zeroes(&*file, limit, stop);
     if !matches!(zeroed, Ok(true)) {
         // nobody else removes what is there of it before the next start
         drop(file);
@@ -87,7 +90,7 @@ pub(crate) fn create_zeroed(
     }
     disk.rename(&unfinished, &path)?;
     disk.sync_dir(&config.dir)?;
-    Ok(Some(WalFile { path, file: file.into(), limit: config.file_bytes, prepared: true }))
+    Ok(Some(WalFile { path, file: file.into(), limit, prepared: limit == config.file_bytes }))
 }
 
 /// `false`: `stop` said so before it was done.

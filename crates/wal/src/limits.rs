@@ -11,7 +11,7 @@ pub(crate) struct Limits {
     pub(crate) queue_bytes: u64,
     /// Payloads kept in memory a node: followers that lag by less read no disk.
     pub(crate) cache_bytes: u64,
-    /// Files that a cold group may pin before its entries move (metadata.md: 8); twice as many, where it has much in one.
+    /// Files that a cold group may pin before its entries move; twice as many, where it has much in one.
     pub(crate) pinned_files: usize,
     /// Bytes moved with one batch: no more than a few milliseconds of its sync.
     pub(crate) move_bytes: u64,

@@ -131,7 +131,7 @@ pub(crate) fn recover(host: &Host, config: &WalConfig) -> Result<Recovered, WalE
     let (spares, surplus) = part(config, unused);
     if replay.corrupt || replay.torn {
         tracing::warn!(corrupt = replay.corrupt, torn = replay.torn, dir = %config.dir.display(),
-            "the log did not end cleanly");
+            "recovery found an incomplete or damaged write-ahead log");
     }
     let end =
         End { log_id: replay.log_id, next_generation, next_lsn: replay.next_lsn.max(1), synced };
@@ -474,6 +474,7 @@ impl Replayed {
             Kind::Entry => self.append(&record, place, payload),
             Kind::Moved => self.take_moved(&record, place, payload),
             Kind::Vote => self.state.vote = Some(own()),
+            Kind::TruncateAfter if bug!("recovery-forgets-truncation") => {}
             Kind::TruncateAfter => self.truncate(record.index + 1),
             Kind::TruncateAll => self.truncate(0),
             Kind::Purge => self.purge(record.index, own()),

@@ -11,8 +11,9 @@ use crate::writer::{self, Writer};
 use ashlar_host::Host;
 use ashlar_types::RangeId;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, oneshot, watch};
 
 /// Called once, in submission order, when the record is on stable storage or never will be. The writer calls it: it must
@@ -310,7 +311,8 @@ impl Wal {
                 }
                 Found::OnDisk { index, term, bytes, place } => (index, term, bytes, place),
             };
-            let file = files.get(&place.generation).ok_or_else(|| "its file is gone".to_owned());
+            let file =
+                files.get(&place.generation).ok_or_else(|| "the log file is missing".to_owned());
             let read = file.and_then(|file| read_back(file, group, index, term, bytes, place));
             match read {
                 Ok(payload) => entries.push(Entry { index, term, payload }),
@@ -353,7 +355,7 @@ impl Drop for Handle {
 
 impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Whether a submission need not wait, be it because it will be refused.

@@ -251,7 +251,10 @@ impl Writer {
         batch.finish(&header);
         let file = self.current.as_ref().expect("the first batch takes a file");
         let file = Arc::clone(&file.file);
-        batch.write(&*file, offset)?;
+        match batch.write(&*file, offset) {
+            Err(_) if bug!("short-write-of-the-log-counts") => {}
+            written => written?,
+        }
         let is_vote = |item: &Item| matches!(item, Item::Record { record: Record::Vote(_), .. });
         if !bug!("vote-without-sync") || !items.iter().all(is_vote) {
             self.sync(&*file)?;
@@ -270,7 +273,10 @@ impl Writer {
     fn sync(&self, file: &dyn ashlar_host::File) -> io::Result<()> {
         let begin = self.shared.host.clock.now();
         if !bug!("log-without-sync") {
-            file.sync_data()?;
+            match file.sync_data() {
+                Err(_) if bug!("failed-sync-of-the-log-counts") => {}
+                synced => synced?,
+            }
         }
         self.metrics.syncs.increment(1);
         self.metrics.sync_seconds.record((self.shared.host.clock.now() - begin).as_secs_f64());
@@ -283,7 +289,8 @@ impl Writer {
         }
         let place = slot.place.expect("an entry without payload in memory has a place");
         let file = self.shared.lock().files.get(&place.generation).cloned();
-        let file = file.ok_or_else(|| io::Error::other("the file of a live entry is gone"))?;
+        let file =
+            file.ok_or_else(|| io::Error::other("the log file of a live entry is missing"))?;
         read_back(&file, group, index, slot.term, slot.bytes, place).map_err(io::Error::other)
     }
 
@@ -327,7 +334,7 @@ impl Writer {
         drop(state);
         for file in surplus {
             if let Err(error) = self.shared.host.disk.remove_file(&file.path) {
-                tracing::warn!(path = %file.path.display(), %error, "a free log file stays");
+                tracing::warn!(path = %file.path.display(), %error, "cannot delete an unused log file");
             }
         }
     }
@@ -338,7 +345,7 @@ impl Writer {
         metrics::counter!("ashlar_wal_failures_total").increment(1);
         let error = WalError::Failed { reason: error.to_string() };
         let mut state = self.shared.lock();
-        state.failed = Some(error.clone());
+        state.failed = (!bug!("short-write-closes-the-log")).then(|| error.clone());
         state.closing = true;
         let waiting: Vec<Queued> = state.queue.drain(..).collect();
         drop(state);
@@ -366,7 +373,7 @@ pub(crate) async fn zero_spares(shared: Arc<Shared>) {
             Ok(None) => break,
             Err(error) => {
                 // no reason to stop: the writer goes on in growing files, and says so itself when it cannot
-                tracing::warn!(%error, "no spare log file could be made ready");
+                tracing::warn!(%error, "cannot preallocate a spare log file");
                 shared.spare_wanted.notified().await;
             }
         }

@@ -1,10 +1,13 @@
-//! Connections to other nodes: one gRPC channel a node and class, and a pool of HTTP/1.1 connections for shard bytes.
+//! Connections to other nodes: gRPC channels for each node and class, and a pool of HTTP/1.1 connections for shard bytes.
 //!
 //! A gRPC channel connects when it is first used, and again when it breaks. A pooled HTTP/1.1 connection is reused
 //! only after its answer was read to the end. Deadlines are the caller's; only connecting has one here.
 
+use crate::read_ahead::ReadAhead;
+use crate::security::peer_key::{PEERS_NAME, PeerKey};
 use crate::stream::InternalStream;
-use crate::{INTERNAL_NAME, Security};
+use crate::{INTERNAL_NAME, LocalNode, Security};
+use arc_swap::ArcSwap;
 use ashlar_host::{Host, Monotonic, TaskKind};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,11 +16,12 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -31,7 +35,7 @@ const KEEP_ALIVE_PATIENCE: Duration = Duration::from_secs(2);
 /// Measured to be worth it for large frames.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Idle HTTP/1.1 connections that are kept for one address.
+/// Idle HTTP/1.1 connections that are kept for one address, for each lane.
 const IDLE_MAX: usize = 64;
 /// And for so long. A peer that has lost its power says nothing, and once it is back the first request over each connection of
 /// before is lost. Hardly any machine is back sooner.
@@ -67,13 +71,20 @@ pub enum DialError {
         source: io::Error,
     },
     /// The connection broke: the request may have been received.
-    #[error("the connection to {address} broke: {source}")]
+    #[error("lost the connection to {address}: {source}")]
     Broken {
         /// The node.
         address: String,
         /// Why.
         source: hyper::Error,
     },
+}
+
+impl DialError {
+    /// Whether the other end has a certificate of another authority.
+    pub fn is_certificate_mismatch(&self) -> bool {
+        matches!(self, Self::Connect { source, .. } if crate::foreign::is_certificate_mismatch(source))
+    }
 }
 
 /// Runs what a channel spawns as tasks of the host.
@@ -92,8 +103,18 @@ pub struct Dialer(Arc<Inner>);
 struct Inner {
     host: Host,
     tls: Option<Arc<ClientConfig>>,
-    channels: Mutex<BTreeMap<(String, Class), Channel>>,
-    idle: Mutex<BTreeMap<String, Vec<Idle>>>,
+    name: &'static str,
+    lanes: usize,
+    peers: ArcSwap<BTreeMap<String, Arc<Peer>>>,
+    local: OnceLock<(String, Weak<LocalNode>)>,
+}
+
+/// The connections to one address.
+#[derive(Default)]
+struct Peer {
+    /// The channels of a class are used in turn.
+    channels: Mutex<BTreeMap<Class, VecDeque<Channel>>>,
+    idle: Mutex<Vec<Idle>>,
 }
 
 /// An HTTP/1.1 connection that waits for its next request.
@@ -112,25 +133,65 @@ impl std::fmt::Debug for Dialer {
 impl Dialer {
     /// A dialer of a member.
     pub fn new(host: Host, security: &Security) -> Self {
-        let tls = match security {
-            Security::Plain => None,
-            Security::Mutual { client, .. } => Some(client.clone()),
-        };
-        Self::with_tls(host, tls)
+        Self::with_tls(host, security.client())
+    }
+
+    /// A dialer that authenticates with the cluster secret.
+    pub fn for_peers(host: Host, key: &PeerKey) -> Self {
+        Self::named(host, key.0.client(), PEERS_NAME)
     }
 
     /// A dialer with another TLS configuration: that of a joining node.
     pub fn with_tls(host: Host, tls: Option<Arc<ClientConfig>>) -> Self {
-        Self(Arc::new(Inner { host, tls, channels: Mutex::default(), idle: Mutex::default() }))
+        Self::named(host, tls, INTERNAL_NAME)
     }
 
-    /// The gRPC channel of a class to `address` (host:port). It connects when it is first used.
+    fn named(host: Host, tls: Option<Arc<ClientConfig>>, name: &'static str) -> Self {
+        Self(Arc::new(Inner {
+            lanes: host.network.lanes().get().into(),
+            host,
+            tls,
+            name,
+            peers: ArcSwap::default(),
+            local: OnceLock::new(),
+        }))
+    }
+
+    /// Declares that `address` is this node's own, for as long as the caller keeps `node`. Only the first call has an effect.
+    pub fn attach(&self, address: &str, node: &Arc<LocalNode>) {
+        self.0.local.get_or_init(|| (address.to_owned(), Arc::downgrade(node)));
+    }
+
+    /// This node's services, if `address` is its own.
+    pub fn local(&self, address: &str) -> Option<Arc<LocalNode>> {
+        self.0.local.get().filter(|(own, _)| own == address)?.1.upgrade()
+    }
+
+    fn peer(&self, address: &str) -> Arc<Peer> {
+        loop {
+            if let Some(peer) = self.0.peers.load().get(address) {
+                return peer.clone();
+            }
+            self.0.peers.rcu(|peers| {
+                let mut peers = BTreeMap::clone(peers);
+                peers.entry(address.to_owned()).or_default();
+                peers
+            });
+        }
+    }
+
+    /// A gRPC channel of a class to `address` (host:port). It connects when it is first used.
     pub fn channel(&self, address: &str, class: Class) -> Channel {
-        let mut channels = self.0.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        channels
-            .entry((address.to_owned(), class))
-            .or_insert_with(|| self.new_channel(address))
-            .clone()
+        let lanes = match class {
+            Class::Metadata | Class::Raft => self.0.lanes,
+            Class::Heartbeats | Class::Snapshots | Class::Bulk => 1,
+        };
+        let peer = self.peer(address);
+        let mut classes = peer.channels.lock();
+        let open = || (0..lanes).map(|_| self.new_channel(address)).collect();
+        let channels = classes.entry(class).or_insert_with(open);
+        channels.rotate_left(1);
+        channels[0].clone()
     }
 
     fn new_channel(&self, address: &str) -> Channel {
@@ -156,8 +217,9 @@ impl Dialer {
         address: &str,
         mut request: http::Request<ShardBody>,
     ) -> Result<http::Response<Incoming>, DialError> {
+        let peer = self.peer(address);
         loop {
-            let pooled = self.pooled(address);
+            let pooled = self.pooled(&peer);
             let is_new = pooled.is_none();
             let mut sender = match pooled {
                 Some(sender) => sender,
@@ -165,7 +227,7 @@ impl Dialer {
             };
             let mut error = match sender.try_send_request(request).await {
                 Ok(response) => {
-                    self.keep(address.to_owned(), sender);
+                    self.keep(&peer, sender);
                     return Ok(response);
                 }
                 Err(error) => error,
@@ -180,21 +242,19 @@ impl Dialer {
         }
     }
 
-    fn pooled(&self, address: &str) -> Option<SendRequest<ShardBody>> {
+    fn pooled(&self, peer: &Peer) -> Option<SendRequest<ShardBody>> {
         let now = self.0.host.clock.now();
-        let mut idle = self.0.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = idle.get_mut(address)?;
+        let mut known = peer.idle.lock();
         known.retain(|idle| !idle.sender.is_closed() && now - idle.since < IDLE_FOR);
         // one whose answer is still being read is not ready: it stays until it is
         let ready = known.iter().rposition(|idle| idle.sender.is_ready())?;
         Some(known.swap_remove(ready).sender)
     }
 
-    fn keep(&self, address: String, sender: SendRequest<ShardBody>) {
+    fn keep(&self, peer: &Peer, sender: SendRequest<ShardBody>) {
         let since = self.0.host.clock.now();
-        let mut idle = self.0.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = idle.entry(address).or_default();
-        if known.len() < IDLE_MAX {
+        let mut known = peer.idle.lock();
+        if known.len() < IDLE_MAX * self.0.lanes {
             known.push(Idle { sender, since });
         }
     }
@@ -223,9 +283,9 @@ impl Dialer {
         let Some(tls) = &self.0.tls else {
             return Ok(InternalStream::Plain(stream));
         };
-        let name = ServerName::try_from(INTERNAL_NAME).expect("a constant that is a DNS name");
-        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await?;
-        Ok(InternalStream::Tls(Box::new(stream.into())))
+        let name = ServerName::try_from(self.0.name).expect("a constant that is a DNS name");
+        let stream = TlsConnector::from(tls.clone()).connect(name, ReadAhead::new(stream)).await?;
+        Ok(InternalStream::tls(stream.into()))
     }
 }
 
@@ -267,6 +327,36 @@ mod tests {
         let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
         peer.write_all(answer).await.expect("it is taken");
         peer
+    }
+
+    #[tokio::test]
+    async fn only_the_own_address_is_local_and_only_while_the_node_runs() {
+        let dialer = Dialer::new(Host::real(), &Security::Plain);
+        let node = Arc::new(LocalNode::new(None, None));
+        dialer.attach("here:1", &node);
+        assert!(dialer.local("here:1").is_some());
+        assert!(dialer.local("here:2").is_none());
+        drop(node);
+        assert!(dialer.local("here:1").is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn metadata_calls_use_one_connection_for_each_lane() {
+        use tower::ServiceExt;
+        let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
+        let listener = host.network.listen("peer:1").await.unwrap();
+        let mut dialer = Dialer::new(host.clone(), &Security::Plain);
+        Arc::get_mut(&mut dialer.0).unwrap().lanes = 3;
+        let call = |_| dialer.channel("peer:1", Class::Metadata).oneshot(http::Request::default());
+        let mut connections = Vec::new();
+        let accept = async {
+            while let Ok(connection) = listener.accept().await {
+                connections.push(connection);
+            }
+        };
+        let both = futures::future::join(futures::future::join_all((0..7).map(call)), accept);
+        assert!(host.clock.timeout(Duration::from_secs(1), both).await.is_err());
+        assert_eq!(connections.len(), 3);
     }
 
     /// As nodes do with one that was idle for long. Nobody has looked at it here since.

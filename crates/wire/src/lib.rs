@@ -4,17 +4,32 @@
 //! the CPU. This crate is the door between roles: no role uses another one.
 
 mod dialer;
+mod foreign;
+mod local;
+mod read_ahead;
+pub mod relay;
 mod security;
 mod server;
 pub mod shard;
 mod stream;
 
 pub use dialer::{Class, DialError, Dialer, ShardBody};
+pub use foreign::wait_for_member;
+pub use local::{LocalMetadata, LocalNode};
+pub use security::lifetime::{CurrentCertificate, certificate_time};
+pub use security::peer_key::PeerKey;
 pub use security::{
     Authority, Credentials, INTERNAL_NAME, JoinToken, KeyPem, Security, SecurityError,
     signing_request,
 };
-pub use server::serve;
+pub use server::{Gate, Port, RENEW_PATH, serve};
+
+/// Request header of `Metadata.Query`: the newest range apply version that the caller supports.
+/// Releases before version 7 neither send nor read it.
+pub const APPLY_VERSION_HEADER: &str = "ashlar-apply-version";
+
+/// The size limit of a metadata reply. Pages, inline objects and the cluster map exceed tonic's default of 4 MiB.
+pub const METADATA_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The generated messages and services.
 #[allow(

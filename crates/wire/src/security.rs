@@ -2,8 +2,12 @@
 //!
 //! The authority signs one certificate a node; its subject alternative names are [`INTERNAL_NAME`], by which a node
 //! recognises a peer, and `node-<id>.ashlar.internal`, by which logs name it. A joining node has no certificate yet: it
-//! knows the authority by the fingerprint in its token ([`JoinToken`]) and may call nothing but `Membership.Join`.
+//! knows the authority by the fingerprint in its token ([`JoinToken`]) and may only join or renew a certificate.
 
+pub(crate) mod lifetime;
+pub(crate) mod peer_key;
+
+use lifetime::CurrentCertificate;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer,
     KeyPair, KeyUsagePurpose,
@@ -38,7 +42,7 @@ pub enum SecurityError {
     #[error("TLS verifier: {0}")]
     Verifier(String),
     /// Text that is not a join token.
-    #[error("this is not a join token: a member prints one with `ashlar token`")]
+    #[error("not a join token; create one with `ashlar token` on a cluster member")]
     BadToken,
 }
 
@@ -80,12 +84,15 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// A new one.
     pub fn create() -> Result<Self, SecurityError> {
-        let key = KeyPair::generate()?;
+        Self::with_key(&KeyPair::generate()?)
+    }
+
+    fn with_key(key: &KeyPair) -> Result<Self, SecurityError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "ashlar cluster authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let certificate_pem = params.self_signed(&key)?.pem();
+        let certificate_pem = params.self_signed(key)?.pem();
         Self::load(certificate_pem, KeyPem(key.serialize_pem()))
     }
 
@@ -100,7 +107,7 @@ impl Authority {
         &self.certificate_pem
     }
 
-    /// Its key, which founders have.
+    /// Its key, which metadata nodes have.
     pub fn key(&self) -> &KeyPem {
         &self.key
     }
@@ -125,9 +132,12 @@ impl Authority {
 
     /// What a join token names it by.
     pub fn fingerprint(&self) -> Result<[u8; 32], SecurityError> {
-        let der = CertificateDer::from_pem_slice(self.certificate_pem.as_bytes())?;
-        Ok(Sha256::digest(&der).into())
+        fingerprint(&self.certificate_pem)
     }
+}
+
+fn fingerprint(pem: &str) -> Result<[u8; 32], SecurityError> {
+    Ok(Sha256::digest(CertificateDer::from_pem_slice(pem.as_bytes())?).into())
 }
 
 fn node_params(node: &str) -> Result<CertificateParams, SecurityError> {
@@ -180,7 +190,11 @@ impl fmt::Debug for Security {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    // It has ten rounds instead of AES-256's fourteen, and is as strong as the certificates' P-256 keys.
+    let preferred = rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
+    Arc::new(provider)
 }
 
 fn private_key(pem: &KeyPem) -> Result<PrivateKeyDer<'static>, SecurityError> {
@@ -190,10 +204,15 @@ fn private_key(pem: &KeyPem) -> Result<PrivateKeyDer<'static>, SecurityError> {
 impl Security {
     /// Mutual TLS with these credentials.
     pub fn mutual(credentials: &Credentials) -> Result<Self, SecurityError> {
+        Ok(Self::renewable(credentials)?.0)
+    }
+
+    /// Like [`Security::mutual`], with a handle to replace the certificate.
+    pub fn renewable(
+        credentials: &Credentials,
+    ) -> Result<(Self, Arc<CurrentCertificate>), SecurityError> {
         let authority = CertificateDer::from_pem_slice(credentials.authority_pem.as_bytes())?;
-        let own = CertificateDer::from_pem_slice(credentials.certificate_pem.as_bytes())?;
-        // the authority goes along, so that a joining node can check it against the fingerprint in its token
-        let chain = vec![own, authority.clone()];
+        let current = Arc::new(CurrentCertificate::new(credentials)?);
         let mut roots = RootCertStore::empty();
         roots.add(authority)?;
         let roots = Arc::new(roots);
@@ -204,12 +223,19 @@ impl Security {
         let server = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
-            .with_single_cert(chain.clone(), private_key(&credentials.key)?)?;
+            .with_cert_resolver(current.clone());
         let client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)
-            .with_client_auth_cert(chain, private_key(&credentials.key)?)?;
-        Ok(Self::Mutual { client: Arc::new(client), server: Arc::new(server) })
+            .with_client_cert_resolver(current.clone());
+        Ok((Self::Mutual { client: Arc::new(client), server: Arc::new(server) }, current))
+    }
+
+    pub(crate) fn client(&self) -> Option<Arc<ClientConfig>> {
+        match self {
+            Self::Plain => None,
+            Self::Mutual { client, .. } => Some(client.clone()),
+        }
     }
 
     /// What a joining node dials with: no certificate of its own, the authority known by its fingerprint.
@@ -244,7 +270,7 @@ impl ServerCertVerifier for FingerprintVerifier {
             |der: &&CertificateDer<'_>| <[u8; 32]>::from(Sha256::digest(der)) == self.fingerprint;
         let authority = intermediates.iter().find(known).ok_or_else(|| {
             rustls::Error::General(
-                "the member's authority is not the one that the join token names".to_owned(),
+                "the member's certificate authority does not match the join token; use a token from that cluster".to_owned(),
             )
         })?;
         let mut roots = RootCertStore::empty();

@@ -1,17 +1,23 @@
 //! The internal port: gRPC and shard bytes on one listener, told apart by HTTP version; members only.
 
-use crate::Security;
+use crate::foreign::HandshakeFailures;
+use crate::read_ahead::ReadAhead;
+use crate::security::peer_key::{PEERS_NAME, PeerKey};
 use crate::stream::InternalStream;
+use crate::{INTERNAL_NAME, Security};
 use ashlar_host::{Connection, Greeted, Host, Http2, HttpPort, Listener, serve_http};
+use ashlar_types::NodeId;
 use axum::Router;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use rustls::server::Acceptor;
 use std::convert::Infallible;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tower::ServiceExt;
 
 const PORT: HttpPort = HttpPort {
@@ -33,55 +39,153 @@ const PORT: HttpPort = HttpPort {
 };
 /// The path that a caller without a certificate may use: a one-time token stands for it.
 const JOIN_PATH: &str = "/ashlar.v1.Membership/Join";
+/// Also open to callers without a certificate, because theirs may have expired.
+pub const RENEW_PATH: &str = "/certificates/renew";
 /// How long a connection without a certificate may last: it holds a place that a member may need.
 const STRANGER_LIFE: Duration = Duration::from_secs(30);
 
 /// Serves `router` to members until shutdown is requested; then lets open requests finish for a moment.
 pub async fn serve(host: Host, listener: Box<dyn Listener>, security: Security, router: Router) {
-    let greet = move |stream, _| {
-        let (security, router) = (security.clone(), router.clone());
-        let greeting: BoxFuture<'static, _> = Box::pin(async move {
-            let stream = accept(stream, security).await.inspect_err(refused)?;
-            let member = stream.peer_is_member();
-            let service =
-                hyper::service::service_fn(move |request| answer(router.clone(), member, request));
-            Ok(Greeted { stream, service, life: (!member).then_some(STRANGER_LIFE) })
-        });
-        greeting
-    };
-    serve_http(host, listener, PORT, greet).await;
+    Port::new(security, router).serve(host, listener).await;
 }
 
-async fn accept(stream: Box<dyn Connection>, security: Security) -> io::Result<InternalStream> {
-    match security {
-        Security::Plain => Ok(InternalStream::Plain(stream)),
-        Security::Mutual { server, .. } => {
-            let stream = TlsAcceptor::from(server).accept(stream).await?;
-            Ok(InternalStream::Tls(Box::new(stream.into())))
+/// Decides for each request whether a node with a valid certificate is still a member.
+#[async_trait::async_trait]
+pub trait Gate: Send + Sync {
+    /// Whether `node` may call `path`.
+    async fn admits(&self, node: NodeId, path: &str) -> bool;
+}
+
+/// What the internal port serves, and to whom. Requests of members carry their [`NodeId`] as an extension.
+pub struct Port {
+    members: Members,
+    peers: Option<(Security, Router)>,
+    gate: Option<Arc<dyn Gate>>,
+}
+
+enum Members {
+    Served(Security, Router),
+    Reported(Box<dyn Fn() + Send + Sync>),
+}
+
+impl std::fmt::Debug for Port {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Port")
+    }
+}
+
+impl Port {
+    /// Serves `router` to members.
+    pub fn new(security: Security, router: Router) -> Self {
+        Self { members: Members::Served(security, router), peers: None, gate: None }
+    }
+
+    /// Serves no member, and calls `report` whenever a member of any cluster connects.
+    pub fn before_start(report: impl Fn() + Send + Sync + 'static) -> Self {
+        Self { members: Members::Reported(Box::new(report)), peers: None, gate: None }
+    }
+
+    /// Also serves `router`, and nothing else, to holders of the cluster secret. Needs TLS.
+    #[must_use]
+    pub fn with_peers(self, key: &PeerKey, router: Router) -> Self {
+        Self { peers: Some((key.0.clone(), router)), ..self }
+    }
+
+    /// Checks the requests of members with `gate`. Needs TLS.
+    #[must_use]
+    pub fn with_gate(self, gate: impl Gate + 'static) -> Self {
+        Self { gate: Some(Arc::new(gate)), ..self }
+    }
+
+    /// Serves until shutdown is requested.
+    pub async fn serve(self, host: Host, listener: Box<dyn Listener>) {
+        let (port, failures) =
+            (Arc::new(self), Arc::new(HandshakeFailures::new(host.clock.clone())));
+        let greet = move |stream, _| {
+            let (port, failures) = (port.clone(), failures.clone());
+            let greeting: BoxFuture<'static, _> = Box::pin(async move {
+                let (stream, router) =
+                    port.accept(stream).await.inspect_err(|error| failures.report(error))?;
+                let (member, node) = (stream.peer_is_member(), stream.peer_node());
+                let service = hyper::service::service_fn(move |request| {
+                    port.clone().answer(router.clone(), member, node, request)
+                });
+                Ok(Greeted { stream, service, life: (!member).then_some(STRANGER_LIFE) })
+            });
+            greeting
+        };
+        let connections_max = PORT.connections_max * u32::from(host.network.lanes().get());
+        serve_http(host, listener, HttpPort { connections_max, ..PORT }, greet).await;
+    }
+
+    async fn accept(&self, stream: Box<dyn Connection>) -> io::Result<(InternalStream, Router)> {
+        if let Members::Served(Security::Plain, router) = &self.members {
+            return Ok((InternalStream::Plain(stream), router.clone()));
         }
+        let handshake =
+            LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
+        let [is_peer, is_member] = [PEERS_NAME, INTERNAL_NAME]
+            .map(|name| handshake.client_hello().server_name() == Some(name));
+        match (self.peers.as_ref().filter(|_| is_peer), &self.members) {
+            (Some((Security::Mutual { server, .. }, router)), _)
+            | (None, Members::Served(Security::Mutual { server, .. }, router)) => {
+                // A wrong secret is not the sign of another cluster that a wrong certificate is.
+                let describe = |error| {
+                    if is_peer {
+                        io::Error::other(format!("a peer failed to authenticate: {error}"))
+                    } else {
+                        error
+                    }
+                };
+                let stream = handshake.into_stream(server.clone()).await.map_err(describe)?;
+                return Ok((InternalStream::tls(stream.into()), router.clone()));
+            }
+            (_, Members::Reported(report)) if is_member => report(),
+            _ => {}
+        }
+        Err(io::Error::other("the node has not started yet"))
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        router: Router,
+        member: bool,
+        node: Option<NodeId>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Body>, Infallible> {
+        let path = request.uri().path();
+        if !member && ![JOIN_PATH, RENEW_PATH].contains(&path) {
+            return Ok(forbidden(
+                "no certificate",
+                "the internal port requires a client certificate issued by this cluster\n",
+            ));
+        }
+        if let Some(node) = node {
+            if let Some(gate) = &self.gate
+                && !gate.admits(node, path).await
+            {
+                return Ok(removed(&request));
+            }
+            request.extensions_mut().insert(node);
+        }
+        router.oneshot(request).await
     }
 }
 
-async fn answer(
-    router: Router,
-    member: bool,
-    request: Request<Incoming>,
-) -> Result<Response<Body>, Infallible> {
-    if !member && request.uri().path() != JOIN_PATH {
-        metrics::counter!("ashlar_internal_refused_total", "reason" => "no certificate")
-            .increment(1);
-        return Ok(forbidden());
-    }
-    router.oneshot(request).await
+fn removed(request: &Request<Incoming>) -> Response<Body> {
+    const MESSAGE: &str =
+        "this node was removed from the cluster: join again with empty directories";
+    let response = forbidden("removed", MESSAGE);
+    let is_grpc = request
+        .headers()
+        .get(http::header::CONTENT_TYPE)
+        .is_some_and(|value| value == "application/grpc");
+    if is_grpc { tonic::Status::permission_denied(MESSAGE).into_http() } else { response }
 }
 
-fn refused(error: &io::Error) {
-    metrics::counter!("ashlar_internal_refused_total", "reason" => "handshake").increment(1);
-    tracing::warn!(%error, "an internal connection was refused");
-}
-
-fn forbidden() -> Response<Body> {
-    let mut response = Response::new(Body::from("a certificate of this cluster is needed here\n"));
+fn forbidden(reason: &'static str, message: &'static str) -> Response<Body> {
+    metrics::counter!("ashlar_internal_refused_total", "reason" => reason).increment(1);
+    let mut response = Response::new(Body::from(message));
     *response.status_mut() = StatusCode::FORBIDDEN;
     response
 }

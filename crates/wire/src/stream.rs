@@ -1,5 +1,6 @@
 //! A connection of the internal port: plain or TLS, one type for both ends.
 
+use crate::read_ahead::ReadAhead;
 use ashlar_host::Connection;
 use std::io;
 use std::pin::Pin;
@@ -7,13 +8,30 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
+/// Encrypted bytes that may wait for the socket: a whole cell with its HTTP framing, so that one system call sends it.
+const SEND_BUFFER_BYTES: usize = ashlar_types::CELL_BYTES_MAX as usize + 4096;
+
 /// Plain or TLS.
 pub(crate) enum InternalStream {
     Plain(Box<dyn Connection>),
-    Tls(Box<TlsStream<Box<dyn Connection>>>),
+    Tls(Box<TlsStream<ReadAhead>>),
 }
 
 impl InternalStream {
+    pub(crate) fn tls(mut stream: TlsStream<ReadAhead>) -> Self {
+        match &mut stream {
+            TlsStream::Client(tls) => tls.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES)),
+            TlsStream::Server(tls) => tls.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES)),
+        }
+        Self::Tls(Box::new(stream))
+    }
+
+    /// The node that the other end's certificate names.
+    pub(crate) fn peer_node(&self) -> Option<ashlar_types::NodeId> {
+        let Self::Tls(stream) = self else { return None };
+        crate::security::lifetime::node_of(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
     /// Whether the other end has shown a certificate of the cluster (verified during the handshake). On a plain port
     /// there are none, and everybody on loopback is trusted.
     pub(crate) fn peer_is_member(&self) -> bool {

@@ -115,3 +115,32 @@ async fn strangers_are_refused() {
         "an authority that the token does not name"
     );
 }
+
+#[tokio::test]
+async fn the_cluster_secret_opens_only_the_routes_for_peers() {
+    let host = Host::real();
+    let [key, same, other] =
+        ["one", "one", "two"].map(|secret| ashlar_wire::PeerKey::derive(secret).unwrap());
+    let security =
+        Security::mutual(&Authority::create().unwrap().issue("node-1").unwrap()).unwrap();
+    let router = |name: &'static str| {
+        Router::new().route("/shard", put(move |_: Bytes| async move { name }))
+    };
+    let port = ashlar_wire::Port::new(security.clone(), router("members"))
+        .with_peers(&key, router("peers"));
+    let listener = host.network.listen("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let _server = host.tasks.spawn(
+        ashlar_host::TaskKind::Background("server"),
+        Box::pin(port.serve(host.clone(), listener)),
+    );
+    for (dialer, expected) in [
+        (Dialer::new(host.clone(), &security), "members"),
+        (Dialer::for_peers(host.clone(), &same), "peers"),
+    ] {
+        let answer = dialer.http1(&address, shard(1)).await.unwrap();
+        assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), expected);
+    }
+    let refused = Dialer::for_peers(host, &other).http1(&address, shard(1)).await.unwrap_err();
+    assert!(refused.is_certificate_mismatch(), "{refused}");
+}

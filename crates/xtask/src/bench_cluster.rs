@@ -19,73 +19,75 @@ const PARTS: [(&str, &str); 3] =
     [("rebuild", "rebuild"), ("slow_node", "slow-node"), ("shards", "shards --seconds 6")];
 
 const ROWS: [Row; 20] = [
-    row("rebuilt after a disk is lost", "MB/s", Goal::None, |run| {
+    row("Rebuild rate after losing a disk", "MB/s", Goal::None, |run| {
         at(run, "/rebuild/mb_per_second")
     }),
-    row("… until all of it is elsewhere", "s", Goal::None, |run| at(run, "/rebuild/seconds")),
-    row("disks from which it was computed", "", Goal::None, |run| at(run, "/rebuild/disks_read")),
-    row("GET p99 before", "ms", Goal::None, |run| at(run, "/rebuild/clients/usual/get/p99_ms")),
-    row("GET p99 while it is rebuilt", "times that", Goal::AtMost(1.5), |run| {
+    row("Rebuild time", "s", Goal::None, |run| at(run, "/rebuild/seconds")),
+    row("Source disks used", "", Goal::None, |run| at(run, "/rebuild/disks_read")),
+    row("GET p99 before the rebuild", "ms", Goal::None, |run| {
+        at(run, "/rebuild/clients/usual/get/p99_ms")
+    }),
+    row("GET p99 during the rebuild", "x baseline", Goal::None, |run| {
         at(run, "/rebuild/clients/get_p99_times")
     }),
-    row("PUT p99 before", "ms", Goal::None, |run| at(run, "/rebuild/clients/usual/put/p99_ms")),
-    row("PUT p99 while it is rebuilt", "times that", Goal::AtMost(1.5), |run| {
+    row("PUT p99 before the rebuild", "ms", Goal::None, |run| {
+        at(run, "/rebuild/clients/usual/put/p99_ms")
+    }),
+    row("PUT p99 during the rebuild", "x baseline", Goal::None, |run| {
         at(run, "/rebuild/clients/put_p99_times")
     }),
-    row("requests that failed, its node's restart included", "", Goal::None, |run| {
+    row("Failed requests, including the node restart", "", Goal::None, |run| {
         at(run, "/rebuild/clients/failed")
     }),
-    row("GET p99, no node slow", "ms", Goal::None, |run| {
+    row("GET p99, no slow node", "ms", Goal::None, |run| {
         at(run, "/slow_node/clients/usual/get/p99_ms")
     }),
-    row("GET p99, answers of one node 100 ms late", "times that", Goal::AtMost(3.0), |run| {
+    row("GET p99, one node delayed by 100 ms", "x baseline", Goal::AtMost(3.0), |run| {
         at(run, "/slow_node/clients/get_p99_times")
     }),
-    row("GET p50, the same", "ms", Goal::None, |run| {
+    row("GET p50, one node delayed by 100 ms", "ms", Goal::None, |run| {
         at(run, "/slow_node/clients/troubled/get/p50_ms")
     }),
-    row("PUT p99, no node slow", "ms", Goal::None, |run| {
+    row("PUT p99, no slow node", "ms", Goal::None, |run| {
         at(run, "/slow_node/clients/usual/put/p99_ms")
     }),
-    row("PUT p99, answers of one node 100 ms late", "times that", Goal::AtMost(2.0), |run| {
+    row("PUT p99, one node delayed by 100 ms", "x baseline", Goal::AtMost(2.0), |run| {
         at(run, "/slow_node/clients/put_p99_times")
     }),
-    row("requests that failed", "", Goal::None, |run| at(run, "/slow_node/clients/failed")),
-    row("GET p99, all shards whole", "ms", Goal::None, |run| {
+    row("Failed requests", "", Goal::None, |run| at(run, "/slow_node/clients/failed")),
+    row("GET p99, all shards intact", "ms", Goal::None, |run| {
         at(run, "/shards/off/usual/get/p99_ms")
     }),
-    row("GET p99, a shard of each object rots", "times the usual", Goal::AtMost(1.5), |run| {
+    row("GET p99, one corrupt shard per object", "x baseline", Goal::AtMost(1.5), |run| {
         at(run, "/shards/rotting/get_p99_times")
     }),
-    row("… shards that were found and healed meanwhile", "", Goal::None, |run| {
-        at(run, "/shards/healed")
-    }),
-    row("GET p99, a shard of each object is gone", "times the usual", Goal::AtMost(1.15), |run| {
+    row("Corrupt shards repaired", "", Goal::None, |run| at(run, "/shards/healed")),
+    row("GET p99, one missing shard per object", "x baseline", Goal::AtMost(1.15), |run| {
         at(run, "/shards/off/get_p99_times")
     }),
-    row("from the start of a killed node until it serves", "s", Goal::AtMost(3.0), |run| {
+    row("Restart time of a killed node", "s", Goal::AtMost(3.0), |run| {
         at(run, "/shards/start_seconds")
     }),
-    row("requests that failed", "", Goal::None, |run| {
+    row("Failed requests", "", Goal::None, |run| {
         at(run, "/shards/off/failed") + at(run, "/shards/rotting/troubled/failed")
     }),
 ];
 
 /// Of the same clients, beside the same usual figures.
 const MOVES: [Row; 5] = [
-    row("GET p99 while a node is drained", "times the usual", Goal::AtMost(1.5), |run| {
+    row("GET p99 while a node is drained", "x baseline", Goal::AtMost(1.5), |run| {
         at(run, "/rebuild/drain/leaving/get_p99_times")
     }),
-    row("PUT p99 while a node is drained", "times the usual", Goal::AtMost(1.5), |run| {
+    row("PUT p99 while a node is drained", "x baseline", Goal::AtMost(1.5), |run| {
         at(run, "/rebuild/drain/leaving/put_p99_times")
     }),
-    row("GET p99 while its data comes back", "times the usual", Goal::AtMost(1.5), |run| {
+    row("GET p99 while it is refilled", "x baseline", Goal::AtMost(1.5), |run| {
         at(run, "/rebuild/drain/returning/get_p99_times")
     }),
-    row("PUT p99 while its data comes back", "times the usual", Goal::AtMost(1.5), |run| {
+    row("PUT p99 while it is refilled", "x baseline", Goal::AtMost(1.5), |run| {
         at(run, "/rebuild/drain/returning/put_p99_times")
     }),
-    row("requests that failed", "", Goal::None, |run| {
+    row("Failed requests", "", Goal::None, |run| {
         let failed = |way: &str| at(run, &format!("/rebuild/drain/{way}/troubled/failed"));
         failed("leaving") + failed("returning")
     }),
@@ -122,9 +124,9 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
     let Some(run) = lines.iter().rev().find(|run| run["cluster"] == true) else { return Ok(()) };
     writeln!(
         page,
-        "\n## A cluster on a bad day\n\nWritten by `cargo xtask bench cluster`. A demo whose nodes are processes of their own, internal TLS off. Eight readers and four writers of \
-         objects of 128 KiB work before and meanwhile, and pause after each request; every byte that they read is compared, and `ashlar disk ls` runs twice a second before a move as during it. The lost disk had {:.0} MB in {} slots; {} others \
-         had shards from which it could be computed. It is computed no faster than clients bear.\n",
+        "\n## Latency during failures\n\n`cargo xtask bench cluster` runs a demo with one process per node and internal TLS off. Eight readers and \
+         four writers use 128 KiB objects, pause between requests and verify every byte. `ashlar disk ls` runs twice a second before and during \
+         moves. The lost disk had {:.0} MB in {} slots, and {} other disks held related shards. Rebuilds do not yield to clients; at commit c7dfd82b they did.\n",
         at(run, "/rebuild/lost_bytes") / 1e6,
         at(run, "/rebuild/slots"),
         at(run, "/rebuild/disks_left"),
@@ -133,7 +135,7 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
     table(page, run, &ROWS)?;
     // older lines of the history do not have it
     if MOVES.iter().all(|moves| moves.is_known(run)) {
-        writeln!(page, "\nThen a node is drained, and used again:\n")?;
+        writeln!(page, "\nDraining a node and returning it to service:\n")?;
         table(page, run, &MOVES)?;
     }
     Ok(())
@@ -154,17 +156,16 @@ mod tests {
         });
         section(&mut page, std::slice::from_ref(&run)).unwrap();
         assert!(page.contains("had 64 MB"), "{page}");
-        assert!(page.contains("| GET p99 while it is rebuilt | 1.20 times that | <= 1.5 | met |"));
-        let missed = "| PUT p99 while it is rebuilt | 3.00 times that | <= 1.5 | missed, 2.0x |";
-        assert!(page.contains(missed) && !page.contains("drained"), "{page}");
+        assert!(page.contains("| GET p99 during the rebuild | 1.20 x baseline |  |  |"));
+        let put = "| PUT p99 during the rebuild | 3.00 x baseline |  |  |";
+        assert!(page.contains(put) && !page.contains("drained"), "{page}");
         let way = json!({ "get_p99_times": 1.2, "put_p99_times": 1, "troubled": { "failed": 0 } });
         run["rebuild"]["drain"] = json!({ "leaving": way, "returning": way });
         run["shards"] = json!({ "start_seconds": 4.5, "off": { "get_p99_times": 1.1 } });
         section(&mut page, &[run]).unwrap();
-        let met = "| GET p99 while a node is drained | 1.20 times the usual | <= 1.5 | met |";
+        let met = "| GET p99 while a node is drained | 1.20 x baseline | <= 1.5 | met |";
         assert!(page.contains(met), "{page}");
-        let gone =
-            "| GET p99, a shard of each object is gone | 1.10 times the usual | <= 1.15 | met |";
+        let gone = "| GET p99, one missing shard per object | 1.10 x baseline | <= 1.15 | met |";
         assert!(page.contains(gone) && page.contains("| 4.50 s | <= 3 | missed, 1.5x |"), "{page}");
     }
 }

@@ -13,26 +13,23 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=100;
 const CHECKER: &str = "examples/million";
 
 const ROWS: [Row; 8] = [
-    row("seeds a minute, two processes", "", Goal::None, |run| {
+    row("Seeds per minute, two processes", "", Goal::None, |run| {
         at(run, "/simulation/seeds_a_minute")
     }),
-    row("simulated seconds a real second", "", Goal::None, |run| {
+    row("Simulated seconds per second", "", Goal::None, |run| {
         at(run, "/simulation/simulated_seconds_a_second")
     }),
-    row("CPU for a seed", "s", Goal::AtMost(2.0), |run| at(run, "/simulation/cpu_seconds_a_seed")),
-    row("a million operations read from their history", "cpu-s", Goal::None, |run| {
+    row("CPU per seed", "s", Goal::AtMost(2.0), |run| at(run, "/simulation/cpu_seconds_a_seed")),
+    row("Parsing a million operations", "cpu-s", Goal::None, |run| {
         at(run, "/keys_1000/plain/read_cpu_seconds")
     }),
-    row("a million puts and gets judged, 1,000 keys", "cpu-s", Goal::None, |run| {
+    row("Checking a million PUTs and GETs, 1,000 keys", "cpu-s", Goal::None, |run| {
         at(run, "/keys_1000/plain/judge_cpu_seconds")
     }),
     row("… one key", "cpu-s", Goal::None, |run| at(run, "/keys_1/plain/judge_cpu_seconds")),
-    row(
-        "a million with deletes, creates and swaps judged, 1,000 keys",
-        "cpu-s",
-        Goal::None,
-        |run| at(run, "/keys_1000/conditional/judge_cpu_seconds"),
-    ),
+    row("With deletes and conditional writes, 1,000 keys", "cpu-s", Goal::None, |run| {
+        at(run, "/keys_1000/conditional/judge_cpu_seconds")
+    }),
     row("… one key", "cpu-s", Goal::None, |run| at(run, "/keys_1/conditional/judge_cpu_seconds")),
 ];
 
@@ -62,8 +59,8 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
     let Some(run) = lines.iter().rev().find(|run| run["jepsen"] == true) else { return Ok(()) };
     writeln!(
         page,
-        "\n## Simulation and checkers\n\nWritten by `cargo xtask bench jepsen`. {} seeds of the simulation, built as for a full run; histories by {} clients, a fiftieth of the writes of \
-         unknown outcome, judged on one core with at most {} MiB.\n",
+        "\n## Simulation and checkers\n\n`cargo xtask bench jepsen` runs {} seeds on the optimised simulator. The checked histories have {} clients, \
+         and 2% of their writes have an unknown outcome. Checking used one core and at most {} MiB.\n",
         at(run, "/simulation/seeds"),
         at(run, "/keys_1/clients"),
         at(run, "/keys_1/conditional/peak_mib"),
@@ -86,9 +83,9 @@ mod tests {
         let mut page = String::new();
         section(&mut page, &[run]).unwrap();
         for part in [
-            "| seeds a minute, two processes | 90.00 ",
-            "| CPU for a seed | 1.30 s | <= 2 | met |",
-            "| a million puts and gets judged, 1,000 keys | 0.50 cpu-s |",
+            "| Seeds per minute, two processes | 90.00 ",
+            "| CPU per seed | 1.30 s | <= 2 | met |",
+            "| Checking a million PUTs and GETs, 1,000 keys | 0.50 cpu-s |",
         ] {
             assert!(page.contains(part), "{part} is missing in {page}");
         }

@@ -33,15 +33,15 @@ pub(crate) const LISTS: Long = Long {
     field: "long_lists",
     program: "ashlar-catalog-bench",
     arguments: "lists --keys 10000000 --between 1000",
-    text: "Lists of ten million keys\n\nWritten by `cargo xtask bench lists`, which takes minutes and some gigabytes of disk.",
+    text: "Listing ten million keys\n\n`cargo xtask bench lists` takes several minutes and a few gigabytes of disk space.",
     rows: &[
-        row("page of 1,000 of 10,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
+        row("Listing 1,000 of 10,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
             at(run, "/long_lists/small/p50_us")
         }),
-        row("page of 1,000 of 10,000,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
+        row("Listing 1,000 of 10,000,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
             at(run, "/long_lists/large/p50_us")
         }),
-        row("… against the small bucket", "times that", Goal::AtMost(1.5), |run| {
+        row("… relative to the small bucket", "x baseline", Goal::AtMost(1.5), |run| {
             at(run, "/long_lists/large/p50_us") / at(run, "/long_lists/small/p50_us")
         }),
     ],
@@ -52,12 +52,12 @@ pub(crate) const IDLE: Long = Long {
     field: "long_idle",
     program: "ashlar-meta-bench",
     arguments: "idle --seconds 620",
-    text: "Replicas that have been idle for ten minutes\n\nWritten by `cargo xtask bench idle`, which takes as long.",
+    text: "Idle replicas\n\n`cargo xtask bench idle` measures replicas after ten idle minutes.",
     rows: &[
-        row("memory of an idle replica", "KiB", Goal::AtMost(100.0), |run| {
+        row("Memory per idle replica", "KiB", Goal::AtMost(100.0), |run| {
             at(run, "/long_idle/kib_per_replica")
         }),
-        row("CPU of an idle replica", "us a second", Goal::None, |run| {
+        row("CPU per idle replica", "us/s", Goal::None, |run| {
             at(run, "/long_idle/cpu_us_per_second_per_replica")
         }),
     ],
@@ -85,63 +85,64 @@ const ROWS: [Row; 23] = [
     row("PUT, 64 clients", "/s", Goal::AtLeast(3500.0), |run| {
         at(run, "/load/put_64/operations_per_second")
     }),
-    row("CPU of a PUT, all voters and its client", "us", Goal::None, |run| {
+    row("CPU per PUT, all voters and the client", "us", Goal::None, |run| {
         at(run, "/load/put_64/cpu_us_per_operation")
     }),
-    row("syncs a PUT and voter, 64 clients", "", Goal::AtMost(0.3), |run| {
+    row("Syncs per PUT and voter, 64 clients", "", Goal::AtMost(0.3), |run| {
         at(run, "/load/syncs_per_put_64")
     }),
     row("PUT, one client, p50", "us", Goal::AtMost(1200.0), |run| at(run, "/load/put_1/p50_us")),
-    row("reads of a record, 64 clients", "/s", Goal::AtLeast(10_000.0), |run| {
+    row("Record reads, 64 clients", "/s", Goal::AtLeast(10_000.0), |run| {
         at(run, "/load/read_64/operations_per_second")
     }),
-    row("CPU of a read, and its client", "us", Goal::None, |run| {
+    row("CPU per read, including the client", "us", Goal::None, |run| {
         at(run, "/load/read_64/cpu_us_per_operation")
     }),
-    row("longest write while 128 MiB split, median", "ms", Goal::AtMost(100.0), |run| {
+    row("Longest write during a 128 MiB split, median", "ms", Goal::AtMost(100.0), |run| {
         split_pause(run, 50)
     }),
-    row("… the worst", "ms", Goal::AtMost(100.0), |run| split_pause(run, 100)),
-    row("… as long without a split", "ms", Goal::None, |run| {
-        at(run, "/load/put_8/max_us") / 1000.0
-    }),
-    row("longest write when the leader is killed", "ms", Goal::AtMost(3000.0), |run| {
+    row("… maximum", "ms", Goal::AtMost(100.0), |run| split_pause(run, 100)),
+    row("… without a split", "ms", Goal::None, |run| at(run, "/load/put_8/max_us") / 1000.0),
+    row("Longest write when the leader is killed", "ms", Goal::AtMost(3000.0), |run| {
         at(run, "/load/put_8_leader_killed/max_us") / 1000.0
     }),
-    row("memory of an idle replica 5 s after its start", "KiB", Goal::AtMost(100.0), |run| {
+    row("Memory per idle replica 5 s after startup", "KiB", Goal::AtMost(100.0), |run| {
         at(run, "/idle/kib_per_replica")
     }),
-    row("CPU of an idle replica", "us a second", Goal::None, |run| {
+    row("CPU per idle replica", "us/s", Goal::None, |run| {
         at(run, "/idle/cpu_us_per_second_per_replica")
     }),
-    row("page of 1,000 of 10,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
+    row("Listing 1,000 of 10,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
         at(run, "/lists/small/p50_us")
     }),
-    row("the same of the large bucket", "times that", Goal::AtMost(1.5), |run| {
+    row("… in the large bucket", "x baseline", Goal::AtMost(1.5), |run| {
         times_the_small(run, "large")
     }),
-    row("… with older versions between the keys", "times that", Goal::AtMost(2.0), |run| {
+    row("… with older versions between the keys", "x baseline", Goal::AtMost(2.0), |run| {
         times_the_small(run, "versions")
     }),
-    row("… with delete markers between them", "times that", Goal::AtMost(2.0), |run| {
+    row("… with delete markers between them", "x baseline", Goal::AtMost(2.0), |run| {
         times_the_small(run, "markers")
     }),
-    row("… with deleted keys between them", "times that", Goal::AtMost(2.0), |run| {
+    row("… with deleted keys between them", "x baseline", Goal::AtMost(2.0), |run| {
         times_the_small(run, "deleted")
     }),
-    row("a minute later: page of 1,000 of 10,000 keys, p50", "us", Goal::AtMost(8000.0), |run| {
-        at(run, "/lists/rested/small/p50_us")
-    }),
-    row("the same of the large bucket", "times that", Goal::AtMost(1.5), |run| {
+    row(
+        "After an idle minute: listing 1,000 of 10,000 keys, p50",
+        "us",
+        Goal::AtMost(8000.0),
+        |run| at(run, "/lists/rested/small/p50_us"),
+    ),
+    row("… in the large bucket", "x baseline", Goal::AtMost(1.5), |run| {
         times_the_small_rested(run, "large")
     }),
-    row("… with older versions between the keys", "times that", Goal::AtMost(2.0), |run| {
+    row("… with older versions between the keys", "x baseline", Goal::AtMost(2.0), |run| {
         times_the_small_rested(run, "versions")
     }),
-    row("… with delete markers between them", "times that", Goal::AtMost(2.0), |run| {
+    row("… with delete markers between them", "x baseline", Goal::AtMost(2.0), |run| {
         times_the_small_rested(run, "markers")
     }),
-    row("… with deleted keys between them", "times that", Goal::AtMost(2.0), |run| {
+    row("… with deleted keys between them", "x baseline", Goal::AtMost(2.0), |run| {
         times_the_small_rested(run, "deleted")
     }),
     row("CPU to apply a PUT", "us", Goal::None, |run| {
@@ -185,11 +186,10 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
     let Some(run) = lines.iter().rev().find(|run| run["plane"] == true) else { return Ok(()) };
     writeln!(
         page,
-        "\n## The metadata plane\n\nWritten by `cargo xtask bench meta`. One range with three voters in one process, every entry on stable storage of each before \
-         it is acknowledged; the clients run in the same process. Around each split eight of them write for three seconds. An idle replica goes on growing for \
-         ten minutes, by 576 KiB ([ADR 33](adr/0033-heartbeats-of-all-groups-travel-together.md)). Pages are read from a range over its map, with {} keys in the large \
-         bucket and {} rows between the keys of the sparse ones, which have maps of their own: right behind the writes of each bucket, and a minute after the last of \
-         them.\n",
+        "\n## Metadata\n\n`cargo xtask bench meta` runs one range with three voters and its clients in one process. Entries are synced before \
+         they are acknowledged. Eight clients write for three seconds around each split. Listings read the key-value store directly, just \
+         after loading and again a minute later. The large bucket has {} keys. Each sparse bucket has its own store, with {} rows \
+         between its keys. Their baseline is the bucket of 10,000 keys.\n",
         at(run, "/lists/keys"),
         at(run, "/lists/between"),
     )?;
@@ -203,7 +203,7 @@ fn engines(page: &mut String, run: &Value) -> Result<()> {
     let Some(engines) = run["engines"].as_array() else { return Ok(()) };
     writeln!(
         page,
-        "\nEngines of the ordered map, {} records of 412 bytes, durable batches of 100 (`ashlar-catalog-bench engines`):\n\n\
+        "\nKey-value engines, {} records of 412 bytes, durable batches of 100 (`ashlar-catalog-bench engines`):\n\n\
          | | load, records/s (CPU us) | get/s (CPU us) | 1,000-row page, us | churn, rows/s (CPU us) | written x | space x | memory MiB |\n|---|---|---|---|---|---|---|---|",
         at(run, "/engines/0/records")
     )?;
@@ -236,7 +236,7 @@ fn instructions(page: &mut String, run: &Value) -> Result<()> {
     let Some(counts) = run["instructions"].as_object() else { return Ok(()) };
     writeln!(
         page,
-        "\nInstructions of the catalog for one operation (`ashlar-icount`; the same on a busy machine):\n\n| | instructions |\n|---|---|"
+        "\nInstructions per catalog operation (`ashlar-icount`, independent of machine load):\n\n| | instructions |\n|---|---|"
     )?;
     for (operation, count) in counts {
         writeln!(page, "| {} | {count} |", operation.replace('_', " "))?;
@@ -263,9 +263,9 @@ mod tests {
         section(&mut page, &[run]).unwrap();
         assert!(page.contains("| PUT, 64 clients | 7000.00 /s | >= 3500 | met |"), "{page}");
         assert!(page.contains("2400.00 us | <= 1200 | missed, 2.0x |"), "{page}");
-        assert!(page.contains("1.20 times that | <= 1.5 | met |"), "{page}");
+        assert!(page.contains("1.20 x baseline | <= 1.5 | met |"), "{page}");
         assert!(page.contains("128 MiB split, median | 90.00 ms | <= 100 | met |"), "{page}");
-        assert!(page.contains("the worst | 120.00 ms | <= 100 | missed, 1.2x |"), "{page}");
+        assert!(page.contains("maximum | 120.00 ms | <= 100 | missed, 1.2x |"), "{page}");
     }
 
     #[test]
@@ -275,6 +275,6 @@ mod tests {
         LISTS
             .section(&mut page, &[json!({ "long_lists": lists }), json!({ "plane": true })])
             .unwrap();
-        assert!(page.contains("2.00 times that | <= 1.5 | missed, 1.3x |"), "{page}");
+        assert!(page.contains("2.00 x baseline | <= 1.5 | missed, 1.3x |"), "{page}");
     }
 }

@@ -1,154 +1,84 @@
-//! The end-to-end stage: AWS CLI, boto3, PyArrow, obstore and the operator's commands against a demo, the kill tests, some
-//! power cuts, every fault of the chaos harness once. Its last line sums all.
+//! The end-to-end suites: real clients against a demo, the manual's commands, and faults on real processes.
 
+use crate::counts::{self, Counts};
 use crate::demo::Demo;
-use anyhow::{Context, Result, ensure};
-use std::fmt;
-use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use crate::python;
+use crate::tiers::Tier;
+use anyhow::Result;
+use std::path::Path;
+use std::process::Command;
 
-/// Pinned: a new client must not turn a green commit red.
-const PYTHON_PACKAGES: [&str; 4] =
-    ["boto3==1.44.3", "awscli==1.46.3", "pyarrow==26.0.1", "obstore==0.12.1"];
-const HOME: &str = "target/e2e";
+const ASHLAR: &str = "target/debug/ashlar";
+/// Suites that share one demo, each with its lowest tier. They get the path of `demo.json` as their last argument.
+const ON_DEMO: &[(Tier, &str)] = &[
+    (Tier::Quick, "boto.py"),
+    (Tier::Quick, "versions.py"),
+    (Tier::Quick, "test_tags.py"),
+    (Tier::Quick, "test_attributes.py"),
+    (Tier::Quick, "test_forms.py"),
+    (Tier::Quick, "test_web.py"),
+    (Tier::Cluster, "test_browser.py"),
+    (Tier::Quick, "test_access.py"),
+    (Tier::Cluster, "test_access_matrix.py"),
+    (Tier::Quick, "test_iam.py"),
+    (Tier::Cluster, "lakes.py"),
+    (Tier::Cluster, "cli.py"),
+    (Tier::Cluster, "commands.py"),
+];
+/// Suites that start their own processes.
+const STANDALONE: &[(Tier, &str)] = &[
+    (Tier::Cluster, "test_manual.py target/debug/ashlar"),
+    (Tier::Cluster, "test_revocation.py target/debug/ashlar"),
+    (Tier::Cluster, "test_admin.py target/debug/ashlar"),
+    (Tier::Cluster, "test_console.py target/debug/ashlar"),
+    (Tier::Quick, "test_web_identity.py target/debug/ashlar"),
+    (Tier::Cluster, "ashlar-kill --ashlar target/debug/ashlar"),
+    (Tier::Cluster, "test_lifecycle.py target/debug/ashlar"),
+    (Tier::Cluster, "test_storage_classes.py target/debug/ashlar"),
+    (Tier::Cluster, "test_usage.py target/debug/ashlar"),
+    (Tier::Deep, "test_packaging.py target/debug/ashlar"),
+    (Tier::Cluster, "test_encryption.py target/debug/ashlar"),
+    (Tier::Cluster, "test_deploy.py target/debug/ashlar"),
+    (Tier::Deep, "test_containers.py target/debug/ashlar"),
+    (Tier::Deep, "ashlar-powercut --kills 16 --cuts 64 --seconds 24"),
+    (Tier::Deep, "ashlar-chaos smoke --seed 1"),
+];
 
-/// Checks that passed and failed.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Sum {
-    passed: u64,
-    failed: u64,
-}
-
-/// Runs everything; fails when any check did.
-pub(crate) fn run() -> Result<Sum> {
-    let python = python()?;
-    let mut sum = Sum::default();
-    sum.add(clients(&python)?);
-    sum.add(kills()?);
-    sum.add(power_cuts()?);
-    sum.add(bad_day()?);
-    println!("{sum}");
-    ensure!(sum.failed == 0, "{} end-to-end checks failed", sum.failed);
-    Ok(sum)
-}
-
-impl fmt::Display for Sum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed", self.passed, self.failed)
-    }
-}
-
-impl Sum {
-    fn add(&mut self, other: Self) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-    }
-}
-
-/// A Python environment with the pinned clients; one that has them already is used as it is.
-pub(crate) fn python() -> Result<PathBuf> {
-    let home = Path::new(HOME).join("venv");
-    let python = std::path::absolute(home.join("bin/python"))?;
-    let stamp = home.join("packages.txt");
-    let wanted = PYTHON_PACKAGES.join("\n");
-    if std::fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) && python.exists()
-    {
-        return Ok(python);
-    }
-    println!("$ python3 -m venv {}", home.display());
-    std::fs::create_dir_all(HOME)?;
-    let made = Command::new("python3")
-        .args(["-m", "venv"])
-        .arg(&home)
-        .status()
-        .context("python3 is needed for the tests with real clients")?;
-    ensure!(made.success(), "python3 -m venv failed: is the venv module installed?");
-    println!("$ pip install {}", PYTHON_PACKAGES.join(" "));
-    let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    let installed = Command::new(&python).args(pip).args(PYTHON_PACKAGES).status()?;
-    ensure!(installed.success(), "pip could not install {}", PYTHON_PACKAGES.join(" and "));
-    std::fs::write(stamp, wanted)?;
-    Ok(python)
-}
-
-fn clients(python: &Path) -> Result<Sum> {
-    let demo = Demo::start(
-        Path::new("target/debug/ashlar"),
-        &Path::new(HOME).join("demo"),
-        &["--port", "9200"],
-    )?;
+/// Runs the suites of a tier. Each suite of a higher tier counts as one skip.
+pub(crate) fn run(tier: Tier) -> Result<Counts> {
+    let python = python::with_clients()?;
+    let demo = Demo::start(Path::new(ASHLAR), Path::new("target/e2e/demo"), &["--port", "9200"])?;
     println!("demo ready in {:.1} s", demo.ready_in.as_secs_f64());
-    let mut sum = Sum::default();
-    for script in ["boto.py", "versions.py", "lakes.py", "cli.py", "commands.py"] {
-        let script = Path::new("jepsen/clients").join(script);
-        sum.add(checks(Command::new(python).arg("-u").arg(script).arg(&demo.json))?);
-    }
-    match demo.stop() {
-        Ok(took) => {
-            println!("PASS control-c stops cleanly in {:.1} s", took.as_secs_f64());
-            sum.passed += 1;
+    let mut counts = run_suites(ON_DEMO, tier, &python, Some(&demo.json))?;
+    counts.record("Ctrl-C stops the demo cleanly", demo.stop());
+    counts.add(run_suites(STANDALONE, tier, &python, None)?);
+    Ok(counts)
+}
+
+fn run_suites(
+    suites: &[(Tier, &str)],
+    tier: Tier,
+    python: &Path,
+    demo: Option<&Path>,
+) -> Result<Counts> {
+    let mut counts = Counts::default();
+    for &(lowest, line) in suites {
+        let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
+        if lowest > tier {
+            counts.skip(1, &format!("{name} (--{lowest:?})").to_lowercase());
+            continue;
         }
-        Err(error) => {
-            println!("FAIL control-c stops cleanly: {error:#}");
-            sum.failed += 1;
-        }
+        let mut command = program(name, python);
+        counts.add(counts::of_suite(command.args(arguments.split_whitespace()).args(demo))?);
     }
-    Ok(sum)
+    Ok(counts)
 }
 
-fn kills() -> Result<Sum> {
-    checks(Command::new("target/debug/ashlar-kill").args(["--ashlar", "target/debug/ashlar"]))
-}
-
-/// A short run of what `cargo xtask powercut` does at length.
-fn power_cuts() -> Result<Sum> {
-    let arguments = ["--kills", "16", "--cuts", "64", "--seconds", "24"];
-    checks(Command::new("target/debug/ashlar-powercut").args(arguments))
-}
-
-/// Every fault once, where root is there. Always the same ones: nobody gets another verdict by asking again.
-fn bad_day() -> Result<Sum> {
-    checks(Command::new("target/debug/ashlar-chaos").args(["smoke", "--seed", "1"]))
-}
-
-/// Runs a suite that ends with `N passed, N failed`. One that ends without it counts as one failure, so that a crash
-/// of the suite itself is never read as success.
-fn checks(command: &mut Command) -> Result<Sum> {
-    println!("$ {command:?}");
-    let mut child =
-        command.stdout(Stdio::piped()).spawn().with_context(|| format!("starting {command:?}"))?;
-    let stdout = child.stdout.take().context("its output is piped")?;
-    let mut last = None;
-    for line in BufReader::new(stdout).lines() {
-        let line = line?;
-        last = parse(&line);
-        println!("{line}");
+fn program(name: &str, python: &Path) -> Command {
+    if !name.ends_with(".py") {
+        return Command::new(Path::new("target/debug").join(name));
     }
-    let status = child.wait()?;
-    match last {
-        Some(sum) if status.success() == (sum.failed == 0) => Ok(sum),
-        _ => {
-            println!("FAIL the suite ended with {status} and without its sum");
-            Ok(Sum { passed: 0, failed: 1 })
-        }
-    }
-}
-
-fn parse(line: &str) -> Option<Sum> {
-    let (passed, rest) = line.split_once(" passed, ")?;
-    Some(Sum { passed: passed.parse().ok()?, failed: rest.strip_suffix(" failed")?.parse().ok()? })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse;
-
-    #[test]
-    fn only_a_sum_is_a_sum() {
-        let sum = parse("12 passed, 3 failed").unwrap();
-        assert_eq!((sum.passed, sum.failed), (12, 3));
-        assert_eq!(sum.to_string(), "12 passed, 3 failed");
-        assert!(parse("PASS something passed, and 3 failed").is_none());
-    }
+    let mut command = Command::new(python);
+    command.args(["-u", "-B"]).arg(Path::new("jepsen/clients").join(name));
+    command
 }

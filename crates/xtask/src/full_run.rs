@@ -1,23 +1,20 @@
-//! `cargo xtask full-run`: what the harnesses find in many hours, gathered in several sittings.
+//! `cargo xtask full-run`: many hours of fault testing, resumable across invocations.
 //!
-//! A sitting is made of pieces of some minutes, and ends in time: none is begun that is longer than what is left, and most are as
-//! long as there is time. Each that ends leaves a line in `docs/reliability/runs.jsonl`, whatever it found, so that a sitting
-//! which is broken off loses one piece; `docs/reliability/full-run.md` is written from that file alone ([`crate::tally`]). The
-//! first that finds something ends the sitting. One that comes to nothing does not. While real processes are struck they leave
-//! a part of the processors idle: there seeds are simulated, and count as others do. Histories and reports of
-//! real clusters are kept beside it, compressed, for whoever wants to judge them again; a simulated run needs only its seed.
-//! Runs count together while nothing in `crates/` differs, so nothing there may differ from its commit.
+//! The work is divided into pieces of a few minutes. Each adds a line to `docs/reliability/runs.jsonl`, from which
+//! [`crate::tally`] generates the report, so an interruption loses at most one piece. The first finding stops the run.
+//! Simulation seeds use the CPU time that tests of real processes leave idle. The history and report of the latest chaos run
+//! are kept for independent checking. Results accumulate while `crates/` is unchanged, so it must be committed.
 
 use crate::bench::facts;
 use crate::chaos::{self, RELEASE};
 use crate::sim::{Length, OPTIMISED, Program};
 use crate::stages::{build, cargo};
-use crate::tally::{self, Hunted, Next, PAGE, RUNS, SEARCHED_MAX};
+use crate::tally::{self, Hunted, Next, PAGE, SEARCHED_MAX};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Write as _};
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -43,13 +40,12 @@ const WITH_SEEDS: [&str; 5] = ["smoke", "storm", "random", "zone", "powercut"];
 const PARTITIONS: [&str; 5] = ["isolate", "isolate-zone", "one-way", "bridge", "ring"];
 
 /// What was asked: pieces by their names, or `--minutes N`, in which what is missing most comes first. Nothing: only the page.
-pub(crate) fn run(args: &[String]) -> Result<()> {
-    match args {
-        [] => tally::write(&tree()?),
-        [flag, minutes] if flag == "--minutes" => {
-            let minutes: u64 = minutes.parse().context("--minutes needs a number")?;
-            until(Instant::now() + Duration::from_secs(60 * minutes))
-        }
+pub(crate) fn run(minutes: Option<u64>, pieces: &[String]) -> Result<()> {
+    if let Some(minutes) = minutes {
+        return until(Instant::now() + Duration::from_secs(60 * minutes));
+    }
+    match pieces {
+        [] => tally::write(),
         pieces => pieces.iter().try_for_each(|piece| must_be_clean(piece, play(piece, None)?)),
     }
 }
@@ -63,22 +59,24 @@ fn until(end: Instant) -> Result<()> {
             Next::Piece(piece) => match play(piece, Some(end)) {
                 Ok(findings) => must_be_clean(piece, findings)?,
                 Err(why) => {
-                    println!("{piece} came to nothing: {why:#}");
+                    println!("{piece} produced no result: {why:#}");
                     in_vain.push(piece);
                 }
             },
             Next::Later => {
-                println!("no piece fits into what is left: the same command goes on there");
+                println!("not enough time for another piece; repeat the command to continue");
                 let why = in_vain.join(", ");
                 ensure!(
                     in_vain.len() < TRIES_MAX,
-                    "these came to nothing, as is said above: {why}"
+                    "these pieces produced no result (see above): {why}"
                 );
                 return Ok(());
             }
-            Next::Never(why) => bail!("more runs do not complete this tree: {why}"),
+            Next::Never(why) => {
+                bail!("the full run cannot be completed on this source tree: {why}")
+            }
             Next::Complete => {
-                println!("all that a full run needs is there");
+                println!("the full run is complete");
                 return Ok(());
             }
         }
@@ -90,7 +88,7 @@ fn minutes_until(end: Instant) -> u64 {
 }
 
 fn must_be_clean(piece: &str, findings: u64) -> Result<()> {
-    ensure!(findings == 0, "{piece} found something, and {PAGE} says so");
+    ensure!(findings == 0, "{piece} has findings; see {PAGE}");
     Ok(())
 }
 
@@ -110,7 +108,7 @@ fn play(piece: &str, end: Option<Instant>) -> Result<u64> {
     let found = match seeds {
         Ok(seeds) => note("sim", seeds, facts.clone(), &tree)?,
         Err(why) => {
-            println!("the seeds beside it came to nothing: {why:#}");
+            println!("the background simulation produced no result: {why:#}");
             0
         }
     };
@@ -132,7 +130,7 @@ fn what_comes_of(piece: &str, tree: &str, end: Option<Instant>) -> Result<Came> 
         "powercut" => power_cuts(),
         "bugs" => seeded_bugs(&tally::hunted_on(tree)?, end),
         _ => bail!(
-            "a full run has no piece {piece}: sim, smoke, random, storm, zone, operator, rolling-upgrade, powercut, bugs"
+            "unknown piece {piece}; expected one of sim, smoke, random, storm, zone, operator, rolling-upgrade, powercut, bugs"
         ),
     }
 }
@@ -149,11 +147,8 @@ fn note(piece: &str, came: Came, mut line: Value, tree: &str) -> Result<u64> {
     for (name, value) in came {
         line[name] = value;
     }
-    let mut runs = fs::OpenOptions::new().create(true).append(true).open(RUNS)?;
-    // in one write: whoever is ended meanwhile leaves a whole line, or none
-    runs.write_all(format!("{line}\n").as_bytes()).context("writing the line of a run")?;
-    tally::write(tree)?;
-    ensure!(!tally::is_inconclusive(&line), "it is inconclusive, and counts for nothing");
+    tally::record(&line, tree)?;
+    ensure!(!tally::is_inconclusive(&line), "the run is inconclusive and does not count");
     line["findings"].as_u64().context("a run counts its findings")
 }
 
@@ -167,7 +162,10 @@ fn tree() -> Result<String> {
     // but for pages: runs like these write them
     let asked = ["status", "--porcelain", "--", "crates", "jepsen", "Cargo.lock", ":!*.md"];
     let changed = git(&asked)?;
-    ensure!(changed.is_empty(), "commit first, or nobody knows what was tested:\n{changed}");
+    ensure!(
+        changed.is_empty(),
+        "commit these changes first, so that the run can be reproduced:\n{changed}"
+    );
     git(&["rev-parse", "HEAD:crates"])
 }
 
@@ -210,7 +208,7 @@ fn simulated(seeds_max: u64, length: Length<'_>) -> Result<Came> {
 fn bad_day(schedule: &str, end: Option<Instant>, minutes_max: u64) -> Result<Came> {
     let zstd = Command::new("zstd").arg("--version").stdout(Stdio::null()).status();
     zstd.context("zstd is needed to keep histories")?;
-    crate::e2e::python()?;
+    crate::python::with_clients()?;
     cargo("build --release -p ashlar")?;
     build("ashlar-chaos")?;
     let seed = crate::sim::fresh_base() / 1_000;
@@ -227,7 +225,7 @@ fn bad_day(schedule: &str, end: Option<Instant>, minutes_max: u64) -> Result<Cam
     let left = Path::new("target/jepsen").join(format!("chaos-{schedule}-{seed}"));
     let verdict: Value = match fs::read_to_string(left.join("verdict.json")) {
         Ok(verdict) => serde_json::from_str(&verdict)?,
-        Err(_) if passed => bail!("this machine cannot do it: it says why above"),
+        Err(_) if passed => bail!("the test was skipped on this machine (see above)"),
         // it has not come so far that there was anything to judge
         Err(_) => json!({ "verdict": "inconclusive" }),
     };
@@ -285,7 +283,7 @@ fn told_by(verdict: &Value, passed: bool) -> Came {
     ]
 }
 
-/// Compresses what a run left, and removes what there is too much of.
+/// Compresses a run's files and removes those of earlier runs.
 fn keep(left: &Path, name: &str) -> Result<()> {
     fs::create_dir_all(KEPT)?;
     let histories = ["history.jsonl", "history-sdk.jsonl", "history-versions.jsonl"];
@@ -302,25 +300,24 @@ fn keep(left: &Path, name: &str) -> Result<()> {
         let entry = entry?;
         files.insert(entry.path(), entry.metadata()?.len());
     }
-    for path in too_many(&files) {
+    for path in obsolete(&files, name) {
         fs::remove_file(path)?;
     }
     Ok(())
 }
 
-/// Histories take most of the room, so they go before any report does; the oldest first: names begin with the time of a run.
-fn too_many(files: &BTreeMap<PathBuf, u64>) -> Vec<&Path> {
-    let mut bytes: u64 = files.values().sum();
-    let is_history = |path: &Path| path.to_string_lossy().contains(".history");
-    let (histories, others): (Vec<_>, Vec<_>) =
-        files.iter().partition(|(path, _)| is_history(path));
-    let mut gone = Vec::new();
-    for (path, length) in histories.into_iter().chain(others) {
-        if bytes <= KEPT_BYTES_MAX {
-            break;
-        }
-        bytes -= length;
-        gone.push(path.as_path());
+/// The files to delete: those of other runs, then the largest ones until the rest fits. A run that left no history replaces nothing.
+fn obsolete<'a>(files: &'a BTreeMap<PathBuf, u64>, name: &str) -> Vec<&'a PathBuf> {
+    let prefix = format!("{name}.");
+    let is_latest = |path: &Path| {
+        path.file_name().is_some_and(|file| file.to_string_lossy().starts_with(&prefix))
+    };
+    let has_history = files.keys().any(|path| path.ends_with(format!("{name}.history.jsonl.zst")));
+    let (mut kept, mut gone): (Vec<_>, Vec<_>) =
+        files.keys().partition(|path| !has_history || is_latest(path));
+    kept.sort_by_key(|path| files[*path]);
+    while kept.iter().map(|path| files[*path]).sum::<u64>() > KEPT_BYTES_MAX {
+        gone.extend(kept.pop());
     }
     gone
 }
@@ -341,7 +338,10 @@ fn power_cuts() -> Result<Came> {
     let of_store = |means: &str| sum(means, lives_of_store);
     let (store_write_log, store_shutdown) = (of_store(" by write log"), of_store(" by shutdown"));
     let failed = lines.iter().filter(|line| line.starts_with("FAIL ")).count();
-    ensure!(!passed || write_log + shutdown > 0, "this machine cannot do it: it says why above");
+    ensure!(
+        !passed || write_log + shutdown > 0,
+        "the test was skipped on this machine (see above)"
+    );
     Ok(vec![
         ("command", json!(format!("cargo xtask powercut {}", asked.join(" ")))),
         ("seed", json!(seed.parse::<u64>()?)),
@@ -468,19 +468,15 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_too_much_the_oldest_histories_go_and_reports_stay() {
-        let half = KEPT_BYTES_MAX / 2;
-        let files = [
-            ("1-storm.history-sdk.jsonl.zst", 9),
-            ("1-storm.history.jsonl.zst", half),
-            ("1-storm.report.html.zst", 1),
-            ("2-random.history.jsonl.zst", half),
-        ];
-        let files = BTreeMap::from(files.map(|(name, length)| (PathBuf::from(name), length)));
-        let gone = ["1-storm.history-sdk.jsonl.zst", "1-storm.history.jsonl.zst"];
-        assert_eq!(too_many(&files), gone.map(Path::new));
-        let just_enough = BTreeMap::from([(PathBuf::from("a"), KEPT_BYTES_MAX)]);
-        assert!(too_many(&just_enough).is_empty());
+    fn only_the_latest_history_is_kept_and_only_if_it_fits() {
+        let names =
+            ["1-storm.history.jsonl.zst", "2-zone.history.jsonl.zst", "2-zone.report.html.zst"];
+        let [old, history, _] = &names.map(PathBuf::from);
+        let mut files = BTreeMap::from(names.map(|name| (PathBuf::from(name), 1)));
+        assert_eq!(obsolete(&files, "2-zone"), [old]);
+        assert!(obsolete(&files, "3-aborted").is_empty());
+        files.insert(history.clone(), KEPT_BYTES_MAX);
+        assert_eq!(obsolete(&files, "2-zone"), [old, history]);
     }
 
     #[test]

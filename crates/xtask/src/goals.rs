@@ -59,7 +59,7 @@ pub(crate) fn measure(program: &str, arguments: &str) -> Result<Value> {
 
 /// All rows of a run, but for those that it has not measured: it may be older than they are.
 pub(crate) fn table(page: &mut String, run: &Value, rows: &[Row]) -> Result<()> {
-    writeln!(page, "| | measured | first goal | |\n|---|---|---|---|")?;
+    writeln!(page, "| Measurement | Result | Goal | Status |\n|---|---|---|---|")?;
     for Row { name, unit, goal, figure } in rows.iter().filter(|row| row.is_known(run)) {
         let figure = figure(run);
         let (wanted, verdict) = match goal {
@@ -69,7 +69,7 @@ pub(crate) fn table(page: &mut String, run: &Value, rows: &[Row]) -> Result<()> 
                 (format!(">= {least}"), verdict(figure >= *least, least / figure))
             }
             Goal::Floor(least) => {
-                (format!("{least} is the least"), format!("{:.1}x that", figure / least))
+                (format!("model minimum {least}"), format!("{:.1}x minimum", figure / least))
             }
         };
         writeln!(page, "| {name} | {figure:.2} {unit} | {wanted} | {verdict} |")?;

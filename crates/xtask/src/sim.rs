@@ -24,10 +24,10 @@ const MANY_SEEDS: usize = 200;
 /// in all of these once in 100,000 sweeps.
 const SURE_RUNS: u64 = 40;
 
-/// Seeds that found a bug once: all of them run in every test. They lie with the harness, so that one more begins no new full
+/// Seeds that found a bug once: all of them run in CI. They lie with the harness, so that one more begins no new full
 /// run.
 const FIXED: &str = "jepsen/sim/seeds.txt";
-/// Run twice in every test: one with a few faults, and one with many.
+/// Run twice in CI: one with a few faults, and one with many.
 const REPEATED: [u64; 2] = [1, 51_000_022];
 /// Asks for [`Program::Optimised`].
 pub(crate) const OPTIMISED: &str = "--optimised";
@@ -70,7 +70,7 @@ impl Program {
         let child = command
             .args(["--seed", &seed.to_string()])
             .args(more)
-            .env_remove(crate::survey::VARIABLE)
+            .env_remove("ASHLAR_SEEDED_BUG")
             .stdout(Stdio::from(file.try_clone()?))
             .stderr(Stdio::from(file))
             .spawn()
@@ -79,27 +79,64 @@ impl Program {
     }
 }
 
-/// What `cargo xtask sim` was asked.
-pub(crate) fn run(args: &[String]) -> Result<()> {
-    let number = |name: &str| -> Result<Option<u64>> {
-        let at = args.iter().position(|arg| arg == name);
-        let text = at.map(|at| args.get(at + 1).with_context(|| format!("{name} needs a number")));
-        text.transpose()?.map(|text| text.parse().with_context(|| name.to_owned())).transpose()
-    };
-    let has = |flag: &str| args.iter().any(|arg| arg == flag);
-    let program = if has(OPTIMISED) { Program::Optimised } else { Program::OfTests };
+#[derive(Debug, clap::Parser)]
+#[command(no_binary_name = true)]
+pub(crate) struct SimArgs {
+    /// Run this seed only
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The number of seeds (default 20)
+    #[arg(long)]
+    seeds: Option<u64>,
+    /// The first seed (default: from the clock)
+    #[arg(long)]
+    base: Option<u64>,
+    /// Use the optimised build
+    #[arg(long)]
+    optimised: bool,
+    /// Reduce each failing run to the faults that it needs
+    #[arg(long)]
+    shrink: bool,
+    /// Options for each run, such as --faults or --kept-maps
+    #[arg(allow_hyphen_values = true)]
+    run_options: Vec<String>,
+}
+
+impl SimArgs {
+    /// Clap takes everything after the first unknown option as a run option; this picks our own options out again.
+    fn in_any_order(mut self) -> Result<Self> {
+        let mut run_options = Vec::new();
+        while !self.run_options.is_empty() {
+            run_options.push(self.run_options.remove(0));
+            let rest = <Self as clap::Parser>::try_parse_from(&self.run_options)?;
+            self = Self {
+                seed: rest.seed.or(self.seed),
+                seeds: rest.seeds.or(self.seeds),
+                base: rest.base.or(self.base),
+                optimised: rest.optimised || self.optimised,
+                shrink: rest.shrink || self.shrink,
+                run_options: rest.run_options,
+            };
+        }
+        Ok(Self { run_options, ..self })
+    }
+}
+
+/// Runs `cargo xtask sim`.
+pub(crate) fn run(args: SimArgs) -> Result<()> {
+    let args = args.in_any_order()?;
+    let program = if args.optimised { Program::Optimised } else { Program::OfTests };
     program.build()?;
-    let seeds = match number("--seed")? {
+    let seeds = match args.seed {
         Some(seed) => vec![seed],
         None => {
-            let count = number("--seeds")?.unwrap_or(20);
-            let base = number("--base")?.unwrap_or_else(fresh_base);
-            (base..base + count).collect()
+            let base = args.base.unwrap_or_else(fresh_base);
+            (base..base + args.seeds.unwrap_or(20)).collect()
         }
     };
-    let more = for_runs(args);
+    let more: Vec<&str> = args.run_options.iter().map(String::as_str).collect();
     let found = sweep(program, &seeds, &more, Length::Whole)?;
-    if has("--shrink") {
+    if args.shrink {
         for &seed in &found.bad {
             crate::shrink::shrink(program, seed, &more)?;
         }
@@ -107,29 +144,18 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     judge(&found)
 }
 
-/// What says nothing about the sweep.
-fn for_runs(args: &[String]) -> Vec<&str> {
-    let (mut args, mut more) = (args.iter().map(String::as_str), Vec::new());
-    while let Some(arg) = args.next() {
-        match arg {
-            "--seed" | "--seeds" | "--base" => {
-                args.next();
-            }
-            "--shrink" | OPTIMISED => {}
-            _ => more.push(arg),
-        }
-    }
-    more
-}
-
-/// How many fresh seeds every test runs: some minutes of two cores.
+/// How many regression seeds the quick tier runs.
+const QUICK: usize = 10;
+/// How many fresh seeds the deep tier runs: some minutes of two cores.
 const FRESH: u64 = 200;
 /// And so many more whose nodes keep their maps, as on disks: no seed draws that.
 const FRESH_WITH_MAPS: u64 = 40;
 
-/// What every test simulates: the fixed seeds and fresh ones, then determinism and the lies.
+/// The simulated runs of a test tier.
 pub(crate) struct Simulation {
     groups: Vec<Group>,
+    /// Also check that runs are deterministic, and that lost syncs are detected.
+    checks_itself: bool,
 }
 
 /// Seeds whose runs have the same arguments, and what those have come to so far.
@@ -166,18 +192,29 @@ fn fixed(text: &str) -> Result<Vec<Group>> {
 }
 
 impl Simulation {
-    /// Before any of it has run.
-    pub(crate) fn of_this_tree() -> Result<Self> {
-        let base = base_of_the_tree()?;
+    /// The first few regression seeds, without the checks of the simulator itself.
+    pub(crate) fn quick() -> Result<Self> {
+        let mut groups = Self::regressions()?.groups;
+        groups.truncate(1);
+        groups.iter_mut().for_each(|group| group.seeds.truncate(QUICK));
+        Ok(Self { groups, checks_itself: false })
+    }
+
+    /// All regression seeds.
+    pub(crate) fn regressions() -> Result<Self> {
+        Ok(Self { groups: fixed(&fs::read_to_string(FIXED).context(FIXED)?)?, checks_itself: true })
+    }
+
+    /// Adds consecutive seeds from `base`.
+    pub(crate) fn with_fresh_seeds(mut self, base: u64) -> Self {
         let fresh = |from: u64, count: u64, more: &[&str]| Group {
             seeds: (from..from + count).collect(),
             more: more.iter().map(|&word| word.to_owned()).collect(),
             ..Group::default()
         };
-        let mut groups = fixed(&fs::read_to_string(FIXED).context(FIXED)?)?;
-        groups.push(fresh(base, FRESH, &[]));
-        groups.push(fresh(base + FRESH, FRESH_WITH_MAPS, &["--kept-maps"]));
-        Ok(Self { groups })
+        self.groups.push(fresh(base, FRESH, &[]));
+        self.groups.push(fresh(base + FRESH, FRESH_WITH_MAPS, &["--kept-maps"]));
+        self
     }
 
     /// Does something else, and runs seeds behind it where this machine can. Only [`Self::finish`] tells what they come to.
@@ -206,24 +243,12 @@ impl Simulation {
             group.sweep.tell();
             judge(&group.sweep)?;
         }
+        if !self.checks_itself {
+            return Ok(());
+        }
         REPEATED.into_iter().try_for_each(repeats)?;
         finds_lies()
     }
-}
-
-/// Seeds that differ from change to change, and are the same whenever the same tree is tested: nobody gets another verdict
-/// by asking again. Printed, so that they can be repeated.
-fn base_of_the_tree() -> Result<u64> {
-    let tree = Command::new("git").args(["rev-parse", "HEAD^{tree}"]).output().context("git")?;
-    if !tree.status.success() {
-        println!("this is no git checkout: the seeds are the clock's");
-        return Ok(fresh_base());
-    }
-    let tree = String::from_utf8(tree.stdout)?;
-    let digits = tree.get(..8).context("the name of the tree is too short")?;
-    let base = u64::from_str_radix(digits, 16).context("the name of the tree")? * 1_000;
-    println!("fresh seeds of this tree from {base} on");
-    Ok(base)
 }
 
 /// Seeds that differ from run to run.
@@ -526,10 +551,8 @@ fn struck(seeds: &[u64]) -> (BTreeMap<String, u64>, BTreeMap<String, u64>) {
 /// CPU time of a child, also of one that has ended, until somebody waits for it. The kernel counts hundredths of a second;
 /// where there is no `/proc`, it reads as nothing.
 fn cpu_seconds_of(pid: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let behind_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
-    let ticks = behind_name.split(' ').skip(11).take(2);
-    ticks.filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0
+    let stat = procfs::process::Process::new(pid.cast_signed()).and_then(|process| process.stat());
+    stat.map_or(0.0, |stat| (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64)
 }
 
 /// What the last line of a run says.
@@ -651,8 +674,9 @@ mod tests {
     #[test]
     fn what_is_not_for_the_sweep_is_for_its_runs() {
         let args = ["--seeds", "9", "--faults", "kill", "--shrink", "--kept-maps", OPTIMISED];
-        let args = args.map(str::to_owned);
-        assert_eq!(for_runs(&args), ["--faults", "kill", "--kept-maps"]);
+        let args = <SimArgs as clap::Parser>::parse_from(args).in_any_order().unwrap();
+        assert!(args.seeds == Some(9) && args.shrink && args.optimised);
+        assert_eq!(args.run_options, ["--faults", "kill", "--kept-maps"]);
     }
 
     #[test]

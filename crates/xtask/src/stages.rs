@@ -47,11 +47,27 @@ pub(crate) fn build_release(programs: &[&str]) -> Result<()> {
     cargo(&format!("build --release -p ashlar -p {}", programs.join(" -p ")))
 }
 
-/// Runs cargo with these arguments, warnings of rustdoc being errors.
+/// Runs cargo with these arguments.
 pub(crate) fn cargo(args: &str) -> Result<()> {
     println!("$ cargo {args}");
-    let status =
-        Command::new("cargo").args(args.split(' ')).env("RUSTDOCFLAGS", "-D warnings").status()?;
-    ensure!(status.success(), "cargo {args} failed");
+    ensure!(cargo_command(args).status()?.success(), "cargo {args} failed");
     Ok(())
+}
+
+/// Cargo with the settings that minimise the CPU time of a test build: one codegen unit per crate saves a third, no debug
+/// information a tenth, and the wrapper leaves most test executables unoptimised. Rustdoc warnings are errors.
+pub(crate) fn cargo_command(args: &str) -> Command {
+    let mut command = Command::new("cargo");
+    command.args(args.split(' ')).envs([
+        ("RUSTDOCFLAGS", "-D warnings"),
+        ("CARGO_INCREMENTAL", "0"),
+        ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
+        ("CARGO_PROFILE_DEV_DEBUG", "false"),
+    ]);
+    if !args.contains("--release")
+        && let Ok(wrapper) = std::path::absolute(".ci/rustc")
+    {
+        command.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
+    }
+    command
 }

@@ -1,7 +1,7 @@
-//! What a full run has come to: `docs/reliability/full-run.md`, written from the lines of `runs.jsonl` alone.
+//! Totals of a full run, and the page `docs/reliability/full-run.md` generated from `runs.jsonl`.
 //!
-//! Only runs of one tree of `crates/` count, and all of them do, also those that found something: a tree with findings is
-//! never complete, however long it runs. Those that are inconclusive are named, and show nothing.
+//! Only runs of the same `crates/` tree are added up, and only those are kept. A tree with a finding is never complete.
+//! Inconclusive runs are listed but do not count.
 
 use crate::full_run::KEPT;
 use anyhow::{Context, Result};
@@ -40,30 +40,31 @@ pub(crate) enum Next {
 pub(crate) const SEARCHED_MAX: u64 = 1_000;
 
 const NEEDS: [Need; 12] = [
-    need("seeds of the simulation", 10_000.0, "sim", |runs| sum(runs, &["sim"], "count")),
-    need("minutes of `chaos storm`", 60.0, "storm", |runs| sum(runs, &["storm"], "minutes")),
-    need("minutes of `chaos random`", 60.0, "random", |runs| sum(runs, &["random"], "minutes")),
-    need("processes killed", 1_000.0, "powercut", |runs| sum(runs, &REAL, "kills")),
-    need("… of them whole nodes", 0.0, "random", |runs| sum(runs, &CHAOS, "kills")),
-    need("power cuts under file systems", 200.0, "powercut", |runs| sum(runs, &REAL, "power_cuts")),
-    need(
-        "… of them by a device that keeps what was flushed and no more",
-        100.0,
-        "powercut",
-        |runs| sum(runs, &REAL, "write_log_cuts"),
-    ),
-    need("power cuts under the shard store alone", 200.0, "powercut", |runs| {
+    need("Simulation seeds", 10_000.0, "sim", |runs| sum(runs, &["sim"], "count")),
+    need("Minutes of `chaos storm`", 60.0, "storm", |runs| sum(runs, &["storm"], "minutes")),
+    need("Minutes of `chaos random`", 60.0, "random", |runs| sum(runs, &["random"], "minutes")),
+    need("Processes killed", 1_000.0, "powercut", |runs| sum(runs, &REAL, "kills")),
+    need("… whole nodes", 0.0, "random", |runs| sum(runs, &CHAOS, "kills")),
+    need("Power losses on real file systems", 200.0, "powercut", |runs| {
+        sum(runs, &REAL, "power_cuts")
+    }),
+    need("… on a device that drops unflushed writes", 100.0, "powercut", |runs| {
+        sum(runs, &REAL, "write_log_cuts")
+    }),
+    need("Power losses of the shard store alone", 200.0, "powercut", |runs| {
         sum(runs, &["powercut"], "store_cuts")
     }),
-    need("… of them by such a device", 100.0, "powercut", |runs| {
+    need("… on a device that drops unflushed writes", 100.0, "powercut", |runs| {
         sum(runs, &["powercut"], "store_write_log_cuts")
     }),
     // each begins, and ends
-    need("changes of partitions", 500.0, "random", |runs| 2.0 * sum(runs, &CHAOS, "partitions")),
-    need("percent of the seeded bugs found", 100.0, "bugs", |runs| Hunted::of(runs).percent()),
-    need("… seeds that were tried for each of the others", 0.0, "bugs", |runs| {
-        Hunted::of(runs).searched as f64
+    need("Partition changes (start or end)", 500.0, "random", |runs| {
+        2.0 * sum(runs, &CHAOS, "partitions")
     }),
+    need("Percentage found of the bugs selected for the simulator", 100.0, "bugs", |runs| {
+        Hunted::of(runs).percent()
+    }),
+    need("… seed limit reached per bug", 0.0, "bugs", |runs| Hunted::of(runs).searched as f64),
 ];
 
 /// What it takes at least to play a piece whose programs are built, on two idle cores.
@@ -196,8 +197,7 @@ fn findings(runs: &[Value]) -> Option<String> {
 /// None where all is there and nothing was found.
 fn why_not_complete(runs: &[Value]) -> Option<String> {
     let open = NEEDS.iter().filter(|need| !need.is_there(runs)).count();
-    let too_small =
-        (open > 0).then(|| format!("{open} of {} figures are still too small", NEEDS.len()));
+    let too_small = (open > 0).then(|| format!("{open} of {} targets are not met", NEEDS.len()));
     findings(runs).or(too_small)
 }
 
@@ -210,10 +210,23 @@ fn of_tree(runs: Vec<Value>, tree: &str) -> Vec<Value> {
     runs.into_iter().filter(|run| run["tree"] == tree).collect()
 }
 
-/// Writes the page of a tree.
-pub(crate) fn write(tree: &str) -> Result<()> {
+/// Adds a run, drops those of other trees and rewrites the page.
+pub(crate) fn record(run: &Value, tree: &str) -> Result<()> {
+    let runs = of_tree(read()?, tree);
+    let lines: String = runs.iter().chain([run]).map(|run| run.to_string() + "\n").collect();
+    // The rename keeps earlier results intact if this process is interrupted.
+    let temporary = format!("{RUNS}.new");
+    fs::write(&temporary, lines).and_then(|()| fs::rename(&temporary, RUNS)).context(RUNS)?;
+    write()
+}
+
+/// Writes the page for the most recently tested tree.
+pub(crate) fn write() -> Result<()> {
+    let runs = read()?;
+    let tree = runs.last().and_then(|run| run["tree"].as_str());
+    let tree = tree.with_context(|| format!("{RUNS} has no runs"))?.to_owned();
     let is_kept = |name: &str| Path::new(KEPT).join(name).exists();
-    fs::write(PAGE, page(&of_tree(read()?, tree), tree, is_kept)?).context("writing the page")
+    fs::write(PAGE, page(&of_tree(runs, &tree), &tree, is_kept)?).context("writing the page")
 }
 
 fn page(runs: &[Value], tree: &str, is_kept: impl Fn(&str) -> bool) -> Result<String> {
@@ -222,21 +235,25 @@ fn page(runs: &[Value], tree: &str, is_kept: impl Fn(&str) -> bool) -> Result<St
         None => "**Complete, with 0 findings.**".to_owned(),
     };
     let mut page = format!(
-        "# The last full run\n\n{verdict} A tree on which something was found never is complete: what was found is mended, and \
-         a new one begins.\n\nWritten by `cargo xtask full-run` from `runs.jsonl` beside it; do not edit. It is gathered in \
-         sittings: {} runs, all with the same `crates/` (`git rev-parse COMMIT:crates` says `{tree}`).\n\n\
-         | | so far | a full run has | |\n|---|---|---|---|\n",
+        "# Latest full run\n\n{verdict} Generated by `cargo xtask full-run`; do not edit. [`runs.jsonl`](runs.jsonl) has the command, \
+         commit and hardware of each of the {} runs. The verdict applies only to commits for which `git rev-parse COMMIT:crates` prints \
+         `{tree}`.\n\n\
+         | Coverage | Achieved | Target | Status |\n|---|---|---|---|\n",
         runs.len()
     );
     for Need { name, least, counted, .. } in &NEEDS {
         let counted = counted(runs);
         let (least, verdict) = match (*least, counted >= *least) {
             (0.0, _) => (String::new(), ""),
-            (least, true) => (format!("{least}"), "there"),
-            (least, false) => (format!("{least}"), "to come"),
+            (least, true) => (format!("{least}"), "met"),
+            (least, false) => (format!("{least}"), "not met"),
         };
         writeln!(page, "| {name} | {counted:.0} | {least} | {verdict} |")?;
     }
+    page.push_str(
+        "\nThe seeded-bug percentage is a regression check, not a detection rate: it excludes bugs that the simulator is known to \
+         miss. See [what the results do not show](../internals/testing.md#what-the-results-do-not-show).\n",
+    );
     gaps(&mut page, runs)?;
     struck(&mut page, runs)?;
     table(&mut page, runs, is_kept)?;
@@ -254,8 +271,9 @@ fn gaps(page: &mut String, runs: &[Value]) -> Result<()> {
         return Ok(());
     }
     page.push_str(
-        "\nThe longest wait for an acknowledged write of one key while a fault lasted, on real processes, behind which seeds were \
-         simulated. Where a whole cluster is down, that is the time until it is back.\n\n| fault | seconds |\n|---|---|\n",
+        "\n## Write gaps\n\nThis is the longest wait for an acknowledged write of one key, on real processes that shared the machine with \
+         the simulator. A gap is attributed to every fault that it overlaps, and includes time spent waiting for an unreachable gateway. \
+         Gaps of up to 64 s are not findings, so the verdict does not cover the goal of 1.5 s.\n\n| Fault | Seconds |\n|---|---|\n",
     );
     for (fault, ms) in longest {
         writeln!(page, "| {fault} | {:.1} |", ms / 1_000.0)?;
@@ -273,16 +291,21 @@ fn struck(page: &mut String, runs: &[Value]) -> Result<()> {
         return Ok(());
     }
     let told: Vec<String> = all.iter().map(|(fault, count)| format!("{fault} {count}")).collect();
-    writeln!(page, "\nHow often what has struck simulated clusters: {}.", told.join(", "))?;
+    writeln!(
+        page,
+        "\n## Simulated faults\n\nEvents in all simulated clusters: {}.",
+        told.join(", ")
+    )?;
     Ok(())
 }
 
 fn table(page: &mut String, runs: &[Value], is_kept: impl Fn(&str) -> bool) -> Result<()> {
     page.push_str(
-        "\n## Its runs\n\nSeeds repeat the faults of a run; those of the simulation repeat the whole run. What lies in `runs/` is \
-         compressed by zstd: `zstd -d FILE`, then a browser for the report, and `cargo run -p ashlar-check -- HISTORY` to judge the \
-         history again. There is room for 20 MiB; the oldest histories go first. What is inconclusive counts for nothing.\n\n\
-         | date | commit | command | minutes | findings | kept |\n|---|---|---|---|---|---|\n",
+        "\n## Checking and repeating a run\n\nThe table lists the run whose history is kept, and any run that failed or was inconclusive. To \
+         repeat its faults, check out the commit, run `cargo build --release` and then the command. To check the history:\n\n\
+         ```bash\nzstd -dc docs/reliability/runs/*.history.jsonl.zst > history.jsonl\n\
+         cargo run --release -p ashlar-check -- history.jsonl\n```\n\n\
+         | Date | Commit | Command | Minutes | Findings | Files |\n|---|---|---|---|---|---|\n",
     );
     for run in runs {
         let text = |field: &str| run[field].as_str().unwrap_or_default();
@@ -293,10 +316,14 @@ fn table(page: &mut String, runs: &[Value], is_kept: impl Fn(&str) -> bool) -> R
         let kept = [
             file("report", "report.html"),
             file("history", "history.jsonl"),
-            file("that of the stock SDK", "history-sdk.jsonl"),
-            file("that of versions", "history-versions.jsonl"),
+            file("boto3 history", "history-sdk.jsonl"),
+            file("versioning history", "history-versions.jsonl"),
             file("verdict", "verdict.json"),
         ];
+        let passed = !is_inconclusive(run) && number(run, "findings") == 0.0;
+        if passed && kept.iter().all(Option::is_none) {
+            continue;
+        }
         let found = match is_inconclusive(run) {
             true => "inconclusive".to_owned(),
             false => run["findings"].to_string(),
@@ -335,13 +362,12 @@ mod tests {
         let mut runs = of_tree(runs(), "a");
         runs.push(json!({ "piece": "sim", "count": 5_000, "inconclusive": true, "findings": 0 }));
         let page = page(&runs, "a", is_kept).unwrap();
-        let verdict =
-            "# The last full run\n\n**Not complete: 9 of 12 figures are still too small.**";
+        let verdict = "# Latest full run\n\n**Not complete: 9 of 12 targets are not met.**";
         assert!(page.starts_with(verdict), "{page}");
         for part in [
-            "| seeds of the simulation | 9000 | 10000 | to come |",
-            "| processes killed | 60 | 1000 | to come |",
-            "| changes of partitions | 1000 | 500 | there |",
+            "| Simulation seeds | 9000 | 10000 | not met |",
+            "| Processes killed | 60 | 1000 | not met |",
+            "| Partition changes (start or end) | 1000 | 500 | met |",
             "| kill | 3.4 |",
             "clusters: kill 70, pause 0.",
             "| 20.0 | 0 | [report](runs/7-storm.report.html.zst) |",
@@ -349,6 +375,7 @@ mod tests {
         ] {
             assert!(page.contains(part), "{part} is missing in {page}");
         }
+        assert!(!page.contains("| 99.0 |"), "a passed run without files is listed: {page}");
     }
 
     /// A power cut run that leaves nothing to be wished.

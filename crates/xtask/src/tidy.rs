@@ -38,7 +38,7 @@ pub(crate) fn check() -> Result<()> {
     Ok(())
 }
 
-fn repository_files() -> Result<Vec<String>> {
+pub(crate) fn repository_files() -> Result<Vec<String>> {
     let output = Command::new("git")
         .args(["ls-files", "--cached", "--exclude-standard"])
         .output()

@@ -13,8 +13,6 @@ pub struct Bug {
     pub faults: &'static str,
     /// Which seed finds it under these faults.
     pub seed: Seed,
-    /// Whether a unit test would have shown it, if unit tests were built with it.
-    pub units: Units,
 }
 
 /// The seed that shows a mistake.
@@ -41,15 +39,6 @@ impl Seed {
     }
 }
 
-/// What the unit tests of the crates would say of a mistake. Judged by reading; `cargo xtask bugs --ordinary` asks them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Units {
-    /// This one fails.
-    Fail(&'static str),
-    /// All pass, and why.
-    Pass(&'static str),
-}
-
 /// All of them, from the disk upwards.
 pub const CATALOGUE: &[Bug] = &[
     Bug {
@@ -58,7 +47,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "power-all",
         seed: Seed::Known(1),
-        units: Units::Fail("wal: after_any_cut_the_log_is_a_prefix_of_what_was_submitted"),
     },
     Bug {
         id: "damage-is-a-torn-tail",
@@ -66,9 +54,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "rot-log,kill",
         seed: Seed::Known(7),
-        units: Units::Fail(
-            "wal: damage_below_what_was_synced_is_corruption_and_stays_it_until_caught_up",
-        ),
     },
     Bug {
         id: "shard-without-sync",
@@ -76,7 +61,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "power-all",
         seed: Seed::Known(2),
-        units: Units::Fail("store: a_batch_costs_one_sync"),
     },
     Bug {
         id: "damaged-replica-votes",
@@ -84,9 +68,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "rot-log,kill",
         seed: Seed::Known(7),
-        units: Units::Pass(
-            "what a node does at its start with a damaged log takes a node, and others to refill it",
-        ),
     },
     Bug {
         id: "read-unconfirmed",
@@ -94,7 +75,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R11",
         faults: "partition",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a leader that was replaced and has not heard of it"),
     },
     Bug {
         id: "condition-without-effect",
@@ -102,7 +82,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C3",
         faults: "kill",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: c3_of_two_racers_one_wins_and_the_loser_leaves_garbage"),
     },
     Bug {
         id: "resend-is-new",
@@ -110,7 +89,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C2",
         faults: "partition,storm",
         seed: Seed::Known(21),
-        units: Units::Fail("catalog: a_resend_is_answered_without_being_applied_again"),
     },
     Bug {
         id: "unknown-is-refused",
@@ -118,7 +96,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C7",
         faults: "pause,partition,power-some",
         seed: Seed::Known(64),
-        units: Units::Fail("gateway: what_may_have_happened_is_said_to_be_unknown"),
     },
     Bug {
         id: "snapshot-without-sync",
@@ -126,7 +103,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "power-all",
         seed: Seed::Known(2),
-        units: Units::Pass("those of the snapshots write to a real disk, which no power cut meets"),
     },
     Bug {
         id: "page-without-more",
@@ -134,7 +110,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C4",
         faults: "kill",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: a_list_rolls_up_and_continues_behind_a_common_prefix"),
     },
     Bug {
         id: "snapshot-loses-a-row",
@@ -142,7 +117,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "rot-log,power-one",
         seed: Seed::Known(4),
-        units: Units::Fail("meta: rows_of_many_chunks_come_back_in_order"),
     },
     Bug {
         id: "emptied-while-a-voter",
@@ -150,9 +124,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "rot-log,kill,partition",
         seed: Seed::Known(5),
-        units: Units::Pass(
-            "the removal is an entry of others, and only a second loss shows that it was needed",
-        ),
     },
     Bug {
         id: "delete-without-effect",
@@ -160,7 +131,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C6",
         faults: "kill",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: a_range_is_its_model"),
     },
     Bug {
         id: "parity-is-not-computed",
@@ -168,9 +138,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "kill",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "the codec is tested, not who calls it; the client's tests over fakes would see it",
-        ),
     },
     Bug {
         id: "slot-moves-without-its-shards",
@@ -178,7 +145,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "drain",
         seed: Seed::Known(4),
-        units: Units::Fail("node: d4_a_slot_is_copied_then_switched_then_dropped"),
     },
     Bug {
         id: "repair-without-writing",
@@ -186,7 +152,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "kill,slow-disk",
         seed: Seed::Known(2),
-        units: Units::Pass("a repair has no test below that of a whole cluster"),
     },
     Bug {
         id: "write-outside-of-the-range",
@@ -194,9 +159,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "split",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "catalog: a_command_of_an_older_epoch_or_outside_of_the_interval_is_refused_and_may_be_sent_again",
-        ),
     },
     Bug {
         id: "read-behind-the-split",
@@ -204,7 +166,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C2",
         faults: "split",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: r11_a_read_is_judged_by_the_interval_that_its_view_has"),
     },
     Bug {
         id: "replay-begins-the-child-anew",
@@ -212,7 +173,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "split,kill",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a log and a lost map of one node together"),
     },
     Bug {
         id: "anew-from-the-first-entry",
@@ -220,7 +180,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "split,move-replica",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a range that has split, and a node that comes to it later"),
     },
     Bug {
         id: "apply-loses-a-row",
@@ -228,9 +187,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "kill",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "rows get lost between apply, which is pure and tested, and the map, which is too",
-        ),
     },
     Bug {
         id: "garbage-without-grace",
@@ -238,7 +194,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "slow-reader",
         seed: Seed::Known(4),
-        units: Units::Pass("the wait is tested, not that anybody waits"),
     },
     Bug {
         id: "garbage-of-behind-the-grace",
@@ -246,7 +201,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "waiting-garbage",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes garbage that comes while the collector waits"),
     },
     Bug {
         id: "gone-although-it-moved",
@@ -254,7 +208,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "waiting-garbage",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a move that begins in the middle of a collection"),
     },
     Bug {
         id: "silence-is-gone",
@@ -262,7 +215,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "rare-turns",
         seed: Seed::Known(1),
-        units: Units::Pass("the collector has no test in which a node does not answer"),
     },
     Bug {
         id: "collected-at-homes-alone",
@@ -270,7 +222,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "waiting-garbage",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a move and a collection at once"),
     },
     Bug {
         id: "back-with-what-was-deleted",
@@ -278,9 +229,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "drain",
         seed: Seed::Known(53),
-        units: Units::Fail(
-            "node: d3_what_was_deleted_while_a_slot_was_away_does_not_come_back_with_it",
-        ),
     },
     Bug {
         id: "snapshot-says-too-much",
@@ -288,7 +236,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "kill-builder",
         seed: Seed::Known(2),
-        units: Units::Fail("meta: r8_a_snapshot_is_of_the_moment_at_which_it_was_begun"),
     },
     Bug {
         id: "installed-over-old-rows",
@@ -296,9 +243,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C6",
         faults: "kill-filled",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "meta: a_snapshot_of_behind_the_split_takes_away_what_the_range_has_lost_and_nobody_elses",
-        ),
     },
     Bug {
         id: "installed-and-not-kept",
@@ -306,9 +250,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "kill-filled",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "meta: a_snapshot_that_was_built_too_late_does_not_replace_an_installed_one",
-        ),
     },
     Bug {
         id: "snapshot-name-without-sync",
@@ -316,7 +257,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "power-all",
         seed: Seed::Known(37),
-        units: Units::Pass("those of the snapshots write to a real disk, which no power cut meets"),
     },
     Bug {
         id: "appended-is-committed",
@@ -324,7 +264,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R6",
         faults: "partition-leader,kill",
         seed: Seed::Known(1),
-        units: Units::Fail("meta: the_note_of_a_commit_costs_no_sync_of_its_own"),
     },
     Bug {
         id: "late-is-not-proposed",
@@ -332,7 +271,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C7",
         faults: "lone-leader",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a leader that is cut off with the command in its log"),
     },
     Bug {
         id: "torn-and-never-votes-again",
@@ -340,7 +278,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "tear-tails",
         seed: Seed::Known(1),
-        units: Units::Pass("who may vote is tested, not that the vote comes back"),
     },
     Bug {
         id: "joined-without-room",
@@ -348,7 +285,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C6",
         faults: "kill-heir",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a node that still has what has ended elsewhere"),
     },
     Bug {
         id: "split-between-members",
@@ -356,7 +292,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "split-moving",
         seed: Seed::Known(1),
-        units: Units::Pass("the refusal is tested, not that anybody says that members change"),
     },
     Bug {
         id: "answers-in-reverse",
@@ -364,9 +299,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C2",
         faults: "clock-jump",
         seed: Seed::Known(326),
-        units: Units::Pass(
-            "it takes two callers in one entry; the tests of whole ranges would see it",
-        ),
     },
     Bug {
         id: "given-up-and-forgotten",
@@ -374,7 +306,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "hang-up",
         seed: Seed::Known(192),
-        units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
         id: "given-up-under-another-number",
@@ -382,7 +313,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "hang-up",
         seed: Seed::Known(3),
-        units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
         id: "refused-and-counted",
@@ -390,7 +320,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "kill,storm",
         seed: Seed::Known(81),
-        units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
         id: "short-and-not-noted",
@@ -398,7 +327,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "kill,slow-disk",
         seed: Seed::Known(2),
-        units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
         id: "list-ends-with-its-range",
@@ -406,7 +334,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C4",
         faults: "split",
         seed: Seed::Known(81),
-        units: Units::Pass("the client's tests over fakes would see it, no unit test does"),
     },
     Bug {
         id: "decoded-from-nothing",
@@ -414,9 +341,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D5",
         faults: "kill,slow-disk",
         seed: Seed::Known(11),
-        units: Units::Pass(
-            "the codec is tested, not who calls it; the client's tests over fakes would see it",
-        ),
     },
     Bug {
         id: "one-id-for-two-extents",
@@ -424,7 +348,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D8",
         faults: "clock-jump",
         seed: Seed::Known(299),
-        units: Units::Fail("client: extent_ids_are_used_once"),
     },
     Bug {
         id: "listed-under-the-old-epoch",
@@ -432,9 +355,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "move-slots",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "node: d2_a_write_under_the_old_epoch_whose_id_the_copier_has_passed_is_refused",
-        ),
     },
     Bug {
         id: "listed-with-open-writes",
@@ -442,7 +362,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "move-slots",
         seed: Seed::Known(1),
-        units: Units::Fail("node: the_lists_wait_for_a_write_that_is_open_under_the_old_epoch"),
     },
     Bug {
         id: "written-to-the-old-home",
@@ -450,7 +369,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "move-slots",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: d4_a_slot_begins_to_move_and_switches_by_two_entries"),
     },
     Bug {
         id: "dropped-while-it-comes-back",
@@ -458,9 +376,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "return-slots",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "node: d2_a_slot_that_comes_back_waits_until_the_last_of_it_has_been_dropped",
-        ),
     },
     Bug {
         id: "healed-as-the-first-shard",
@@ -468,7 +383,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D5",
         faults: "rot-kept",
         seed: Seed::Known(1),
-        units: Units::Fail("node: d4_shards_that_are_damaged_in_different_blocks_heal_each_other"),
     },
     Bug {
         id: "acknowledged-although-refused",
@@ -476,9 +390,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "lone-disk",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "refusals of the store are tested, and not what the node says to its caller then",
-        ),
     },
     Bug {
         id: "k-shards-are-enough",
@@ -486,7 +397,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "lone-disk",
         seed: Seed::Known(1),
-        units: Units::Fail("node: any_m_other_lists_name_whatever_was_acknowledged"),
     },
     Bug {
         id: "served-unchecked",
@@ -494,7 +404,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D5",
         faults: "rot-all",
         seed: Seed::Known(2),
-        units: Units::Fail("store: a_damaged_block_is_never_served_and_can_be_written_again"),
     },
     Bug {
         id: "segment-name-without-sync",
@@ -502,7 +411,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "cut-twice",
         seed: Seed::Known(1),
-        units: Units::Fail("store: what_was_acknowledged_survives_when_all_else_is_dropped"),
     },
     Bug {
         id: "failed-sync-of-shards-counts",
@@ -510,9 +418,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "lone-disk",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "store: a_failed_sync_at_each_of_the_first_200_loses_nothing_and_is_never_retried",
-        ),
     },
     Bug {
         id: "large-shard-without-sync",
@@ -520,7 +425,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "power-all",
         seed: Seed::Known(217),
-        units: Units::Fail("store: a_cut_while_large_shards_are_put"),
     },
     Bug {
         id: "log-name-without-sync",
@@ -528,7 +432,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "power-all",
         seed: Seed::Known(1),
-        units: Units::Fail("wal: after_any_cut_the_log_is_a_prefix_of_what_was_submitted"),
     },
     Bug {
         id: "the-later-clock-wins",
@@ -536,7 +439,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C2",
         faults: "clock-jump",
         seed: Seed::Known(20),
-        units: Units::Pass("the times of the stories and models only grow, or are the same"),
     },
     Bug {
         id: "judged-as-before-the-entry",
@@ -544,7 +446,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C3",
         faults: "clock-jump",
         seed: Seed::Known(326),
-        units: Units::Pass("the catalog's stories and its model send one command an entry"),
     },
     Bug {
         id: "refused-and-forgotten",
@@ -552,7 +453,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "clock-jump",
         seed: Seed::Known(192),
-        units: Units::Fail("catalog: c3_of_two_racers_one_wins_and_the_loser_leaves_garbage"),
     },
     Bug {
         id: "freed-and-forgotten",
@@ -560,7 +460,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "clock-jump",
         seed: Seed::Known(192),
-        units: Units::Fail("catalog: an_overwrite_frees_what_it_replaced_and_usage_stays_exact"),
     },
     Bug {
         id: "split-keeps-the-usage",
@@ -568,7 +467,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D7",
         faults: "split",
         seed: Seed::Known(388),
-        units: Units::Fail("catalog: a_range_is_its_model"),
     },
     Bug {
         id: "copied-and-not-followed",
@@ -576,7 +474,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "split",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: a_prepared_split_goes_on_while_the_range_takes_keys"),
     },
     Bug {
         id: "ends-with-its-garbage",
@@ -584,7 +481,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "waiting-garbage",
         seed: Seed::Known(1),
-        units: Units::Fail("catalog: only_who_is_at_rest_ends_and_takes_keys"),
     },
     Bug {
         id: "deleted-without-a-marker",
@@ -592,7 +488,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C6",
         faults: "clock-jump --versions",
         seed: Seed::Known(388),
-        units: Units::Fail("catalog: a_bucket_that_keeps_versions_is_its_model"),
     },
     Bug {
         id: "rebuilt-and-not-told",
@@ -600,7 +495,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "kill,slow-disk",
         seed: Seed::Known(11),
-        units: Units::Pass("a repair has no test below that of a whole cluster"),
     },
     Bug {
         id: "split-and-not-told",
@@ -608,7 +502,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "split",
         seed: Seed::Known(1),
-        units: Units::Pass("each side of the telling is tested, not that it takes place"),
     },
     Bug {
         id: "named-without-its-ticket",
@@ -616,9 +509,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "clock-jump",
         seed: Seed::Known(20),
-        units: Units::Pass(
-            "the gateway is tested over a cluster in memory, which has no tickets to lose",
-        ),
     },
     Bug {
         id: "no-duties-behind-a-split",
@@ -626,7 +516,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "split",
         seed: Seed::Known(81),
-        units: Units::Pass("who leads what is not tested apart from a cluster"),
     },
     Bug {
         id: "merged-and-not-told",
@@ -634,7 +523,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "merge",
         seed: Seed::Known(1),
-        units: Units::Pass("each side of the telling is tested, not that it takes place"),
     },
     Bug {
         id: "list-unconfirmed",
@@ -642,7 +530,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C4",
         faults: "lister,partition",
         seed: Seed::Known(11),
-        units: Units::Pass("it takes a leader that was replaced and has not heard of it"),
     },
     Bug {
         id: "written-under-the-old-epoch",
@@ -650,9 +537,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R12",
         faults: "move-slots",
         seed: Seed::Known(1),
-        units: Units::Fail(
-            "node: d2_a_write_under_the_old_epoch_whose_id_the_copier_has_passed_is_refused",
-        ),
     },
     Bug {
         id: "leaves-unasked",
@@ -660,7 +544,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "give-up-move",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a move, and a leader that does not answer"),
     },
     Bug {
         id: "vote-without-sync",
@@ -668,7 +551,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R7",
         faults: "cut-voter",
         seed: Seed::Known(1),
-        units: Units::Fail("wal: a_cut_while_groups_vote_append_and_truncate"),
     },
     Bug {
         id: "acknowledged-before-commit",
@@ -676,7 +558,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R5",
         faults: "late-leader",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a leader that is cut off with the delete in its log"),
     },
     Bug {
         id: "applied-outside-of-the-batch",
@@ -684,7 +565,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "cut-map",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a map that a crash leaves between two batches"),
     },
     Bug {
         id: "judged-before-the-proposal",
@@ -692,7 +572,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C3",
         faults: "racers",
         seed: Seed::Known(2),
-        units: Units::Pass("the gateway's tests have one client at a time"),
     },
     Bug {
         id: "torn-and-never-stands-again",
@@ -700,9 +579,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "tear-tails",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "another one stands: it takes a torn tail on each voter, one after another",
-        ),
     },
     Bug {
         id: "map-ahead-of-a-sound-log",
@@ -710,9 +586,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "hanging-disk,kill --kept-maps",
         seed: Seed::Known(39),
-        units: Units::Pass(
-            "it takes a kill while the log still waits for its disk with what is applied already",
-        ),
     },
     Bug {
         id: "received-snapshot-without-sync",
@@ -720,7 +593,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "cut-filled",
         seed: Seed::Known(1),
-        units: Units::Pass("no test cuts the power of a replica that has just been filled"),
     },
     Bug {
         id: "received-name-without-sync",
@@ -728,7 +600,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "cut-filled",
         seed: Seed::Known(1),
-        units: Units::Pass("no test cuts the power of a replica that has just been filled"),
     },
     Bug {
         id: "no-quorum-ends-the-reads",
@@ -736,7 +607,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "partition-leader",
         seed: Seed::Known(1),
-        units: Units::Pass("the test of a minority ends before the others are back"),
     },
     Bug {
         id: "root-answers-without-quorum",
@@ -744,9 +614,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C11",
         faults: "partition-leader --work buckets",
         seed: Seed::Known(5),
-        units: Units::Pass(
-            "it takes a leader of the root that was replaced and has not heard of it",
-        ),
     },
     Bug {
         id: "refused-heartbeat-is-a-loss",
@@ -754,9 +621,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R8",
         faults: "partition-leader",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "leaders are killed in tests, or hand over: none goes on to beat when it is deposed",
-        ),
     },
     Bug {
         id: "written-is-committed",
@@ -764,9 +628,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D1",
         faults: "move-slots,failed-sync",
         seed: Seed::Known(2),
-        units: Units::Pass(
-            "a disk has to fail between the beginning of a long shard and its commit, and its slot has to stay there",
-        ),
     },
     Bug {
         id: "unread-at-home-is-gone",
@@ -774,9 +635,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "move-slots,read-errors",
         seed: Seed::Known(6),
-        units: Units::Pass(
-            "the homes of the tests are away, hang or have rotted: none answers a copier with an error of its disk",
-        ),
     },
     Bug {
         id: "unreadable-is-dropped",
@@ -784,7 +642,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "read-errors,rot-kept",
         seed: Seed::Known(4),
-        units: Units::Pass("no test lets reads fail under the scrub of a node"),
     },
     Bug {
         id: "scrub-ends-with-a-failed-read",
@@ -792,7 +649,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "read-errors,rot-kept",
         seed: Seed::Known(1),
-        units: Units::Pass("no test lets reads fail under the scrub of a node"),
     },
     Bug {
         id: "compacted-without-the-unread",
@@ -800,7 +656,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "move-slots,read-errors",
         seed: Seed::Known(3),
-        units: Units::Pass("no test lets a read fail while a small segment is compacted"),
     },
     Bug {
         id: "unused-writer-keeps-its-memory",
@@ -808,9 +663,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "overload",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes some fifty large uploads at one gateway whose bodies never come",
-        ),
     },
     Bug {
         id: "refused-read-stays-open",
@@ -818,9 +670,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "clock-jump",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "no test waits for garbage behind a read that was refused for its range",
-        ),
     },
     Bug {
         id: "bucket-looked-up-in-memory",
@@ -828,9 +677,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C11",
         faults: "clock-jump --work buckets",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes a deletion through another gateway, and a look within a second",
-        ),
     },
     Bug {
         id: "name-is-taken-in-memory",
@@ -838,9 +684,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C11",
         faults: "clock-jump --work buckets",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes a deletion through another gateway, and the same name within a second",
-        ),
     },
     Bug {
         id: "made-again-under-another-nonce",
@@ -848,7 +691,41 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C7",
         faults: "storm,partition-leader --work buckets",
         seed: Seed::Known(5),
-        units: Units::Pass("no test loses the root's answer to the making of a bucket"),
+    },
+    Bug {
+        id: "acknowledged-before-gateways",
+        what: "a revocation is acknowledged before all nodes have it",
+        breaks: "S1",
+        faults: "revoke",
+        seed: Seed::Sought(&[]),
+    },
+    Bug {
+        id: "lease-never-ends",
+        what: "a node trusts its identities after its lease has ended",
+        breaks: "S1",
+        faults: "revoke",
+        seed: Seed::Sought(&[]),
+    },
+    Bug {
+        id: "new-leader-forgets-leases",
+        what: "a new root leader ignores the leases that its predecessor granted",
+        breaks: "S1",
+        faults: "revoke",
+        seed: Seed::Sought(&[]),
+    },
+    Bug {
+        id: "lifecycle-ignores-guard",
+        what: "a lifecycle action is applied to an object that has changed since the scan",
+        breaks: "C12",
+        faults: "storm --work expiry",
+        seed: Seed::Sought(&[]),
+    },
+    Bug {
+        id: "lock-ends-by-one-clock",
+        what: "a retention period ends by the clock of one gateway",
+        breaks: "C12",
+        faults: "clock-jump --work locks",
+        seed: Seed::Sought(&[]),
     },
     Bug {
         id: "silent-root-has-no-bucket",
@@ -856,7 +733,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C7",
         faults: "lone-leader",
         seed: Seed::Known(1),
-        units: Units::Pass("it takes a gateway that serves while the root is away for ten seconds"),
     },
     Bug {
         id: "unanswered-is-no-such-key",
@@ -864,9 +740,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C2",
         faults: "lone-leader",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes a range that is away for ten seconds while its bucket is known",
-        ),
     },
     Bug {
         id: "refused-resend-has-won",
@@ -874,7 +747,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C3",
         faults: "rare-turns,storm",
         seed: Seed::Known(1),
-        units: Units::Pass("no test loses the answer to a put whose condition fails"),
     },
     Bug {
         id: "deleted-again-to-be-sure",
@@ -882,9 +754,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C7",
         faults: "rare-turns,storm --work versions",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "the tests lose answers to puts only; and it takes versions, or a put in between",
-        ),
     },
     Bug {
         id: "abandoned-at-the-first-range",
@@ -892,9 +761,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "hang-up,split",
         seed: Seed::Known(3),
-        units: Units::Pass(
-            "it takes a bucket of several ranges, and a client that leaves while its command is applied",
-        ),
     },
     Bug {
         id: "sent-and-not-abandoned",
@@ -902,9 +768,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "hang-up",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "the tests drop writers in the middle of an extent or behind it, not while its homes sync",
-        ),
     },
     Bug {
         id: "refused-disk-is-served",
@@ -912,9 +775,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R10",
         faults: "old-disk",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "the old images of the cluster tests are of whole nodes; the root's refusal of a disk is tested, not what a node does with it",
-        ),
     },
     Bug {
         id: "never-ready-again",
@@ -922,9 +782,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "lose-node,pause,partition",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes a range that is silent for all the patience of a call, and a node that outlives that",
-        ),
     },
     Bug {
         id: "failed-rebuild-counts",
@@ -932,7 +789,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D4",
         faults: "kill,partition,read-errors --versions",
         seed: Seed::Known(1),
-        units: Units::Pass("where tests repair, the other shards can be read"),
     },
     Bug {
         id: "directory-followed-no-more",
@@ -940,9 +796,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "R4",
         faults: "lose-node,move-replica,partition",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes a root that is silent for long, and a move of replicas behind that",
-        ),
     },
     Bug {
         id: "loss-of-a-version-not-told",
@@ -950,7 +803,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "stray-write,rot,kill --versions",
         seed: Seed::Known(1),
-        units: Units::Pass("no test takes a shard from a bucket that keeps versions"),
     },
     Bug {
         id: "loss-of-a-copy-not-told",
@@ -958,7 +810,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "stray-write,rot,kill --versions",
         seed: Seed::Known(2),
-        units: Units::Pass("the shard that the tests take away is one of a wide extent"),
     },
     Bug {
         id: "moves-end-with-the-lead",
@@ -966,9 +817,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "L1",
         faults: "lose-disk,hand-over,partition-leader",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes a node that leads the root for the second time in one life, and a lost disk then",
-        ),
     },
     Bug {
         id: "passed-over-is-gone",
@@ -976,9 +824,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D3",
         faults: "rare-turns,split",
         seed: Seed::Known(1),
-        units: Units::Pass(
-            "it takes garbage in two ranges of one leader while a node does not answer",
-        ),
     },
     Bug {
         id: "grace-of-one-gateway",
@@ -986,7 +831,6 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "D2",
         faults: "slow-reader",
         seed: Seed::Known(1),
-        units: Units::Pass("the read that a test keeps open goes through the first gateway"),
     },
 ];
 
@@ -997,20 +841,12 @@ pub fn find(id: &str) -> Option<&'static Bug> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CATALOGUE, Units};
+    use super::CATALOGUE;
     use std::collections::BTreeSet;
 
     #[test]
     fn an_id_names_one_bug() {
         let ids: BTreeSet<&str> = CATALOGUE.iter().map(|bug| bug.id).collect();
         assert_eq!(ids.len(), CATALOGUE.len());
-    }
-
-    /// A mistake that a unit test shows need not wait for a simulation: most are of the other kind.
-    #[test]
-    fn many_are_such_as_no_unit_test_shows() {
-        let found = CATALOGUE.iter().filter(|bug| bug.seed.is_known());
-        let missed = found.filter(|bug| matches!(bug.units, Units::Pass(_)));
-        assert!(missed.count() >= 39);
     }
 }

@@ -1,5 +1,7 @@
 //! The catalogue of seeded bugs, for the simulation that knows them by their ids and for the program that looks for them.
 
 mod catalogue;
+mod escaped;
 
-pub use catalogue::{Bug, CATALOGUE, Seed, Units, find};
+pub use catalogue::{Bug, CATALOGUE, Seed, find};
+pub use escaped::{MISSED, TESTED, Tested, summary};

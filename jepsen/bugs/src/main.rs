@@ -8,8 +8,10 @@
 
 #![expect(clippy::print_stdout, reason = "a command-line tool reports to its terminal")]
 
+mod by_tests;
+
 use anyhow::{Context, Result, ensure};
-use ashlar_bugs::{Bug, CATALOGUE, Units, find};
+use ashlar_bugs::{Bug, CATALOGUE, MISSED, find, summary};
 use clap::Parser;
 use std::collections::BTreeSet;
 use std::fs;
@@ -33,8 +35,11 @@ const CAME_TO: &str = "it came to the seeded bug ";
 #[derive(Parser)]
 struct Args {
     /// The simulation, built with the feature `seeded-bugs`.
-    #[arg(long)]
+    #[arg(long, default_value = "target/sweep/ashlar-sim")]
     program: PathBuf,
+    /// Check the bugs that the simulation misses against the tests that catch them.
+    #[arg(long)]
+    tests: bool,
     /// Only this bug.
     #[arg(long)]
     id: Option<String>,
@@ -115,6 +120,9 @@ enum End {
 
 fn main() -> Result<()> {
     let args = Args::parse();
+    if args.tests {
+        return by_tests::run(args.id.as_deref());
+    }
     let bugs: Vec<&'static Bug> = match &args.id {
         Some(id) => vec![find(id).with_context(|| format!("no bug is called {id}"))?],
         None if args.all => CATALOGUE.iter().collect(),
@@ -166,12 +174,21 @@ fn next(hunts: &mut [Hunt], is_over: bool) -> Option<(usize, &'static Bug, Step)
     Some((at, hunt.bug, hunt.begin()?))
 }
 
+fn print_totals() {
+    println!("on record: {}", summary());
+    for what in MISSED {
+        println!("missed: {what}");
+    }
+}
+
 fn tell(hunts: &[Hunt], all: bool) -> Result<()> {
     let missed: Vec<&Hunt> = hunts.iter().filter(|hunt| hunt.is_missed()).collect();
-    println!("{} of {} seeded bugs were found", hunts.len() - missed.len(), hunts.len());
-    let is_beyond = |hunt: &&Hunt| !hunt.is_missed() && matches!(hunt.bug.units, Units::Pass(_));
-    let beyond = hunts.iter().filter(is_beyond).count();
-    println!("{beyond} of them are such as no unit test shows");
+    println!(
+        "this run found {} of the {} bugs it searched for",
+        hunts.len() - missed.len(),
+        hunts.len()
+    );
+    print_totals();
     println!("{} bugs stand in the catalogue", CATALOGUE.len());
     for hunt in missed.iter().filter(|hunt| hunt.end.is_none()) {
         println!("{}: not found yet by {}", hunt.bug.id, hunt.so_far());
@@ -350,7 +367,7 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use super::{Hunt, SILENT_MAX, Verdict, has_come_to_it, next, reached};
-    use ashlar_bugs::{Bug, Seed, Units};
+    use ashlar_bugs::{Bug, Seed};
 
     const BUG: Bug = Bug {
         id: "a-bug",
@@ -358,7 +375,6 @@ mod tests {
         breaks: "L1",
         faults: "kill",
         seed: Seed::Sought(&[7, 2]),
-        units: Units::Pass("there is none"),
     };
 
     #[test]

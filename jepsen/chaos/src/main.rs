@@ -26,6 +26,7 @@ use ashlar_powercut::machine;
 use clap::Parser;
 use cluster::Place;
 use operator::Chore;
+use procfs::process::Process;
 use schedule::{Order, Schedule};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -217,7 +218,7 @@ fn tear_down(dir: &Path) -> Result<()> {
         std::fs::write(state, node::THAWED).context("thawing what a run has frozen")?;
     }
     end_processes(&dir)?;
-    for mount in mounts(&dir)? {
+    for mount in machine::mounts_below(&dir)? {
         // a frozen file system cannot be unmounted; one that is not frozen refuses, and that is well
         let _unless_frozen = machine::run(Command::new("fsfreeze").arg("--unfreeze").arg(mount));
     }
@@ -234,12 +235,6 @@ fn tear_down(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn mounts(dir: &Path) -> Result<Vec<PathBuf>> {
-    let table = std::fs::read_to_string("/proc/self/mounts")?;
-    let points = table.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from);
-    Ok(points.filter(|point| point.starts_with(dir)).collect())
-}
-
 fn names(dir: &Path, prefix: &str) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
@@ -249,13 +244,12 @@ fn names(dir: &Path, prefix: &str) -> Vec<String> {
 /// SIGKILL to every process that was started in the run's directory, and waits until they are gone.
 fn end_processes(dir: &Path) -> Result<()> {
     let needle = format!("{}/", dir.display());
-    let is_ours = |pid: &i32| {
-        let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        String::from_utf8_lossy(&command).contains(&needle)
+    let is_ours = |process: &Process| {
+        process.cmdline().unwrap_or_default().iter().any(|word| word.contains(&needle))
     };
     for _ in 0..500 {
-        let pids = names(Path::new("/proc"), "").into_iter().filter_map(|name| name.parse().ok());
-        let left: Vec<i32> = pids.filter(is_ours).collect();
+        let processes = procfs::process::all_processes()?.flatten();
+        let left: Vec<i32> = processes.filter(is_ours).map(|process| process.pid).collect();
         if left.is_empty() {
             return Ok(());
         }

@@ -267,7 +267,7 @@ impl Node {
         self.signal(Signal::STOP)?;
         let pid = self.pid()?;
         let began = Instant::now();
-        while !std::fs::read_to_string(format!("/proc/{pid}/stat"))?.contains(") T ") {
+        while procfs::process::Process::new(pid.cast_signed())?.stat()?.state != 'T' {
             ensure!(began.elapsed() < READY_PATIENCE, "process {pid} does not stop");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }

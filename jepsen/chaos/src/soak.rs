@@ -8,6 +8,7 @@ use crate::schedule::one;
 use anyhow::Result;
 use ashlar_load::process::resident_bytes;
 use ashlar_record::Recorder;
+use procfs::process::Process;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -62,7 +63,7 @@ impl Growth {
     fn measure(&mut self, cluster: &Cluster, at: Duration) {
         for node in &cluster.nodes {
             let Ok(pid) = node.pid() else { continue };
-            let files = std::fs::read_dir(format!("/proc/{pid}/fd")).map(Iterator::count);
+            let files = Process::new(pid.cast_signed()).and_then(|process| process.fd_count());
             // a process that has just ended is noticed elsewhere
             let (Some(bytes), Ok(files)) = (resident_bytes(pid), files) else { continue };
             let count = u32::try_from(files).unwrap_or(u32::MAX);

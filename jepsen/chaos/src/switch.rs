@@ -8,13 +8,14 @@
 
 use anyhow::{Context, Result};
 use ashlar_host::{Random, SeededRandom};
+use parking_lot::{Condvar, Mutex};
 use rustix::ioctl::{Opcode, Setter, ioctl};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// What one packet may be at most.
@@ -114,7 +115,7 @@ impl Switch {
     /// From now on, on these directions.
     pub(crate) fn trouble(&self, directions: &[(usize, usize)], trouble: Trouble) {
         let hosts = self.0.wires.len();
-        let mut links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.0.links.lock();
         for (from, to) in directions {
             links[from * hosts + to] = trouble;
         }
@@ -122,7 +123,7 @@ impl Switch {
 
     /// All is well again.
     pub(crate) fn heal(&self) {
-        self.0.links.lock().unwrap_or_else(PoisonError::into_inner).fill(Trouble::default());
+        self.0.links.lock().fill(Trouble::default());
     }
 
     /// What happened so far.
@@ -153,8 +154,7 @@ impl Shared {
     }
 
     fn pass(&self, from: usize, to: usize, packet: &mut [u8]) {
-        let trouble =
-            self.links.lock().unwrap_or_else(PoisonError::into_inner)[from * self.wires.len() + to];
+        let trouble = self.links.lock()[from * self.wires.len() + to];
         let one = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
         let happens = |of_thousand: u64| of_thousand > 0 && self.roll(1_000) < of_thousand;
         if trouble.is_cut {
@@ -186,7 +186,7 @@ impl Shared {
             self.hand_over(to, packet);
             return;
         }
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         if late.len() >= LATE_MAX {
             self.counters.lost.fetch_add(1, Ordering::Relaxed);
             return;
@@ -204,7 +204,7 @@ impl Shared {
     }
 
     fn deliver_late(&self) {
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         loop {
             let now = Instant::now();
             let due = late.peek().map(|Reverse(first)| first.due);
@@ -213,13 +213,13 @@ impl Shared {
                     let Some(Reverse(first)) = late.pop() else { continue };
                     drop(late);
                     self.hand_over(first.to, &first.bytes);
-                    late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+                    late = self.late.lock();
                     continue;
                 }
                 Some(due) => due - now,
                 None => Duration::from_secs(1),
             };
-            late = self.is_late.wait_timeout(late, wait).unwrap_or_else(PoisonError::into_inner).0;
+            self.is_late.wait_for(&mut late, wait);
         }
     }
 

@@ -142,7 +142,7 @@ async fn until_raised(cluster: &Cluster) -> Result<Versions> {
 fn programs(cluster: &Cluster) -> Result<BTreeMap<String, usize>> {
     let mut programs: BTreeMap<String, usize> = BTreeMap::new();
     for node in &cluster.nodes {
-        let program = std::fs::read_link(format!("/proc/{}/exe", node.pid()?))?;
+        let program = procfs::process::Process::new(node.pid()?.cast_signed())?.exe()?;
         *programs.entry(crate::named(&program)).or_default() += 1;
     }
     Ok(programs)

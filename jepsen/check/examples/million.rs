@@ -10,6 +10,8 @@
 use anyhow::{Context, Result, ensure};
 use ashlar_check::history::read_operations;
 use ashlar_check::{Action, Event, Kind, Verdict, Why, judge_operations};
+use clap::Parser;
+use procfs::process::Process;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
@@ -18,11 +20,19 @@ use std::path::Path;
 /// One operation in so many has an unknown outcome.
 const UNKNOWN_ONE_IN: u64 = 50;
 
+/// Measure the cost of checking a generated history.
+#[derive(Parser)]
+struct Args {
+    #[arg(default_value_t = 1_000_000)]
+    operations: u64,
+    #[arg(default_value_t = 1_000)]
+    keys: u64,
+    #[arg(default_value_t = 32)]
+    clients: u64,
+}
+
 fn main() -> Result<()> {
-    let words: Vec<u64> =
-        std::env::args().skip(1).map(|word| word.parse()).collect::<Result<_, _>>()?;
-    let word = |at: usize, otherwise: u64| words.get(at).copied().unwrap_or(otherwise);
-    let (operations, keys, clients) = (word(0, 1_000_000), word(1, 1_000), word(2, 32));
+    let Args { operations, keys, clients } = Args::parse();
     let measured = |mixed| measure(operations, Store { keys, clients, mixed, ..Store::default() });
     let report = json!({
         "operations": operations,
@@ -45,7 +55,7 @@ fn measure(operations: u64, store: Store) -> Result<Value> {
     std::fs::remove_file(&path)?;
     let (history, _) = read.map_err(anyhow::Error::msg)?;
     let reading = cpu_seconds()? - began;
-    let held_mib = memory_mib("VmRSS")?;
+    let held_mib = Process::myself()?.status()?.vmrss.context("VmRSS is missing")? >> 10;
     let began = cpu_seconds()?;
     let report = judge_operations(&history);
     let judging = cpu_seconds()? - began;
@@ -55,7 +65,7 @@ fn measure(operations: u64, store: Store) -> Result<Value> {
         "read_cpu_seconds": reading,
         "judge_cpu_seconds": judging,
         "held_mib": held_mib,
-        "peak_mib": memory_mib("VmHWM")?,
+        "peak_mib": Process::myself()?.status()?.vmhwm.context("VmHWM is missing")? >> 10,
     }))
 }
 
@@ -144,18 +154,8 @@ fn write_line(lines: &mut impl Write, event: &Event) -> Result<()> {
     Ok(lines.write_all(b"\n")?)
 }
 
-/// CPU time of this process, of which the kernel counts hundredths of a second.
+/// The CPU time of this process.
 fn cpu_seconds() -> Result<f64> {
-    let stat = std::fs::read_to_string("/proc/self/stat")?;
-    let rest = stat.rsplit_once(") ").context("a name in parentheses")?.1;
-    let ticks: Vec<f64> =
-        rest.split(' ').skip(11).take(2).map(str::parse).collect::<Result<_, _>>()?;
-    Ok(ticks.iter().sum::<f64>() / 100.0)
-}
-
-fn memory_mib(name: &str) -> Result<u64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find(|line| line.starts_with(name)).context("a line of memory")?;
-    let kib: u64 = line.split_whitespace().nth(1).context("a number")?.parse()?;
-    Ok(kib >> 10)
+    let stat = Process::myself()?.stat()?;
+    Ok((stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64)
 }

@@ -1,4 +1,4 @@
-//! Availability: what succeeded in each second, and the longest gap of each fault (`contract.md` promises some).
+//! Availability: what succeeded in each second, and the longest gap of each fault.
 //!
 //! A gap belongs to a key: it begins when somebody wants to write the key and nobody has, and ends with the next
 //! acknowledged write of it, or when all who wanted to have given up and none has tried again for a moment. Time in

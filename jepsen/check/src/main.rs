@@ -8,22 +8,28 @@
     reason = "a command-line tool reports to its terminal"
 )]
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use ashlar_check::history::read_operations;
 use ashlar_check::{Report, Verdict, edn, judge_operations};
+use clap::Parser;
 use std::fs::File;
 use std::io::BufReader;
 use std::process::ExitCode;
 
-const USAGE: &str = "usage: ashlar-check HISTORY.jsonl [--edn OUT [--key KEY]] [--elle OUT]
-  --edn OUT    also write the history for Knossos (cas-register); with --key that of one object alone
-  --elle OUT   also write the history for Elle (rw-register)";
-
-#[derive(Default)]
+/// Check a recorded history. Exit codes: 0 pass, 1 fail, 2 inconclusive or invalid input.
+#[derive(Parser)]
+#[command(args_override_self = true)]
 struct Args {
+    /// The history, as JSON lines
     history: String,
+    /// Also write the history for Knossos (cas-register)
+    #[arg(long, value_name = "OUT")]
     edn: Option<String>,
+    /// Limit the Knossos history to one object
+    #[arg(long, requires = "edn", allow_hyphen_values = true)]
     key: Option<String>,
+    /// Also write the history for Elle (rw-register)
+    #[arg(long, value_name = "OUT")]
     elle: Option<String>,
 }
 
@@ -38,7 +44,7 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<Verdict> {
-    let args = parse(std::env::args().skip(1))?;
+    let args = Args::parse();
     let file = File::open(&args.history).with_context(|| format!("opening {}", args.history))?;
     let report = match read_operations(BufReader::new(file)) {
         Err(why) => Report::unreadable(&why),
@@ -58,23 +64,4 @@ fn run() -> Result<Verdict> {
     println!("{report}");
     println!("{}", report.to_json());
     Ok(report.verdict)
-}
-
-fn parse(words: impl Iterator<Item = String>) -> Result<Args> {
-    let mut args = Args::default();
-    let mut words = words;
-    while let Some(word) = words.next() {
-        let mut value = || words.next().with_context(|| format!("{word} needs a value\n{USAGE}"));
-        match word.as_str() {
-            "--edn" => args.edn = Some(value()?),
-            "--key" => args.key = Some(value()?),
-            "--elle" => args.elle = Some(value()?),
-            _ if word.starts_with('-') || !args.history.is_empty() => bail!("{USAGE}"),
-            _ => args.history = word,
-        }
-    }
-    if args.history.is_empty() || (args.key.is_some() && args.edn.is_none()) {
-        bail!("{USAGE}");
-    }
-    Ok(args)
 }

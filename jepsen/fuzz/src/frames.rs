@@ -23,7 +23,7 @@ macro_rules! messages {
 }
 
 /// All that have fields.
-const GRPC: [fn(&[u8]); 52] = messages![
+const GRPC: [fn(&[u8]); 53] = messages![
     Frame,
     CutStep,
     CutPart,
@@ -76,6 +76,7 @@ const GRPC: [fn(&[u8]); 52] = messages![
     IssueTokenReply,
     AuditRequest,
     AuditReply,
+    MirrorReply,
 ];
 
 fn text<T: FromStr + Display>(bytes: &[u8]) {

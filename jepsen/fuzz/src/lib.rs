@@ -3,17 +3,24 @@
 
 mod cells;
 mod commands;
+mod config;
 mod damage;
+mod encryption;
+mod forms;
 mod frames;
+mod iam;
+mod lifecycle;
 mod lists;
 mod log;
 mod metadata;
 mod mutation;
+mod policies;
 mod requests;
 mod rows;
 mod shards;
 mod snapshots;
 mod stored;
+mod websites;
 
 pub use mutation::Mutator;
 
@@ -28,7 +35,7 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-/// All of them.
+/// The targets of the storage engine and the S3 protocol.
 pub const TARGETS: [Target; 10] = [
     Target { name: "stored", seeds: stored::seeds, run: stored::run },
     Target { name: "frames", seeds: frames::seeds, run: frames::run },
@@ -42,9 +49,26 @@ pub const TARGETS: [Target; 10] = [
     Target { name: "requests", seeds: requests::seeds, run: requests::run },
 ];
 
+/// The parsers of documents and forms.
+pub const PARSERS: &[Target] = &[
+    // Each one gets a row in the README.
+    Target { name: "config", seeds: config::seeds, run: config::run },
+    Target { name: "encryption", seeds: encryption::seeds, run: encryption::run },
+    Target { name: "iam", seeds: iam::seeds, run: iam::run },
+    Target { name: "lifecycle", seeds: lifecycle::seeds, run: lifecycle::run },
+    Target { name: "policies", seeds: policies::seeds, run: policies::run },
+    Target { name: "forms", seeds: forms::seeds, run: forms::run },
+    Target { name: "websites", seeds: websites::seeds, run: websites::run },
+];
+
+/// Every target.
+pub fn targets() -> impl Iterator<Item = Target> {
+    TARGETS.iter().chain(PARSERS).copied()
+}
+
 /// The target of that name.
 pub fn target(name: &str) -> Option<Target> {
-    TARGETS.into_iter().find(|target| target.name == name)
+    targets().find(|target| target.name == name)
 }
 
 /// Runs a future of the product to its end, on a runtime of its own.

@@ -3,7 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a command-line tool reports to its terminal")]
 
 use anyhow::{Context, Result, bail};
-use ashlar_fuzz::{Mutator, TARGETS, Target, target};
+use ashlar_fuzz::{Mutator, Target, target};
 use ashlar_host::{Disk, Host};
 use clap::Parser;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,8 +29,8 @@ struct Args {
 fn main() -> Result<()> {
     let args = Args::parse();
     let host = Host::real();
-    let wanted = match args.targets.as_slice() {
-        [] => TARGETS.to_vec(),
+    let wanted: Vec<_> = match args.targets.as_slice() {
+        [] => ashlar_fuzz::targets().collect(),
         names => names
             .iter()
             .map(|name| target(name).with_context(|| format!("there is no target {name}")))

@@ -3,12 +3,14 @@
 use ashlar_catalog::{OrderedMap, Root, Writes, descriptor_in};
 use ashlar_catalog_bench::{BUCKET_EPOCH, Sender, Table};
 use ashlar_map::MemMap;
+use ashlar_types::identity::{IdentityChange, User};
+use ashlar_types::journal::IdentityOp;
 use ashlar_types::{
-    BucketId, BucketName, ClusterId, Command, CompleteUpload, Content, CreateUpload, Description,
-    Disk, DiskId, DiskState, Etag, Extent, ExtentId, Generation, KeyPoint, Node, NodeId, ObjectId,
-    PartSummary, PutPart, RangeDescriptor, RangeId, RangeOp, Role, RootBatch, RootCommand, RootOp,
-    SliceChange, SliceStep, Slot, SplitAt, UploadId, UploadRecord, Versioning, WorkKind,
-    WriteCondition,
+    Attribute, Attributes, BucketId, BucketName, BucketSetting, ClusterId, Command, CompleteUpload,
+    Content, CreateUpload, Description, Disk, DiskId, DiskState, Etag, Extent, ExtentId,
+    Generation, KeyPoint, Node, NodeId, ObjectId, PartSummary, PutPart, RangeDescriptor, RangeId,
+    RangeOp, Role, RootBatch, RootCommand, RootOp, SettingChange, SliceChange, SliceStep, Slot,
+    SplitAt, Tags, UploadId, UploadRecord, Versioning, WorkKind, WriteCondition,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -97,13 +99,18 @@ fn long(mut command: Command) -> Command {
     command
 }
 
+fn tags() -> Tags {
+    Tags::from([("key".to_owned(), "value".to_owned())])
+}
+
 fn uploads() -> Vec<RangeOp> {
     let (bucket_epoch, etag) = (BUCKET_EPOCH, Etag { md5: [7; 16], parts: 0 });
     let create = |upload| {
         let description = Description::default();
         let (generation, created_ms) = (Generation(0), 5);
         let record = UploadRecord { generation, created_ms, description, checksum: None };
-        RangeOp::CreateUpload(CreateUpload { at: at("parts"), bucket_epoch, upload, record })
+        let create = CreateUpload { at: at("parts"), bucket_epoch, upload, record };
+        RangeOp::create_upload(create, Attributes::from_iter([Attribute::Tags(tags())]))
     };
     let part = |upload, number: u16| {
         RangeOp::PutPart(Box::new(PutPart {
@@ -178,6 +185,13 @@ fn root_ops() -> Vec<RootOp> {
         RootOp::DrainReplicas { node: NODE, drain: true },
     ];
     ops.extend((1..=BUCKETS).map(bucket));
+    let changes = vec![IdentityChange::Put(User::default().into())];
+    ops.push(RootOp::Identity(IdentityOp::Change { base: 0, changes }));
+    ops.push(RootOp::ChangeSetting {
+        name: BucketName::parse("bucket-1").expect("a good name"),
+        bucket: BucketId(1),
+        change: SettingChange::Put(BucketSetting::Tags(tags())),
+    });
     ops
 }
 

@@ -2,7 +2,7 @@
 //! a mistake of the server. A range is a slice of the object (C5).
 
 #[path = "../../../crates/s3/tests/support/mod.rs"]
-mod support;
+pub(crate) mod support;
 
 use crate::block_on;
 use http::header::AUTHORIZATION;
@@ -58,7 +58,7 @@ pub(crate) fn run(input: &[u8]) {
     });
 }
 
-fn is_fault(status: StatusCode) -> bool {
+pub(crate) fn is_fault(status: StatusCode) -> bool {
     status.is_server_error() && !matches!(status.as_u16(), 501 | 503)
 }
 
@@ -130,7 +130,28 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let by_query = "/bkt/there?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=AKIATEST%2F20261223%2Feu-test-1%2Fs3%2Faws4_request&X-Amz-Date=20261223T000000Z&X-Amz-Expires=60&X-Amz-SignedHeaders=host&X-Amz-Signature=00";
     let complete = "/bkt/key?uploadId=1\n\n<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>\"a\"</ETag></Part></CompleteMultipartUpload>";
     let delete = "/bkt?delete\ncontent-md5: 1B2M2Y8AsgTpgAmY7PhCfg==\n\n<Delete><Object><Key>a&#x1;</Key></Object></Delete>";
+    let tags = "<Tagging><TagSet><Tag><Key>a&#xe4;</Key><Value>b c</Value></Tag><Tag><Key>d</Key><Value/></Tag></TagSet></Tagging>";
+    let bucket_tags = format!("/bkt?tagging\n\n{tags}");
+    let object_tags = format!("/bkt/there?tagging&versionId=null\n\n{tags}");
+    let copy_tags = "/bkt/copy\nx-amz-copy-source: /bkt/there\nx-amz-tagging-directive: REPLACE\nx-amz-tagging: a=b";
     let texts = [
+        (form(0, 1, 0), bucket_tags.as_str()),
+        (form(0, 1, 0), object_tags.as_str()),
+        (form(0, 1, 0), copy_tags),
+        (
+            form(0, 1, 0),
+            "/bkt?acl\n\n<AccessControlPolicy><AccessControlList><Grant><Grantee><ID>owner-of-all</ID></Grantee><Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>",
+        ),
+        (form(0, 1, 0), "/bkt/there?acl\nx-amz-grant-read: id=\"owner-of-all\", emailAddress=a@b"),
+        (
+            form(0, 1, 0),
+            "/bkt?ownershipControls\n\n<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>",
+        ),
+        (
+            form(0, 1, 0),
+            "/bkt?publicAccessBlock\n\n<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></PublicAccessBlockConfiguration>",
+        ),
+        (form(0, 1, 0), "/bkt/tagged\nx-amz-tagging: a%C3%A4=b+c&d&e=%2F\n\nbody"),
         (form(0, 0, 0), "/bkt/there\nrange: bytes=2-5\nif-none-match: \"x\""),
         (form(0, 0, 0), "/bkt?list-type=2&prefix=a%2F&delimiter=%2F&max-keys=2&encoding-type=url"),
         (form(0, 0, 0), "/bkt?versions&key-marker=a&version-id-marker=null"),

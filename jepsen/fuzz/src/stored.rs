@@ -14,7 +14,7 @@ use ashlar_types::{
     ApplyVersions, Batch, Bucket, BucketId, BucketName, BucketQuota, BucketRow, ClusterMap,
     CollectShards, Command, CommandReply, DiskAnswer, DiskId, DiskQuery, Epoch, Estate, KeyPoint,
     ListShards, NodeId, NodeVersions, Pauses, Profile, RangeAnswer, RangeDescriptor, RangeId,
-    RangeOp, RangeQuery, ReplicaMove, ReplicaReport, RootAnswer, RootBatch, RootCommand,
+    RangeOp, RangeQuery, Removal, ReplicaMove, ReplicaReport, RootAnswer, RootBatch, RootCommand,
     RootOutcome, RootQuery, ShardsCollected, ShardsListed, Versioned, Versioning, WorkKind, decode,
     encode,
 };
@@ -33,7 +33,7 @@ macro_rules! kinds {
 
 /// Where [`reports`] begin.
 const FIRST_REPORT: u8 = 26;
-const KINDS: [fn(&[u8]); 40] = kinds![
+const KINDS: [fn(&[u8]); 41] = kinds![
     Batch,
     Command,
     CommandReply,
@@ -74,6 +74,7 @@ const KINDS: [fn(&[u8]); 40] = kinds![
     VersionsReport,
     SplitRange,
     ChangeReplicas,
+    Removal,
 ];
 
 /// The first byte says of which kind the others are.

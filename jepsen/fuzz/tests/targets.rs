@@ -1,6 +1,6 @@
 //! Every target, with inputs that are always the same, and with those that once broke one.
 
-use ashlar_fuzz::{Mutator, TARGETS, Target, target};
+use ashlar_fuzz::{Mutator, PARSERS, TARGETS, Target, target};
 
 /// Inputs that once broke a promise: the target, and the bytes in hexadecimal.
 const FOUND: [(&str, &str); 0] = [];
@@ -60,6 +60,11 @@ fn a_damaged_log_reads_no_other_entry() {
 #[test]
 fn no_request_is_a_mistake_of_the_server() {
     hold("requests", 1_000);
+}
+
+#[test]
+fn parsers_withstand_mutated_input() {
+    PARSERS.iter().for_each(|target| hold(target.name, 2_000));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_load::demo::{Demo, Node};
 use ashlar_load::{Call, Client, process};
+use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::path::PathBuf;
@@ -115,27 +116,28 @@ impl Cluster {
     /// Splits the range that has a key, before it; asked of a node that runs.
     pub(crate) async fn split(&self, bucket: &str, key: &str) -> Result<()> {
         let node = self.demo.nodes.iter().find(|node| node.pid != 0).context("no node runs")?;
-        let began = Instant::now();
+        let range = async |words: &[&str]| {
+            let mut command = Command::new(&self.binary);
+            command.arg("range").args(words).args(["--json", "--member"]).arg(&node.config);
+            command.stdin(Stdio::null()).output().await
+        };
+        let (began, mut before) = (Instant::now(), None);
         loop {
-            let asked = Command::new(&self.binary)
-                .args(["range", "split", "--bucket", bucket, "--key", key, "--member"])
-                .arg(&node.config)
-                .stdin(Stdio::null())
-                .output()
-                .await?;
-            let why = String::from_utf8_lossy(&asked.stderr);
-            if asked.status.success() {
-                return Ok(());
+            let mut output = range(&["ls"]).await?;
+            if output.status.success() {
+                let ranges: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout)?;
+                let at_key = ranges.iter().filter(|range| range["from"]["key"] == key).count();
+                // an earlier attempt succeeded, but its response was lost
+                if at_key > *before.get_or_insert(at_key) {
+                    return Ok(());
+                }
+                output = range(&["split", "--bucket", bucket, "--key", key]).await?;
+                if output.status.success() {
+                    return Ok(());
+                }
             }
-            // the one before it leaves rows to be removed; and leaders change
-            let passes = ["last split yet", "unavailable", "did not answer", "not known"];
-            if !passes.iter().any(|reason| why.contains(reason)) {
-                // of a first try whose answer was lost
-                let is_there =
-                    why.contains("cannot be split there") && began.elapsed() > SPLIT_POLL;
-                ensure!(is_there, "{bucket} was not split before {key}: {why}");
-                return Ok(());
-            }
+            // a split fails during an election, and while the previous split is being cleaned up
+            let why = String::from_utf8_lossy(&output.stderr);
             ensure!(began.elapsed() < READY_PATIENCE, "no split before {key}: {why}");
             tokio::time::sleep(SPLIT_POLL).await;
         }
@@ -278,8 +280,8 @@ impl Drop for Cluster {
 
 /// Whether a process is a node of the cluster in this directory: a pid may have been reused since.
 fn is_node_of(pid: u32, dir: &std::path::Path) -> bool {
-    let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    String::from_utf8_lossy(&command).contains(&*dir.to_string_lossy())
+    let command = Process::new(pid.cast_signed()).and_then(|process| process.cmdline());
+    command.unwrap_or_default().iter().any(|word| word.contains(&*dir.to_string_lossy()))
 }
 
 /// Waits until a process is dead: gone, or waiting only for its parent to take note.
@@ -302,9 +304,7 @@ async fn reached(pid: u32, wanted: Option<char>) -> Result<()> {
 
 /// A process's state as `/proc` shows it; none when it is dead.
 fn state_of(pid: u32) -> Option<char> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name before it is in parentheses and may contain anything.
-    let state = stat.rsplit_once(") ")?.1.chars().next()?;
+    let state = Process::new(pid.cast_signed()).ok()?.stat().ok()?.state;
     (!matches!(state, 'Z' | 'X')).then_some(state)
 }
 

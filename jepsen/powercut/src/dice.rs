@@ -1,24 +1,21 @@
 //! A small generator: the same rolls for the same seed, in the harness and in its victims.
 
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+
 /// Rolls numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Dice(ChaCha8Rng);
 
 impl Dice {
     /// Dice of a seed; neighbouring seeds roll unlike numbers.
     pub(crate) fn new(seed: u64) -> Self {
-        // SplitMix64's finalizer, and never the zero in which xorshift stays
-        let mixed = (seed.wrapping_add(0x9e37_79b9_7f4a_7c15) ^ (seed >> 30))
-            .wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        Self((mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) | 1)
+        Self(ChaCha8Rng::seed_from_u64(seed))
     }
 
     /// A number below `sides`.
     pub(crate) fn roll(&mut self, sides: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) % sides
+        self.0.next_u64() % sides
     }
 
     /// An index into something of this length.

@@ -4,6 +4,7 @@
 //! run left behind (because it was killed) is found by name and removed, in the reverse order of its making.
 
 use anyhow::{Context, Result, bail, ensure};
+use procfs::process::Process;
 use rustix::ioctl::{Opcode, Setter, ioctl};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -106,8 +107,8 @@ pub fn leftovers(home: &Path, prefix: &str) -> Result<Vec<PathBuf>> {
 /// Whether a process is the program of this name. One that is dead has no command line, also while nobody has reaped it,
 /// and its number may have gone to another program.
 fn runs(pid: &str, program: &str) -> bool {
-    let command = std::fs::read(Path::new("/proc").join(pid).join("cmdline")).unwrap_or_default();
-    String::from_utf8_lossy(&command).contains(program)
+    let command = pid.parse().ok().and_then(|pid| Process::new(pid).ok()?.cmdline().ok());
+    command.unwrap_or_default().iter().any(|word| word.contains(program))
 }
 
 /// Unmounts, detaches and removes everything that lies in a run's directory.
@@ -129,9 +130,9 @@ pub fn tear_down(dir: &Path) -> Result<()> {
     std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))
 }
 
-fn mounts_below(dir: &Path) -> Result<Vec<PathBuf>> {
-    let table = std::fs::read_to_string("/proc/self/mounts")?;
-    let points = table.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from);
+/// The mount points in `dir`, in the order in which they were mounted.
+pub fn mounts_below(dir: &Path) -> Result<Vec<PathBuf>> {
+    let points = procfs::mounts()?.into_iter().map(|mount| PathBuf::from(mount.fs_file));
     Ok(points.filter(|point| point.starts_with(dir)).collect())
 }
 

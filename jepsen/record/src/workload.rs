@@ -6,6 +6,8 @@
 use crate::recorder::Recorder;
 use anyhow::Result;
 use ashlar_load::Outcome;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -94,7 +96,7 @@ fn first_letter(number: u64) -> char {
 }
 
 async fn mix(recorder: Recorder, number: u64, stop: Arc<AtomicBool>, succeeded: Arc<AtomicU64>) {
-    let mut dice = Dice(number + 1);
+    let mut dice = Dice(ChaCha8Rng::seed_from_u64(number));
     while !stop.load(Ordering::Relaxed) {
         let key = mix_key(dice.roll(KEYS));
         let done = match dice.roll(80) {
@@ -133,7 +135,7 @@ async fn probe(recorder: Recorder, number: u64, stop: Arc<AtomicBool>) -> Durati
 }
 
 /// A small generator: the same rolls in each run.
-struct Dice(u64);
+struct Dice(ChaCha8Rng);
 
 impl Dice {
     /// An index into something of this length.
@@ -143,9 +145,6 @@ impl Dice {
 
     /// A number below `sides`.
     fn roll(&mut self, sides: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % sides
+        self.0.next_u64() % sides
     }
 }

@@ -22,10 +22,13 @@
 //! | `split-moving` (`moving`) | members of a new range that are those of a change that is not done |
 //! | `lone-leader` (`alone`) | commands of which it is said too early that they were not done |
 //! | `late-leader` (`alone`) | commands that are answered, or applied, before they are committed |
+//! | `revoke` (`revoke`) | keys and settings that a node still uses after their removal was acknowledged |
+//! | `partial-partitions`, `root-outage` (`availability`) | requests that stall although their range has a quorum |
 //! | `tear-tails` (`torn_tails`) | replicas that never vote again |
 //! | `give-up-move` (`given_up`) | replicas that leave although they are needed |
 
 mod alone;
+mod availability;
 mod builder;
 mod filled;
 mod garbage;
@@ -37,10 +40,12 @@ mod map;
 mod moves;
 mod moving;
 mod returns;
+mod revoke;
 mod torn_tails;
 mod twice;
 
 pub(crate) use alone::{late_leader, lone_leader};
+pub(crate) use availability::{partial_partitions, root_outage};
 pub(crate) use builder::kill_builder;
 pub(crate) use filled::end_filled;
 pub(crate) use garbage::keep_garbage_waiting;
@@ -52,6 +57,7 @@ pub(crate) use map::cut_map;
 pub(crate) use moves::move_slots;
 pub(crate) use moving::split_moving;
 pub(crate) use returns::return_slots;
+pub(crate) use revoke::revoke;
 pub(crate) use torn_tails::tear_tails;
 pub(crate) use twice::cut_twice;
 

@@ -5,6 +5,7 @@
 
 mod buckets;
 mod halves;
+pub(crate) mod lifecycle;
 mod uploads;
 mod versions;
 
@@ -22,9 +23,10 @@ use ashlar_types::{
 };
 use bytes::Bytes;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) const BUCKET: &str = "simulated";
@@ -40,15 +42,15 @@ pub(crate) struct Etags(Arc<Mutex<BTreeMap<u64, Etag>>>);
 
 impl Etags {
     fn learn(&self, value: u64, etag: Etag) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(value, etag);
+        self.0.lock().insert(value, etag);
     }
 
     fn of(&self, value: u64) -> Option<Etag> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&value).copied()
+        self.0.lock().get(&value).copied()
     }
 
     fn value_of(&self, etag: &Etag) -> Option<u64> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.iter().find(|(_, known)| *known == etag).map(|(value, _)| *value)
     }
 }
@@ -115,6 +117,7 @@ impl Client {
             Work::Uploads => self.upload_in_parts(options).await,
             Work::Versions => self.keep_versions(options).await,
             Work::Buckets => self.race_for_buckets(options).await,
+            Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
         }
     }
 
@@ -125,6 +128,7 @@ impl Client {
             Work::Uploads => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
+            Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The machines of a run, and the nodes that live on them.
 
-use crate::options::Options;
+use crate::options::{Options, Work};
 use anyhow::{Context, Result};
 use ashlar::config::{
     AdminConfig, AuditSection, DataSection, Founder, Founding, InternalConfig, JoinConfig,
@@ -158,7 +158,16 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
         zone: founder.zone.clone(),
         roles: founder.roles.clone(),
         internal: InternalConfig { listen: address.clone(), advertise: None, tls: false },
-        s3: S3Config { listen: format!("{host}:9000"), ..S3Config::default() },
+        s3: S3Config {
+            listen: format!("{host}:9000"),
+            identity_grace_seconds: if options.has_strict_revocation() { 0 } else { 300 },
+            lifecycle_day_seconds: if options.work.iter().any(Work::has_lifecycle) {
+                1
+            } else {
+                86_400
+            },
+            ..S3Config::default()
+        },
         admin: AdminConfig { serve: false, ..AdminConfig::default() },
         meta: MetaSection {
             engine: if options.keeps_maps { "journal" } else { "memory" }.to_owned(),

@@ -86,6 +86,9 @@ fn field(fault: Fault) -> Field {
         | Fault::LateLeader
         | Fault::TearTails
         | Fault::GiveUpMove
+        | Fault::Revoke
+        | Fault::PartialPartitions
+        | Fault::RootOutage
         | Fault::PartitionLeader
         | Fault::WriteErrors
         | Fault::HangingDisk => Field::Surroundings,
@@ -251,6 +254,13 @@ impl Nemesis {
                 aimed::late_leader(&self.world, &self.recorder, &self.options).await;
             }
             Fault::TearTails => aimed::tear_tails(&self.world, &self.recorder, &self.options).await,
+            Fault::Revoke => {
+                aimed::revoke(&self.world, &self.recorder, &self.dice, &self.options).await;
+            }
+            Fault::PartialPartitions => {
+                aimed::partial_partitions(&self.world, &self.recorder).await;
+            }
+            Fault::RootOutage => aimed::root_outage(&self.world, &self.recorder).await,
             Fault::GiveUpMove => aimed::give_up_move(&self.world, &self.recorder).await,
             Fault::KillHeir => aimed::kill_heir(&self.world, &self.recorder, &self.options).await,
             Fault::LoneDisk => {

@@ -133,6 +133,12 @@ pub(crate) enum Fault {
     HangingDisk,
     /// A machine has hardly any processor: whatever it does takes many times as long.
     SlowNode,
+    /// An access key is revoked while a node is cut off. No seed draws it.
+    Revoke,
+    /// Bridge, ring and one-way partitions in turn, with a limit on stalls. No seed draws it.
+    PartialPartitions,
+    /// Only the root range loses its quorum, with a limit on stalls. No seed draws it.
+    RootOutage,
 }
 
 impl Fault {
@@ -184,6 +190,9 @@ impl Fault {
             | Self::LoneLeader
             | Self::LateLeader
             | Self::TearTails
+            | Self::Revoke
+            | Self::PartialPartitions
+            | Self::RootOutage
             | Self::GiveUpMove
             | Self::KillHeir
             | Self::LoneDisk
@@ -230,6 +239,16 @@ pub(crate) enum Work {
     Versions,
     /// They make, fill and delete the same buckets.
     Buckets,
+    /// They overwrite or untag objects that are due to expire. No seed draws it.
+    Expiry,
+    /// They lock versions that are due to expire, and try to delete them. No seed draws it.
+    Locks,
+}
+
+impl Work {
+    pub(crate) fn has_lifecycle(&self) -> bool {
+        matches!(self, Self::Expiry | Self::Locks)
+    }
 }
 
 /// Something that a run may be without.
@@ -505,6 +524,14 @@ impl Options {
             // two of three replicas move at once, to nodes that have none
             (self.voters, self.spares) = (3, 2);
         }
+        if faults.contains(&Fault::PartialPartitions) {
+            (self.nodes, self.voters, self.gateways) = (5, 5, 5);
+            self.measure_stalls();
+        }
+        if faults.contains(&Fault::RootOutage) {
+            (self.nodes, self.voters, self.spares) = (3, 3, 2);
+            self.measure_stalls();
+        }
         self.keeps_maps = faults.contains(&Fault::CutMap);
         if faults.contains(&Fault::GiveUpMove) {
             // all replicas of a range but one have another node to go to
@@ -512,6 +539,17 @@ impl Options {
             // who starts again has forgotten that it was to leave
             self.last_cut = false;
         }
+    }
+
+    /// For faults that bring their own clients and strike once, on one data range whose replicas stay in place.
+    fn measure_stalls(&mut self) {
+        (self.ranges, self.disks, self.clients, self.think_ms_max) = (1, 1, 1, 200);
+        (self.safety, self.node_lost_after_seconds) = (Duration::from_secs(5), 300);
+    }
+
+    /// Whether gateways stop serving as soon as their identity lease ends.
+    pub(crate) fn has_strict_revocation(&self) -> bool {
+        self.seed.is_multiple_of(2) && !self.faults.contains(&Fault::RootOutage)
     }
 
     /// No more nodes than those that found the cluster, and no versions: what a seed meant before there were any.

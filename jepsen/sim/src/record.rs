@@ -1,9 +1,10 @@
 //! What clients did and saw, what struck, and what was found: the history of a run, which is also its trace.
 
 use ashlar_check::{Action, Event, Fault, History, Kind, Why};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// A promise that was broken in a way that no history shows.
@@ -65,7 +66,7 @@ impl Recorder {
     }
 
     fn told(&self) -> MutexGuard<'_, Told> {
-        self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.told.lock()
     }
 
     /// A value that was never written, of this length.

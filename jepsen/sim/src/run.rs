@@ -1,6 +1,6 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
-use crate::client::{Client, Etags, bucket};
+use crate::client::{Client, Etags, bucket, lifecycle};
 use crate::invariants::{Seen, arrived, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
@@ -11,7 +11,7 @@ use crate::world::World;
 use anyhow::{Result, bail};
 use ashlar_check::{History, Report, Verdict, judge};
 use ashlar_host::{CutStyle, DiskPace};
-use ashlar_s3::{Backend, Failure};
+use ashlar_s3::Failure;
 use ashlar_types::Versioning;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -64,7 +64,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
             world.join(spare, 0).await?;
         }
     }
-    create_bucket(&world, options.keeps_versions).await?;
+    create_buckets(&world, options.clone()).await?;
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -143,22 +143,33 @@ async fn found(world: &World, nodes: usize) -> Result<()> {
     Ok(())
 }
 
-async fn create_bucket(world: &World, keeps_versions: bool) -> Result<()> {
+async fn create_buckets(world: &World, options: Options) -> Result<()> {
     let Some(door) = world.door(0) else { bail!("the first gateway does not serve") };
     let backend = door.backend;
     let made = door.life.spawn(async move {
         backend.create_bucket(&bucket(), "ashlar").await?;
-        if keeps_versions { keep_versions(&*backend).await } else { Ok(()) }
+        if options.keeps_versions {
+            let name = bucket();
+            once_supported(|| backend.set_versioning(&name, Versioning::On)).await?;
+        }
+        for work in options.work {
+            if work.has_lifecycle() {
+                once_supported(|| lifecycle::create_bucket(&*backend, work)).await?;
+            }
+        }
+        Ok::<(), Failure>(())
     });
     made.await??;
     Ok(())
 }
 
 /// Not before all nodes have told what they know.
-async fn keep_versions(backend: &dyn Backend) -> Result<(), Failure> {
+async fn once_supported<F: Future<Output = Result<(), Failure>>>(
+    request: impl Fn() -> F,
+) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
-        match backend.set_versioning(&bucket(), Versioning::On).await {
+        match request().await {
             Err(Failure::Unavailable(_) | Failure::Unknown(_))
                 if began.elapsed() < FOUNDING_MAX =>
             {
@@ -204,6 +215,8 @@ fn hands(work: Work) -> Range<u64> {
         Work::Uploads => 20..21,
         Work::Versions => 30..32,
         Work::Buckets => 40..43,
+        Work::Expiry => 50..53,
+        Work::Locks => 60..62,
     }
 }
 

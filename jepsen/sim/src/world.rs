@@ -4,6 +4,7 @@
 //! else does anything to it meanwhile.
 
 use crate::client::bucket;
+use crate::client::lifecycle::Expectation;
 use crate::losses::Lost;
 use crate::machines::{Door, Machine, Machines, Process};
 use crate::record::Recorder;
@@ -12,9 +13,10 @@ use ashlar::node::RunningNode;
 use ashlar_client::Client;
 use ashlar_host::{CutStyle, DiskConduct, Fabric, Odds, SimDisk, WallSkew};
 use ashlar_types::ClusterMap;
+use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::RwLock;
 use tokio::task::{JoinError, JoinHandle};
@@ -41,6 +43,7 @@ struct Inner {
     lost: Mutex<Option<Lost>>,
     /// Held by whatever strikes, so that somebody can wait until nothing does.
     strikes: RwLock<()>,
+    expectations: Mutex<Vec<Expectation>>,
 }
 
 /// What of a machine behaves in one way or another whoever works on it: a fault that begins or ends while its node
@@ -73,6 +76,7 @@ impl World {
             had_quota: AtomicBool::new(false),
             lost: Mutex::default(),
             strikes: RwLock::default(),
+            expectations: Mutex::default(),
         }))
     }
 
@@ -128,11 +132,11 @@ impl World {
 
     /// The disk that is lost, and not replaced yet.
     pub(crate) fn lost(&self) -> Option<Lost> {
-        self.0.lost.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lost.lock().clone()
     }
 
     pub(crate) fn set_lost(&self, lost: Option<Lost>) {
-        *self.0.lost.lock().unwrap_or_else(PoisonError::into_inner) = lost;
+        *self.0.lost.lock() = lost;
     }
 
     /// See [`Inner::strikes`].
@@ -140,8 +144,13 @@ impl World {
         &self.0.strikes
     }
 
+    /// The objects of the lifecycle workloads that have not been audited.
+    pub(crate) fn expectations(&self) -> MutexGuard<'_, Vec<Expectation>> {
+        self.0.expectations.lock()
+    }
+
     fn place(&self, index: usize) -> MutexGuard<'_, Option<Machine>> {
-        self.0.machines[index].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.machines[index].lock()
     }
 
     /// Looks at a machine; `None`: somebody works on it.

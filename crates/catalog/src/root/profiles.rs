@@ -43,16 +43,40 @@ impl Root {
         base: Epoch,
         added: &[PlacementGroup],
     ) -> Judged {
-        let bucket = self.bucket(name, id)?;
-        if !bucket.is_open() {
-            return Err(RootRefusal::BucketBusy);
+        let bucket = self.open_bucket(name, id)?;
+        self.assign_profile(txn, id, profile, base, added)?;
+        Ok(RootOutcome::Bucket(bucket))
+    }
+
+    pub(super) fn set_class_profile(
+        &mut self,
+        txn: &mut Txn<'_>,
+        class: BucketId,
+        profile: Option<Profile>,
+        base: Epoch,
+        added: &[PlacementGroup],
+    ) -> Judged {
+        if !class.is_class() {
+            return Err(RootRefusal::NoSuchBucket);
         }
+        self.assign_profile(txn, class, profile, base, added)?;
+        Ok(super::done())
+    }
+
+    fn assign_profile(
+        &mut self,
+        txn: &mut Txn<'_>,
+        id: BucketId,
+        profile: Option<Profile>,
+        base: Epoch,
+        added: &[PlacementGroup],
+    ) -> Result<(), RootRefusal> {
         if self.map.profiles.get(&id).copied() == profile {
-            return Ok(RootOutcome::Bucket(bucket));
+            return Ok(());
         }
         let Some(profile) = profile else {
             self.remove_profile(txn, id);
-            return Ok(RootOutcome::Bucket(bucket));
+            return Ok(());
         };
         if base != self.map.epoch {
             return Err(RootRefusal::StaleMap { known: self.map.epoch });
@@ -67,7 +91,7 @@ impl Root {
         txn.put(row_key(field::PROFILE, &id.0.to_be_bytes()), &ProfileRow { bucket: id, profile });
         map.epoch = map.epoch.next();
         self.map = Arc::new(map);
-        Ok(RootOutcome::Bucket(bucket))
+        Ok(())
     }
 
     /// Also with its bucket. The groups stay as they are: whoever plans sees that nobody needs them.

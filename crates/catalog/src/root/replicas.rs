@@ -150,6 +150,7 @@ impl Root {
         if drain && self.drained.insert(node) {
             txn.put(row, &DrainedRow(node));
         } else if !drain && self.drained.remove(&node) {
+            self.end_removal(txn, ashlar_types::Removal::Node(node));
             txn.remove(row);
         }
         Ok(done())

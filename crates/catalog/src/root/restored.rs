@@ -24,6 +24,10 @@ impl Root {
     ) -> Result<Writes, CatalogError> {
         let mut txn = Txn::new(view);
         let epoch = restoration.behind(self.map.epoch);
+        // They may have been cancelled after the backup.
+        for removal in self.removals.clone() {
+            self.end_removal(&mut txn, removal);
+        }
         if let Some(newer) = newer {
             self.take_places(&mut txn, newer);
         }
@@ -33,6 +37,7 @@ impl Root {
         txn.put(row_key(field::HEAD, &[]), &self.head);
         self.restore_ranges(&mut txn, restoration);
         self.restore_buckets(&mut txn, restoration);
+        self.restore_identities(&mut txn, restoration.lost);
         self.end_what_was_open(&mut txn, restoration);
         self.versions.root = self.versions.root.max(RESTORE_APPLY_VERSION);
         txn.put(row_key(field::APPLY_VERSIONS, &[]), &ApplyVersionsRow(self.versions));
@@ -50,7 +55,7 @@ impl Root {
         nodes.chain(disks).chain(groups).chain(profiles).for_each(|row| txn.remove(row));
 
         let mut map = newer.clone();
-        map.profiles.retain(|bucket, _| self.bucket_ids.contains(bucket));
+        map.profiles.retain(|id, _| id.is_class() || self.bucket_ids.contains(id));
         map.group_floor = map.group_floor.max(old.group_floor);
         map.nodes.values().for_each(|node| put_node(txn, node));
         map.disks.values().for_each(|disk| put_disk(txn, disk));

@@ -71,7 +71,7 @@ fn join(range: &Replicas, heir: RangeId, estate: Estate) -> RangeOp {
 }
 
 /// Ends the right range and gives its keys to the left one.
-fn merge(range: &mut Replicas) {
+pub(super) fn merge(range: &mut Replicas) {
     let estate = end(range, RIGHT);
     let op = join(range, LEFT, estate);
     assert_eq!(entry(range, LEFT, op), done());

@@ -14,8 +14,10 @@
 //!
 //! What git shows of it then are added lines, and no others.
 
+use super::attributes::{retag, self_copy, tagged, tagged_put, tagged_upload};
 use super::deleted::delete_by;
 use super::root::{Roots, boot, disk, range};
+use super::settings::{create_bucket, create_shared_bucket, set_tags};
 use super::support::*;
 use crate::KNOWN_VERSIONS;
 use crate::txn::row_hash;
@@ -128,7 +130,25 @@ fn of_ranges(version: u32) -> Vec<String> {
     // what was remembered of the upload expires
     log.range.now_ms += 30 * 24 * 3_600_000;
     log.duty(LEFT, RangeOp::ReportHash);
+    if version >= SETTINGS_VERSIONS.ranges {
+        attributes(&mut log);
+    }
     log.lines
+}
+
+fn attributes(log: &mut Log) {
+    log.client(tagged_put("t", 20, "one"));
+    for (key, value) in [("t", Some("two")), ("t", None), ("a", None), ("absent", None)] {
+        log.client(RangeOp::ChangeAttribute(retag(key, None, value)));
+    }
+    log.client(tagged_upload("t", 21, "three"));
+    log.client(put_part("t", 21, 1, 211, inline("part")));
+    log.client(RangeOp::CompleteUpload(Box::new(complete("t", 21, 22, &[(1, 4, 211)]))));
+    log.versioning(Versioning::Off);
+    log.client(self_copy("t", log.range.range.generation(), Some(tagged("four"))));
+    for op in super::encryption::encrypted_writes() {
+        log.client(op);
+    }
 }
 
 fn fences(log: &mut Log) {
@@ -340,7 +360,29 @@ fn of_root(version: u32) -> Vec<String> {
     if version >= TURNED_MOVES_APPLY_VERSION {
         turned_moves(&mut log);
     }
+    if version >= SETTINGS_VERSIONS.root {
+        log.entry(set_tags(8, Some("one")));
+        log.entry(create_bucket(8));
+        log.entry(set_tags(8, Some("one")));
+        log.entry(set_tags(8, None));
+        log.entry(RootOp::AddDisk(disk(99, 1)));
+        log.entry(RootOp::SetDiskState { disk: DiskId(99), state: DiskState::Draining });
+        log.entry(RootOp::ScheduleRemoval(Removal::Disk(DiskId(99))));
+        log.entry(create_shared_bucket("shared", 81));
+        identities(&mut log);
+    }
     log.lines
+}
+
+fn identities(log: &mut RootLog) {
+    use super::identities::{change, delete, key, used};
+    log.entry(change(0, [key("a"), key("b"), delete("b")]));
+    log.entry(change(0, [delete("a")]));
+    log.entry(used("a", 7));
+    log.entry(RootOp::Identity(journal::IdentityOp::ReleaseLease {
+        node: NodeId(1),
+        incarnation: 1,
+    }));
 }
 
 fn members(log: &mut RootLog) {

@@ -185,3 +185,27 @@ fn the_bytes_of_profiles() {
     let alone = encode(&RootAnswer::Map(Some(Box::new(map))));
     assert_eq!(super::format::hex(&alone), "0100010506010402000000");
 }
+
+#[test]
+fn a_storage_class_keeps_its_groups_open_until_its_profile_is_removed() {
+    let mut root = with_bucket();
+    let (class, base) = (BucketId::of_class("GLACIER").unwrap(), root.root.map().epoch);
+    let op = |class, profile| RootOp::SetClassProfile { class, profile, base, added: vec![own()] };
+    assert_eq!(op(class, None).apply_version(), SETTINGS_VERSIONS.root);
+    assert_eq!(root.send(op(BUCKET, Some(OWN))), refused(RootRefusal::NoSuchBucket));
+    for _ in 0..2 {
+        assert_eq!(root.send(op(class, Some(OWN))), done());
+        assert_eq!((root.root.map().profiles[&class], root.root.map().epoch), (OWN, base.next()));
+    }
+    assert_ne!(close(&mut root, 2), done());
+    assert_eq!(root.send(op(class, None)), done());
+    assert!(root.root.map().profiles.is_empty());
+    assert_eq!(close(&mut root, 2), done());
+}
+
+#[test]
+fn storage_class_ids_and_commands_keep_their_bytes() {
+    let class = BucketId::of_class("STANDARD_IA").unwrap();
+    let op = RootOp::SetClassProfile { class, profile: Some(OWN), base: Epoch(2), added: vec![] };
+    is_kept(&RootCommand { nonce: 7, op }, "01072d8d8080808080d4d2c1010103010200");
+}

@@ -7,7 +7,7 @@ use ashlar_types::*;
 #[derive(Clone)]
 pub(super) struct Roots {
     pub(super) root: Root,
-    rows: Rows,
+    pub(super) rows: Rows,
     index: u64,
     nonce: u128,
 }

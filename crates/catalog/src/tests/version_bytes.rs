@@ -20,7 +20,7 @@ fn the_key() -> KeyPoint {
     KeyPoint::new(BucketId(2), *b"k")
 }
 
-fn object(has_id: bool) -> ObjectRow {
+pub(super) fn object(has_id: bool) -> ObjectRow {
     let extents = vec![extent(2, 9, &[5])];
     ObjectRow {
         size: 9,
@@ -33,6 +33,8 @@ fn object(has_id: bool) -> ObjectRow {
         description: Description::default(),
         content: ObjectContent::Plain(StoredContent { extents, extents_apart: 0, tail_bytes: 0 }),
         has_id,
+        revision: 0,
+        attributes: Attributes::default(),
     }
 }
 

@@ -6,7 +6,7 @@ use ashlar_types::*;
 use std::time::Duration;
 
 /// A bucket over two ranges that keeps versions.
-fn letters() -> Bucket {
+pub(crate) fn letters() -> Bucket {
     let row = BucketRow {
         bucket: BUCKET,
         epoch: Epoch(5),

@@ -109,6 +109,8 @@ pub(crate) struct Shared {
     pub(crate) strangers: BTreeSet<u64>,
     /// Nodes that have led the ranges, are no members any more, and never hear who leads them now.
     pub(crate) outside: BTreeSet<u64>,
+    /// How long the root takes for each call.
+    pub(crate) root_delay: Option<Duration>,
     /// Who leads the ranges, where that matters.
     pub(crate) leader: Option<u64>,
     /// How often the others have named it.
@@ -585,6 +587,7 @@ impl Metadata for FakeNode {
 
     async fn execute(&self, request: tonic::Request<MetadataRequest>) -> Rpc {
         let request = request.into_inner();
+        self.delay_root(&request).await;
         if request.range == 0 {
             self.unless_stopped().await;
             let command: RootCommand = decode(&request.body).unwrap();
@@ -661,6 +664,7 @@ impl Metadata for FakeNode {
 
     async fn query(&self, request: tonic::Request<MetadataRequest>) -> Rpc {
         let request = request.into_inner();
+        self.delay_root(&request).await;
         self.unless_stopped().await;
         let mut shared = self.shared.lock().unwrap();
         if request.range == 0 && shared.strangers.contains(&self.id) {
@@ -723,10 +727,14 @@ impl Metadata for FakeNode {
                     let quota = shared.quota.clone();
                     RootAnswer::Quota(quota.unwrap_or_else(|| BucketQuota::none(bucket)))
                 }
+                RootQuery::Journal(_) => panic!("this root predates identities"),
+                RootQuery::Setting { .. } => panic!("this root predates bucket settings"),
                 RootQuery::Time => RootAnswer::Time(0),
                 RootQuery::KeptGarbage => RootAnswer::KeptGarbage(vec![]),
                 RootQuery::Spared => RootAnswer::Spared(SessionId(0)),
                 RootQuery::Estate(_) => RootAnswer::Estate(None),
+                RootQuery::DailyUsage { .. } => RootAnswer::DailyUsage(Default::default()),
+                RootQuery::Removals => RootAnswer::Removals(Vec::new()),
                 RootQuery::Pauses => RootAnswer::Pauses(Pauses::default()),
                 RootQuery::Sessions => RootAnswer::Sessions(vec![]),
                 RootQuery::LivingSessions => {
@@ -782,6 +790,13 @@ impl FakeNode {
         }
         let has = |fault: &Fault| shared.faults.contains(&(disk, *fault));
         [Fault::Dead, Fault::Silent, Fault::RefusesWrites].into_iter().find(has)
+    }
+
+    async fn delay_root(&self, request: &MetadataRequest) {
+        let delay = self.shared.lock().unwrap().root_delay.filter(|_| request.range == 0);
+        if let Some(delay) = delay {
+            Host::real().clock.sleep(delay).await;
+        }
     }
 
     async fn unless_stopped(&self) {

@@ -8,8 +8,11 @@ mod fake;
 mod moves;
 mod recode;
 mod replicas;
+mod rerouting;
+mod root_outage;
 mod sealing;
 mod slow_disk;
+mod slow_streams;
 
 use ashlar_client::{Client, ClientConfig, ContentName, Failure, Ticket};
 use ashlar_types::*;
@@ -778,6 +781,34 @@ async fn a_page_goes_on_in_the_next_range_and_follows_a_moved_one() {
     );
     cluster.with(|shared| shared.ranges.iter_mut().for_each(|range| range.epoch = Epoch(2)));
     assert_eq!(names(page("b", 4).await.unwrap()), (keys[2..].to_vec(), false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn c4_a_list_fails_if_one_of_its_ranges_is_unreachable() {
+    let cluster = FakeCluster::start_in_memory().await;
+    let point = |key: &str| KeyPoint::new(BUCKET, key);
+    let range = |id, start, end, voters| RangeDescriptor {
+        id: RangeId(id),
+        epoch: Epoch(2),
+        interval: Interval { start, end },
+        voters,
+    };
+    cluster.with(|shared| {
+        shared.ranges = vec![
+            range(1, point(""), Some(point("m")), vec![NodeId(11), NodeId(12)]),
+            range(2, point("m"), None, vec![]),
+        ];
+        shared.keys.extend([b"a".to_vec(), b"z".to_vec()]);
+    });
+    let list = ListObjects {
+        bucket: BUCKET,
+        bucket_epoch: Epoch(1),
+        prefix: vec![],
+        delimiter: None,
+        after: vec![],
+        limit: 10,
+    };
+    cluster.client.list(list).await.expect_err("a partial listing must not look complete");
 }
 
 /// A directory of a billion objects lies in thousands of ranges.

@@ -3,7 +3,7 @@
 use super::support::{Call, Form, call, sign};
 use super::{Client, Fake, client_of, gateway_on, talk};
 use crate::serve;
-use crate::server::CONNECTIONS_MAX;
+use crate::server::CONNECTIONS_MIN;
 use ashlar_host::{Connection, Host, MemoryNetwork, TaskKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ async fn start() -> (Host, Fake, Client) {
     let host = Host::real().with_network(Arc::new(MemoryNetwork::new(64 * 1024)));
     let listener = host.network.listen("s3").await.unwrap();
     let cluster = Fake::default();
-    let gateway = gateway_on(&host, &cluster);
+    let gateway =
+        crate::Gateway { connections_max: CONNECTIONS_MIN, ..gateway_on(&host, &cluster) };
     let client = client_of(gateway.service.clone());
     client.send(call("PUT", "/bkt")).await.is(200);
     let serving = serve(host.clone(), listener, None, gateway);
@@ -27,7 +28,7 @@ async fn start() -> (Host, Fake, Client) {
 }
 
 /// Sends the head of a request.
-async fn send_head(host: &Host, call: &Call) -> Box<dyn Connection> {
+pub(super) async fn send_head(host: &Host, call: &Call) -> Box<dyn Connection> {
     let request = sign(call);
     let mut text = format!("{} {} HTTP/1.1\r\n", request.method(), request.uri());
     for (name, value) in request.headers() {
@@ -39,7 +40,7 @@ async fn send_head(host: &Host, call: &Call) -> Box<dyn Connection> {
 }
 
 /// Sends `body` in pieces, one every `pause`; ends where the gateway takes no more.
-async fn send_slowly(
+pub(super) async fn send_slowly(
     host: &Host,
     stream: &mut (impl AsyncWrite + Unpin),
     body: &[u8],
@@ -55,26 +56,18 @@ async fn send_slowly(
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_that_stop_are_cut_and_their_memory_serves_others() {
+async fn readers_that_stop_are_cut_and_delay_nobody() {
     let (host, _cluster, client) = start().await;
     client.send(call("PUT", "/bkt/large").body(vec![7; 5 * MIB])).await.is(200);
     let mut stalled = Vec::new();
-    // as many as the admission has room for
+    // enough to fill the budget at full read-ahead
     for _ in 0..32 {
         let mut stream = send_head(&host, &call("GET", "/bkt/large")).await;
         assert_eq!(stream.read_u8().await.unwrap(), b'H', "it is being answered");
         stalled.push(stream);
     }
-    let begun = host.clock.now();
-    client.get("/bkt/large").await.is_error(503, "SlowDown");
-    while client.get("/bkt/large").await.status == 503 {
-        assert!(
-            (host.clock.now() - begun) < Duration::from_secs(60),
-            "the memory never comes back"
-        );
-    }
-    assert_eq!((host.clock.now() - begun).as_secs(), 30);
     assert_eq!(client.get("/bkt/large").await.is(200).body.len(), 5 * MIB);
+    host.clock.sleep(Duration::from_secs(31)).await;
     let mut rest = Vec::new();
     stalled[0].read_to_end(&mut rest).await.unwrap();
     assert!(rest.len() < MIB, "the connection was cut");
@@ -154,11 +147,20 @@ async fn a_body_that_comes_slowly_but_above_the_rate_is_stored() {
     assert_eq!(cluster.state().dropped, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn user_metadata_is_limited_by_size_and_not_by_count() {
+    let (host, _cluster, _client) = start().await;
+    let put = (0..400)
+        .fold(call("PUT", "/bkt/k"), |put, at| put.header(&format!("x-amz-meta-{at}"), "v"));
+    let answer = talk(&mut send_head(&host, &put).await, "", "\r\n\r\n").await;
+    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+}
+
 /// It would else be reset while it sends, and report that, or try again.
 #[tokio::test(start_paused = true)]
 async fn c7_a_client_that_is_refused_while_it_sends_hears_why() {
     let (host, _cluster, _client) = start().await;
-    let put = call("PUT", "/bkt/k").header("x-amz-tagging", "a=b").body(vec![7; MIB]);
+    let put = call("PUT", "/bkt/k").header("x-amz-write-offset-bytes", "1").body(vec![7; MIB]);
     let mut stream = send_head(&host, &put).await;
     stream.write_all(&put.body).await.expect("all of it is taken");
     let mut answer = String::new();
@@ -182,7 +184,7 @@ async fn s5_who_has_signed_nothing_keeps_nobody_out() {
     for text in ["", UNSIGNED] {
         let (host, _cluster, _client) = start().await;
         let mut strangers = Vec::new();
-        for _ in 0..CONNECTIONS_MAX {
+        for _ in 0..CONNECTIONS_MIN {
             let mut stream = host.network.connect("s3").await.unwrap();
             stream.write_all(text.as_bytes()).await.unwrap();
             strangers.push(stream);
@@ -203,7 +205,7 @@ async fn s5_where_all_connections_are_busy_one_more_is_served_and_no_request_is_
     let (host, _cluster, _client) = start().await;
     let mut busy = host.network.connect("s3").await.unwrap();
     let mut sending = Vec::new();
-    for _ in 1..CONNECTIONS_MAX {
+    for _ in 1..CONNECTIONS_MIN {
         let put = call("PUT", "/bkt/k").body("x").header("expect", "100-continue");
         let mut stream = send_head(&host, &put).await;
         assert_eq!(stream.read_u8().await.unwrap(), b'H', "it is asked for its body");

@@ -1,9 +1,10 @@
 //! How a machine's disk behaves: how long it takes, and whether it lies about its syncs.
 
 use crate::disk::{Disk, DiskUsage, File, OpenMode};
+use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a disk takes.
@@ -69,7 +70,7 @@ impl DiskConduct {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn owe_call(&self, bytes: usize) {
@@ -154,6 +155,12 @@ struct ConductedFile {
 }
 
 impl File for ConductedFile {
+    /// Misses on a disk with a modified pace, so that the pace applies to every read.
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        let is_normal = self.conduct.state().pace == DiskPace::default();
+        is_normal && self.inner.read_cached(buffer, offset)
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.conduct.owe_call(buffer.len());
         self.inner.read_at(buffer, offset)

@@ -7,10 +7,11 @@ use crate::disk::Disk;
 use crate::random::{Random, SeededRandom};
 use crate::tasks::{TaskHandle, TaskKind, Tasks};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -108,7 +109,7 @@ impl Life {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Whether a task must wait, because the process is paused.

@@ -1,8 +1,9 @@
 //! How likely a machine takes the turns that code hardly ever takes, and which it has taken: the randomness of one life.
 
 use crate::random::{Random, SeededRandom};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// One in so many, while they are likely: often enough that several come together within seconds.
 const ONE_IN: u64 = 10;
@@ -39,7 +40,7 @@ impl Odds {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! One direction of a connection: bytes that arrive later than they were sent.
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ impl Pipe {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, PipeState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn touches(&self, address: IpAddr) -> bool {

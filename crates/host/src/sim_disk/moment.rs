@@ -6,9 +6,10 @@
 //! and its crash states are made afterwards. Contents are shared until they differ, so that an image is cheap.
 
 use super::{Change, Fate, Inner, SimDisk};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// A disk just before one of its steps.
 pub struct Moment(Inner);

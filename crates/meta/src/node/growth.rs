@@ -34,13 +34,13 @@ impl Inner {
             ashlar_catalog::weigh(&*view, range, bytes_max / MARKS)
         };
         let weight = self.host.tasks.run_blocking(weighing).await;
-        let Some(weight) = weight.map_err(|error| super::view_failed(&error))? else {
+        let Some(weight) = weight.map_err(|error| super::serve::view_failed(&error))? else {
             return Ok(None);
         };
         group.weighed.note(epoch, at_most, weight.bytes, bytes_max);
         let marks: Vec<&KeyPoint> = weight.marks.iter().collect();
         let at = even_part(&marks).filter(|_| weight.bytes > bytes_max);
-        tracing::debug!(%range, weight.bytes, bytes_max, parts = at.is_some(), "the rows of a range were weighed");
+        tracing::debug!(%range, weight.bytes, bytes_max, parts = at.is_some(), "range size measured");
         Ok(at.cloned())
     }
 }

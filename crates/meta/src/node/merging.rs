@@ -6,12 +6,12 @@
 //! that the range which had them has left (`Dropped`). From then on no start, no split that is replayed, and no
 //! directory brings it back. Until then the leader asks again; the root has said before that nobody is to hold the range.
 
+use super::Inner;
 use super::turnover::Replica;
-use super::{Inner, MetaError};
+use crate::error::MetaError;
 use crate::snapshot::SnapshotFile;
 use ashlar_types::{Interval, RangeDescriptor, RangeId};
 use ashlar_wal::Record;
-use std::sync::PoisonError;
 
 /// What is due of the merges of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Inner {
 
     /// Whether a range has ended, and never comes back to this node.
     pub(super) fn has_made_room(&self, range: RangeId) -> bool {
-        self.made_room.lock().unwrap_or_else(PoisonError::into_inner).contains(&range)
+        self.made_room.lock().contains(&range)
     }
 
     /// Sees to it that nothing here claims the keys of a range that has ended, now or ever; an error says what still does.
@@ -55,7 +55,7 @@ impl Inner {
         if self.has_made_room(ended.id) {
             return Ok(());
         }
-        let busy = "replicas are being opened here";
+        let busy = "this node is opening replicas";
         let _unopened = self.opening_due.try_lock().map_err(|_| busy.to_owned())?;
         let _unborn = self.opening.nursery.deciding.lock().await;
         self.check_claims(heir, ended.id, &ended.interval)?;
@@ -64,7 +64,7 @@ impl Inner {
             let left = self.wal.submit_all_durable(ended.id, vec![Record::Dropped]).await;
             left.map_err(|error| error.to_string())?;
         }
-        self.made_room.lock().unwrap_or_else(PoisonError::into_inner).insert(ended.id);
+        self.made_room.lock().insert(ended.id);
         Ok(())
     }
 
@@ -83,7 +83,7 @@ impl Inner {
             id != heir && (id == ended || overlap(&other.now.interval, keys))
         };
         match here.iter().find(claims) {
-            Some(other) => Err(format!("{} is still here", other.now.id)),
+            Some(other) => Err(format!("{} has not been removed from this node yet", other.now.id)),
             None => Ok(()),
         }
     }

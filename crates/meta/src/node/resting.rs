@@ -14,17 +14,17 @@
 //!
 //! What it leaves out: a log that takes nothing more, a broken map, and a release that is too old end the node instead.
 
+use super::Inner;
 use super::turnover::ENDING_POLL;
-use super::{Inner, Waiting};
 use crate::birth::Created;
 use crate::breakage::Headway;
 use crate::group::Group;
 use crate::machine::State;
+use crate::replicas::Waiting;
 use ashlar_host::{Monotonic, TaskKind};
-use ashlar_types::RangeId;
 use ashlar_wal::Record;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a replica rests that has stopped, or did not open: at first so long …
@@ -63,13 +63,13 @@ impl Inner {
         if self.must_end() || group.state.outgrown().is_some() {
             return;
         }
-        let Some(stopped) = self.withdraw(group) else { return };
+        let Some(stopped) = self.replicas.withdraw(group) else { return };
         let (range, now) = (stopped.range, self.host.clock.now());
-        let mut stops = self.stops.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stops = self.stops.lock();
         let failures = stops.entry(range).or_default().count(now);
         drop(stops);
         let pause = pause_after(failures);
-        tracing::error!(%range, why, failures, ?pause, "the range has stopped on this node: it begins again after a pause");
+        tracing::error!(%range, why, failures, ?pause, "the range failed on this node and will restart after a delay");
         metrics::counter!("ashlar_raft_stops_total", "range" => range.0.to_string()).increment(1);
         let inner = self.clone();
         let resting = Box::pin(async move { inner.rest(stopped, failures).await });
@@ -96,17 +96,18 @@ impl Inner {
             if self.must_end() {
                 return;
             }
-            tracing::debug!(%range, %error, "the range does not begin again yet");
+            tracing::debug!(%range, %error, "cannot restart the range yet");
             self.host.clock.sleep(PAUSE_MIN).await;
         }
         match Created::stored(&self.wal, range) {
             Ok(Some(created)) => {
                 let until = self.host.clock.now() + pause_after(failures);
-                self.wait_again(Waiting { created, state, has_run: true, failures, until });
+                let replica = Waiting { created, state, has_run: true, failures, until };
+                self.replicas.wait_again(replica, || self.has_ended());
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::error!(%range, %error, "the range does not begin again before the next start");
+                tracing::error!(%range, %error, "cannot restart the range; restart the node");
             }
         }
     }
@@ -124,24 +125,6 @@ impl Inner {
             Some(_) | None => Record::Installed,
         };
         self.wal.submit_durable(state.range, record).await.map_err(io::Error::other)
-    }
-
-    pub(super) fn wait_again(&self, replica: Waiting) {
-        let range = replica.created.range();
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        // under the lock: whoever stops the node lets go of all that wait after it has said so
-        if !self.has_ended() {
-            waiting.insert(range, replica);
-        }
-        drop(waiting);
-        // not before: until then nobody drops its rows
-        self.ending.lock().unwrap_or_else(PoisonError::into_inner).remove(&range);
-    }
-
-    /// Whether a replica has stopped, and is to begin again with the rows that it has.
-    pub(super) fn rests(&self, range: RangeId) -> bool {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.get(&range).is_some_and(|replica| replica.has_run)
     }
 
     /// Why a replica is to be filled by others, and not opened again.

@@ -1,20 +1,22 @@
 //! Replicas that come to this node, go from it or begin anew while it runs.
 
+use super::Inner;
 use super::resting::pause_after;
-use super::{Inner, MetaError, Waiting, shut};
-use crate::birth::{Created, Origin};
+use super::shutdown::shut;
+use crate::birth::{Born, Created, Nursery, Origin};
+use crate::error::MetaError;
 use crate::group::Group;
-use crate::keeper;
 use crate::machine::{State, read_applied};
 use crate::raft::LogId;
 use crate::refill::{Damaged, Reason, Removal, show_damaged};
+use crate::replicas::Waiting;
 use ashlar_catalog::OrderedMap;
-use ashlar_host::{Monotonic, TaskKind};
+use ashlar_host::{Monotonic, Shutdown, TaskKind};
 use ashlar_types::{Interval, RangeDescriptor, RangeId, RangeReplicas};
 use ashlar_wal::Record;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often it is looked whether the last user of a group that was ended has let go of it.
@@ -47,12 +49,14 @@ impl Inner {
         // nothing that was a part of it begins to run meanwhile
         let _one = self.opening_due.lock().await;
         if self.has_made_room(range) {
-            return Err(MetaError::Group(range, "it has ended".to_owned()));
+            return Err(MetaError::Group(range, "the range was merged into another".to_owned()));
         }
-        let is_waiting =
-            self.waiting.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&range);
+        let is_waiting = self.replicas.is_waiting(range);
         if is_waiting || self.group(range).is_some() {
-            return Err(MetaError::Group(range, "it is here".to_owned()));
+            return Err(MetaError::Group(
+                range,
+                "the replica is still open on this node".to_owned(),
+            ));
         }
         self.check_ended(range)?;
         // one that was found at the start has yet to learn what runs beside it
@@ -71,7 +75,7 @@ impl Inner {
         parts.iter().for_each(|part| state.adopt(part));
         drop((parts, map));
         let group = self.start_group(&created, state).await?;
-        tracing::warn!(%range, "an empty replica waits for the range's leader");
+        tracing::info!(%range, "created an empty replica; waiting for the leader's snapshot");
         metrics::counter!("ashlar_raft_refills_total").increment(1);
         self.admit(group).await
     }
@@ -104,38 +108,29 @@ impl Inner {
                 Some(Damaged::unread(&created, error.to_string(), failures, until))
             }
         };
-        let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
         match found {
-            Some(replica) => drop(damaged.insert(range, replica)),
-            None => drop(damaged.remove(&range)),
+            Some(replica) => self.replicas.set_damaged(replica),
+            None => self.replicas.clear_damaged(range),
         }
     }
 
     /// A replica waits from now on. What was a part of it, and what it was a part of, were looked at without it when the node started.
     /// From now on they know each other, for one may have the other's beginning (R8).
     fn wait_with(&self, created: Created, state: Arc<State>) {
-        self.waiting_for(created.range()).iter().for_each(|part| state.adopt(part));
-        let parent = created.origin().and_then(|origin| self.state_of(origin.parent));
+        self.replicas.waiting_for(created.range()).iter().for_each(|part| state.adopt(part));
+        let parent = created.origin().and_then(|origin| self.replicas.state_of(origin.parent));
         if let Some(parent) = parent {
             parent.adopt(&state);
         }
-        self.wait_again(Waiting::new(created, state));
-    }
-
-    /// The state of a replica that runs here, or waits.
-    fn state_of(&self, range: RangeId) -> Option<Arc<State>> {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let waits = waiting.get(&range).map(|replica| replica.state.clone());
-        drop(waiting);
-        waits.or_else(|| self.group(range).map(|group| group.state.clone()))
+        self.replicas.wait_again(Waiting::new(created, state), || self.has_ended());
     }
 
     /// A replica that others hold from now on takes no part any more. Closed before it asks to be out: whatever it had
     /// acknowledged later would be forgotten with it (R5, R7).
     pub(crate) async fn close_to_leave(&self, group: &Arc<Group>) {
-        if let Some(closed) = self.withdraw(group) {
+        if let Some(closed) = self.replicas.withdraw(group) {
             self.end(closed).await;
-            self.note_damaged(Damaged::leaves((*group.descriptor()).clone()));
+            self.replicas.note_damaged(Damaged::leaves((*group.descriptor()).clone()));
         }
     }
 
@@ -153,9 +148,9 @@ impl Inner {
     async fn distrust(&self, group: Arc<Group>, why: String) {
         let range = group.range;
         self.hand_over(&group).await;
-        let Some(closed) = self.withdraw(&group) else { return };
+        let Some(closed) = self.replicas.withdraw(&group) else { return };
         drop(group);
-        tracing::error!(%range, why, "the state of the replica is not to be trusted");
+        tracing::error!(%range, why, "the replica has diverged and will be resynced");
         metrics::counter!("ashlar_raft_distrusted_total").increment(1);
         self.distrusted.fetch_add(1, Ordering::Relaxed);
         self.close_unfit(closed, why).await;
@@ -164,9 +159,9 @@ impl Inner {
     /// A replica lacks entries that it had acknowledged, and its log does not say so. It takes no part from this moment on, for it
     /// may have forgotten votes too: it begins anew, as a damaged one does (R5, R7).
     pub(crate) fn note_forgetful(self: &Arc<Self>, group: &Arc<Group>) {
-        let Some(closed) = self.withdraw(group) else { return };
+        let Some(closed) = self.replicas.withdraw(group) else { return };
         let inner = self.clone();
-        let why = "it lacks entries that it had acknowledged".to_owned();
+        let why = "the replica has lost entries that it had acknowledged".to_owned();
         let closing = Box::pin(async move { inner.close_unfit(closed, why).await });
         let _closing =
             self.host.tasks.spawn(TaskKind::Background("close a damaged replica"), closing);
@@ -178,11 +173,11 @@ impl Inner {
         let (opening, told) = (self.opening.clone(), why.clone());
         let marking = move || opening.distrust(range, &told);
         if let Err(error) = self.host.tasks.run_blocking(marking).await {
-            tracing::warn!(%range, %error, "a crash makes this node forget that the replica is not to be trusted");
+            tracing::warn!(%range, %error, "cannot record on disk that the replica has diverged");
         }
         self.end(closed).await;
         // an entry that it was just applying may make a part of it
-        while self.is_ending(range) && !self.has_ended() {
+        while self.replicas.is_ending(range) && !self.has_ended() {
             self.host.clock.sleep(ENDING_POLL).await;
         }
         self.note_unfit(range, why);
@@ -195,27 +190,13 @@ impl Inner {
                 // one whose rows contradict each other is not marked (`resting`)
                 let is_lasting = self.opening.distrusted(range).is_some();
                 let lost = Damaged::lost(descriptor, why);
-                self.note_damaged(Damaged { origin, is_lasting, ..lost });
+                self.replicas.note_damaged(Damaged { origin, is_lasting, ..lost });
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::error!(%range, %error, "the replica cannot begin anew before this node is started again");
+                tracing::error!(%range, %error, "cannot resync the replica; restart the node");
             }
         }
-    }
-
-    /// Takes a group out of those that run, if it is still this one. Whatever of it still works on its rows keeps a new life
-    /// from beginning.
-    pub(super) fn withdraw(&self, group: &Arc<Group>) -> Option<Arc<Group>> {
-        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
-        let is_same = groups.get(&group.range).is_some_and(|known| Arc::ptr_eq(known, group));
-        if is_same {
-            // under the lock: at no moment it looks as if it had never run
-            let state = Arc::downgrade(&group.state);
-            self.ending.lock().unwrap_or_else(PoisonError::into_inner).insert(group.range, state);
-        }
-        let taken = is_same.then(|| groups.remove(&group.range)).flatten();
-        taken.inspect(|closed| keeper::show_leader(closed, false))
     }
 
     /// Ends a group that was taken out.
@@ -224,28 +205,14 @@ impl Inner {
         shut(&closed).await;
     }
 
-    /// Takes a replica out of those that wait, for it is not to be opened. What it was a part of may just be writing a snapshot of
-    /// it: until that is done it has not ended.
-    fn wait_no_more(&self, range: RangeId) {
-        let waited = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&range);
-        if let Some(Waiting { state, .. }) = waited {
-            let state = Arc::downgrade(&state);
-            self.ending.lock().unwrap_or_else(PoisonError::into_inner).insert(range, state);
-        }
-    }
-
     fn check_ended(&self, range: RangeId) -> Result<(), MetaError> {
-        match self.is_ending(range) {
-            true => Err(MetaError::Group(range, "its former life is still ending".to_owned())),
+        match self.replicas.is_ending(range) {
+            true => Err(MetaError::Group(
+                range,
+                "the previous replica is still shutting down".to_owned(),
+            )),
             false => Ok(()),
         }
-    }
-
-    /// Whether something of a group that was ended may still write its rows.
-    fn is_ending(&self, range: RangeId) -> bool {
-        let mut ending = self.ending.lock().unwrap_or_else(PoisonError::into_inner);
-        ending.retain(|_, state| state.strong_count() > 0);
-        ending.contains_key(&range)
     }
 
     /// With what a replica begins anew that the log has: what the range is now, without what is other ranges' by then. They run
@@ -279,9 +246,12 @@ impl Inner {
         // it does not begin to run meanwhile, and no more does what was a part of it
         let _one = self.opening_due.lock().await;
         if self.group(range).is_some() {
-            return Err(MetaError::Group(range, "it is here".to_owned()));
+            return Err(MetaError::Group(
+                range,
+                "the replica is still open on this node".to_owned(),
+            ));
         }
-        self.wait_no_more(range);
+        self.replicas.wait_no_more(range);
         self.check_ended(range)?;
         let parts = self.parts_of(range)?;
         // where no part of it is here, it goes without: there may be no room for snapshots, and its going makes some (L1)
@@ -292,7 +262,7 @@ impl Inner {
         self.opening.end_distrust(range)?;
         self.miss_no_more(range);
         metrics::counter!("ashlar_raft_replicas_left_total").increment(1);
-        tracing::info!(%range, "the replica has left this node");
+        tracing::info!(%range, "replica removed from this node");
         Ok(())
     }
 
@@ -300,7 +270,7 @@ impl Inner {
     fn has_parts(&self, range: RangeId) -> Result<bool, MetaError> {
         let is_its = |origin: Option<&Origin>| origin.is_some_and(|origin| origin.parent == range);
         // asked first: what begins anew is in the log before it is no longer lost
-        let is_to_begin = self.damaged().iter().any(|lost| is_its(lost.origin.as_ref()));
+        let is_to_begin = self.replicas.damaged().iter().any(|lost| is_its(lost.origin.as_ref()));
         Ok(is_to_begin || self.opening.stored()?.iter().any(|created| is_its(created.origin())))
     }
 
@@ -319,7 +289,7 @@ impl Inner {
                 // what has left was parted from the others then, and what is damaged begins anew with what it is by now
                 None if !self.is_stored(*parent) || self.must_begin_anew(*parent) => {}
                 None => {
-                    let why = format!("{parent}, which had its keys, does not run now");
+                    let why = format!("its parent {parent} is not running");
                     return Err(MetaError::Group(range, why));
                 }
             }
@@ -362,8 +332,8 @@ impl Inner {
             if !is_others || is_born || self.group(range).is_some() {
                 continue;
             }
-            self.wait_no_more(range);
-            self.note_damaged(Damaged::leaves(created.descriptor().clone()));
+            self.replicas.wait_no_more(range);
+            self.replicas.note_damaged(Damaged::leaves(created.descriptor().clone()));
         }
         Ok(())
     }
@@ -379,17 +349,13 @@ impl Inner {
     }
 
     fn is_leaving(&self, range: RangeId) -> bool {
-        self.is_out(range, |replica| replica.reason == Reason::Leaves)
+        self.replicas.is_out(range, |replica| replica.reason == Reason::Leaves)
     }
 
     /// Whether a replica is damaged, and does not open again before it has begun anew: neither now nor at the next start.
     fn must_begin_anew(&self, range: RangeId) -> bool {
-        self.is_out(range, |replica| replica.reason == Reason::Damaged && replica.is_lasting)
-    }
-
-    fn is_out(&self, range: RangeId, is_it: impl FnOnce(&Damaged) -> bool) -> bool {
-        let damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        damaged.get(&range).is_some_and(is_it)
+        self.replicas
+            .is_out(range, |replica| replica.reason == Reason::Damaged && replica.is_lasting)
     }
 
     /// Whether a replica is not here because what it was a part of has got a snapshot of behind the split, and for no other reason.
@@ -410,13 +376,13 @@ impl Inner {
 
     /// A range that is not here and need not be.
     pub(crate) fn forget_lacking(&self, range: RangeId) {
-        tracing::info!(%range, "the range is held by others, or by nobody: nothing of it is missing here");
+        tracing::info!(%range, "the range is not assigned to this node; no resync is needed");
         self.miss_no_more(range);
     }
 
     /// A replica need not be here any more, whatever was the matter with it.
     fn miss_no_more(&self, range: RangeId) {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(&range);
+        self.replicas.clear_damaged(range);
         show_damaged(range, false);
     }
 
@@ -441,7 +407,7 @@ impl Inner {
         let range = &one.range;
         let comes = !range.voters.contains(&self.node);
         let lacking = |origin: Option<Origin>| {
-            let why = "the range directory gives it to this node, and it is not here";
+            let why = "the replica is assigned to this node but missing";
             let lacking = match comes {
                 true => Damaged::comes(range.clone()),
                 false => Damaged::lost(range.clone(), why),
@@ -451,13 +417,13 @@ impl Inner {
         if range.id == RangeId::ROOT {
             // no other range overlaps with it
             if !self.is_here(RangeId::ROOT) {
-                self.note_damaged(lacking(None));
+                self.replicas.note_damaged(lacking(None));
             }
             return;
         }
         let here = match self.here() {
             Ok(here) => here,
-            Err(error) => return tracing::error!(%error, "what is not here is not known"),
+            Err(error) => return tracing::error!(%error, "cannot check for missing replicas"),
         };
         let is_in_the_way = |other: &Replica| {
             let overlaps = range.interval.without(&other.now.interval) != [range.interval.clone()];
@@ -480,18 +446,12 @@ impl Inner {
             Some(None) => return,
             origin => origin.flatten(),
         };
-        self.note_damaged(lacking(origin));
-    }
-
-    fn note_damaged(&self, replica: Damaged) {
-        let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        damaged.entry(replica.descriptor.id).or_insert(replica);
+        self.replicas.note_damaged(lacking(origin));
     }
 
     /// Whether this node's log, or its list of lost ones, says something of a range.
     fn is_here(&self, range: RangeId) -> bool {
-        let damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        damaged.contains_key(&range) || self.is_stored(range)
+        self.replicas.is_damaged_or(range, || self.is_stored(range))
     }
 
     /// All ranges of data of which this node's log, or its list of lost ones, says something.
@@ -500,7 +460,7 @@ impl Inner {
             let stored = self.opening.stored()?;
             Ok(stored.iter().map(|created| created.descriptor().clone()).collect())
         };
-        replicas_here(|| self.damaged(), || self.running(), stored)
+        replicas_here(|| self.replicas.damaged(), || self.running(), stored)
     }
 
     fn running(&self) -> BTreeMap<RangeId, Running> {
@@ -532,30 +492,19 @@ impl Inner {
         // asked in the order in which a replica goes its way
         let running = children.iter().filter_map(|&child| self.group(child));
         let mut parts: Vec<_> = running.map(|group| group.state.clone()).collect();
-        if let Some(ending) = children.iter().find(|&&child| self.is_ending(child)) {
-            let why = format!("{ending}, which was a part of it, is still ending here");
+        if let Some(ending) = children.iter().find(|&&child| self.replicas.is_ending(child)) {
+            let why = format!("its child {ending} is still shutting down");
             return Err(MetaError::Group(parent, why));
         }
-        parts.extend(self.waiting_for(parent));
+        parts.extend(self.replicas.waiting_for(parent));
         Ok(parts)
-    }
-
-    /// The replicas that wait for `parent`.
-    fn waiting_for(&self, parent: RangeId) -> Vec<Arc<State>> {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_child =
-            |created: &Created| created.origin().is_some_and(|origin| origin.parent == parent);
-        let children = waiting.values().filter(|child| is_child(&child.created));
-        children.map(|child| child.state.clone()).collect()
     }
 
     /// Whether a range may run here: it would not overlap with what it was a part of.
     pub(crate) fn may_open(&self, origin: Option<&Origin>) -> bool {
-        let damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        if origin.is_some_and(|origin| damaged.contains_key(&origin.parent)) {
+        if origin.is_some_and(|origin| self.replicas.is_damaged(origin.parent)) {
             return false;
         }
-        drop(damaged);
         self.opening.may_open(origin, |id| self.group(id).map(|group| group.state.clone()))
     }
 
@@ -565,7 +514,9 @@ impl Inner {
         state: Arc<State>,
     ) -> Result<Arc<Group>, MetaError> {
         // what has just stopped here may still be writing its rows. Asked in the order in which a replica goes its way
-        let runs = |id: RangeId| self.group(id).is_some() || self.is_ending(id) || self.rests(id);
+        let runs = |id: RangeId| {
+            self.group(id).is_some() || self.replicas.is_ending(id) || self.replicas.rests(id)
+        };
         let started = self.opening.start_group(&self.sender, created, state, &runs).await;
         if let Err(MetaError::OldRelease(range, why)) = &started {
             self.note_outgrown(*range, why);
@@ -576,10 +527,10 @@ impl Inner {
     /// Opens the replicas that need wait no longer.
     pub(crate) async fn open_due(self: &Arc<Self>) {
         let _one = self.opening_due.lock().await;
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let waiting = self.replicas.waiting();
         for (range, Waiting { created, state, failures, until, .. }) in waiting {
             if self.is_leaving(range) || !self.is_stored(range) {
-                self.wait_no_more(range);
+                self.replicas.wait_no_more(range);
                 continue;
             }
             let rests = self.host.clock.now() < until;
@@ -587,7 +538,7 @@ impl Inner {
                 continue;
             }
             if let Some(why) = self.is_to_be_filled(&state, failures) {
-                self.wait_no_more(range);
+                self.replicas.wait_no_more(range);
                 self.note_unfit(range, why);
                 continue;
             }
@@ -603,29 +554,25 @@ impl Inner {
                 },
                 Err(error @ MetaError::NoBeginning(_)) => {
                     let lacking = Damaged::stored(&created, error.to_string());
-                    self.damaged
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .insert(range, lacking);
+                    self.replicas.set_damaged(lacking);
                 }
                 // it stays here, so that nothing of its parent is purged that it may need (R8), and is tried again
                 Err(error) => {
-                    tracing::error!(%range, %error, "the range does not open yet: it is not served here");
-                    let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-                    if let Some(waiting) = waiting.get_mut(&range) {
+                    tracing::error!(%range, %error, "cannot open the range on this node; will retry");
+                    self.replicas.update_waiting(range, |waiting| {
                         waiting.failures = waiting.failures.saturating_add(1);
                         waiting.until = self.host.clock.now() + pause_after(waiting.failures);
-                    }
+                    });
                     continue;
                 }
             }
-            self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&range);
+            self.replicas.remove_waiting(range);
         }
     }
 
     /// As `open_due`, without waiting for it: a range opens when it has applied what its log has.
     pub(crate) fn open_due_soon(self: &Arc<Self>) {
-        let is_waiting = !self.waiting.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let is_waiting = self.replicas.has_waiting();
         if !is_waiting || self.opening_due.try_lock().is_err() {
             return;
         }
@@ -635,14 +582,7 @@ impl Inner {
     }
 
     async fn admit(&self, group: Arc<Group>) -> Result<(), MetaError> {
-        let range = group.range;
-        let refused = {
-            let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
-            // under the lock: whoever stops the node takes all groups after it has said so
-            if self.has_ended() { Some(group) } else { groups.insert(range, group) }
-        };
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(&range);
-        if let Some(refused) = refused {
+        if let Some(refused) = self.replicas.admit(group, || self.has_ended()) {
             shut(&refused).await;
         }
         Ok(())
@@ -681,12 +621,28 @@ fn replicas_here(
     Ok(here)
 }
 
+/// Opens the ranges that applied splits have made here.
+pub(super) async fn open_born(node: Weak<Inner>, nursery: Arc<Nursery>, stopping: Shutdown) {
+    loop {
+        let born = tokio::select! {
+            biased;
+            () = stopping.requested() => return,
+            born = nursery.take() => born,
+        };
+        let Some(inner) = node.upgrade() else { return };
+        for Born { created, state } in born {
+            inner.replicas.add_waiting(Waiting::new(created, state));
+        }
+        inner.open_due().await;
+    }
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
     use crate::birth::Birth;
-    use crate::node::{Beginning, Formation, MetaConfig, MetaNode};
     use crate::raft::{StoredMembership, Vote, log_id};
+    use crate::{Beginning, Formation, MetaConfig, MetaNode};
     use ashlar_catalog::Writes;
     use ashlar_host::{CutStyle, Host, MemoryNetwork, SimDisk};
     use ashlar_map::Engine;
@@ -833,12 +789,12 @@ pub(super) mod tests {
 
         let child = inner.group(CHILD).expect("it has answered");
         let state = child.state.clone();
-        let withdrawn = inner.withdraw(&child).expect("it runs");
+        let withdrawn = inner.replicas.withdraw(&child).expect("it runs");
         drop(child);
         inner.end(withdrawn).await;
         assert!(inner.parts_of(RANGE).is_err(), "something of it is still here");
         drop(state);
-        until(inner, || !inner.is_ending(CHILD)).await;
+        until(inner, || !inner.replicas.is_ending(CHILD)).await;
         assert!(inner.parts_of(RANGE).is_ok_and(|parts| parts.is_empty()));
 
         let left = range(CHILD, 5, 7);
@@ -853,10 +809,10 @@ pub(super) mod tests {
     async fn end(inner: &Inner, range: RangeId) -> RangeDescriptor {
         let group = inner.group(range).expect("it has answered");
         let was = (*group.descriptor()).clone();
-        let withdrawn = inner.withdraw(&group).expect("it runs");
+        let withdrawn = inner.replicas.withdraw(&group).expect("it runs");
         drop(group);
         inner.end(withdrawn).await;
-        until(inner, || !inner.is_ending(range)).await;
+        until(inner, || !inner.replicas.is_ending(range)).await;
         was
     }
 
@@ -865,9 +821,9 @@ pub(super) mod tests {
         let child = inner.group(CHILD).expect("it has answered");
         inner.let_rest(&child, "for a test");
         drop(child);
-        until(inner, || inner.rests(CHILD)).await;
+        until(inner, || inner.replicas.rests(CHILD)).await;
         let later = inner.host.clock.now() + 10 * PATIENCE;
-        inner.waiting.lock().expect("whole").get_mut(&CHILD).expect("it rests").until = later;
+        inner.replicas.update_waiting(CHILD, |waiting| waiting.until = later);
     }
 
     /// It would be there again when the replica has gone, and be the beginning of its next life.
@@ -876,11 +832,11 @@ pub(super) mod tests {
         let meta = parted().await;
         let inner = &meta.0;
         let_child_rest(inner).await;
-        let state = inner.waiting.lock().expect("whole")[&CHILD].state.clone();
+        let state = inner.replicas.waiting()[&CHILD].state.clone();
         let was = (*state.descriptor()).clone();
         assert!(inner.drop_replica(&was).await.is_err(), "what it was a part of works on it");
         drop(state);
-        until(inner, || !inner.is_ending(CHILD)).await;
+        until(inner, || !inner.replicas.is_ending(CHILD)).await;
         inner.drop_replica(&was).await.expect("it goes");
         meta.abandon().await;
     }
@@ -895,7 +851,7 @@ pub(super) mod tests {
         let began = RangeDescriptor { epoch: Epoch(1), ..end(inner, RANGE).await };
         let removal = Removal::told(began, None, Vote::new_committed(9, 2), 9);
         inner.begin_anew(removal).await.expect("it begins anew");
-        let state = inner.waiting.lock().expect("whole")[&CHILD].state.clone();
+        let state = inner.replicas.waiting()[&CHILD].state.clone();
         assert!(state.applied().expect("read").is_some(), "its rows are gone");
         drop(state);
         meta.abandon().await;
@@ -941,11 +897,11 @@ pub(super) mod tests {
     async fn l1_no_range_is_missing_of_which_the_root_has_never_heard() {
         let meta = alone().await;
         let inner = &meta.0;
-        inner.note_damaged(Damaged::lost(range(CHILD, 5, 9), "it is on the list"));
+        inner.replicas.note_damaged(Damaged::lost(range(CHILD, 5, 9), "it is on the list"));
         let range = RangeDescriptor { voters: vec![NodeId(1)], ..range(RANGE, 0, 9) };
         let known = RangeReplicas { range, moving: None };
         inner.directory.note(&[known], inner.host.clock.now());
-        until(inner, || inner.damaged().is_empty()).await;
+        until(inner, || inner.replicas.damaged().is_empty()).await;
         meta.abandon().await;
     }
 
@@ -972,7 +928,7 @@ pub(super) mod tests {
         let directory = [given(RANGE, 0, 5), given(CHILD, 5, 9)];
         let lacking = || inner.lacking(&directory).map(|one| one.range.id).collect::<Vec<_>>();
         assert_eq!(lacking(), [CHILD]);
-        inner.note_damaged(Damaged::lost(range(CHILD, 5, 9), "for a test"));
+        inner.replicas.note_damaged(Damaged::lost(range(CHILD, 5, 9), "for a test"));
         assert_eq!(lacking(), [], "that it is missing is known");
         meta.abandon().await;
     }
@@ -987,7 +943,7 @@ pub(super) mod tests {
         inner.note_unfit(RANGE, "its rows contradict each other".to_owned());
         assert!(inner.line_of(CHILD).is_err());
 
-        inner.damaged.lock().expect("whole").remove(&RANGE);
+        inner.replicas.clear_damaged(RANGE);
         inner.opening.distrust(RANGE, "for a test").expect("marked");
         inner.note_unfit(RANGE, "it is not to be trusted".to_owned());
         assert!(inner.line_of(CHILD).expect("read").is_empty(), "it begins anew in any case");

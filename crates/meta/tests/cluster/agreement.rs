@@ -168,7 +168,7 @@ async fn r4_two_that_differ_take_no_writes_until_the_third_says_who_is_right() {
             _ => cluster.host.clock.sleep(Duration::from_millis(10)).await,
         }
     };
-    assert!(why.contains("start the voters that are away"), "{why}");
+    assert!(why.contains("start the voters that are offline"), "{why}");
     assert_eq!(cluster.get("a-4").await, Some(4), "reads go on");
     assert!(cluster.nodes.values().all(|running| running.meta.distrusted() == 0));
     cluster.boot(third).await;
@@ -420,10 +420,7 @@ async fn r4_what_not_all_releases_know_gets_into_no_log_until_the_range_is_raise
         cluster.nodes[&leader].meta.execute(RANGE, EPOCH, Command { caller: None, op: split() });
     let refused = asked.await.expect_err("the third node could not read it");
     assert!(matches!(refused, NotDone::Busy { .. }), "{refused:?}");
-    assert!(
-        refused.to_string().contains("when all nodes have a release that knows it"),
-        "{refused}"
-    );
+    assert!(refused.to_string().contains("upgrade all nodes"), "{refused}");
     assert_eq!(cluster.status(leader, RANGE).applied, applied, "it was not proposed");
 
     cluster.stop(NodeId(3)).await;
@@ -452,7 +449,10 @@ async fn r4_an_older_release_does_not_open_what_was_raised_beyond_it() {
     let refused = cluster.try_boot(NodeId(3), cluster.boots).await.expect_err("it is too old");
     let told = refused.to_string();
     assert!(told.contains("this release is too old"), "{told}");
-    assert!(told.contains("applied by version 2, this binary knows 1: upgrade it"), "{told}");
+    assert!(
+        told.contains("apply version 2, but this binary supports only 1: upgrade it"),
+        "{told}"
+    );
     cluster.versions = of_now();
     cluster.boot(NodeId(3)).await;
     cluster.put("b", 2).await;
@@ -554,7 +554,7 @@ async fn r4_the_root_takes_no_command_that_its_version_of_apply_does_not_know() 
     let command = RootCommand { nonce: 1, op };
     let refused = meta.root_execute(command.clone()).await.expect_err("not all may know it");
     assert!(matches!(refused, NotDone::Busy { .. }), "surely not applied (C7): {refused:?}");
-    assert!(refused.to_string().contains("the root applies by version 1"), "{refused}");
+    assert!(refused.to_string().contains("the root range is at apply version 1"), "{refused}");
     let to = meta.known_versions();
     let raise = RootCommand { nonce: 2, op: RootOp::RaiseApplyVersions { base, to } };
     meta.root_execute(raise).await.expect("raised");
@@ -570,7 +570,7 @@ async fn nobody_raises_a_version_beyond_what_he_knows_himself() {
     let meta = cluster.nodes[&NodeId(1)].meta.clone();
     let refused = meta.raise_apply_version(RANGE, 99).await.expect_err("nobody could apply it");
     let newest = meta.known_versions();
-    let told = format!("no later version than {}", newest.ranges);
+    let told = format!("apply versions up to {}", newest.ranges);
     assert!(refused.to_string().contains(&told), "{refused}");
     let to = ApplyVersions { root: 99, ..newest };
     let op = RootOp::RaiseApplyVersions { base: Epoch(1), to };
@@ -578,6 +578,6 @@ async fn nobody_raises_a_version_beyond_what_he_knows_himself() {
     assert!(matches!(refused, NotDone::Busy { .. }), "{refused:?}");
     meta.note_versions(ApplyVersions { ranges: newest.ranges + 1, ..newest });
     let why = meta.until_failed().await;
-    assert!(why.contains("Install the release that the others run"), "{why}");
+    assert!(why.contains("Install the release that the other nodes run"), "{why}");
     cluster.stop_all().await;
 }

@@ -145,7 +145,11 @@ fn bucket_name(number: u64) -> BucketName {
 async fn make(cluster: &Cluster, name: u64, id: u64) -> Result<RootOutcome, NotDone> {
     let (name, bucket, owner) = (bucket_name(name), BucketId(id), "me".to_owned());
     let op = RootOp::CreateBucket { name, bucket, owner, created_ms: 1 };
-    let command = RootCommand { nonce: u128::from(id), op };
+    send_to_root(cluster, u128::from(id), op).await
+}
+
+async fn send_to_root(cluster: &Cluster, nonce: u128, op: RootOp) -> Result<RootOutcome, NotDone> {
+    let command = RootCommand { nonce, op };
     let done = cluster.until(|meta| {
         let command = command.clone();
         async move { meta.root_execute(command).await }
@@ -163,6 +167,34 @@ async fn make_until_full(cluster: &Cluster) {
         }
     };
     cluster.host.clock.timeout(PATIENCE, making).await.expect("there is no room");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_root_refuses_new_settings_and_accepts_retries_and_deletions() {
+    let disk = SimDisk::new();
+    let mut cluster = with_a_reserve(&disk).await;
+    cluster.until_founded().await;
+    let map = cluster
+        .until(|meta| async move { meta.root_query(RootQuery::Map { newer_than: None }).await });
+    let Ok(RootAnswer::Map(Some(map))) = map.await else { panic!("no map") };
+    let done = Ok(RootOutcome::Applied(Applied::Done));
+    let raise = RootOp::RaiseApplyVersions { base: map.epoch, to: SETTINGS_VERSIONS };
+    assert_eq!(send_to_root(&cluster, 50, raise).await, done);
+    make(&cluster, 51, 51).await.expect("there is space");
+    let op = |change| RootOp::ChangeSetting { name: bucket_name(51), bucket: BucketId(51), change };
+    let tag =
+        |key: &str| op(SettingChange::Put(BucketSetting::Tags([(key.into(), "v".into())].into())));
+    assert_eq!(send_to_root(&cluster, 52, tag("a")).await, done);
+    fill(&disk);
+    make_until_full(&cluster).await;
+
+    assert_eq!(send_to_root(&cluster, 53, tag("b")).await, Err(NotDone::NoRoom));
+    assert_eq!(send_to_root(&cluster, 54, tag("a")).await, done);
+    assert_eq!(
+        send_to_root(&cluster, 55, op(SettingChange::Delete(SettingKind::Tags))).await,
+        done
+    );
+    cluster.stop_all().await;
 }
 
 fn says_that_it_exists(answer: &Result<RootOutcome, NotDone>) -> bool {
@@ -403,7 +435,7 @@ async fn l1_a_map_that_breaks_ends_the_node_and_is_rebuilt_by_the_next_start() {
 
     let met = read_until_it_fails(&cluster, objects);
     let why = cluster.host.clock.timeout(PATIENCE, met).await.expect("a read meets it");
-    assert!(why.contains("the map is rebuilt"), "{why}");
+    assert!(why.contains("the store is then rebuilt"), "{why}");
     let leads_nothing = |cluster: &Cluster| cluster.nodes[&ONLY].meta.status().is_empty();
     cluster.wait("it refuses no reads as a leader", leads_nothing).await;
     cluster.kill(ONLY).await;
@@ -420,7 +452,7 @@ async fn l1_a_map_that_takes_nothing_more_ends_a_node_which_has_everything_when_
     let mut cluster = Cluster::start(1).await;
     cluster.open_bucket().await;
     cluster.host.disk.remove_dir_all(&cluster.dir(ONLY).join("map")).expect("removed");
-    let acknowledged = put_until_it_fails(&cluster, "the map is rebuilt").await;
+    let acknowledged = put_until_it_fails(&cluster, "the store is then rebuilt").await;
     cluster.kill(ONLY).await;
     cluster.boot(ONLY).await;
     has_all(&cluster, acknowledged).await;
@@ -538,7 +570,7 @@ fn l1_a_map_that_is_gone_is_rebuilt_by_the_next_start_which_says_so() {
 async fn begins_again_with_another_map(cluster: &mut Cluster) {
     let failed = cluster.nodes[&ONLY].meta.until_failed();
     let why = cluster.host.clock.timeout(PATIENCE, failed).await.expect("it says why");
-    assert!(why.contains("the map is rebuilt"), "{why}");
+    assert!(why.contains("the store is then rebuilt"), "{why}");
     cluster.kill(ONLY).await;
     cluster.boot(ONLY).await;
     assert!(cluster.nodes[&ONLY].meta.failure().is_none());

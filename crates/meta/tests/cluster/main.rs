@@ -1063,7 +1063,7 @@ async fn a_node_whose_metadata_directory_was_wiped_never_founds_its_ranges_anew_
     cluster.boot(NodeId(1)).await;
     let told = |cluster: &Cluster| {
         let damaged = cluster.damaged(NodeId(3));
-        damaged.iter().all(|replica| replica.standing.contains("node-1 does not lead it"))
+        damaged.iter().all(|replica| replica.standing.contains("node-1 is not the leader"))
     };
     cluster.wait("it says what it waits for", told).await;
     cluster.boot(NodeId(2)).await;

@@ -129,7 +129,7 @@ async fn a_node_of_which_no_disk_can_be_served_says_why() {
     let known = dirs.iter().cloned().zip([DiskId(1), DiskId(2)]).collect();
     let lost = DataConfig { known, ..config(dirs) };
     let error = several.start_with(lost).await.unwrap_err().to_string();
-    for part in ["/a held disk", "/b held disk", "name a directory that has held no disk"] {
+    for part in ["/a held disk", "/b held disk", "add a new, empty directory"] {
         assert!(error.contains(part), "{error}");
     }
     let doubled = vec![several.dirs[0].clone(), several.dirs[0].clone()];
@@ -404,7 +404,7 @@ async fn l1_a_node_says_that_a_disk_goes_on_failing_to_read() {
     // whoever came to the disk before the clock was moved looks for a moment as if he had waited for hours
     until(|| {
         let condition = condition(&node, &several.dirs[0]);
-        matches!(condition, DiskCondition::Suspect(why) if why.starts_with("reads fail in many places"))
+        matches!(condition, DiskCondition::Suspect(why) if why.starts_with("repeated read errors"))
     })
     .await;
     several.faulty.heal();

@@ -5,6 +5,7 @@ use super::clock::{HandClock, until};
 use super::fleet::{Fleet, PG, extent};
 use crate::copy::{CopyError, Round};
 use crate::gate::SlotPlace;
+use crate::pace::Priority;
 use ashlar_host::{Fault, Host, Monotonic, Operation, Trouble};
 use ashlar_store::{ShardKey, ShardMeta};
 use ashlar_types::*;
@@ -1170,4 +1171,15 @@ async fn l1_a_slot_for_which_no_disk_has_room_is_not_copied_to_and_fro_for_ever(
         assert_eq!(handed.is_ok(), time < 4, "{time}: {handed:?}");
     }
     fleet.stop().await;
+}
+
+#[tokio::test]
+async fn a_move_becomes_urgent_when_any_disk_of_its_group_dies() {
+    let fleet = Fleet::start(Profile::RS_2_1, 5).await;
+    let priority = || Priority::of(&fleet.map(), &fleet.group());
+    fleet.begin_move(Slot(0), 3);
+    fleet.lose(4);
+    assert_eq!(priority(), Priority::Yielding);
+    fleet.lose(1);
+    assert_eq!(priority(), Priority::Urgent);
 }

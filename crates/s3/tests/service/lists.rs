@@ -102,6 +102,6 @@ async fn a_list_may_be_asked_what_was_restored_from_an_archive() {
         let asked = |what: &str| call("GET", list).header("x-amz-optional-object-attributes", what);
         let page = client.send(asked("RestoreStatus")).await;
         assert!(page.is(200).all("RestoreStatus").is_empty(), "{list}");
-        client.send(asked("Colour")).await.is_error(501, "NotImplemented");
+        client.send(asked("Colour")).await.is_error(400, "InvalidArgument");
     }
 }

@@ -237,7 +237,7 @@ async fn an_upload_may_say_that_it_takes_no_metadata_from_elsewhere() {
     let client = with_bucket().await;
     begin(&client, &[("x-amz-metadata-directive", "REPLACE")]).await;
     let copy = call("POST", "/bkt/k?uploads").header("x-amz-metadata-directive", "COPY");
-    client.send(copy).await.is_error(501, "NotImplemented");
+    client.send(copy).await.is(200);
 }
 
 #[tokio::test]

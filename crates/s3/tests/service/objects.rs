@@ -68,10 +68,6 @@ async fn a_setting_that_no_bucket_has_is_said_to_be_absent_and_is_not_taken() {
         ("policyStatus", "NoSuchBucketPolicy"),
         ("lifecycle", "NoSuchLifecycleConfiguration"),
         ("object-lock", "ObjectLockConfigurationNotFoundError"),
-        ("cors", "NoSuchCORSConfiguration"),
-        ("tagging", "NoSuchTagSet"),
-        ("encryption", "ServerSideEncryptionConfigurationNotFoundError"),
-        ("website", "NoSuchWebsiteConfiguration"),
         ("replication", "ReplicationConfigurationNotFoundError"),
         ("publicAccessBlock", "NoSuchPublicAccessBlockConfiguration"),
     ];
@@ -101,9 +97,19 @@ async fn a_setting_that_no_bucket_has_is_said_to_be_absent_and_is_not_taken() {
         client.get(&nowhere).await.is_error(404, "NoSuchBucket");
         let anonymous = call("GET", &here).form(Form::Anonymous);
         client.send(anonymous).await.is_error(403, "AccessDenied");
-        for method in ["PUT", "DELETE"] {
-            client.send(call(method, &here)).await.is_error(501, "NotImplemented");
-        }
+        let status = match parameter {
+            "policyStatus" => 405,
+            "lifecycle" | "object-lock" => 400,
+            "policy" | "publicAccessBlock" | "ownershipControls" => 400,
+            _ => 501,
+        };
+        client.send(call("PUT", &here)).await.is(status);
+    }
+    for (parameter, _) in
+        absent.into_iter().filter(|row| !matches!(row.0, "policyStatus" | "object-lock"))
+    {
+        client.send(call("DELETE", &format!("/bkt?{parameter}"))).await.is(204);
+        client.send(call("DELETE", &format!("/none?{parameter}"))).await.is(404);
     }
     client.send(call("HEAD", "/bkt")).await.is(200);
 }
@@ -221,7 +227,7 @@ async fn c5_conditions_are_judged_on_what_is_sent_also_where_the_range_is_not() 
     let client = with_bucket().await;
     client.put("k", "abc").await.is(200);
     // it is looked up twice, because this range is none
-    *client.backend.overwrite.lock().unwrap() = Some("new".into());
+    *client.backend.overwrite.lock() = Some("new".into());
     let get = call("GET", "/bkt/k")
         .header("if-match", ABC)
         .header("if-range", "\"00000000000000000000000000000000\"")
@@ -273,8 +279,8 @@ async fn writes_are_conditional() {
     client.send(put("if-none-match", "*")).await.is_error(412, "PreconditionFailed");
     client.send(put("if-match", ABC)).await.is(200);
     client.send(put("if-match", "\"not-an-md5\"")).await.is_error(412, "PreconditionFailed");
-    client.send(put("if-none-match", ABC)).await.is_error(501, "NotImplemented");
-    client.send(put("if-modified-since", "x")).await.is_error(501, "NotImplemented");
+    client.send(put("if-none-match", ABC)).await.is_error(412, "PreconditionFailed");
+    client.send(put("if-modified-since", "x")).await.is(200);
     let delete = |value: &str| call("DELETE", "/bkt/k").header("if-match", value);
     client
         .send(delete("\"00000000000000000000000000000000\""))
@@ -325,6 +331,7 @@ async fn digests_and_checksums_are_compared_kept_and_shown() {
     ] {
         let header = format!("x-amz-checksum-{name}");
         client.send(put(&header, wrong)).await.is_error(400, "BadDigest");
+        client.send(put(&header, "?")).await.is_error(400, "BadDigest");
         client.send(put(&header, "AA==")).await.is_error(400, "InvalidRequest");
         let stored = client.send(put(&header, right)).await;
         assert_eq!(
@@ -354,7 +361,7 @@ async fn the_version_of_the_api_may_be_said() {
     let client = with_bucket().await;
     let put = |version: &str| call("PUT", "/bkt/k").header("x-amz-api-version", version).body("x");
     client.send(put("2006-03-01")).await.is(200);
-    client.send(put("2026-01-01")).await.is_error(501, "NotImplemented");
+    client.send(put("2026-01-01")).await.is(200);
 }
 
 /// So does the SDK for C++, and whoever downloads by the common runtime of the SDKs.
@@ -406,39 +413,14 @@ async fn limits_are_kept() {
 }
 
 #[tokio::test]
-async fn nothing_is_silently_ignored() {
+async fn a_missing_feature_is_never_ignored() {
     let client = with_bucket().await;
     client.put("k", "abc").await.is(200);
-    for (method, target) in [
-        ("PUT", "/bkt/k?foo"),
-        ("PUT", "/bkt/k?tagging"),
-        ("PUT", "/bkt/k?acl"),
-        ("GET", "/bkt/k?attributes"),
-        ("GET", "/bkt/k?torrent"),
-        ("PUT", "/bkt?policy"),
-        ("GET", "/bkt?policy&foo"),
-        ("GET", "/bkt?policy&cors"),
-        ("GET", "/bkt?list-type=3&foo"),
-        ("GET", "/bkt?inventory"),
-        ("DELETE", "/bkt?cors"),
-        ("POST", "/bkt/k?restore"),
-        ("POST", "/bkt/k?select&select-type=2"),
-        ("POST", "/bkt"),
-        ("PUT", "/"),
-    ] {
-        client.send(call(method, target)).await.is_error(501, "NotImplemented");
-    }
     for (name, value) in [
         ("x-amz-server-side-encryption", "AES256"),
-        ("x-amz-tagging", "a=b"),
-        ("x-amz-object-lock-mode", "GOVERNANCE"),
-        ("x-amz-acl", "public-read"),
-        ("x-amz-storage-class", "GLACIER"),
-        ("x-amz-grant-read", "id=x"),
-        ("x-amz-new-thing", "1"),
         ("x-amz-write-offset-bytes", "3"),
-        ("content-range", "bytes 0-2/3"),
-        ("range", "bytes=0-1"),
+        ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+        ("if-unmodified-since", "Sat, 03 Oct 2020 08:00:00 GMT"),
     ] {
         client
             .send(call("PUT", "/bkt/k").header(name, value).body("new"))
@@ -510,12 +492,12 @@ async fn c2_a_copy_onto_itself_never_brings_back_what_was_overwritten_meanwhile(
     for (copy, new) in
         [(copy.clone(), "new"), (copy.header("x-amz-checksum-algorithm", "SHA256"), "newer")]
     {
-        *client.backend.overwrite.lock().unwrap() = Some(new.into());
+        *client.backend.overwrite.lock() = Some(new.into());
         client.send(copy.clone()).await.is(200);
         let found = client.get("/bkt/k").await;
         assert_eq!((found.is(200).text(), found.header("x-amz-meta-size")), (new, Some("big")));
         // a condition that what is there now does not meet is the client's
-        *client.backend.overwrite.lock().unwrap() = Some("other".into());
+        *client.backend.overwrite.lock() = Some("other".into());
         let etag = found.header("etag").unwrap();
         client.send(copy.header("if-match", etag)).await.is_error(412, "PreconditionFailed");
         assert_eq!(client.get("/bkt/k").await.text(), "other");
@@ -562,7 +544,7 @@ async fn trouble_says_what_is_known_of_the_outcome() {
         (Failure::BucketBusy, 409, "OperationAborted", None, None),
         (Failure::Internal("secret detail".into()), 500, "InternalError", None, None),
     ] {
-        *client.backend.failure.lock().unwrap() = Some(failure);
+        *client.backend.failure.lock() = Some(failure);
         let answer = client.put("k", "abc").await;
         answer.is_error(status, code);
         assert_eq!(
@@ -571,4 +553,37 @@ async fn trouble_says_what_is_known_of_the_outcome() {
         );
         assert!(!answer.text().contains("secret"));
     }
+}
+
+/// The memory backend keeps the trait's defaults, like a backend written before tags existed.
+#[tokio::test]
+async fn a_backend_without_attributes_refuses_tags_instead_of_dropping_them() {
+    let client = with_bucket().await;
+    client.put("k", "abc").await.is(200);
+    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+    for target in ["/bkt?tagging", "/bkt/k?tagging"] {
+        client.send(call("PUT", target).body(tags)).await.is_error(501, "NotImplemented");
+        client.send(call("DELETE", target)).await.is(204);
+    }
+    let self_copy = call("PUT", "/bkt/k")
+        .header("x-amz-copy-source", "/bkt/k")
+        .header("x-amz-metadata-directive", "REPLACE")
+        .header("x-amz-tagging-directive", "REPLACE");
+    for write in [call("PUT", "/bkt/k"), call("POST", "/bkt/k?uploads"), self_copy] {
+        client.send(write.header("x-amz-tagging", "a=b")).await.is_error(501, "NotImplemented");
+    }
+    assert_eq!(client.get("/bkt/k").await.text(), "abc");
+}
+
+#[tokio::test]
+async fn c3_if_none_match_with_an_etag_holds_at_commit() {
+    let client = with_bucket().await;
+    let put =
+        || call("PUT", "/bkt/k").header("if-none-match", format!("\"x\", W/{ABC}")).body("new");
+    client.send(put()).await.is(200);
+    client.send(put()).await.is(200);
+    *client.backend.overwrite.lock() = Some("abc".into());
+    client.send(put()).await.is_error(409, "OperationAborted");
+    client.send(put()).await.is_error(412, "PreconditionFailed");
+    assert_eq!(client.get("/bkt/k").await.text(), "abc");
 }

@@ -1,6 +1,12 @@
 //! Who may act: every form of signature is taken, every lie is refused with its code, and nothing of it is stored.
 
-use crate::support::{Form, OWNER, REGION, call, client_in, sign, with_bucket};
+mod oracle;
+mod tampering;
+mod version_2;
+mod wire;
+
+use crate::support::{Form, OWNER, REGION, call, client_in, encode, sign, with_bucket};
+use ashlar_s3::SignatureRules;
 
 /// CRC32 of `body`, as a trailer.
 fn crc32(body: &[u8]) -> (String, String) {
@@ -121,6 +127,7 @@ async fn wrong_keys_dates_and_regions_have_their_codes() {
     let presigned =
         |seconds, skew| get().form(Form::Presigned(seconds)).with(move |c| c.skew = skew);
     client.send(presigned(60, -50)).await.is(200);
+    client.send(presigned(0, 0)).await.is_error(403, "AccessDenied");
     client.send(presigned(60, -70)).await.is_error(403, "AccessDenied");
     client.send(presigned(604_800, -100_000)).await.is(200);
     client.send(presigned(604_801, 0)).await.is_error(400, "AuthorizationQueryParametersError");
@@ -138,15 +145,10 @@ async fn other_ways_of_signing_are_refused() {
         let (name, value) = (name.to_owned(), value.to_owned());
         call("GET", "/bkt").form(Form::Anonymous).with(|c| c.unsigned = vec![(name, value)])
     };
-    client.send(with("authorization", "AWS AKIATEST:c2ln")).await.is_error(400, "InvalidRequest");
     client
         .send(with("authorization", "Bearer x"))
         .await
         .is_error(400, "AuthorizationHeaderMalformed");
-    client
-        .send(call("GET", "/bkt?AWSAccessKeyId=a&Signature=b&Expires=1").form(Form::Anonymous))
-        .await
-        .is_error(400, "InvalidRequest");
     let twice = call("GET", "/bkt").form(Form::Presigned(60)).with(|c| {
         c.unsigned = vec![("authorization".into(), "AWS4-HMAC-SHA256 Credential=x".into())];
     });
@@ -154,7 +156,10 @@ async fn other_ways_of_signing_are_refused() {
     let form = call("POST", "/bkt")
         .header("content-type", "multipart/form-data; boundary=x")
         .body("--x--");
-    client.send(form).await.is_error(501, "NotImplemented");
+    client.send(form.clone().form(Form::Anonymous)).await.is_error(400, "InvalidArgument");
+    client.send(form).await.is_error(412, "PreconditionFailed");
+    let not_a_form = call("POST", "/bkt/k?uploads").header("content-type", "multipart/form-data");
+    client.send(not_a_form).await.is(200);
     let token = call("GET", "/bkt").header("x-amz-security-token", "t");
     client.send(token).await.is_error(400, "InvalidToken");
 }
@@ -190,8 +195,8 @@ async fn a_presigned_url_may_carry_headers_in_its_query() {
         .form(Form::Presigned(60));
     client.send(put).await.is(200);
     assert_eq!(client.get("/bkt/k").await.header("x-amz-meta-colour"), Some("red"));
-    let unknown = call("PUT", "/bkt/k?x-amz-tagging=a%3Db").body("abc").form(Form::Presigned(60));
-    client.send(unknown).await.is_error(501, "NotImplemented");
+    let unknown = call("PUT", "/bkt/k?x-amz-acl=public-read").body("abc").form(Form::Presigned(60));
+    client.send(unknown).await.is_error(400, "AccessControlListNotSupported");
 }
 
 #[tokio::test]
@@ -225,4 +230,63 @@ async fn the_classic_region_has_its_ways() {
     client.send(classic("PUT", "/abc")).await.is(200);
     let location = client.send(classic("GET", "/abc?location")).await;
     assert!(location.is(200).text().ends_with("/\"></LocationConstraint>"), "{}", location.text());
+}
+
+#[tokio::test]
+async fn any_region_works_unless_one_is_configured() {
+    for (configured, strict_region, status) in [
+        ("us-east-1", None, 200),
+        ("us-east-1", Some(true), 400),
+        ("RegionOne", None, 400),
+        ("RegionOne", Some(false), 200),
+    ] {
+        let mut client = client_in(configured);
+        let mut rules = SignatureRules::default();
+        rules.strict_region = strict_region;
+        client.service = client.service.with_signature_rules(rules);
+        let signed =
+            |method, target, region: &str| call(method, target).with(|c| c.region = region.into());
+        client.send(signed("PUT", "/bkt", configured)).await.is(200);
+        for region in ["auto", "eu-west-1", "aws-global", "US", "my_site.1", ""] {
+            for form in [Form::Hashed, Form::Presigned(60), Form::Chunks] {
+                client.send(signed("PUT", "/bkt/k", region).body("a").form(form)).await.is(status);
+            }
+            client.send(signed("GET", "/bkt?location", region)).await.is(200);
+        }
+        let location = "<LocationConstraint>eu-west-1</LocationConstraint>";
+        let xml = format!("<CreateBucketConfiguration>{location}</CreateBucketConfiguration>");
+        client.send(signed("PUT", "/other", configured).body(xml)).await.is(status);
+    }
+}
+
+#[tokio::test]
+async fn the_empty_checksum_is_a_placeholder_only_in_a_presigned_query() {
+    let client = with_bucket().await;
+    let create = call("POST", "/bkt/k?uploads").header("x-amz-checksum-algorithm", "SHA1");
+    let created = client.send(create).await;
+    let part = format!("partNumber=1&uploadId={}", created.one("UploadId"));
+    let put =
+        |query: &str| call("PUT", &format!("/bkt/k?{query}")).body("abc").form(Form::Presigned(60));
+    for (algorithm, empty) in [
+        ("crc32", "AAAAAA=="),
+        ("crc32c", "AAAAAA=="),
+        ("crc64nvme", "AAAAAAAAAAA="),
+        ("sha1", "2jmj7l5rSw0yVb/vlWAYkK/YBwk="),
+        ("sha256", "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="),
+    ] {
+        let name = format!("x-amz-checksum-{algorithm}");
+        let query = format!("{name}={}&x-amz-sdk-checksum-algorithm={algorithm}", encode(empty));
+        assert_ne!(client.send(put(&query)).await.is(200).header(&name).unwrap(), empty);
+        client.send(put(&format!("{query}&{part}"))).await.is(200);
+        client.send(put("").header(&name, empty)).await.is_error(400, "BadDigest");
+        client.send(put(&query).form(Form::Hashed)).await.is_error(400, "BadDigest");
+        client.send(put(&query.replacen(&empty[..2], "BB", 1))).await.is_error(400, "BadDigest");
+    }
+}
+
+#[tokio::test]
+async fn a_path_may_be_signed_as_it_is_sent() {
+    let client = with_bucket().await;
+    client.put("a%2fb=c%7E", "abc").await.is(200);
+    assert_eq!(client.get("/bkt/a/b%3Dc~").await.is(200).text(), "abc");
 }

@@ -123,6 +123,14 @@ async fn conditions_are_judged_on_the_newest_version() {
 }
 
 #[tokio::test]
+async fn a_missing_key_is_not_a_delete_marker() {
+    for client in [with_bucket().await, with_versions().await] {
+        let missing = client.send(call("HEAD", "/bkt/k")).await;
+        assert_eq!(missing.is(404).header("x-amz-delete-marker"), Some("false"));
+    }
+}
+
+#[tokio::test]
 async fn what_was_written_without_versions_is_null() {
     let client = with_bucket().await;
     assert_eq!(client.put("k", "old").await.is(200).header("x-amz-version-id"), None);
@@ -133,7 +141,7 @@ async fn what_was_written_without_versions_is_null() {
     assert_eq!(client.get("/bkt/k?versionId=null").await.is(200).text(), "old");
 
     client.send(versioning("Suspended")).await.is(200);
-    assert_eq!(put(&client, "k", "new").await, "null");
+    assert_eq!(client.put("k", "new").await.is(200).header("x-amz-version-id"), None);
     assert_eq!(client.get("/bkt/k?versionId=null").await.is(200).text(), "new");
     assert_eq!(client.get(&format!("/bkt/k?versionId={kept}")).await.is(200).text(), "kept");
     assert_eq!(delete(&client, "k").await, "null");

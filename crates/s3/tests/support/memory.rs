@@ -12,9 +12,10 @@ use ashlar_types::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use md5::{Digest as _, Md5};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// 2026-11-23T12:41:26Z, and one second more with every write.
 const BEGINNING_MS: u64 = 1_795_437_686_000;
@@ -57,6 +58,8 @@ pub(crate) struct Memory {
     pub(crate) failure: Mutex<Option<Failure>>,
     /// Somebody writes this where the next object is read, as soon as it was looked up.
     pub(crate) overwrite: Mutex<Option<Bytes>>,
+    /// The next write waits for this, and fails if it fails.
+    pub(crate) delay: Mutex<Option<BoxFuture<'static, Result<(), Failure>>>>,
 }
 
 fn key(place: &Place) -> Key {
@@ -186,10 +189,15 @@ async fn read(mut body: Upload) -> Result<(Bytes, [u8; 16], Vec<ashlar_types::Ch
 }
 
 impl Memory {
+    async fn wait(&self) -> Result<(), Failure> {
+        let Some(delay) = self.delay.lock().take() else { return Ok(()) };
+        delay.await
+    }
+
     fn state(&self) -> Result<MutexGuard<'_, State>, Failure> {
-        match self.failure.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        match self.failure.lock().take() {
             Some(failure) => Err(failure),
-            None => Ok(self.state.lock().unwrap_or_else(PoisonError::into_inner)),
+            None => Ok(self.state.lock()),
         }
     }
 }
@@ -323,6 +331,7 @@ impl Backend for Memory {
     }
 
     async fn put(&self, put: PutObject, body: Upload) -> Result<Written, Failure> {
+        self.wait().await?;
         let (bytes, md5, checksums) = read(body).await?;
         let mut state = self.state()?;
         let key = key(&put.place);
@@ -362,7 +371,7 @@ impl Backend for Memory {
         let content = futures::stream::iter([Ok(slice)]).boxed();
         let version = state.shown(&place.bucket, name);
         let record = record.clone();
-        if let Some(bytes) = self.overwrite.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(bytes) = self.overwrite.lock().take() {
             state.overwrite(key(place), record.clone(), bytes);
         }
         Ok(Found { record, version, from, to, content })
@@ -488,6 +497,7 @@ impl Backend for Memory {
         number: u16,
         body: Upload,
     ) -> Result<Written, Failure> {
+        self.wait().await?;
         let (bytes, md5, checksums) = read(body).await?;
         let mut state = self.state()?;
         let count = state.next();
@@ -532,6 +542,7 @@ impl Backend for Memory {
     }
 
     async fn complete_upload(&self, complete: CompleteUpload) -> Result<Written, Failure> {
+        self.wait().await?;
         let mut state = self.state()?;
         let key = key(&complete.place);
         state.check(&key, &complete.condition, complete.token)?;

@@ -10,14 +10,13 @@
 pub mod memory;
 
 use ashlar_s3::{BodyError, Credentials, S3Config, S3Service, SecretKey, service};
+use ashlar_sign::{Head, Signer, sha256};
 use bytes::Bytes;
 use futures::StreamExt as _;
-use hmac::{Hmac, Mac};
 use http::{HeaderMap, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use memory::Memory;
-use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -104,6 +103,7 @@ pub struct Call {
     pub access: String,
     pub secret: String,
     pub region: String,
+    pub now: jiff::Timestamp,
     /// Seconds that the client's clock is ahead.
     pub skew: i64,
     pub host: String,
@@ -124,6 +124,7 @@ pub fn call(method: &str, target: &str) -> Call {
         access: ACCESS.into(),
         secret: SECRET.into(),
         region: REGION.into(),
+        now: jiff::Timestamp::now(),
         skew: 0,
         host: "localhost:9000".into(),
         trailer: None,
@@ -160,15 +161,18 @@ pub fn new_client() -> Client {
 
 pub fn client_in(region: &str) -> Client {
     let backend = Arc::new(Memory::default());
+    Client { service: service(backend.clone(), config(region)), backend }
+}
+
+pub fn config(region: &str) -> S3Config {
     let ids = AtomicU64::new(1);
-    let config = S3Config {
+    S3Config {
         region: region.into(),
         domains: vec!["s3.test".into()],
         owner: OWNER.into(),
         credentials: Arc::new(Credentials::single(ACCESS, SecretKey::new(SECRET))),
         random: Arc::new(move || u128::from(ids.fetch_add(1, Ordering::Relaxed)) << 64),
-    };
-    Client { service: service(backend.clone(), config), backend }
+    }
 }
 
 /// A client of another service.
@@ -185,8 +189,14 @@ pub async fn with_bucket() -> Client {
 
 impl Client {
     pub async fn send(&self, call: Call) -> Answer {
-        let request = sign(&call);
-        let is_head = call.method == "HEAD";
+        self.send_request(sign(&call)).await
+    }
+
+    pub async fn send_request<B>(&self, request: http::Request<B>) -> Answer
+    where
+        B: http_body::Body<Data = Bytes, Error: Into<BodyError>> + Send + 'static,
+    {
+        let is_head = request.method() == "HEAD";
         let response = Box::pin(self.service.call(request)).await;
         assert!(response.headers().contains_key("x-amz-request-id"), "every answer has its id");
         assert!(response.headers().contains_key("x-amz-id-2"), "every answer has its id");
@@ -207,49 +217,32 @@ impl Client {
     }
 }
 
-fn hmac(key: &[u8], text: &str) -> Vec<u8> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap();
-    mac.update(text.as_bytes());
-    mac.finalize().into_bytes().to_vec()
-}
-
-fn sha(bytes: &[u8]) -> String {
-    hex::encode(Sha256::digest(bytes))
-}
-
 pub fn encode(text: &str) -> String {
-    let keep = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    text.bytes()
-        .map(|byte| if keep(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    ashlar_sign::encode(text)
+}
+
+pub fn borrowed(pairs: &[(String, String)]) -> Vec<(&str, &str)> {
+    pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
 fn decode(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8().unwrap().into_owned()
 }
 
-/// The time that a request claims: now, and the skew.
-fn amz_date(skew: i64) -> String {
-    let now = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(skew);
-    now.strftime("%Y%m%dT%H%M%SZ").to_string()
-}
-
 /// The request, signed.
 pub fn sign(
     call: &Call,
 ) -> http::Request<impl http_body::Body<Data = Bytes, Error = BodyError> + Send + 'static + use<>> {
-    let date = amz_date(call.skew);
-    let scope = format!("{}/{}/s3/aws4_request", &date[..8], call.region);
-    let key =
-        ["", call.region.as_str(), "s3", "aws4_request"].iter().fold(Vec::new(), |key, part| {
-            if part.is_empty() {
-                hmac(format!("AWS4{}", call.secret).as_bytes(), &date[..8])
-            } else {
-                hmac(&key, part)
-            }
-        });
+    let time = call.now + jiff::SignedDuration::from_secs(call.skew);
+    let date = time.strftime("%Y%m%dT%H%M%SZ").to_string();
+    let credentials = ashlar_sign::Credentials {
+        access_key: call.access.clone(),
+        secret_key: call.secret.clone(),
+        region: call.region.clone(),
+    };
+    let mut signer = Signer::new(&credentials, &date);
     let payload = match call.form {
-        Form::Hashed => sha(&call.body),
+        Form::Hashed => sha256(&call.body),
         Form::Unsigned | Form::Presigned(_) | Form::Anonymous => "UNSIGNED-PAYLOAD".into(),
         Form::Chunks => "STREAMING-AWS4-HMAC-SHA256-PAYLOAD".into(),
         Form::ChunksTrailer => "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER".into(),
@@ -271,55 +264,26 @@ pub fn sign(
     }
     headers.sort();
     let (path, query) = call.target.split_once('?').unwrap_or((&call.target, ""));
-    let mut query: Vec<(String, String)> = query
+    let query: Vec<(String, String)> = query
         .split('&')
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
         .map(|(name, value)| (decode(name), decode(value)))
         .collect();
-    let signed = headers.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(";");
-    if let Form::Presigned(seconds) = call.form {
-        query.push(("X-Amz-Algorithm".into(), "AWS4-HMAC-SHA256".into()));
-        query.push(("X-Amz-Credential".into(), format!("{}/{scope}", call.access)));
-        query.push(("X-Amz-Date".into(), date.clone()));
-        query.push(("X-Amz-Expires".into(), seconds.to_string()));
-        query.push(("X-Amz-SignedHeaders".into(), signed.clone()));
-    }
-    let mut canonical: Vec<(String, String)> =
-        query.iter().map(|(name, value)| (encode(name), encode(value))).collect();
-    canonical.sort();
-    let join = |pairs: &[(String, String)]| {
-        pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
+    let head = Head { method: &call.method, path, headers: &borrowed(&headers), payload: &payload };
+    let query = match call.form {
+        Form::Presigned(seconds) => signer.presign(&head, &borrowed(&query), seconds),
+        _ => ashlar_sign::query(&borrowed(&query)),
     };
-    let canonical_headers: String =
-        headers.iter().map(|(name, value)| format!("{name}:{}\n", value.trim())).collect();
-    let request = format!(
-        "{}\n{path}\n{}\n{canonical_headers}\n{signed}\n{payload}",
-        call.method,
-        join(&canonical)
-    );
-    let to_sign = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{}", sha(request.as_bytes()));
-    let signature = hex::encode(hmac(&key, &to_sign));
-    let mut target = path.to_owned();
-    if matches!(call.form, Form::Presigned(_)) {
-        canonical.push(("X-Amz-Signature".into(), signature.clone()));
-    }
-    if !canonical.is_empty() {
-        target = format!("{target}?{}", join(&canonical));
-    }
+    let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     let mut builder = http::Request::builder().method(call.method.as_str()).uri(target);
     for (name, value) in headers.iter().chain(&call.unsigned) {
         builder = builder.header(name, value);
     }
     if !matches!(call.form, Form::Presigned(_) | Form::Anonymous) {
-        let credential = format!("{}/{scope}", call.access);
-        let value = format!(
-            "AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={signed}, Signature={signature}"
-        );
-        builder = builder.header("authorization", value);
+        builder = builder.header("authorization", signer.authorization(&head, &query));
     }
-    let framed =
-        if chunked { frame(call, &date, &scope, &key, &signature) } else { call.body.clone() };
+    let framed = if chunked { frame(call, signer) } else { call.body.clone() };
     // a client that breaks off has declared what it meant to send
     let declared = framed.len();
     let framed = (call.tamper)(framed);
@@ -334,20 +298,13 @@ pub fn sign(
 }
 
 /// The body in chunks of 5,000 bytes.
-fn frame(call: &Call, date: &str, scope: &str, key: &[u8], seed: &str) -> Vec<u8> {
+fn frame(call: &Call, mut signer: Signer<'_>) -> Vec<u8> {
     let signs = call.form != Form::UnsignedTrailer;
-    let mut previous = seed.to_owned();
     let mut framed = Vec::new();
     for chunk in call.body.chunks(5000).chain([&[][..]]) {
-        let text = format!(
-            "AWS4-HMAC-SHA256-PAYLOAD\n{date}\n{scope}\n{previous}\n{}\n{}",
-            sha(b""),
-            sha(chunk)
-        );
         let mut head = format!("{:x}", chunk.len());
         if signs {
-            previous = hex::encode(hmac(key, &text));
-            head = format!("{head};chunk-signature={previous}");
+            head = format!("{head};chunk-signature={}", signer.chunk(chunk));
         }
         framed.extend_from_slice(format!("{head}\r\n").as_bytes());
         if !chunk.is_empty() {
@@ -358,10 +315,7 @@ fn frame(call: &Call, date: &str, scope: &str, key: &[u8], seed: &str) -> Vec<u8
     if let Some((name, value)) = &call.trailer {
         framed.extend_from_slice(format!("{name}:{value}\r\n").as_bytes());
         if signs {
-            let canonical = sha(format!("{name}:{value}\n").as_bytes());
-            let text =
-                format!("AWS4-HMAC-SHA256-TRAILER\n{date}\n{scope}\n{previous}\n{canonical}");
-            let signature = hex::encode(hmac(key, &text));
+            let signature = signer.trailer(name, value);
             framed.extend_from_slice(format!("x-amz-trailer-signature:{signature}\r\n").as_bytes());
         }
     }

@@ -24,7 +24,7 @@ async fn fill(store: &Store, counters: impl IntoIterator<Item = u64>) {
 }
 
 fn generation(store: &Store, counter: u64) -> u64 {
-    store.core.index.read().unwrap()[&key(counter)].segment.header.generation
+    store.core.index.read()[&key(counter)].segment.header.generation
 }
 
 /// Waits until no segment but those that are there for a reason has much garbage.
@@ -40,7 +40,7 @@ async fn what_lives_in_a_segment_of_garbage_is_moved_and_its_room_comes_back() {
     let before = store.space();
     assert!(before.small_segments >= 5, "{before:?}");
     let home = generation(&store, 0);
-    let sequence = store.core.index.read().unwrap()[&key(0)].sequence;
+    let sequence = store.core.index.read()[&key(0)].sequence;
     delete(&store, (0..400).filter(|counter| counter % 10 != 0)).await;
     let space = until_compact(&store, 2).await;
     assert!(space.moved_bytes >= 30 * small_span(SMALL as u64), "{space:?}");
@@ -48,11 +48,7 @@ async fn what_lives_in_a_segment_of_garbage_is_moved_and_its_room_comes_back() {
     put(&store, 450, SMALL).await.unwrap();
     assert_ne!(generation(&store, 450), generation(&store, 0), "what comes lies apart");
     delete(&store, [450]).await;
-    assert_eq!(
-        store.core.index.read().unwrap()[&key(0)].sequence,
-        sequence,
-        "it is the same record"
-    );
+    assert_eq!(store.core.index.read()[&key(0)].sequence, sequence, "it is the same record");
     // emptied segments are used again, under another generation
     assert!(space.recycled_bytes > 0);
     fill(&store, 500..900).await;
@@ -141,7 +137,7 @@ async fn a_segment_is_filled_to_its_end_however_many_shards_come_at_once() {
     let disk = new_disk();
     let store = open(&disk).await;
     fill(&store, 0..400).await;
-    let segments = store.core.segments.lock().unwrap();
+    let segments = store.core.segments.lock();
     let full = segments.values().filter(|segment| !segment.is_in_use());
     let left: Vec<u64> = full.map(|segment| segment.room()).collect();
     assert!(left.len() >= 4 && left.iter().all(|&room| room == 0), "{left:?}");
@@ -212,7 +208,7 @@ async fn a_tombstone_stays_while_an_older_record_of_its_key_lies_anywhere() {
     let home = generation(&store, 0);
     fill(&store, 100..200).await;
     delete(&store, [0, 1, 2]).await;
-    let tombstones = store.core.segments.lock().unwrap().keys().next_back().copied().unwrap();
+    let tombstones = store.core.segments.lock().keys().next_back().copied().unwrap();
     fill(&store, 200..500).await;
     assert_eq!(generation(&store, 59), home);
     // those in which the tombstones lie are moved, again and again
@@ -223,7 +219,7 @@ async fn a_tombstone_stays_while_an_older_record_of_its_key_lies_anywhere() {
         until(&store, "it moves", |space| space.small_segments < 14).await;
     }
     delete(&store, 100..200).await;
-    let is_there = || store.core.segments.lock().unwrap().contains_key(&tombstones);
+    let is_there = || store.core.segments.lock().contains_key(&tombstones);
     let space = until(&store, "they are moved", |_| !is_there()).await;
     assert!(space.tombstones >= 3 && generation(&store, 59) == home, "{space:?}");
     disk.cut(CutStyle::KeepAll);
@@ -253,12 +249,12 @@ async fn a_tombstone_stays_while_the_checkpoint_still_shows_the_shard() {
     // the checkpoint of the close shows both, and stays the newest one
     let store = open(&disk).await;
     delete(&store, [1_000, 1_001]).await;
-    let home = store.core.segments.lock().unwrap().keys().next_back().copied().unwrap();
+    let home = store.core.segments.lock().keys().next_back().copied().unwrap();
     fill(&store, 0..300).await;
     delete(&store, 0..300).await;
     fill(&store, 300..400).await;
     until(&store, "the records are gone, and the segment of the tombstones", |space| {
-        let is_there = store.core.segments.lock().unwrap().contains_key(&home);
+        let is_there = store.core.segments.lock().contains_key(&home);
         !is_there && space.waiting_bytes == 0
     })
     .await;
@@ -296,7 +292,7 @@ async fn a_reader_of_a_moved_shard_reads_on_where_it_was() {
     let store = open(&disk).await;
     fill(&store, 0..300).await;
     let reading = Reading::enter(&store.core);
-    let entry = store.core.index.read().unwrap()[&key(0)].clone();
+    let entry = store.core.index.read()[&key(0)].clone();
     let home = entry.segment.header.generation;
     delete(&store, 1..300).await;
     until(&store, "it is moved", |_| generation(&store, 0) != home).await;
@@ -314,7 +310,7 @@ async fn a_damaged_shard_is_moved_as_damaged_and_can_be_replaced_meanwhile() {
     let disk = new_disk();
     let store = open(&disk).await;
     fill(&store, 0..300).await;
-    let entry = store.core.index.read().unwrap()[&key(0)].clone();
+    let entry = store.core.index.read()[&key(0)].clone();
     disk.flip(&entry.segment.path, entry.offset + 128 + 5).unwrap();
     let large = meta(0, 100_000);
     let mut writer = store.begin(large).await.unwrap();

@@ -284,7 +284,7 @@ async fn look_at(image: &SimDisk, contents: &mut Contents, is_opened_again: bool
 
 /// What the index has, and whether it reads; right bytes or none.
 fn read_all(store: &Store, contents: &mut Contents) -> Shown {
-    let index = store.core.index.read().expect("nobody panics under it");
+    let index = store.core.index.read();
     let read = |(key, entry): (&ShardKey, &crate::index::Entry)| {
         let counter = key.extent.counter;
         let length = usize::try_from(entry.meta.length).expect("shards fit into memory");
@@ -329,6 +329,20 @@ async fn a_cut_while_large_shards_are_put() {
     drop(given_up);
     script.put(&[(4, LARGE), (5, LARGE + 700)]).await;
     script.judge("large puts", 2_048).await.is_at_least(11_000);
+}
+
+#[tokio::test]
+async fn a_cut_while_whole_shards_are_put() {
+    let mut script = Script::with_large_segments(LARGER_SEGMENT_BYTES).await;
+    for batch in [&[(1, LARGE)][..], &[(2, LARGE + 700), (3, LARGE)], &[(4, LARGE)]] {
+        script.note(batch.iter().map(|&(counter, length)| (counter, there(length).or_absent())));
+        let put = |&(counter, length)| super::put_whole(&script.store, counter, length);
+        assert!(futures_join(batch.iter().map(put)).await.iter().all(Result::is_ok));
+        script.note(batch.iter().map(|&(counter, length)| (counter, there(length))));
+        // Later records must be found after a reservation whose header was never written.
+        std::mem::forget(script.store.core.try_reserve(meta(9, 10)).expect("there is space"));
+    }
+    script.judge("whole shards", 1_024).await.is_at_least(2_000);
 }
 
 #[tokio::test]

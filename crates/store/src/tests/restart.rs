@@ -135,9 +135,8 @@ async fn a_deletion_outlives_a_recovery_that_has_no_room_for_a_checkpoint() {
 async fn c6_what_is_torn_stays_away_also_where_a_full_disk_moves_the_tombstone_of_before_first() {
     let disk = new_disk();
     let store = open(&disk).await;
-    let newest = |store: &Store| *store.core.segments.lock().unwrap().keys().next_back().unwrap();
-    let has =
-        |store: &Store, segment: u64| store.core.segments.lock().unwrap().contains_key(&segment);
+    let newest = |store: &Store| *store.core.segments.lock().keys().next_back().unwrap();
+    let has = |store: &Store, segment: u64| store.core.segments.lock().contains_key(&segment);
     // each takes a page: the first segment is full
     for counter in 1..=63 {
         put(&store, counter, SMALL).await.unwrap();
@@ -229,7 +228,7 @@ async fn nothing_is_added_behind_a_gap() {
     put(&store, 9_000, 10).await.unwrap();
     store.close().await;
     let store = open(&disk).await;
-    let next = || store.core.chain.lock().unwrap().map(|chain| chain.next);
+    let next = || store.core.chain.lock().map(|chain| chain.next);
     let first = next().unwrap();
     store.core.scan_bytes_max.store(1, Ordering::Relaxed);
     put(&store, 1, SMALL).await.unwrap();

@@ -80,8 +80,8 @@ pub(super) async fn without_a_look<T: Send + 'static>(
     let (end, busy) = std::sync::mpsc::sync_channel::<()>(0);
     let holder = store.clone();
     tasks.blocking(Box::new(move || {
-        let index = holder.core.index.write().unwrap();
-        let segments = holder.core.segments.lock().unwrap();
+        let index = holder.core.index.write();
+        let segments = holder.core.segments.lock();
         told.send(()).unwrap();
         busy.recv().unwrap_or_default();
         drop((segments, index));

@@ -50,7 +50,7 @@ async fn room_is_given_back_when_the_last_reader_has_left_and_not_before() {
     let store = open(&disk).await;
     put(&store, 1, LARGE).await.unwrap();
     let reading = Reading::enter(&store.core);
-    let entry = store.core.index.read().unwrap().get(&key(1)).cloned().unwrap();
+    let entry = store.core.index.read().get(&key(1)).cloned().unwrap();
     delete(&store, [1]).await;
     assert_eq!(store.read(key(1), 0, 1).await, Err(StoreError::NotFound));
     // the committer has had its chance when it has answered again
@@ -241,7 +241,8 @@ async fn who_still_waits_for_room_when_a_disk_closes_gets_none() {
     put(&store, 1, LARGE).await.unwrap();
     store.close().await;
     // the next open would give the same room to somebody else
-    let late = store.core.reserve(Kind::Shard, meta(2, LARGE));
+    assert!(store.core.try_reserve(meta(2, LARGE)).is_none());
+    let late = store.core.reserve(Kind::Shard, meta(2, LARGE), crate::large::HeaderWrite::Now);
     assert_eq!(late.err(), Some(StoreError::Closed));
 }
 

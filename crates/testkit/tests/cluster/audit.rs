@@ -1,8 +1,9 @@
 //! What was lost unnoticed is noticed and rebuilt (D1, D4); what nothing names goes (D3), and nothing else does (D2);
 //! what is said to survive is what a hand counts.
 
-use crate::common::{BUCKET, Begun, Ledger, client_of};
+use crate::common::{self, BUCKET, Begun, Ledger, client_of};
 use ashlar::audit::{AuditReport, CanStop, Domain};
+use ashlar::bucket_profile::AskProfile;
 use ashlar::disk_change::{ChangeDisks, DiskStep};
 use ashlar::operator::Member;
 use ashlar_client::{Client, Failure, Ticket};
@@ -438,7 +439,7 @@ async fn d2_what_is_left_in_groups_without_parity_is_counted_before_their_disk_i
         member.change_disks(&ask).await.unwrap().refusals.join("; ")
     };
     let why = lose().await;
-    assert!(why.contains("alone, which has no parity"), "{why}");
+    assert!(why.contains(", which has no parity"), "{why}");
     for key in ["small", "one", "two"] {
         ledger.delete(&client, 0, key).await;
     }
@@ -449,4 +450,45 @@ async fn d2_what_is_left_in_groups_without_parity_is_counted_before_their_disk_i
         !map_now().await.groups.values().any(|group| is_remains(&group))
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fault_tolerance_follows_joins_and_failures() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let mut cluster = TestCluster::single(1).await.unwrap();
+    let (client, member) = (client_of(&cluster), common::member(&cluster));
+    client.create_bucket(BUCKET).await.unwrap();
+    Ledger::default().put(&client, 0, "inline", Bytes::of_key("inline", 0, 10)).await;
+    let ask = AskProfile { bucket: BucketName::parse(BUCKET).unwrap(), wish: None };
+    let profile = async || member.bucket_profile(&ask).await.unwrap().now;
+    let joiner = |name: &str| {
+        let roles = vec![Role::Meta, Role::Data, Role::Gateway];
+        NewNode { name: name.to_owned(), zone: name.to_owned(), disks: 1, roles }
+    };
+    assert_eq!(by(&member.audit(DAY).await.unwrap(), Domain::Node), [(0, 1)]);
+
+    cluster.add_node(&joiner("second")).await.unwrap();
+    until("the data has parity", async || profile().await.profile.parity > 0).await;
+    assert_eq!(profile().await.nodes, 0, "the metadata of two nodes tolerates no failure");
+
+    let third = cluster.add_node(&joiner("third")).await.unwrap();
+    until("every node can stop", async || {
+        let report = member.audit(DAY).await.unwrap();
+        let can_stop = |node| why_needed(&cluster, &report, node).is_empty();
+        by(&report, Domain::Node) == [(1, 1)] && cluster.nodes().iter().all(can_stop)
+    })
+    .await;
+    until("the bucket tolerates one node", async || profile().await.nodes == 1).await;
+    let second = cluster.nodes()[1].running().unwrap();
+    until("the report of another node is reused", async || {
+        second.auditor().pass().await.unwrap();
+        member.audit(DAY).await.unwrap().by == second.node()
+    })
+    .await;
+
+    cluster.power_off_one(third, CutStyle::DropAll).await.unwrap();
+    let report = member.audit(DAY).await.unwrap();
+    assert_eq!(by(&report, Domain::Node), [(0, 1)]);
+    assert!(why_needed(&cluster, &report, &cluster.nodes()[0]).contains("no majority"));
+    assert_eq!(profile().await.nodes, 0);
 }

@@ -460,7 +460,7 @@ async fn r10_new_machines_take_the_places_of_nodes_of_which_only_the_disks_are_l
     ];
     let elsewhere = NodeConfig { dir: "/elsewhere".into(), ..first.config().clone() };
     let refused = adopt(&host, &elsewhere, &place_of(first)).await.unwrap_err();
-    assert!(format!("{refused:#}").contains("answers at"), "{refused:#}");
+    assert!(format!("{refused:#}").contains("is still running at"), "{refused:#}");
 
     cluster.power_off(CutStyle::DropAll).await.unwrap();
     let mut lost = Vec::new();

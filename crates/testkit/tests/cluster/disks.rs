@@ -1,4 +1,4 @@
-//! Disks that go wrong under a whole cluster (contract §3): all of them are full at once; one has no more room for metadata; one
+//! Disks that go wrong under a whole cluster (`docs/guarantees.md`): all of them are full at once; one has no more room for metadata; one
 //! writes by halves; one can only be read; one fails the syncs of a metadata log.
 
 use crate::common::{BUCKET, Ledger, client_of};

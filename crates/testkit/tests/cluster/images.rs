@@ -102,7 +102,7 @@ async fn d4_a_node_serves_its_disks_where_a_voter_has_heard_of_an_older_copy_fir
 
     assert_eq!(node.herald().tell(&voters, REACHED).await, 0);
     let refused = tokio::time::timeout(PATIENCE, node.herald().until_outdated()).await.unwrap();
-    assert!(refused.contains("start this node again"), "{refused}");
+    assert!(refused.contains("restart this node"), "{refused}");
     tokio::time::sleep(REGISTERED_WITHIN).await;
     let data = node.data().unwrap();
     assert!(!data.stores().is_empty(), "{:?}", data.disk_reports());

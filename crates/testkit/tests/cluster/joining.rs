@@ -37,7 +37,7 @@ async fn c7_a_machine_joins_once_before_it_runs_and_is_that_node_when_it_does() 
     let (host, place) = (Host::real(), tempfile::tempdir().unwrap());
     let mut config = machine(place.path());
     let why = enlist(&host, &config).await.unwrap_err().to_string();
-    assert!(why.contains("name a member and a token"), "{why}");
+    assert!(why.contains("specify a member and a token"), "{why}");
 
     let seed = cluster.nodes()[0].config().address();
     let token = issue_token(&host, &seed, &Security::Plain, PATIENCE).await.unwrap();

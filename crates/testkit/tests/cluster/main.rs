@@ -22,6 +22,7 @@ mod recode;
 mod repair;
 mod replicas;
 mod scrub;
+mod settings;
 mod single;
 mod splits;
 mod syncs;

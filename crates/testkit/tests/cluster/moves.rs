@@ -85,7 +85,9 @@ fn out_of_place(cluster: &TestCluster, map: &ClusterMap) -> Vec<String> {
     let found = shards(cluster);
     // a suspect disk cannot delete what has left it
     let is_there = |disk: &DiskId| map.disks[disk].state.is_written();
-    let extents: BTreeSet<(PgId, ExtentId)> = found.keys().map(|(pg, id, _)| (*pg, *id)).collect();
+    // Nor can it delete an abandoned extent. That no object is lost is checked by the ledger.
+    let kept = found.iter().filter(|(_, disks)| disks.iter().any(is_there));
+    let extents: BTreeSet<(PgId, ExtentId)> = kept.map(|((pg, id, _), _)| (*pg, *id)).collect();
     let mut wrong = Vec::new();
     for (pg, extent) in extents {
         let group = &map.groups[&pg];
@@ -428,7 +430,7 @@ async fn d4_disks_are_replaced_while_their_node_runs_and_nothing_is_lost() {
     assert!(missing.contains("does not exist: mount the disk"), "{missing}");
     cluster.nodes()[node].disk().create_dir_all(&new_dir).unwrap();
     let itself = foresee(&member(&cluster), disks[0], old_dir.to_str().unwrap()).await;
-    assert!(itself.unwrap_err().to_string().contains("mount the new disk elsewhere"));
+    assert!(itself.unwrap_err().to_string().contains("mount the new disk in another directory"));
     let planned = foresee(&member(&cluster), disks[0], directory).await.unwrap();
     assert!(planned.new.is_none() && planned.change.refusals.is_empty(), "{planned:?}");
     assert_eq!(disks_of(&cluster, node), disks, "nothing was changed");
@@ -604,7 +606,7 @@ async fn a_disk_is_added_while_its_node_runs_and_stays_through_a_restart() {
 
     cluster.power_off_one(node, CutStyle::DropAll).await.unwrap();
     let away = add(&member(&cluster), id, directory, false).await.unwrap_err().to_string();
-    assert!(away.contains("does not answer, nothing was changed"), "{away}");
+    assert!(away.contains("is unreachable, nothing was changed"), "{away}");
     cluster.start_all().await.unwrap();
     let served = disks_of(&cluster, node);
     assert!(served.contains(&new) && served.len() == old.len() + 1, "{served:?}");

@@ -75,7 +75,7 @@ async fn a_bucket_gets_another_profile_while_it_is_used_and_survives_what_was_pr
     assert!(!refused.done && refused.refusals[0].contains("--accept"), "{refused:?}");
     let report = set(&cluster, Some(OWN)).await;
     let now = report.then.unwrap();
-    assert_eq!((now.disks, now.nodes, now.zones), (3, 1, 0));
+    assert_eq!((now.disks, now.nodes, now.zones), (1, 1, 0), "three voters tolerate one disk");
     ledger.put(&client, 1, "new", Content::of_key("new", 0, 2 << 20)).await;
     all_is_written_so(&cluster, OWN).await;
     ledger.join(load.end().await);

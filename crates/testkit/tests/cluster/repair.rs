@@ -57,7 +57,16 @@ async fn d1_what_was_acknowledged_short_is_made_whole() {
     let parts = Content::of_key("parts", 0, 12 << 20);
     ledger.multipart(&client, "parts", parts, &[5 << 20, 10 << 20]).await;
     let short = missing(&cluster).await;
-    assert_eq!(short.len(), 6, "every wide group has a home on the node that is down: {short:?}");
+    // If a second node stalls, an extent is written as copies instead, which may all be stored.
+    let nodes = cluster.nodes().iter().filter_map(|node| node.running()?.data());
+    let stores = nodes.flat_map(|data| data.stores().values().cloned().collect::<Vec<_>>());
+    let shards = stores.flat_map(|store| store.list(None, usize::MAX));
+    let copies = shards.filter(|shard| shard.profile.data == 1).map(|shard| shard.key.extent);
+    let rerouted = copies.collect::<std::collections::BTreeSet<_>>().len();
+    assert!(
+        !short.is_empty() && short.len().abs_diff(6) <= rerouted,
+        "every wide group has a home on the node that is down: {short:?}"
+    );
 
     cluster.start_all().await.unwrap();
     let repaired = async {

@@ -120,6 +120,37 @@ async fn a_lost_voter_is_replaced_under_load_and_gets_its_share_when_it_is_back(
     assert!(why.contains("still has the disk"), "{why}");
 }
 
+/// The drain cancels a move that the range has completed but not yet reported to the root.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_not_removed_while_a_cancelled_move_has_left_it_a_voter() {
+    let mut cluster = TestCluster::demo().await.unwrap();
+    let (name, zone) = ("spare".to_owned(), "zone-1".to_owned());
+    let new = NewNode { name, zone, disks: 0, roles: vec![Role::Meta] };
+    let spare = cluster.add_node(&new).await.unwrap();
+    let (node, member) = (id(&cluster, spare), member(&cluster));
+    let is_voter = || {
+        let metas = cluster
+            .nodes()
+            .iter()
+            .filter_map(|one| Some((one.running()?.node(), one.running()?.meta()?)));
+        let mut led = metas.flat_map(|(id, meta)| {
+            meta.status().into_iter().filter(move |one| one.leader == Some(id))
+        });
+        led.any(|range| range.voters.contains(&node))
+    };
+    let removal = async {
+        while !is_voter() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        member.change_replicas(&ChangeReplicas::Drain { node, drain: true }).await.unwrap();
+        while member.change_replicas(&ChangeReplicas::RemoveNode(node)).await.is_err() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, removal).await.unwrap();
+    assert!(!is_voter());
+}
+
 /// Waits until all objects have the code that new ones get, and no shard has to move any more.
 async fn shards_are_spread(cluster: &TestCluster) {
     let ask = AskProfile { bucket: BucketName::parse(BUCKET).unwrap(), wish: None };

@@ -50,7 +50,7 @@ async fn split_before(cluster: &TestCluster, key: &str) {
     let asking = async {
         while let Err(refused) = member(cluster).split_range(&split).await {
             let why = format!("{refused:#}");
-            assert!(why.contains("has not done with its last split yet"), "{why}");
+            assert!(why.contains("wait for the split to finish"), "{why}");
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
@@ -161,7 +161,7 @@ async fn an_operator_splits_a_range_and_is_told_why_not() {
     let nowhere = why(before("")).await;
     assert!(nowhere.contains("the key is empty"), "{nowhere}");
     let too_long = why(before(&"k".repeat(1025))).await;
-    assert!(too_long.contains("the key has 1025 bytes, 1024 are allowed"), "{too_long}");
+    assert!(too_long.contains("the key has 1025 bytes; the limit is 1024"), "{too_long}");
     let no_range = why(SplitRange::Middle(ashlar_types::RangeId(77))).await;
     assert!(no_range.contains("there is no range-77"), "{no_range}");
     let other =

@@ -13,16 +13,16 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-const NOW: ApplyVersions = ApplyVersions { root: 6, ranges: 6 };
+const NOW: ApplyVersions = ashlar_types::KNOWN_VERSIONS;
 /// A later release, which knows one version more of each.
-const LATER: ApplyVersions = ApplyVersions { root: 7, ranges: 7 };
+const LATER: ApplyVersions = ApplyVersions { root: NOW.root + 1, ranges: NOW.ranges + 1 };
 
 async fn versions(cluster: &TestCluster) -> VersionsReport {
     member(cluster).apply_versions().await.unwrap()
 }
 
 /// Waits until the cluster applies by these, the root and every range.
-async fn raised(cluster: &TestCluster, to: ApplyVersions) {
+pub(crate) async fn raised(cluster: &TestCluster, to: ApplyVersions) {
     let raising = async {
         loop {
             let now = versions(cluster).await;
@@ -73,7 +73,13 @@ async fn refusal(cluster: &mut TestCluster, index: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_node_of_a_rolling_upgrade_raises_the_versions_and_no_request_fails() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    // The other nodes are upgraded already: restarting a gateway would cut the load's connections.
+    let upgraded = TestCluster::demo_with(|config| {
+        if !config.has(Role::Meta) {
+            config.meta.versions.known = LATER;
+        }
+    });
+    let mut cluster = upgraded.await.unwrap();
     client_of(&cluster).create_bucket(BUCKET).await.unwrap();
     raised(&cluster, NOW).await;
     let load = small_objects(&cluster, "upgraded");
@@ -108,7 +114,7 @@ async fn the_last_node_of_a_rolling_upgrade_raises_the_versions_and_no_request_f
     let refused = refusal(&mut cluster, index).await;
     assert!(refused.contains("this release is too old for the cluster"), "{refused}");
     let told = join(&cluster, NOW).await;
-    let applies_by = format!("this cluster applies by version {}", LATER.root);
+    let applies_by = format!("the cluster uses version {}", LATER.root);
     assert!(told.contains(&applies_by), "{told}");
     assert!(join(&cluster, LATER).await.contains("token"), "it may ask");
     cluster.configure(index, |config| config.meta.versions.known = LATER).unwrap();

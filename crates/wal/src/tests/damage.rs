@@ -221,6 +221,30 @@ fn r5_what_a_failed_sync_left_in_memory_is_no_entry_when_a_process_begins_anew()
 }
 
 #[test]
+fn r5_a_short_write_fails_the_log_even_if_the_disk_recovers() {
+    let sim = written();
+    let disk = FaultyDisk::new(Arc::new(sim.boot()));
+    let host = Host { disk: Arc::new(disk.clone()), ..host(&sim) };
+    let wal = Wal::open_with(&host, config(8192), SMALL).unwrap();
+    let vote = || put(&wal, 1, Record::Vote(Bytes::from_static(b"b")));
+    vote().unwrap();
+    disk.add(Fault::always(Operation::Write, Trouble::Short));
+    assert!(matches!(vote(), Err(WalError::Failed { .. })));
+    disk.heal();
+    assert!(matches!(vote(), Err(WalError::Failed { .. })));
+    assert!(wal.failure().is_some());
+}
+
+#[test]
+fn r6_truncated_entries_stay_gone_after_recovery() {
+    let disk = written();
+    let wal = open(&disk);
+    put(&wal, 1, Record::Truncate { after: Some(2) }).unwrap();
+    close(&wal);
+    assert_eq!(entries(&open(&disk), 1), [entry(1, 1, 600), entry(2, 1, 600)]);
+}
+
+#[test]
 fn a_full_disk_fails_the_log_with_its_reason() {
     let disk = SimDisk::new();
     let wal = open(&disk);

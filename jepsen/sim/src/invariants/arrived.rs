@@ -1,4 +1,4 @@
-//! L1 (contract §2): when faults end, each slot that is on its way arrives within 60 s, or its move is given up. One that stands
+//! L1 (`docs/internals/invariants.md`): when faults end, each slot that is on its way arrives within 60 s, or its move is given up. One that stands
 //! still for ever loses nothing, so no audit sees it; but its group moves no other slot, and its disk is never emptied.
 //!
 //! Moves that begin meanwhile are not waited for: evening out all disks takes as long as its pace says.

@@ -1,4 +1,4 @@
-//! D1 (contract §2): the shards of an extent are what its code makes of each other, on every disk.
+//! D1 (`docs/internals/invariants.md`): the shards of an extent are what its code makes of each other, on every disk.
 //!
 //! Every shard that a disk lists is read, and computed from others of its extent: the two are the same bytes. So parity
 //! that is wrong, or was never computed, is found before a disk is lost that it would have to stand for. What cannot be

@@ -1,4 +1,4 @@
-//! D2 (contract §2): nobody deletes a shard that committed metadata names. So no object is gone for good in the end: what
+//! D2 (`docs/internals/invariants.md`): nobody deletes a shard that committed metadata names. So no object is gone for good in the end: what
 //! faults cost stays within every margin.
 //!
 //! What goes while somebody still reads it is met by slow readers (`aimed`).

@@ -1,4 +1,4 @@
-//! D3 (contract §2): what nothing names is gone within a bounded time.
+//! D3 (`docs/internals/invariants.md`): what nothing names is gone within a bounded time.
 //!
 //! It is judged where no process died and all could speak with each other: then nobody has left anything to the end of a
 //! session, and all that is ever written is either named or collected.

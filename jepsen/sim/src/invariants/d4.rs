@@ -1,4 +1,4 @@
-//! D4 (contract §2): in the end the cluster's own audit finds no shard gone that its records name.
+//! D4 (`docs/internals/invariants.md`): in the end the cluster's own audit finds no shard gone that its records name.
 //!
 //! Where shards have rotted, or a disk was lost, there may be some, of which the others make up for each: there only what D2
 //! says counts.

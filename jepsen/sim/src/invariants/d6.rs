@@ -1,4 +1,4 @@
-//! D6 (contract §2): never two shards of an extent on one disk; and at most m of them on one node, or in one zone, where the
+//! D6 (`docs/internals/invariants.md`): never two shards of an extent on one disk; and at most m of them on one node, or in one zone, where the
 //! cluster has enough.
 //!
 //! A simulated one has: three zones, and a node for each shard of an extent. But where disks are emptied, lost or full, the
@@ -28,6 +28,7 @@ fn keeps_disks(fault: &Fault) -> bool {
             | Fault::LateLeader
             | Fault::TearTails
             | Fault::GiveUpMove
+            | Fault::Revoke
             | Fault::Pause
             | Fault::SlowNode
             | Fault::Partition

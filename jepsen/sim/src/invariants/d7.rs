@@ -1,4 +1,4 @@
-//! D7 and R4 (contract §2): in the end the sums of every replica are those of its rows. Hashes that replicas tell are kept
+//! D7 and R4 (`docs/internals/invariants.md`): in the end the sums of every replica are those of its rows. Hashes that replicas tell are kept
 //! up by difference: a row that was changed past apply would differ, and nobody would tell.
 
 use crate::record::Recorder;

@@ -1,4 +1,4 @@
-//! L1 (contract §2): when faults end, within 60 s all nodes are ready, and every gateway writes and reads.
+//! L1 (`docs/internals/invariants.md`): when faults end, within 60 s all nodes are ready, and every gateway writes and reads.
 
 use crate::client::Client;
 use crate::options::Options;

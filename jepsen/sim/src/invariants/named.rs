@@ -1,4 +1,4 @@
-//! D4 (contract §2), at any moment: what a record names is at its homes, but for what the record itself calls missing.
+//! D4 (`docs/internals/invariants.md`), at any moment: what a record names is at its homes, but for what the record itself calls missing.
 //!
 //! In the end an audit looks at that. By then most has been overwritten, and a slot that has moved once more has got from the others
 //! what it lacked. So this is asked right behind moves, while clients write.

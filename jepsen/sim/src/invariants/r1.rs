@@ -1,4 +1,4 @@
-//! R1 (contract §2): one leader a term. Whom the nodes of a range take for its leader is written down with the term: in one term
+//! R1 (`docs/internals/invariants.md`): one leader a term. Whom the nodes of a range take for its leader is written down with the term: in one term
 //! it is the same for all of them, however late they hear of it.
 
 use super::Standing;

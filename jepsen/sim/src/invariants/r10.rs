@@ -1,4 +1,4 @@
-//! R10 (contract §2): a node id is never used twice. So an older image of a node, or of a disk, or a copy of another one's, is
+//! R10 (`docs/internals/invariants.md`): a node id is never used twice. So an older image of a node, or of a disk, or a copy of another one's, is
 //! noticed: nobody serves it as if it were the one that the cluster knows.
 //!
 //! Judged while such a thing stands in the place of the right one (`nemesis::images`).

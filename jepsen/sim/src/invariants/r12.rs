@@ -1,4 +1,4 @@
-//! R12 (contract §2): epochs only grow. A newer cluster map has no placement group of an older epoch, nor another one under the
+//! R12 (`docs/internals/invariants.md`): epochs only grow. A newer cluster map has no placement group of an older epoch, nor another one under the
 //! same epoch; and no node's map is forgotten by all.
 
 use crate::record::Recorder;

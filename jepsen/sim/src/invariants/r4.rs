@@ -1,4 +1,4 @@
-//! R4 (contract §2): the same applied index, the same state hash on every replica. And one leader, whom all know (L1).
+//! R4 (`docs/internals/invariants.md`): the same applied index, the same state hash on every replica. And one leader, whom all know (L1).
 //!
 //! The nodes compare themselves, too, and mend what differs: that one of them had to is found while they run.
 

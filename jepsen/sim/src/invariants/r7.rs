@@ -1,4 +1,4 @@
-//! R7 (contract §2): what was shown is never taken back. What any replica had applied is applied in the end, and nobody leads in
+//! R7 (`docs/internals/invariants.md`): what was shown is never taken back. What any replica had applied is applied in the end, and nobody leads in
 //! an earlier term than somebody did before.
 //!
 //! One replica alone may well go back: after a power cut it begins from its snapshot, and what destroys its metadata makes it

@@ -1,4 +1,4 @@
-//! R8 (contract §2): purged <= newest verified snapshot file <= applied <= committed <= last.
+//! R8 (`docs/internals/invariants.md`): purged <= newest verified snapshot file <= applied <= committed <= last.
 //!
 //! A replica for which that does not hold lacks something, and takes no part until it is refilled. Where no fault takes from a
 //! node what it has of the metadata, none ever does: neither a cut nor a kill makes a log corrupt, or a snapshot unreadable.

@@ -1,4 +1,4 @@
-//! L1 (contract §2): when faults end, redundancy is full again within 60 s: every shard that a record names is there, and
+//! L1 (`docs/internals/invariants.md`): when faults end, redundancy is full again within 60 s: every shard that a record names is there, and
 //! no record calls one missing.
 
 use crate::invariants::d4::audited;

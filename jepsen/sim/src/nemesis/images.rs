@@ -1,4 +1,4 @@
-//! Disks that are not what they were: gone, wiped, an older image, a copy of another one (contract §3).
+//! Disks that are not what they were: gone, wiped, an older image, a copy of another one (`docs/guarantees.md`).
 //!
 //! A machine is taken out of the world while what it has is wrong, so that nobody else starts it then. What the cluster must
 //! do with such a disk or node is to notice it, and to refuse it or take it as new; meanwhile clients go on.

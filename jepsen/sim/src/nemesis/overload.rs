@@ -1,5 +1,5 @@
 //! More clients than a gateway has memory for: those that come then are told to slow down, nothing of theirs is applied, and
-//! soon after the burst all is as before (contract §3, S5).
+//! soon after the burst all is as before (`docs/guarantees.md`, S5).
 
 use super::Nemesis;
 use crate::client::bucket;

@@ -1,0 +1,120 @@
+// The entry point: sign-in, navigation, theme and keyboard shortcuts.
+
+import { keysPage, policiesPage, usersPage } from "./access.js";
+import { get, json, me } from "./api.js";
+import { bucketsPage } from "./buckets.js";
+import { fill, h, icon } from "./dom.js";
+import { field, form, show } from "./forms.js";
+import { jobsPage } from "./jobs.js";
+import { nodesPage } from "./nodes.js";
+import { objectsPage } from "./objects.js";
+import { overviewPage } from "./overview.js";
+import { settingsPage } from "./settings.js";
+import { button, empty, facts, link, notice } from "./ui.js";
+
+const PAGES = [
+  { path: "overview", group: "Cluster", title: "Overview", symbol: "overview", render: overviewPage },
+  { path: "nodes", group: "Cluster", title: "Nodes and disks", symbol: "node", render: nodesPage },
+  { path: "jobs", group: "Cluster", title: "Jobs", symbol: "job", render: jobsPage },
+  { path: "buckets", group: "Storage", title: "Buckets", symbol: "bucket", render: bucketsPage },
+  { path: "buckets/objects", render: objectsPage },
+  { path: "buckets/settings", render: settingsPage },
+  { path: "users", group: "Access", title: "Users", symbol: "user", render: usersPage },
+  { path: "keys", group: "Access", title: "Access keys", symbol: "key", render: keysPage },
+  { path: "policies", group: "Access", title: "Policies", symbol: "policy", render: policiesPage },
+];
+
+const app = document.getElementById("app");
+const main = h("main", { tabindex: -1 });
+const menu = () => PAGES.filter(({ group }) => group && (group !== "Cluster" || me.can_view_cluster));
+const brand = () => h(".brand", h("img", { src: "logo.svg", alt: "" }), "Ashlar");
+const closeDialogs = () => document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
+
+async function enter() {
+  Object.assign(me, await json("GET", "session"), await get("/whoami"));
+  const entry = ({ path, symbol, title }) => h("a", { href: link(path) }, icon(symbol), title);
+  const groups = Object.entries(Object.groupBy(menu(), ({ group }) => group));
+  const footer = h(
+    "footer",
+    h(".caller", { title: me.arn }, h("strong", me.arn.split(/[:/]/).at(-1)), h("small", `${me.node} · ${me.version}`)),
+    button("Switch theme", switchTheme, { style: "quiet", symbol: "theme" }),
+    button("Sign out", signOut, { style: "quiet", symbol: "exit" }),
+  );
+  const navigation = h(
+    "nav",
+    groups.map(([group, pages]) => [h("small", group), pages.map(entry)]),
+  );
+  fill(app, h(".shell", h("aside", brand(), navigation, footer), main));
+  route();
+}
+
+function route() {
+  if (!main.isConnected) return;
+  const [name, search] = location.hash.slice(2).split("?");
+  const path = name || menu()[0].path;
+  for (const entry of app.querySelectorAll("nav a"))
+    entry.ariaCurrent = link(path).startsWith(entry.hash) ? "page" : null;
+  closeDialogs();
+  const content = PAGES.find((page) => page.path === path)?.render(Object.fromEntries(new URLSearchParams(search)));
+  fill(main, content ?? empty("alert", "Page not found", "Choose a page from the menu."));
+  main.focus({ preventScroll: true });
+  scrollTo(0, 0);
+}
+
+function signIn(message) {
+  const submit = async ({ access_key, secret_key, token }) => {
+    await json("POST", "session", { access_key: access_key.trim(), secret_key, session_token: token.trim() || null });
+    await enter();
+  };
+  const content = [
+    brand(),
+    h("", h("h1", "Sign in"), h("p.muted", "Use the same key as in your S3 client.")),
+    message && notice(message, "warn"),
+    !isSecureContext && notice("This connection is not encrypted. Use HTTPS outside a trusted network.", "warn"),
+    field("Access key", "access_key", { required: true, autocomplete: "username" }),
+    field("Secret key", "secret_key", { required: true, type: "password", autocomplete: "current-password" }),
+    h("details", h("summary", "Temporary credentials"), field("Session token", "token")),
+  ];
+  closeDialogs();
+  document.title = "Sign in · Ashlar";
+  fill(app, h("main.sign-in", form(content, h("button.primary", "Sign in"), submit)));
+  app.querySelector("input").focus();
+}
+
+async function signOut() {
+  await json("DELETE", "session");
+  location.replace(location.pathname);
+}
+
+function switchTheme() {
+  const { dataset } = document.documentElement;
+  const isDark = dataset.theme ? dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  localStorage.theme = dataset.theme = isDark ? "light" : "dark";
+}
+
+let previousKey;
+function shortcut(event) {
+  const isModified = event.ctrlKey || event.metaKey || event.altKey;
+  if (isModified || !main.isConnected || event.target.closest("input, textarea, select, dialog")) return;
+  const target = previousKey === "g" && menu().find(({ path }) => path[0] === event.key);
+  previousKey = event.key;
+  if (target) {
+    location.hash = link(target.path);
+  } else if (event.key === "/") {
+    event.preventDefault();
+    main.querySelector("[type=search]")?.focus();
+  } else if (event.key === "?") {
+    const keys = [
+      ...menu().map(({ path, title }) => [`g ${path[0]}`, title]),
+      ["/", "Filter"],
+      ["Esc", "Close a dialog"],
+    ];
+    show("Keyboard shortcuts", facts(keys.map(([key, effect]) => [h("code", key), effect])));
+  }
+}
+
+document.documentElement.dataset.theme = localStorage.theme ?? "";
+addEventListener("hashchange", route);
+addEventListener("keydown", shortcut);
+addEventListener("session-ended", () => main.isConnected && signIn("Your session has ended. Sign in again."));
+enter().catch((error) => signIn(error.status === 401 ? null : error.message));

@@ -1,0 +1,140 @@
+// The object browser. It holds one page of a listing at a time, so its cost does not depend on the size of the bucket.
+
+import { bucketHeading } from "./buckets.js";
+import { downloadLink, share, showObject, versionBadge } from "./details.js";
+import { fill, h, icon } from "./dom.js";
+import { NONE, bytes, count, date } from "./format.js";
+import { ask, checkbox, confirm, field } from "./forms.js";
+import { inParallel, list, s3 } from "./s3.js";
+import { actions, button, empty, link, region, rowButton, table } from "./ui.js";
+import { acceptDrops, filePicker } from "./upload.js";
+
+const PAGE_ENTRIES = 100;
+const TYPING_MS = 200;
+
+export function objectsPage({ bucket, prefix = "", versions }) {
+  // The listing parameters of the current page and those before it.
+  let cursors = [{}];
+  let typing;
+  const turnTo = (pages) => {
+    cursors = pages;
+    return listing.update();
+  };
+  const oninput = () => {
+    clearTimeout(typing);
+    typing = setTimeout(() => turnTo([{}]), TYPING_MS);
+  };
+  const filter = h("input", {
+    type: "search",
+    placeholder: "Name starts with…",
+    "aria-label": "Filter by prefix",
+    oninput,
+  });
+  const place = { bucket, prefix, versions };
+  const load = () =>
+    list(
+      { bucket, prefix: prefix + filter.value, delimiter: "/", "max-keys": PAGE_ENTRIES, ...cursors.at(-1) },
+      versions,
+    );
+  const listing = region(load, ({ entries, next }) => {
+    const shown = entries.filter(({ key, size }) => key !== prefix || size > 0);
+    if (!shown.length && !next && cursors.length === 1) {
+      return filter.value
+        ? empty("file", "No matches", "The filter matches the start of a name and is case-sensitive.")
+        : empty("upload", "Nothing here yet", "Drop files or folders here, or choose Upload.");
+    }
+    return entryTable(place, shown, [
+      h("small", `Page ${cursors.length} · ${count(shown.length, "item")}`),
+      button("Previous", () => turnTo(cursors.slice(0, -1)), { disabled: cursors.length === 1 }),
+      button("Next", () => turnTo([...cursors, next]), { disabled: !next }),
+    ]);
+  });
+  const onchange = () => (location.hash = link("buckets/objects", { ...place, versions: versions ? null : 1 }));
+  const toggle = checkbox("Show versions", "versions", { checked: Boolean(versions), onchange });
+  return [
+    bucketHeading(
+      bucket,
+      "Objects",
+      button("New folder", () => newFolder(place)),
+      filePicker(place),
+    ),
+    acceptDrops(h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter)), listing), place),
+  ];
+}
+
+function breadcrumbs(place) {
+  const crumb = (text, prefix) => h("a", { href: link("buckets/objects", { ...place, prefix }) }, text);
+  const folders = place.prefix.split("/").slice(0, -1);
+  const trail = folders.map((name, index) => ["/", crumb(name, `${folders.slice(0, index + 1).join("/")}/`)]);
+  return h(".crumbs", crumb(place.bucket, ""), trail);
+}
+
+function entryTable(place, entries, pager) {
+  const selected = () => entries.filter((_, index) => boxes[index].checked);
+  const remove = button("Delete selected", () => deleteEntries(place, selected()), { disabled: true });
+  const onchange = ({ target }) => {
+    if (target === all) for (const box of boxes) box.checked = all.checked;
+    all.checked = boxes.every((box) => box.checked);
+    remove.disabled = !selected().length;
+  };
+  const selector = (name) => h("input", { type: "checkbox", "aria-label": `Select ${name}`, onchange });
+  const [all, boxes] = [selector("all"), entries.map(({ key }) => selector(key))];
+  const rows = entries.map((entry, index) => [boxes[index], ...entryCells(place, entry)]);
+  return [table([all, "Name", "Size", "Modified", ""], rows), h("footer", remove, actions(pager))];
+}
+
+function entryCells(place, entry) {
+  const name = entry.key.slice(place.prefix.length) || entry.key;
+  if (entry.isFolder) {
+    const href = link("buckets/objects", { ...place, prefix: entry.key });
+    return [h("a.name.folder", { href }, icon("folder"), h("bdi", name)), NONE, NONE, ""];
+  }
+  const label = [icon("file"), h("bdi", name)];
+  if (entry.isMarker) return [[h("span.name", label), versionBadge(entry)], NONE, date(entry.modified), ""];
+  const object = { bucket: place.bucket, key: entry.key, versionId: entry.versionId };
+  return [
+    [h("button.name", { onclick: () => showObject(object) }, label), place.versions && versionBadge(entry)],
+    bytes(entry.size),
+    date(entry.modified),
+    actions(
+      rowButton("Share", name, () => share(object)),
+      downloadLink(object, "quiet"),
+    ),
+  ];
+}
+
+function newFolder({ bucket, prefix }) {
+  const submit = ({ name }) => s3("PUT", { bucket, key: `${prefix}${name.replace(/\/$/, "")}/` });
+  ask({ title: "New folder", content: field("Name", "name", { required: true }), verb: "Create", submit });
+}
+
+function deleteEntries({ bucket, versions }, entries) {
+  const folders = entries.filter((entry) => entry.isFolder);
+  const progress = h("span.muted", { role: "status" });
+  const consequence = [
+    folders.length > 0 && `This includes everything in ${count(folders.length, "folder")}. `,
+    versions ? "These versions are deleted permanently. " : "Unless versioning is on, this cannot be undone. ",
+    progress,
+  ];
+  confirm(
+    "Delete",
+    entries.length === 1 ? entries[0].key : count(entries.length, "item"),
+    consequence,
+    async (_, signal) => {
+      let deleted = 0;
+      const deleteAll = (objects) =>
+        inParallel(objects, 5, async ({ key, versionId }) => {
+          await s3("DELETE", { bucket, key, versionId }, { signal });
+          fill(progress, `${++deleted} deleted.`);
+        });
+      await deleteAll(entries.filter((entry) => !entry.isFolder));
+      for (const folder of folders) {
+        for (let cursor = {}; cursor; ) {
+          const page = await list({ bucket, prefix: folder.key, ...cursor }, versions);
+          await deleteAll(page.entries);
+          cursor = page.next;
+        }
+      }
+    },
+  );
+}

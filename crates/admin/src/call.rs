@@ -1,0 +1,55 @@
+//! The caller of an operation, and its permission checks.
+
+use ashlar_api::ApiError;
+use ashlar_s3::access::{Caller, Origin};
+use parking_lot::Mutex;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// An authenticated request.
+#[derive(Debug, Clone)]
+pub struct Call {
+    /// The caller. On the internal port, the root user of the first account.
+    pub caller: Arc<Caller>,
+    /// The client's address. `None` on the internal port.
+    pub source: Option<IpAddr>,
+    /// Whether the request came over TLS, loopback or the internal port.
+    pub is_secure: bool,
+    /// The values of the global condition keys.
+    pub origin: Origin,
+    pub(crate) resource: Arc<Mutex<Option<String>>>,
+}
+
+impl Call {
+    pub(crate) fn new(caller: Arc<Caller>, origin: Origin) -> Self {
+        let is_secure =
+            origin.is_secure || origin.source.is_some_and(|source| source.is_loopback());
+        Self { caller, source: origin.source, is_secure, origin, resource: Arc::default() }
+    }
+
+    /// Requires that the caller's policies allow `action` on a resource of the caller's account.
+    pub fn authorize(&self, action: &str, resource: &str) -> Result<(), ApiError> {
+        if self.caller.allows(action, resource, &self.origin) {
+            return Ok(());
+        }
+        let arn = self.caller.arn();
+        Err(ApiError::denied(format!(
+            "{arn} is not allowed {action} on {resource}; ask an administrator for a policy that allows it"
+        )))
+    }
+
+    /// Requires that the caller belongs to the first account and is allowed `action`.
+    pub fn authorize_cluster(&self, action: &str) -> Result<(), ApiError> {
+        if !self.caller.is_first_account() {
+            return Err(ApiError::denied(format!(
+                "{action} concerns the whole cluster; use a key of the first account"
+            )));
+        }
+        self.authorize(action, "*")
+    }
+
+    /// Names the target of the request in the audit log.
+    pub fn set_resource(&self, resource: impl std::fmt::Display) {
+        *self.resource.lock() = Some(resource.to_string());
+    }
+}

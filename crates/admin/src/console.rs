@@ -1,0 +1,195 @@
+//! The web console's routes. The console has no permissions of its own: it signs each request with the key in the
+//! session cookie, and passes it to the admin API or the S3 service.
+
+mod assets;
+mod objects;
+mod session;
+
+pub use objects::LocalGateway;
+
+use crate::Api;
+use crate::api::{Proof, respond};
+use crate::registry::malformed;
+use ashlar_api::session::WHO_AM_I;
+use ashlar_api::{ApiError, PREFIX, SigningKey};
+use ashlar_auth::Auth;
+use ashlar_types::ClusterId;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{any, get};
+use bytes::Bytes;
+use http::header::{HOST, ORIGIN, SET_COOKIE};
+use http::request::Parts;
+use http::{HeaderValue, Method};
+use serde_json::json;
+use session::Sessions;
+use std::sync::Arc;
+
+/// Browsers let another origin send this header only after a CORS preflight, which is never granted.
+const CSRF_HEADER: &str = "x-ashlar-console";
+/// The request headers that reach the API or the S3 service.
+const FORWARDED: [&str; 10] = [
+    "content-length",
+    "content-type",
+    "if-none-match",
+    "range",
+    "user-agent",
+    "x-amz-bucket-object-lock-enabled",
+    "x-amz-checksum-crc32",
+    "x-amz-copy-source",
+    "x-forwarded-for",
+    "x-forwarded-proto",
+];
+
+/// The web console of a node.
+pub struct Console {
+    api: Api,
+    sessions: Sessions,
+    gateway: Option<LocalGateway>,
+}
+
+impl Console {
+    /// Without a gateway, the pages for buckets and objects refer the user to another node.
+    pub fn new(api: Api, cluster: ClusterId, auth: Auth, gateway: Option<LocalGateway>) -> Self {
+        Self { api, sessions: Sessions::new(cluster, auth), gateway }
+    }
+
+    /// The routes under `/console/`, and a redirect from `/`.
+    pub fn into_router(self) -> Router {
+        let redirect = get(|| async { Redirect::to("/console/") });
+        Router::new()
+            .route("/", redirect.clone())
+            .route("/console", redirect)
+            .route("/console/", any(serve))
+            .route("/console/{*path}", any(serve))
+            .with_state(Arc::new(self))
+    }
+
+    async fn answer(&self, request: Request) -> Result<Response, ApiError> {
+        let (head, body) = request.into_parts();
+        let (method, uri) = (head.method.clone(), head.uri.clone());
+        let path = uri.path().strip_prefix("/console").unwrap_or_default();
+        if let Some(asset) = assets::find(path).filter(|_| method.is_safe()) {
+            return Ok(asset);
+        }
+        // Links and media elements cannot send a header.
+        check_origin(&head, method == Method::GET && path == "/s3")?;
+        let key = match (method.as_str(), path) {
+            ("POST", "/session") => {
+                return self.sign_in(head, &self.api.read_body(body).await?).await;
+            }
+            ("DELETE", "/session") => return Ok(with_cookie(self.sessions.cleared())),
+            _ => self.sessions.open(&head.headers, self.now_ms()).await?,
+        };
+        let json = match (method.as_str(), path) {
+            (_, "/s3") => {
+                let (gateway, target) = (self.gateway()?, objects::Target::parse(uri.query())?);
+                let head = self.signed(head, &target.uri, &key, None)?;
+                return Ok(target.contain((gateway.call)(Request::from_parts(head, body)).await));
+            }
+            ("GET", "/session") => {
+                json!({ "s3": self.gateway.as_ref().map(LocalGateway::describe) })
+            }
+            ("POST", "/share") => {
+                self.gateway()?.share(&key, &self.api.read_body(body).await?, self.now_ms())?
+            }
+            _ => {
+                let target = format!("{path}?{}", uri.query().unwrap_or_default());
+                return Ok(respond(
+                    self.call_api(head, &target, &key, self.api.read_body(body).await?).await,
+                ));
+            }
+        };
+        Ok(respond(Ok(json.to_string().into())))
+    }
+
+    async fn sign_in(&self, mut head: Parts, body: &[u8]) -> Result<Response, ApiError> {
+        let key: SigningKey = serde_json::from_slice(body).map_err(malformed)?;
+        // The browser's own view, which is also right behind a proxy that terminates TLS.
+        let is_https =
+            head.headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+        head.method = Method::GET;
+        match self
+            .call_api(head, &format!("{PREFIX}{}", WHO_AM_I.spec.path), &key, Bytes::new())
+            .await
+        {
+            Ok(_) => Ok(with_cookie(self.sessions.start(key, self.now_ms(), is_https).await?)),
+            Err(error) if error.status < 500 => {
+                Err(ApiError::denied("The key is wrong, disabled or expired."))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn call_api(
+        &self,
+        head: Parts,
+        uri: &str,
+        key: &SigningKey,
+        body: Bytes,
+    ) -> Result<Vec<u8>, ApiError> {
+        self.api.call(self.signed(head, uri, key, Some(&body))?, Ok(body), Proof::Signature).await
+    }
+
+    /// Turns the browser's request into a signed one. Its extensions keep the peer's address and the scheme.
+    fn signed(
+        &self,
+        mut head: Parts,
+        uri: &str,
+        key: &SigningKey,
+        body: Option<&[u8]>,
+    ) -> Result<Parts, ApiError> {
+        head.uri = uri.parse().map_err(ApiError::invalid)?;
+        let kept = head.headers.iter().filter(|(name, _)| FORWARDED.contains(&name.as_str()));
+        head.headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        // An IP address selects neither a bucket nor a website.
+        head.headers.insert(HOST, HeaderValue::from_static("127.0.0.1"));
+        let region =
+            self.gateway.as_ref().map_or(ashlar_s3::DEFAULT_REGION, |gateway| &gateway.region);
+        key.sign(&mut head, body, region, self.now_ms())?;
+        Ok(head)
+    }
+
+    fn gateway(&self) -> Result<&LocalGateway, ApiError> {
+        self.gateway.as_ref().ok_or_else(|| {
+            ApiError::conflict(
+                "This node does not serve S3. Open the console on a node with the gateway role.",
+            )
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.api.host.clock.wall_ms()
+    }
+}
+
+async fn serve(State(console): State<Arc<Console>>, request: Request) -> Response {
+    let mut response = console.answer(request).await.unwrap_or_else(|error| respond(Err(error)));
+    for (name, value) in [
+        ("cache-control", "no-store"),
+        ("content-security-policy", "default-src 'none'; frame-ancestors 'none'; sandbox"),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("referrer-policy", "same-origin"),
+        ("x-content-type-options", "nosniff"),
+    ] {
+        response.headers_mut().entry(name).or_insert_with(|| HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// `SameSite` is not enough: the S3 port is the same site, and it serves pages that users have uploaded.
+fn check_origin(head: &Parts, is_download: bool) -> Result<(), ApiError> {
+    let is_foreign = head
+        .headers
+        .get("sec-fetch-site")
+        .is_some_and(|site| site != "same-origin" && site != "none");
+    if is_foreign || !(is_download || head.headers.contains_key(CSRF_HEADER)) {
+        return Err(ApiError::denied("the request does not come from the console; open /console/"));
+    }
+    Ok(())
+}
+
+fn with_cookie(cookie: String) -> Response {
+    ([(SET_COOKIE, cookie)], respond(Ok(b"{}".into()))).into_response()
+}

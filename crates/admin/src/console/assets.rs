@@ -1,0 +1,49 @@
+//! The console's files, compiled into the binary.
+
+use axum::response::{IntoResponse, Response};
+use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+
+/// No inline code, no other origin, and no strings parsed as HTML.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types xml";
+
+macro_rules! embed {
+    ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../../console/", $name)))),*] };
+}
+
+const FILES: &[(&str, &str)] = embed![
+    "access.js",
+    "api.js",
+    "app.js",
+    "buckets.js",
+    "chart.js",
+    "details.js",
+    "dom.js",
+    "format.js",
+    "forms.js",
+    "index.html",
+    "jobs.js",
+    "logo.svg",
+    "nodes.js",
+    "objects.js",
+    "overview.js",
+    "rules.js",
+    "s3.js",
+    "settings.js",
+    "style.css",
+    "ui.js",
+    "upload.js",
+];
+
+pub(super) fn find(path: &str) -> Option<Response> {
+    let wanted = if path == "/" { "index.html" } else { path.strip_prefix('/')? };
+    let &(name, text) = FILES.iter().find(|(name, _)| *name == wanted)?;
+    let kind = match name.rsplit_once('.')?.1 {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "svg" => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    Some(([(CONTENT_TYPE, kind), (CONTENT_SECURITY_POLICY, POLICY)], text).into_response())
+}

@@ -1,0 +1,123 @@
+//! Console sessions. The cookie holds the user's key and an expiry time, encrypted so that any node can open it.
+//!
+//! During an upgrade or an outage the cluster's key may be unavailable. The cookie is then encrypted with a key that
+//! only this process has, so that the operator can still sign in.
+
+use ashlar_api::{ApiError, SigningKey};
+use ashlar_auth::Auth;
+use ashlar_types::ClusterId;
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use http::HeaderMap;
+use http::header::COOKIE;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const LIFETIME_MS: u64 = 12 * 3600 * 1000;
+const SEAL_TIMEOUT: Duration = Duration::from_secs(3);
+const BINDING: &str = "console session";
+const ATTRIBUTES: &str = "Path=/console/; HttpOnly; SameSite=Strict";
+/// Browsers drop larger cookies.
+const COOKIE_BYTES_MAX: usize = 4096;
+
+#[derive(Serialize, Deserialize)]
+struct Session {
+    key: SigningKey,
+    expires_ms: u64,
+}
+
+pub(super) struct Sessions {
+    /// Contains the cluster ID, because all ports of a host share their cookies.
+    cookie_name: String,
+    auth: Auth,
+    local_key: LessSafeKey,
+}
+
+impl Sessions {
+    pub(super) fn new(cluster: ClusterId, auth: Auth) -> Self {
+        let bytes = [(); 2].map(|()| auth.host().random.next_u128().to_le_bytes());
+        let key =
+            UnboundKey::new(&AES_256_GCM, bytes.as_flattened()).expect("the key has 32 bytes");
+        Self { cookie_name: format!("ashlar-{cluster}"), auth, local_key: LessSafeKey::new(key) }
+    }
+
+    /// The `Set-Cookie` value of a new session.
+    pub(super) async fn start(
+        &self,
+        key: SigningKey,
+        now_ms: u64,
+        is_https: bool,
+    ) -> Result<String, ApiError> {
+        let plain = serde_json::to_vec(&Session { key, expires_ms: now_ms + LIFETIME_MS })
+            .map_err(ApiError::invalid)?;
+        let (kind, sealed) = match self
+            .auth
+            .host()
+            .clock
+            .timeout(SEAL_TIMEOUT, self.auth.seal(BINDING, &plain))
+            .await
+        {
+            Ok(Ok(sealed)) => ("cluster", sealed),
+            _ => ("node", self.seal_locally(&plain)),
+        };
+        let secure = if is_https { "; Secure" } else { "" };
+        let cookie =
+            format!("{}={kind}.{}; {ATTRIBUTES}{secure}", self.cookie_name, BASE64.encode(sealed));
+        if cookie.len() > COOKIE_BYTES_MAX {
+            return Err(ApiError::invalid(
+                "The session token is too large for a cookie. Use a shorter session policy.",
+            ));
+        }
+        Ok(cookie)
+    }
+
+    /// The `Set-Cookie` value that deletes the cookie.
+    pub(super) fn cleared(&self) -> String {
+        format!("{}=; {ATTRIBUTES}; Max-Age=0", self.cookie_name)
+    }
+
+    /// The key of the request's session. Whether the key is still valid is checked when it is used.
+    pub(super) async fn open(
+        &self,
+        headers: &HeaderMap,
+        now_ms: u64,
+    ) -> Result<SigningKey, ApiError> {
+        let plain = match self.cookie(headers) {
+            Some(("cluster", sealed)) => {
+                self.auth.open(BINDING, &sealed).await.map_err(ApiError::unavailable)?
+            }
+            Some(("node", sealed)) => self.open_locally(sealed),
+            _ => None,
+        };
+        match plain.and_then(|plain| serde_json::from_slice(&plain).ok()) {
+            Some(Session { key, expires_ms }) if now_ms < expires_ms => Ok(key),
+            _ => Err(ApiError::new(401, "NotSignedIn", "Sign in to continue.")),
+        }
+    }
+
+    fn cookie<'a>(&self, headers: &'a HeaderMap) -> Option<(&'a str, Vec<u8>)> {
+        let cookies = headers
+            .get_all(COOKIE)
+            .iter()
+            .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut cookies =
+            cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().split_once('='));
+        let (kind, sealed) =
+            cookies.find(|(name, _)| *name == self.cookie_name)?.1.split_once('.')?;
+        Some((kind, BASE64.decode(sealed).ok()?))
+    }
+
+    fn seal_locally(&self, plain: &[u8]) -> Vec<u8> {
+        let [_, _, _, _, nonce @ ..] = self.auth.host().random.next_u128().to_le_bytes();
+        let mut sealed = plain.to_vec();
+        self.local_key
+            .seal_in_place_append_tag(Nonce::from(&nonce), Aad::empty(), &mut sealed)
+            .expect("the input is short");
+        [&nonce[..], &sealed].concat()
+    }
+
+    fn open_locally(&self, mut sealed: Vec<u8>) -> Option<Vec<u8>> {
+        let (nonce, rest) = sealed.split_first_chunk_mut::<NONCE_LEN>()?;
+        Some(self.local_key.open_in_place(Nonce::from(&*nonce), Aad::empty(), rest).ok()?.to_vec())
+    }
+}

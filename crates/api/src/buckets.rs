@@ -1,0 +1,98 @@
+//! Bucket usage, quotas and erasure-coding profiles.
+
+use crate::{Empty, Operation, Scope, action};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// List the buckets of all accounts with their usage.
+pub const LIST_BUCKETS: Operation<Empty, Vec<BucketInfo>> = Operation::get(
+    "/buckets",
+    action::VIEW_CLUSTER,
+    Scope::Cluster,
+    "List the buckets of all accounts with their usage",
+);
+/// Set or remove the quota of a bucket.
+pub const SET_QUOTA: Operation<SetBucketQuota, Empty> = Operation::post(
+    "/buckets/quota",
+    action::SET_BUCKET_QUOTA,
+    Scope::Cluster,
+    "Set or remove the quota of a bucket",
+);
+/// Scan a bucket and report its erasure-coding profile.
+pub const GET_PROFILE: Operation<SelectBucket, ProfileInfo> = Operation::get(
+    "/buckets/profile",
+    action::SET_BUCKET_PROFILE,
+    Scope::Cluster,
+    "Scan a bucket and report its erasure-coding profile",
+);
+/// Change the erasure-coding profile of a bucket.
+pub const SET_PROFILE: Operation<SetBucketProfile, ProfileInfo> = Operation::post(
+    "/buckets/profile",
+    action::SET_BUCKET_PROFILE,
+    Scope::Cluster,
+    "Change the erasure-coding profile of a bucket",
+);
+
+/// A bucket.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BucketInfo {
+    /// The name.
+    pub name: String,
+    /// Objects, older versions and delete markers.
+    pub objects: u64,
+    /// Their total size.
+    pub bytes: u64,
+    /// Parts of open uploads. Counted only under a quota.
+    pub uploading_bytes: u64,
+    /// `off`, `on` or `suspended`.
+    pub versions: String,
+    /// The quota.
+    pub quota_bytes: Option<u64>,
+    /// The erasure-coding profile. Null for the cluster's default.
+    pub profile: Option<String>,
+}
+
+/// Selects a bucket.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SelectBucket {
+    /// The name of the bucket.
+    pub bucket: String,
+}
+
+/// A new quota.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetBucketQuota {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// Null removes the quota.
+    pub quota_bytes: Option<u64>,
+}
+
+/// A new profile.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetBucketProfile {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// Data and parity shard counts, such as `8+3`. Null for the cluster's default.
+    pub profile: Option<String>,
+    /// Allow a profile that tolerates fewer failures.
+    #[serde(default)]
+    pub accept: bool,
+    /// Report the effect without changing anything.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The current or requested profile of a bucket.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ProfileInfo {
+    /// Data and parity shard counts.
+    pub profile: String,
+    /// The fault tolerance under this profile.
+    pub tolerance: crate::status::Tolerance,
+    /// Extents that await re-encoding. Null in the response to a change.
+    pub extents_to_recode: Option<u64>,
+}

@@ -1,0 +1,30 @@
+//! The admin API: its operations and JSON types, its OpenAPI document, and a client.
+
+mod client;
+mod endpoint;
+mod error;
+mod openapi;
+mod operation;
+mod signing;
+
+pub mod access;
+pub mod action;
+pub mod buckets;
+pub mod encryption;
+pub mod iam;
+pub mod jobs;
+pub mod lifecycle;
+pub mod metadata;
+pub mod relay;
+pub mod session;
+pub mod status;
+pub mod storage_classes;
+pub mod topology;
+pub mod usage;
+
+pub use client::{ApiClient, Transport, read_response};
+pub use endpoint::Endpoint;
+pub use error::ApiError;
+pub use openapi::openapi;
+pub use operation::{Empty, Method, Operation, PREFIX, Scope, Spec};
+pub use signing::SigningKey;

@@ -1,0 +1,127 @@
+//! The command line: one module per noun, and the helpers that they share.
+
+mod account;
+mod bucket;
+mod cluster;
+mod demo;
+mod disk;
+mod drain;
+mod iam;
+mod job;
+mod key;
+mod kms;
+mod lifecycle;
+mod master_key;
+mod meta;
+mod node;
+mod output;
+mod path;
+mod policy;
+mod range;
+mod replicas;
+mod server;
+mod signal;
+mod status;
+mod storage_class;
+mod target;
+mod token;
+mod usage;
+mod user;
+
+use crate::logging::LogFormat;
+use anyhow::Result;
+use ashlar_host::Host;
+use clap::{CommandFactory, Parser, Subcommand};
+use std::io::Write;
+
+/// An S3-compatible object store for people who run their own storage.
+#[derive(Debug, Parser)]
+#[command(name = "ashlar", version, about)]
+pub(crate) struct Cli {
+    /// Log format. Set ASHLAR_LOG to choose the log level, for example ASHLAR_LOG=debug.
+    #[arg(long, global = true, value_enum, default_value = "text", env = "ASHLAR_LOG_FORMAT")]
+    pub(crate) log_format: LogFormat,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a node on the given directories or from a configuration file.
+    Server(server::ServerArgs),
+    /// Run a trial cluster on this machine: 3 zones, 6 nodes, 12 disks, 2 gateways.
+    Demo(demo::DemoArgs),
+    /// Show health, capacity, fault tolerance, jobs, and problems with their remedies.
+    Status(status::StatusArgs),
+    /// Print a one-time token that lets a new node join the cluster.
+    Token(token::TokenArgs),
+    /// List, join, drain and remove nodes.
+    Node(node::NodeArgs),
+    /// List, add, drain, replace and remove disks.
+    Disk(disk::DiskArgs),
+    /// List, split, merge and move metadata ranges.
+    Range(range::RangeArgs),
+    /// Show bucket usage, and set quotas and erasure-coding profiles.
+    Bucket(bucket::BucketArgs),
+    /// Map S3 storage classes to erasure-coding profiles.
+    StorageClass(storage_class::StorageClassArgs),
+    /// Create accounts for teams, and set their limits.
+    Account(account::AccountArgs),
+    /// List, create and delete users.
+    User(user::UserArgs),
+    /// Create, import, disable and delete access keys.
+    Key(key::KeyArgs),
+    /// Store and attach policies, and explain their decisions.
+    Policy(policy::PolicyArgs),
+    /// Create, rotate and disable the encryption keys of SSE-KMS.
+    Kms(kms::KmsArgs),
+    /// Export, import and rotate the key that protects secrets and encrypted objects.
+    MasterKey(master_key::MasterKeyArgs),
+    /// List, pause and resume background jobs.
+    Job(job::JobArgs),
+    /// Preview lifecycle rules.
+    Lifecycle(lifecycle::LifecycleArgs),
+    /// Verify metadata replicas and show metadata versions.
+    Meta(meta::MetaArgs),
+    /// Audit data, report fault tolerance, and back up or restore metadata.
+    Cluster(cluster::ClusterArgs),
+    /// Print a shell completion script.
+    ///
+    /// For bash, add `source <(ashlar completions bash)` to ~/.bashrc.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+}
+
+fn completions(shell: clap_complete::Shell) -> Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "ashlar", &mut script);
+    Ok(std::io::stdout().write_all(&script)?)
+}
+
+pub(crate) async fn run(command: Command) -> Result<()> {
+    let host = Host::real();
+    match command {
+        Command::Server(args) => server::run(host, args).await,
+        Command::Demo(args) => demo::run(host, args).await,
+        Command::Status(args) => status::run(host, args).await,
+        Command::Completions { shell } => completions(shell),
+        Command::Token(args) => token::run(host, args).await,
+        Command::Node(args) => node::run(host, args).await,
+        Command::Disk(args) => disk::run(host, args).await,
+        Command::Range(args) => range::run(host, args).await,
+        Command::Bucket(args) => bucket::run(host, args).await,
+        Command::StorageClass(args) => storage_class::run(host, args).await,
+        Command::Account(args) => account::run(host, args).await,
+        Command::User(args) => user::run(host, args).await,
+        Command::Key(args) => key::run(host, args).await,
+        Command::Policy(args) => policy::run(host, args).await,
+        Command::Kms(args) => kms::run(host, args).await,
+        Command::MasterKey(args) => master_key::run(host, args).await,
+        Command::Job(args) => job::run(host, args).await,
+        Command::Lifecycle(args) => lifecycle::run(host, args).await,
+        Command::Meta(args) => meta::run(host, args).await,
+        Command::Cluster(args) => cluster::run(host, args).await,
+    }
+}

@@ -1,0 +1,171 @@
+//! `ashlar bucket ls | quota`.
+
+mod profile;
+
+use crate::cli::output::format::{as_json, bytes, table};
+use crate::cli::target::{AskArgs, member};
+use anyhow::{Context, Result, bail};
+use ashlar::bucket_usage::{BucketsReport, SetQuota};
+use ashlar::operator::{Member, views};
+use ashlar_host::Host;
+use ashlar_types::BucketName;
+use bytesize::ByteSize;
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub(crate) struct BucketArgs {
+    #[command(flatten)]
+    ask: AskArgs,
+    #[command(subcommand)]
+    verb: BucketVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum BucketVerb {
+    /// List the buckets with their usage, versioning state, quota and profile.
+    Ls,
+    /// Limit the size of a bucket. Existing objects are kept.
+    Quota {
+        /// Bucket name.
+        bucket: String,
+        /// A size such as 10GiB or 500MB, or `none` to remove the quota. K, M, G, T and P alone are powers of 1024.
+        size: String,
+    },
+    /// Show or change the erasure-coding profile of a bucket.
+    ///
+    /// New objects use a new profile immediately. Existing objects are re-encoded in the background.
+    Profile {
+        /// Bucket name.
+        bucket: String,
+        /// Data and parity shard counts such as 8+3, or `default`. Omit to show the current profile.
+        profile: Option<String>,
+        /// Report the effect without changing anything.
+        #[arg(long, requires = "profile")]
+        dry_run: bool,
+        /// Allow a profile that tolerates fewer failures than the current one.
+        #[arg(long, requires = "profile")]
+        accept: bool,
+        /// Show progress until the whole bucket is re-encoded.
+        #[arg(long, conflicts_with = "dry_run")]
+        wait: bool,
+    },
+}
+
+pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
+    let member = member(&host, &args.ask)?;
+    match args.verb {
+        BucketVerb::Ls => list(&member, args.ask.json).await,
+        BucketVerb::Quota { bucket, size } => quota(&member, &bucket, &size, args.ask.json).await,
+        BucketVerb::Profile { bucket, profile, dry_run, accept, wait } => {
+            let how = profile::How { dry_run, accept, wait, json: args.ask.json };
+            profile::run(&host, &member, &bucket, profile.as_deref(), how).await
+        }
+    }
+}
+
+async fn list(member: &Member, json: bool) -> Result<()> {
+    print!("{}", buckets(&member.buckets().await?, json)?);
+    Ok(())
+}
+
+/// Sets a quota, and says what the bucket has by then.
+async fn quota(member: &Member, bucket: &str, size: &str, json: bool) -> Result<()> {
+    let bucket = BucketName::parse(bucket)?;
+    member.set_quota(&SetQuota { bucket: bucket.clone(), limit: size_named(size)? }).await?;
+    let mut report = member.buckets().await?;
+    report.buckets.retain(|usage| usage.name == bucket);
+    print!("{}", buckets(&report, json)?);
+    Ok(())
+}
+
+fn buckets(report: &BucketsReport, json: bool) -> Result<String> {
+    let lines = views::buckets(report);
+    if json {
+        return as_json(&lines);
+    }
+    let rows = lines.iter().map(|line| {
+        vec![
+            line.name.clone(),
+            line.objects.to_string(),
+            bytes(line.bytes),
+            bytes(line.uploading_bytes),
+            line.versions.to_owned(),
+            line.quota_bytes.map_or_else(|| "-".to_owned(), bytes),
+            line.profile.clone().unwrap_or_else(|| "default".to_owned()),
+        ]
+    });
+    let heads = ["BUCKET", "OBJECTS", "BYTES", "UPLOADING", "VERSIONS", "QUOTA", "PROFILE"];
+    Ok(table(&heads, rows))
+}
+
+/// Parses `10GiB`, `500 MB`, `1.5T`, a number of bytes, or `none`.
+pub(super) fn size_named(text: &str) -> Result<Option<u64>> {
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(None);
+    }
+    let unit_at = text.find(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (number, unit) = (text[..unit_at].trim(), text[unit_at..].trim());
+    // unlike `bytesize`, we allow a plus sign and read `10G` as 10 GiB
+    let number = number.strip_prefix('+').unwrap_or(number).replace(".+", ".0");
+    let binary = if unit.len() == 1 && !unit.eq_ignore_ascii_case("b") { "iB" } else { "" };
+    let is_number = number.split('.').all(|part| part.starts_with(|c: char| c.is_ascii_digit()));
+    let size = format!("{number}{unit}{binary}").parse().ok().filter(|_| is_number);
+    let ByteSize(size) = size.with_context(|| {
+        format!("invalid size '{text}'; use a value such as 10GiB, 500MB or none")
+    })?;
+    // `bytesize` saturates on overflow
+    if size == u64::MAX && number.parse() != Ok(u64::MAX) {
+        bail!("size '{text}' is too large; it must be below 16 EiB");
+    }
+    Ok(Some(size))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar::bucket_usage::BucketUsage;
+    use ashlar_types::{BucketShare, Profile, Versioning};
+
+    #[test]
+    fn sizes_are_said_as_people_say_them() {
+        let said = |text| size_named(text).ok();
+        assert_eq!(said("10GiB"), Some(Some(10 << 30)));
+        assert_eq!(said("1.5 TiB"), Some(Some(3 << 39)));
+        assert_eq!(said("500mb"), Some(Some(500_000_000)));
+        for text in
+            ["10G", "10g", " 10 G", "+10G", "010.0gib", "10\u{a0}G", "10240M", "10737418240b"]
+        {
+            assert_eq!(said(text), Some(Some(10 << 30)), "{text}");
+        }
+        assert_eq!(said("9007199254740993B"), Some(Some((1 << 53) + 1)), "no rounding");
+        assert_eq!(said("18446744073709551615"), Some(Some(u64::MAX)));
+        assert_eq!(said("1.5"), Some(Some(1)));
+        assert_eq!(said("0"), Some(Some(0)));
+        assert_eq!(said("none"), Some(None));
+        for wrong in ["", "GiB", "-1", "+ 1", "1.2.3K", "10 apples", "99999999999P", "1."] {
+            assert_eq!(said(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_bucket_is_shown_with_what_it_has_and_may_have() {
+        let held = BucketShare { objects: 3, bytes: 2048, uploading: 10, slice: Some(4096) };
+        let name = BucketName::parse("photos").expect("a name");
+        let with = BucketUsage { name, versioning: Versioning::On, held, limit: Some(1 << 30) };
+        let name = BucketName::parse("tapes").expect("a name");
+        let without = BucketUsage { name: name.clone(), limit: None, ..with };
+        let profiles = [(name, Profile { data: 8, parity: 3 })].into();
+        let report = BucketsReport { buckets: vec![with, without], profiles };
+        let expected = "\
+BUCKET  OBJECTS  BYTES    UPLOADING  VERSIONS  QUOTA    PROFILE
+photos  3        2.0 KiB  10 B       on        1.0 GiB  default
+tapes   3        2.0 KiB  10 B       on        -        8+3
+";
+        assert_eq!(buckets(&report, false).expect("a table"), expected);
+        let json = buckets(&report, true).expect("JSON");
+        let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        assert_eq!(json[0]["quota_bytes"], 1 << 30);
+        assert_eq!(json[1]["quota_bytes"], serde_json::Value::Null);
+        assert_eq!(json[1]["profile"], "8+3");
+    }
+}

@@ -1,0 +1,79 @@
+//! `ashlar cluster`.
+
+mod access;
+mod snapshot;
+
+use crate::cli::cluster::snapshot::SnapshotVerb;
+use crate::cli::output;
+use crate::cli::output::verified::Verified;
+use crate::cli::target::{AskArgs, member};
+use anyhow::Result;
+use ashlar_host::Host;
+use clap::{Args, Subcommand};
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterArgs {
+    #[command(flatten)]
+    ask: AskArgs,
+    #[command(subcommand)]
+    verb: ClusterVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterVerb {
+    /// Check for missing and orphaned shards.
+    ///
+    /// Missing shards are queued for repair, and orphaned shards for deletion.
+    Audit,
+    /// Show how many more failures the objects tolerate, and list lost objects.
+    ///
+    /// The figures cover data and metadata, and count only nodes and disks that are online.
+    Durability {
+        /// List this many of the objects with the lowest fault tolerance (at most 1000).
+        #[arg(long, default_value_t = 0)]
+        worst: usize,
+        /// Reuse an audit up to this many seconds old; 0 forces a new audit.
+        ///
+        /// A slow audit may be reused for eight times its duration. No audit is reused after a node, disk or metadata
+        /// voter has failed, returned, joined or left.
+        #[arg(long, default_value_t = 86_400)]
+        age_seconds: u64,
+    },
+    /// Back up and restore metadata. Backups do not contain shard data.
+    Snapshot {
+        #[command(subcommand)]
+        verb: SnapshotVerb,
+    },
+    /// Replace the root key on all nodes, and print the new one.
+    RotateRootKey(access::RotateArgs),
+    /// Resume access and lifecycle rules after a restore.
+    ///
+    /// First revoke again the keys, policies and rules that were removed after the backup.
+    ConfirmRestore,
+}
+
+pub(crate) async fn run(host: Host, args: ClusterArgs) -> Result<()> {
+    match args.verb {
+        ClusterVerb::Snapshot { verb } => {
+            Box::pin(snapshot::run(&host, &args.ask, verb)).await?;
+        }
+        ClusterVerb::RotateRootKey(rotate) => access::rotate(&host, &args.ask, rotate).await?,
+        ClusterVerb::ConfirmRestore => access::confirm_restore(&host, &args.ask).await?,
+        ClusterVerb::Audit => {
+            let report = member(&host, &args.ask)?.audit(Duration::ZERO).await?;
+            print!("{}", output::audit::audit(&report, args.ask.json)?);
+        }
+        ClusterVerb::Durability { worst, age_seconds } => {
+            let member = member(&host, &args.ask)?;
+            let report = member.audit(Duration::from_secs(age_seconds)).await?;
+            // what was counted is told also while the root cannot be asked for the disks
+            let verified = match member.overview().await {
+                Ok(overview) => Verified::of(&overview),
+                Err(error) => Verified::not_asked(&error),
+            };
+            print!("{}", output::audit::durability(&report, &verified, worst, args.ask.json)?);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! `ashlar cluster rotate-root-key` and `ashlar cluster confirm-restore`.
+
+use crate::cli::path::expanded_path;
+use crate::cli::target::{AskArgs, api};
+use anyhow::{Context, Result};
+use ashlar_api::Empty;
+use ashlar_api::access::{CONFIRM_RESTORE, ROTATE_ROOT_KEY, RootCredentials, RotateRootKey};
+use ashlar_host::Host;
+use clap::Args;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+pub(crate) struct RotateArgs {
+    /// Keep the old key valid for this long, for example 1h. By default it stops working at once.
+    #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+    overlap: Option<Duration>,
+    /// Read the new key from a file in the format of root.json, instead of generating one.
+    #[arg(long, value_parser = expanded_path(), value_name = "FILE")]
+    from_file: Option<PathBuf>,
+}
+
+pub(crate) async fn rotate(host: &Host, ask: &AskArgs, args: RotateArgs) -> Result<()> {
+    let key = args.from_file.map(|path| read_key(host, &path)).transpose()?;
+    let request =
+        RotateRootKey { key, overlap_seconds: args.overlap.unwrap_or_default().as_secs() };
+    let new = api(host, ask)?.call(&ROTATE_ROOT_KEY, &request).await?;
+    // A secret that the operator supplied stays out of logs of this command.
+    match (request.key.is_some(), ask.json) {
+        (true, true) => println!("{}", serde_json::json!({ "access_key": new.access_key })),
+        (true, false) => println!("The root key is now {}.", new.access_key),
+        (false, true) => println!("{}", serde_json::to_string(&new)?),
+        (false, false) => {
+            println!("export AWS_ACCESS_KEY_ID={}", new.access_key);
+            println!("export AWS_SECRET_ACCESS_KEY={}", new.secret_key);
+        }
+    }
+    Ok(())
+}
+
+fn read_key(host: &Host, path: &Path) -> Result<RootCredentials> {
+    let bytes = host.disk.read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    // The parser's message could quote the secret.
+    serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))
+        .ok()
+        .with_context(|| {
+            format!(
+                "{} must be a JSON object with the strings access_key and secret_key",
+                path.display()
+            )
+        })
+}
+
+pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
+    let confirmation = api(host, ask)?.call(&CONFIRM_RESTORE, &Empty {}).await?;
+    if ask.json {
+        println!("{}", serde_json::to_string(&confirmation)?);
+    } else if confirmation.was_paused {
+        println!("Access and lifecycle rules have resumed.");
+    } else {
+        println!("Nothing was paused.");
+    }
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! `ashlar cluster snapshot save | verify | adopt | restore | release`.
+
+use crate::cli::output::format::{as_json, bytes, table};
+use crate::cli::path::expanded_path;
+use crate::cli::target::{AskArgs, member, member_place};
+use anyhow::{Context, Result, ensure};
+use ashlar::adoption::{Adopted, Adoption, adopt};
+use ashlar::backup::{self, Manifest, Restored};
+use ashlar::backup_stream;
+use ashlar::config::NodeConfig;
+use ashlar::operator::Member;
+use ashlar_api::metadata::{SAVE_SNAPSHOT, SaveSnapshot};
+use ashlar_host::Host;
+use ashlar_types::DiskId;
+use clap::{Args, Subcommand};
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotVerb {
+    /// Save a consistent backup of all metadata while the cluster is running.
+    Save {
+        /// A new or empty directory, or `-` to write a tar archive to standard output.
+        ///
+        /// The archive needs temporary space in the directory of the --member node.
+        #[arg(value_parser = expanded_path())]
+        dir: PathBuf,
+        /// Retain deleted and overwritten data, so that every object in the backup stays restorable.
+        ///
+        /// The data is retained until the next backup with this option, or until `cluster snapshot release`.
+        #[arg(long)]
+        keep_deleted: bool,
+        /// Have the node write the backup, to an absolute path on its own machine.
+        #[arg(long)]
+        on_node: bool,
+    },
+    /// Check the integrity of a backup. No running cluster is needed.
+    Verify {
+        /// Backup directory.
+        #[arg(value_parser = expanded_path())]
+        dir: PathBuf,
+    },
+    /// Restore lost metadata from a backup
+    ///
+    /// Use this when the metadata is lost but the data disks are intact. On any node that has also lost
+    /// its identity.json, run `ashlar cluster snapshot adopt` first.
+    ///
+    /// 1. Stop all nodes, including gateways.
+    /// 2. On each metadata node, move away the `meta` directory next to identity.json.
+    ///    Keep the file `meta.founded`.
+    /// 3. On one metadata node, run `ashlar cluster snapshot restore DIR --member MEMBER`.
+    /// 4. Start all nodes. The others resync from the restored node.
+    /// 5. Run `ashlar cluster audit` to count objects whose data was deleted after the backup.
+    ///
+    /// Data written after the backup stays on the disks until `ashlar cluster snapshot release`.
+    #[command(verbatim_doc_comment)]
+    Restore {
+        /// Backup directory.
+        #[arg(value_parser = expanded_path())]
+        dir: PathBuf,
+        /// A `cluster-map-*` file from any node or disk, used to locate data that moved after the backup. Defaults to the
+        /// newest one on this node.
+        #[arg(long, value_parser = expanded_path())]
+        map: Option<PathBuf>,
+    },
+    /// Recreate the lost identity of a node from a backup.
+    ///
+    /// The machine given by --member takes over the node's ID and those of its disks that are mounted. The original
+    /// node must not be running.
+    Adopt(AdoptArgs),
+    /// Allow deletion of data that is retained only for backups.
+    ///
+    /// This covers data retained by --keep-deleted and, after a restore, data written or moved since the backup. It
+    /// cannot be undone: after a restore, first check with `ashlar cluster audit` that nothing you need is lost.
+    Release,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AdoptArgs {
+    /// Node ID (such as node-3) or name.
+    node: String,
+    /// Backup directory. Only manifest.json and range-0.snapshot are needed.
+    #[arg(value_parser = expanded_path())]
+    dir: PathBuf,
+    /// Directory with copies of root.json, tls/ca.pem and tls/ca.key from the cluster's first node.
+    #[arg(long, value_parser = expanded_path())]
+    keys: PathBuf,
+    /// Generate new keys in the --keys directory if the originals are lost. Every node then needs them, including
+    /// intact nodes.
+    #[arg(long)]
+    new_keys: bool,
+    /// Internal address (host:port) of the node that restores the backup, if the address has changed.
+    #[arg(long)]
+    seed: Option<String>,
+}
+
+/// What is said where this node knows no more of where data lies than the backup.
+const NO_NEWER_MAP: &str = "\
+This node has no cluster map newer than the backup. If nodes or disks were added or removed since the backup,
+do not start the node yet: copy the newest `cluster-map-*` file from another node or disk, move this node's
+`meta` directory away again, and repeat the restore with --map FILE.
+";
+
+/// What the operator of several nodes does next.
+const AFTER_RESTORE: &str = "\
+Next steps:
+1. On every other metadata node, move the `meta` directory away. Keep the file `meta.founded`.
+2. Start all nodes. Keep this node running until `ashlar range ls` shows that the others have resynced.
+3. Run `ashlar cluster audit` to count objects whose data was deleted after the backup.
+A backup does not contain the master key. If `ashlar master-key status` reports it missing, only the root key works,
+and SSE-S3 and SSE-KMS objects are unreadable, until you run `ashlar master-key import FILE`.
+Data written after the backup stays on the disks until you run `ashlar cluster snapshot release`.
+";
+
+/// Does what was asked.
+pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Result<()> {
+    match verb {
+        SnapshotVerb::Save { dir, keep_deleted, on_node: true } => {
+            let request = SaveSnapshot { directory: dir.display().to_string(), keep_deleted };
+            let saved = member(host, ask)?.api().call(&SAVE_SNAPSHOT, &request).await?;
+            match ask.json {
+                true => print!("{}", as_json(&saved)?),
+                false => println!(
+                    "saved {} to {} on {}",
+                    bytes(saved.bytes),
+                    request.directory,
+                    saved.node
+                ),
+            }
+        }
+        SnapshotVerb::Save { dir, keep_deleted, .. } if ask.endpoint()?.is_some() => {
+            ensure!(dir.as_os_str() != "-", "with --endpoint, give a directory instead of `-`");
+            let (dir, api) = (std::path::absolute(dir)?, member(host, ask)?.api());
+            let saved = backup::download::fetch(host, &api, &dir, keep_deleted).await?;
+            print!("{}", shown(&saved, &dir, ask.json)?);
+        }
+        SnapshotVerb::Save { dir, keep_deleted, .. } if dir.as_os_str() == "-" => {
+            Box::pin(send(host, ask, keep_deleted)).await?;
+        }
+        SnapshotVerb::Save { dir, keep_deleted, .. } => {
+            let (dir, member) = (std::path::absolute(dir)?, member(host, ask)?);
+            let saving = backup::save(host, &member, &dir);
+            let saved = match keep_deleted {
+                true => backup::keep_deleted(&member, saving).await?,
+                false => saving.await?,
+            };
+            print!("{}", shown(&saved, &dir, ask.json)?);
+        }
+        SnapshotVerb::Verify { dir } => {
+            print!("{}", shown(&backup::verify(host, &dir).await?, &dir, ask.json)?);
+        }
+        SnapshotVerb::Restore { dir, map } => {
+            let restored = backup::restore(host, &dir, place(ask)?, map.as_deref()).await?;
+            let Restored { node, saved, newer } = restored;
+            print!("{}", shown(&saved, &dir, ask.json)?);
+            if !ask.json {
+                let by = newer.map(|epoch| {
+                    format!("Data locations were taken from a newer cluster map ({epoch}).\n")
+                });
+                let by = by.as_deref().unwrap_or(NO_NEWER_MAP);
+                println!("\nRestored the metadata on {node}.\n{by}\n{AFTER_RESTORE}");
+            }
+        }
+        SnapshotVerb::Adopt(args) => adopt_here(host, ask, args).await?,
+        SnapshotVerb::Release => member(host, ask)?.end_sparing().await?,
+    }
+    Ok(())
+}
+
+/// Says nothing on standard output but the backup itself.
+async fn send(host: &Host, ask: &AskArgs, keep_deleted: bool) -> Result<()> {
+    let out = std::io::stdout();
+    ensure!(
+        !out.is_terminal(),
+        "cannot write a backup to a terminal; redirect the output or give a directory"
+    );
+    let place = member_place(host, ask)?;
+    let (member, config) = (Member::of(host, &place)?, NodeConfig::at(host, &place)?);
+    let sending = backup_stream::send(host, &member, &config.dir, out);
+    match keep_deleted {
+        true => backup::keep_deleted(&member, sending).await?,
+        false => sending.await?,
+    };
+    Ok(())
+}
+
+fn place(ask: &AskArgs) -> Result<&Path> {
+    let place = ask.member.as_deref();
+    place.context(
+        "no node selected; pass --member with its configuration file or first data directory",
+    )
+}
+
+async fn adopt_here(host: &Host, ask: &AskArgs, args: AdoptArgs) -> Result<()> {
+    let AdoptArgs { node, dir, keys, new_keys, seed } = args;
+    let config = NodeConfig::at(host, place(ask)?)?;
+    let wish = Adoption { backup: dir, node, keys, new_keys, seed };
+    let Adopted { identity, disks, missing } = adopt(host, &config, &wish).await?;
+    let (node, cluster) = (identity.node(), identity.cluster);
+    let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
+    if ask.json {
+        let text = |held: Option<DiskId>| held.map(|disk| disk.to_string());
+        let disks: BTreeMap<String, Option<String>> =
+            disks.iter().map(|(place, held)| (place.display().to_string(), text(*held))).collect();
+        let (node, cluster) = (node.to_string(), cluster.to_string());
+        println!(
+            "{}",
+            serde_json::json!({ "node": node, "cluster": cluster, "disks": disks, "missing": missing })
+        );
+        return Ok(());
+    }
+    println!("This machine is now {node} of cluster {cluster}.");
+    for (place, held) in &disks {
+        let place = place.display();
+        match held {
+            Some(disk) => println!("Found disk {disk} at {place}."),
+            None => println!(
+                "Found no disk of this node at {place}. If one belongs there, mount it before starting the node; otherwise a new disk is created."
+            ),
+        }
+    }
+    if !missing.is_empty() {
+        println!("Missing disks: {}.", missing.join(", "));
+    }
+    println!(
+        "Start this node after running `ashlar cluster snapshot restore` on one metadata node."
+    );
+    Ok(())
+}
+
+fn shown(saved: &Manifest, dir: &Path, json: bool) -> Result<String> {
+    if json {
+        return Ok(format!("{}\n", serde_json::to_string_pretty(saved)?));
+    }
+    let rows = saved.ranges.iter().map(|file| {
+        let range =
+            if file.range == 0 { "root".to_owned() } else { format!("range-{}", file.range) };
+        vec![range, file.rows.to_string(), file.applied.to_string(), bytes(file.bytes)]
+    });
+    Ok(format!(
+        "{}\n{}: valid backup, {}, cluster {}\n",
+        table(&["RANGE", "ROWS", "APPLIED", "SIZE"], rows),
+        dir.display(),
+        bytes(saved.bytes()),
+        saved.cluster
+    ))
+}

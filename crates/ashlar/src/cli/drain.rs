@@ -1,0 +1,145 @@
+//! `ashlar disk drain | undrain | lose | remove` and `ashlar node drain`: asks a member, says what it means, and waits for the
+//! end where that is wished.
+
+use crate::cli::output;
+use crate::cli::output::disk_change::Verdict;
+use crate::cli::output::format::bytes;
+use crate::cli::output::progress::Progress;
+use anyhow::{Result, bail};
+use ashlar::disk_change::{ChangeDisks, DiskStep, DisksChange, slots_on};
+use ashlar::operator::{Member, Overview};
+use ashlar_api::ApiError;
+use ashlar_api::topology::Outcome;
+use ashlar_host::Host;
+use ashlar_types::{DiskId, DiskState};
+use clap::Args;
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// Report what would move and the effect on fault tolerance, without changing anything.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Show progress until the drain finishes. The drain continues after Ctrl-C.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) wait: bool,
+}
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A member that does not answer so often in a row is asked no more: it may be restarted meanwhile.
+const UNANSWERED_MAX: u32 = 60;
+/// After so many looks at which no slot had moved it is said.
+const LOOKS_UNCHANGED: u32 = 60;
+
+/// How it shall be done.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct How {
+    pub(crate) dry_run: bool,
+    pub(crate) wait: bool,
+    pub(crate) json: bool,
+}
+
+/// Changes disks, or says what that would mean.
+pub(crate) async fn change(
+    host: &Host,
+    member: &Member,
+    disks: Vec<DiskId>,
+    step: DiskStep,
+    how: How,
+) -> Result<()> {
+    let asked = ChangeDisks { disks, step, dry_run: how.dry_run };
+    let before = member.overview().await?;
+    let change = member.change_disks(&asked).await?;
+    print!("{}", output::disks_change(&change, step, how.json)?);
+    check(&change)?;
+    if how.wait { wait(host, member, &asked.disks, &change, &before, how).await } else { Ok(()) }
+}
+
+/// Interprets the answer to a request for removal in the background. A command that waits also takes the last steps
+/// itself, so it can do without a cluster that is too old or briefly unavailable.
+pub(crate) fn check_scheduled(answer: Result<Outcome, ApiError>, how: How) -> Result<()> {
+    match answer {
+        Err(error) if how.wait && error.status >= 500 => {
+            tracing::warn!(%error, "the removal may not continue in the background; keep this command running");
+        }
+        Err(error) => bail!(error),
+        Ok(_) if how.wait || how.json => {}
+        Ok(_) => println!("the removal continues in the background; see `ashlar status`"),
+    }
+    Ok(())
+}
+
+/// Whatever is not known to be done to all is an error.
+pub(crate) fn check(change: &DisksChange) -> Result<()> {
+    let why = || [&change.refusals[..], &change.remarks].concat().join("; ");
+    match Verdict::of(change) {
+        Verdict::Done | Verdict::Possible => Ok(()),
+        Verdict::Refused => bail!("refused: {}", change.refusals.join("; ")),
+        Verdict::InPart => {
+            bail!("only disks {} were changed: {}", change.changed.join(", "), why())
+        }
+        Verdict::Unknown => bail!(
+            "the outcome for disks {} is unknown ({}); it is safe to run the command again",
+            change.unknown.join(", "),
+            why()
+        ),
+    }
+}
+
+/// Until no group names the disks any more.
+pub(crate) async fn wait(
+    host: &Host,
+    member: &Member,
+    disks: &[DiskId],
+    change: &DisksChange,
+    before: &Overview,
+    how: How,
+) -> Result<()> {
+    let (mut shown, mut unanswered, mut unchanged) = (None, 0, 0);
+    let mut progress = Progress::new(how.json);
+    let copied = loop {
+        match member.overview().await {
+            Ok(now) => {
+                unanswered = 0;
+                let left: usize = disks.iter().map(|&disk| slots_on(&now.map, disk)).sum();
+                let copied = now.copied_bytes().saturating_sub(before.copied_bytes());
+                unchanged = if shown == Some(left) { unchanged + 1 } else { 0 };
+                if left > 0 && disks.iter().any(|disk| is_used_again(&now, *disk)) {
+                    bail!("the drain was cancelled with {left} slots remaining");
+                }
+                if unchanged == LOOKS_UNCHANGED {
+                    let waiting = humantime::format_duration(LOOK_EVERY * LOOKS_UNCHANGED);
+                    progress.note(&format!("no slot has moved for {waiting}; see `ashlar job ls`"));
+                    unchanged = 0;
+                }
+                let message =
+                    format!("{left} of {} slots remaining, {} copied", change.slots, bytes(copied));
+                progress.update(left as u64, message);
+                shown = Some(left);
+                if left == 0 {
+                    break copied;
+                }
+            }
+            Err(error) if unanswered >= UNANSWERED_MAX => {
+                return Err(error.context(
+                    "cannot read the progress; the drain continues (see `ashlar job ls`)",
+                ));
+            }
+            Err(_) => unanswered += 1,
+        }
+        host.clock.sleep(LOOK_EVERY).await;
+    };
+    drop(progress);
+    if !how.json {
+        println!(
+            "all slots have moved: {} copied across the cluster, {} originally on the disks; the old copies are deleted within a minute",
+            bytes(copied),
+            bytes(change.bytes)
+        );
+    }
+    Ok(())
+}
+
+fn is_used_again(now: &Overview, disk: DiskId) -> bool {
+    now.map.disks.get(&disk).is_some_and(|disk| disk.state == DiskState::Healthy)
+}

@@ -1,0 +1,243 @@
+//! `ashlar server`: runs one node.
+
+use crate::cli::signal::stop_signal;
+use crate::logging::announce;
+use crate::permissions;
+use anyhow::{Result, bail};
+use ashlar::config::{JoinConfig, NodeConfig, paths};
+use ashlar::identity::RootKey;
+use ashlar::node::RunningNode;
+use ashlar::node::bootstrap::{self, Bootstrap};
+use ashlar::process;
+use ashlar_host::Host;
+use ashlar_types::ClusterId;
+use clap::Args;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+#[derive(Debug, Args)]
+pub(crate) struct ServerArgs {
+    /// Data directories, one per disk; ranges such as `/mnt/disk{1...4}` are expanded. The first directory also holds
+    /// the node's identity and metadata.
+    #[arg(conflicts_with = "config")]
+    pub(crate) dirs: Vec<PathBuf>,
+    /// Configuration file to use instead of directories.
+    #[arg(long)]
+    pub(crate) config: Option<PathBuf>,
+    /// Address of the S3 port, as HOST:PORT (default 127.0.0.1:9000).
+    #[arg(long, env = "ASHLAR_LISTEN")]
+    pub(crate) listen: Option<String>,
+    /// Address of the port for traffic between nodes, as HOST:PORT (default 127.0.0.1:7400; with --peers, all interfaces).
+    #[arg(long, env = "ASHLAR_INTERNAL_LISTEN")]
+    pub(crate) internal_listen: Option<String>,
+    /// Address at which other nodes reach this one, if it differs from --internal-listen.
+    #[arg(long, env = "ASHLAR_ADVERTISE")]
+    pub(crate) advertise: Option<String>,
+    /// Address of the health and metrics port, as HOST:PORT (default 127.0.0.1:7401).
+    #[arg(long, env = "ASHLAR_ADMIN_LISTEN")]
+    pub(crate) admin_listen: Option<String>,
+    /// Node name (default: the host name; on loopback without --peers, the name of the first directory).
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Failure domain of the node, such as a rack (default zone-1).
+    #[arg(long, env = "ASHLAR_ZONE")]
+    pub(crate) zone: Option<String>,
+    /// Join the cluster of the member at this internal address on the first start.
+    #[arg(long, requires = "token_file")]
+    pub(crate) join: Option<String>,
+    /// File that contains a join token from `ashlar token`.
+    #[arg(long)]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Append a JSON line for each request to this file.
+    #[arg(long, env = "ASHLAR_AUDIT_LOG", value_name = "FILE")]
+    pub(crate) audit_log: Option<PathBuf>,
+    /// Export traces to the gRPC port of an OpenTelemetry collector, such as `http://localhost:4317`.
+    #[arg(long, env = "ASHLAR_OTLP_ENDPOINT", value_name = "URL")]
+    pub(crate) otlp_endpoint: Option<String>,
+    /// PEM certificate chain for the S3 port. Reloaded on SIGHUP.
+    #[arg(long, requires = "tls_key")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// PEM private key for --tls-cert.
+    #[arg(long, requires = "tls_cert")]
+    pub(crate) tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) bootstrap: BootstrapArgs,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct BootstrapArgs {
+    /// Form or join a cluster of these nodes, including this one: HOST or HOST:PORT, separated by commas. Ranges such as
+    /// `node{1...4}` are expanded.
+    #[arg(long, env = "ASHLAR_PEERS")]
+    peers: Vec<String>,
+    /// File that contains the secret that all peers share. Or set ASHLAR_CLUSTER_SECRET or ASHLAR_CLUSTER_SECRET_FILE.
+    #[arg(long)]
+    secret_file: Option<PathBuf>,
+    /// Create a new cluster in empty directories, print its ID and exit. Run this once, by hand.
+    #[arg(long, conflicts_with = "join")]
+    init: bool,
+    /// Fail if the node directory is empty, instead of creating a cluster. Use this on every node of a multi-node
+    /// cluster. Does not prevent --init or joining.
+    #[arg(long, env = "ASHLAR_NO_BOOTSTRAP", value_parser = clap::builder::BoolishValueParser::new())]
+    no_bootstrap: bool,
+    /// Start only as a member of this existing cluster. Implies --no-bootstrap.
+    #[arg(long, env = "ASHLAR_CLUSTER_ID", value_name = "ID", conflicts_with = "init")]
+    cluster_id: Option<ClusterId>,
+}
+
+impl BootstrapArgs {
+    fn policy(&self) -> Bootstrap {
+        match self.cluster_id {
+            Some(cluster) => Bootstrap::MemberOf(cluster),
+            None if self.no_bootstrap => Bootstrap::Never,
+            None => Bootstrap::IfNew,
+        }
+    }
+}
+
+/// How long a failed node may take to stop.
+const FAILED_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
+    // First of all: until a handler is installed, SIGHUP kills the process.
+    let hangups = signal(SignalKind::hangup())?;
+    let (init, policy) = (args.bootstrap.init, args.bootstrap.policy());
+    // With a configuration file, standard output is usually a service log.
+    let show_secret = args.config.is_none();
+    let mut config = server_config(&host, args)?;
+    if init {
+        return initialise(&host, &config, show_secret).await;
+    }
+    permissions::restrict_existing(&host, &config);
+    // Not in the node itself: the nodes of a demo share one process.
+    config.s3.memory_bytes = config.s3.memory_bytes.or_else(process::stream_memory);
+    // A node may wait for its peers indefinitely, and the first process of a container ignores unhandled signals.
+    let mut stop = std::pin::pin!(stop_signal());
+    let node = tokio::select! {
+        biased;
+        stopped = &mut stop => return stopped,
+        started = RunningNode::start_server(host.clone(), config.clone(), policy) => started?,
+    };
+    announce_root_key(node.new_root_key(), &config, show_secret);
+    let failure = tokio::select! {
+        biased;
+        stopped = stop => {
+            stopped?;
+            None
+        }
+        why = until_failed(&node) => Some(why),
+        () = node.until_directory_lost() => Some("the node directory has failed".to_owned()),
+        () = reload_on_hangup(&node, hangups) => None,
+    };
+    let Some(why) = failure else {
+        node.stop().await;
+        return Ok(());
+    };
+    if node.is_directory_lost() {
+        tracing::error!("{why}; restarting from the metadata mirror");
+        let mut words = std::env::args_os();
+        let error = std::process::Command::new(words.next().unwrap_or_default()).args(words).exec();
+        bail!("cannot restart after the node directory failed ({error}): start the node again");
+    }
+    // nothing can be handed over or flushed that the log would have to keep
+    let _late = host.clock.timeout(FAILED_STOP_TIMEOUT, node.stop()).await;
+    bail!("{why}")
+}
+
+async fn initialise(host: &Host, config: &NodeConfig, show_secret: bool) -> Result<()> {
+    let done = bootstrap::initialise(host, config).await?;
+    let (dir, node, cluster) = (config.dir.display(), done.identity.node(), done.identity.cluster);
+    let state = if done.is_new { "now" } else { "already" };
+    announce(&format!("{dir} is {state} {node} of cluster {cluster}"));
+    announce_root_key(done.new_root_key.as_ref(), config, show_secret);
+    announce("To start the node, run the same command with --no-bootstrap in place of --init.");
+    Ok(())
+}
+
+/// Reports a newly generated root key. A key that the operator supplied is never printed.
+fn announce_root_key(new_key: Option<&RootKey>, config: &NodeConfig, show_secret: bool) {
+    let (Some(key), Ok(None)) = (new_key, RootKey::from_env()) else { return };
+    let file = config.dir.join("root.json");
+    announce(&format!(
+        "Generated the root key of the new cluster and stored it in {}",
+        file.display()
+    ));
+    if show_secret {
+        announce(&format!("export AWS_ACCESS_KEY_ID={}", key.access_key));
+        announce(&format!("export AWS_SECRET_ACCESS_KEY={}", key.secret_key));
+    }
+}
+
+async fn reload_on_hangup(node: &RunningNode, mut hangups: Signal) {
+    while hangups.recv().await.is_some() {
+        match node.reload_certificates() {
+            Ok(true) => tracing::info!("SIGHUP: reloaded the S3 certificate"),
+            Ok(false) => {
+                tracing::info!("SIGHUP: no S3 certificate is configured; nothing to reload");
+            }
+            Err(error) => tracing::error!("SIGHUP: keeping the previous S3 certificate: {error:#}"),
+        }
+    }
+}
+
+/// Announces readiness, then waits for a fatal failure and returns its cause.
+async fn until_failed(node: &RunningNode) -> String {
+    match node.ready().await {
+        Ok(()) => announce(&format!("ashlar is ready: {}", node.describe())),
+        Err(why) => return why.to_string(),
+    }
+    if let Some(storage) = node.describe_storage().await {
+        announce(&storage);
+    }
+    node.until_failed().await
+}
+
+pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig> {
+    let dirs = paths::expand_all(&*host.disk, &args.dirs)?;
+    let expand =
+        |path: Option<PathBuf>| path.map(|path| paths::expand_one(&*host.disk, &path)).transpose();
+    let has_file = args.config.is_some();
+    let mut config = match (&expand(args.config)?, dirs.first()) {
+        (Some(path), _) => NodeConfig::load(&host.disk, path)?,
+        (None, Some(first)) => NodeConfig::on_disks(first, &dirs),
+        (None, None) => bail!("specify at least one data directory, or --config FILE"),
+    };
+    let set = |place: &mut String, value: Option<String>| {
+        if let Some(value) = value {
+            *place = value;
+        }
+    };
+    set(&mut config.s3.listen, args.listen);
+    set(&mut config.internal.listen, args.internal_listen);
+    set(&mut config.admin.listen, args.admin_listen);
+    set(&mut config.zone, args.zone);
+    if !args.bootstrap.peers.is_empty() {
+        config.meta.peers = args.bootstrap.peers;
+    }
+    // Nodes on loopback share their host, so they keep the name of their directory.
+    let listen = &config.internal.listen;
+    let is_local = config.meta.peers.is_empty()
+        && ["127.", "[::1]:", "localhost:"].iter().any(|start| listen.starts_with(start));
+    config.name = args.name.or_else(|| config.name.filter(|_| has_file || is_local));
+    if config.name.is_none() && config.founding.is_none() && !is_local {
+        let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        config.name = Some(bootstrap::default_name(host, &config, host_name));
+    }
+    config.meta.secret_file = expand(args.bootstrap.secret_file)?.or(config.meta.secret_file);
+    if config.meta.secret_file.is_some() && config.meta.peers.is_empty() {
+        bail!(
+            "a cluster secret is set, but no peers are: pass --peers, or remove the secret to run a single node"
+        );
+    }
+    config.internal.advertise = args.advertise.or(config.internal.advertise);
+    config.admin.audit_log.file = expand(args.audit_log)?.or(config.admin.audit_log.file);
+    config.s3.tls_cert = expand(args.tls_cert)?.or(config.s3.tls_cert);
+    config.s3.tls_key = expand(args.tls_key)?.or(config.s3.tls_key);
+    if let (Some(seed), Some(token_file)) = (args.join, expand(args.token_file)?) {
+        config.join = Some(JoinConfig { seed, token_file });
+    }
+    config.check()?;
+    Ok(config)
+}

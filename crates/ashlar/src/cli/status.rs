@@ -1,0 +1,134 @@
+//! `ashlar status`: the state of the cluster on one screen.
+
+use crate::cli::output::format::{as_json, bytes, span};
+use crate::cli::target::{AskArgs, api};
+use anyhow::{Context, Result, ensure};
+use ashlar_api::Empty;
+use ashlar_api::jobs::JobInfo;
+use ashlar_api::status::{Health, STATUS, Status, Tolerance};
+use ashlar_api::topology::RemovalInfo;
+use ashlar_host::Host;
+use clap::Args;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const JOBS_SHOWN: usize = 5;
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    ask: AskArgs,
+    /// Exit with status 1 unless the cluster is healthy.
+    #[arg(long)]
+    check: bool,
+}
+
+pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
+    let api = api(&host, &args.ask)?;
+    let status = host.clock.timeout(TIMEOUT, api.call(&STATUS, &Empty {})).await;
+    let status = status.context("the node does not respond; try another one")??;
+    print!("{}", if args.ask.json { as_json(&status)? } else { text(&status) });
+    ensure!(
+        !args.check || status.health == Health::Healthy,
+        "the cluster is {}",
+        word(status.health)
+    );
+    Ok(())
+}
+
+fn text(status: &Status) -> String {
+    let Status { nodes, disks, capacity, .. } = status;
+    let unknown = || "unknown".to_owned();
+    let zones: BTreeSet<_> = nodes.iter().map(|node| &node.zone).collect();
+    let online = nodes.iter().filter(|node| node.online).count();
+    let healthy = disks.iter().filter(|disk| disk.state == "healthy").count();
+    let stored = status.stored.as_ref().map_or_else(unknown, |stored| {
+        format!(
+            "{} in {}, {}",
+            bytes(stored.bytes),
+            count(stored.objects, "object"),
+            count(stored.buckets, "bucket")
+        )
+    });
+    let [usable, free, raw] =
+        [capacity.usable_free_bytes, capacity.raw_free_bytes, capacity.raw_bytes].map(bytes);
+    let rows = [
+        ("Cluster", status.cluster.clone()),
+        ("Health", word(status.health).to_owned()),
+        ("Nodes", format!("{online} of {} online, in {}", nodes.len(), count(zones.len(), "zone"))),
+        ("Disks", format!("{healthy} of {} healthy", disks.len())),
+        ("Stored", stored),
+        ("Free", format!("about {usable} for objects ({free} of {raw} raw)")),
+        ("Profile", status.profile.clone().unwrap_or_else(unknown)),
+        ("Tolerates", status.tolerance.as_ref().map_or_else(unknown, tolerance)),
+        ("Jobs", jobs(status).join(&format!("\n{:11}", ""))),
+    ];
+    let mut text = rows.map(|(label, value)| format!("{label:11}{value}\n")).concat();
+    for problem in &status.problems {
+        let label = if problem.severity == Health::Critical { "Critical" } else { "Warning" };
+        text += &format!("\n{label:11}{}\n  Remedy   {}\n", problem.summary, problem.remedy);
+    }
+    text
+}
+
+fn word(health: Health) -> &'static str {
+    match health {
+        Health::Healthy => "healthy",
+        Health::Degraded => "degraded",
+        Health::Critical => "critical",
+    }
+}
+
+fn tolerance(&Tolerance { disks, nodes, zones }: &Tolerance) -> String {
+    let domains = [(disks, "disk"), (nodes, "node"), (zones, "zone")].into_iter();
+    let parts: Vec<_> = domains
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, noun)| count(number, noun))
+        .collect();
+    if parts.is_empty() {
+        "no further failure".to_owned()
+    } else {
+        format!("the loss of {}", parts.join(" or "))
+    }
+}
+
+fn jobs(status: &Status) -> Vec<String> {
+    let mut lines: Vec<_> =
+        status.removals.iter().map(removal).chain(status.jobs.iter().map(job)).collect();
+    if lines.len() > JOBS_SHOWN {
+        let more = lines.split_off(JOBS_SHOWN).len();
+        lines.push(format!("and {more} more; see `ashlar job ls`"));
+    } else if lines.is_empty() {
+        lines.push(if status.tolerance.is_some() { "none" } else { "unknown" }.to_owned());
+    }
+    lines
+}
+
+fn job(job: &JobInfo) -> String {
+    let state = match (&job.paused, &job.held_up, job.seconds_left) {
+        (Some(_), ..) => ", paused".to_owned(),
+        (_, Some(cause), _) => format!(", waiting: {cause}"),
+        (.., Some(seconds)) => format!(", about {}", span(seconds)),
+        _ => String::new(),
+    };
+    format!("{}: {} left{state}", job.work, bytes(job.left_bytes))
+}
+
+/// One line about a scheduled removal.
+pub(crate) fn removal(
+    RemovalInfo { node, disk, slots_left, replicas_left }: &RemovalInfo,
+) -> String {
+    let slots = count(slots_left, "slot");
+    match disk {
+        Some(disk) => format!("replacing disk {disk} of {node}: {slots} left"),
+        None => format!(
+            "removing {node}: {slots} and {} left",
+            count(replicas_left, "metadata replica")
+        ),
+    }
+}
+
+fn count(number: impl std::fmt::Display, noun: &str) -> String {
+    format!("{number} {noun}{}", if number.to_string() == "1" { "" } else { "s" })
+}

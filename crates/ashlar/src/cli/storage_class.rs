@@ -1,0 +1,70 @@
+//! `ashlar storage-class`.
+
+use crate::cli::iam::Printer;
+use crate::cli::output::format::table;
+use crate::cli::target::AskArgs;
+use anyhow::Result;
+use ashlar_api::Empty;
+use ashlar_api::buckets::ProfileInfo;
+use ashlar_api::status::Tolerance;
+use ashlar_api::storage_classes::{self as api, SetClassProfile, StorageClass};
+use ashlar_host::Host;
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub(crate) struct StorageClassArgs {
+    #[command(flatten)]
+    ask: AskArgs,
+    #[command(subcommand)]
+    command: StorageClassCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum StorageClassCommand {
+    /// List the storage classes and their profiles.
+    #[command(alias = "list")]
+    Ls,
+    /// Set the profile of a class. Its objects are re-encoded in the background.
+    Set {
+        /// S3 name of the class, such as GLACIER.
+        class: String,
+        /// Data and parity shards, such as 8+3, or `default` for the profile of each object's bucket.
+        profile: String,
+        /// Allow a profile that tolerates fewer failures.
+        #[arg(long)]
+        accept: bool,
+        /// Show the fault tolerance without changing anything.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+pub(crate) async fn run(host: Host, args: StorageClassArgs) -> Result<()> {
+    let out = Printer::new(&host, &args.ask)?;
+    match args.command {
+        StorageClassCommand::Ls => out.show(&api::LIST_STORAGE_CLASSES, &Empty {}, listing).await,
+        StorageClassCommand::Set { class, profile, accept, dry_run } => {
+            let profile = (!profile.eq_ignore_ascii_case("default")).then_some(profile);
+            let request = SetClassProfile { class, profile, accept, dry_run };
+            out.show(&api::SET_CLASS_PROFILE, &request, |info| effect(&request, info)).await
+        }
+    }
+}
+
+fn listing(classes: Vec<StorageClass>) -> String {
+    let rows = classes
+        .into_iter()
+        .map(|class| vec![class.name, class.profile.unwrap_or_else(|| "default".to_owned())]);
+    table(&["CLASS", "PROFILE"], rows)
+}
+
+fn effect(request: &SetClassProfile, info: ProfileInfo) -> String {
+    let (class, verb) = (&request.class, if request.dry_run { "would use" } else { "now uses" });
+    if request.profile.is_none() {
+        return format!("{class} {verb} the profile of each object's bucket.");
+    }
+    let ProfileInfo { profile, tolerance: Tolerance { disks, nodes, zones }, .. } = info;
+    format!(
+        "{class} {verb} {profile}, which tolerates {disks}/{nodes}/{zones} failed disks/nodes/zones, metadata included."
+    )
+}

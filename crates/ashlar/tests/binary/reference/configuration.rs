@@ -1,0 +1,168 @@
+//! The configuration reference. Types and descriptions come from the source of the configuration structs; the defaults and the
+//! list of keys come from the parser.
+
+use super::page::{assert_current, repository, row, sources};
+use ashlar::config::NodeConfig;
+use bytesize::ByteSize;
+use std::time::Duration;
+use toml::Value;
+
+const INTRODUCTION: &str = "\
+# Configuration reference
+
+`ashlar server --config FILE` reads one TOML file at start. Unknown keys are errors, and command-line options override
+the file. Sizes and durations are integers (bytes, seconds) or strings with a unit, such as `\"10GiB\"` and `\"30s\"`.
+Every section is optional; a key marked *required* must be set if its
+section is present.
+";
+
+/// Every required key, and no other.
+const MINIMAL: &str = r#"
+dir = "d"
+join = { seed = "s", token_file = "t" }
+founding = { cluster = "c", nodes = [{ id = 1, name = "n", zone = "z", address = "a", roles = [] }] }
+"#;
+
+/// A TOML table, and the struct that it is parsed into.
+struct Section {
+    /// Empty for the top level.
+    path: Vec<String>,
+    field: Field,
+    keys: Vec<Field>,
+}
+
+#[derive(Default)]
+struct Field {
+    name: String,
+    rust_type: String,
+    description: String,
+}
+
+impl Field {
+    /// The type inside any `Option` or `Vec`.
+    fn element(&self) -> &str {
+        self.rust_type.trim_end_matches('>').rsplit('<').next().unwrap()
+    }
+
+    fn toml_type(&self) -> String {
+        let element = match self.element() {
+            "bool" => "boolean",
+            "u16" | "u32" | "u64" | "usize" => "integer",
+            "String" | "Role" => "string",
+            "PathBuf" => "path",
+            other => panic!("add the TOML type of {other} here"),
+        };
+        if self.rust_type.contains("Vec<") {
+            format!("array of {element}s")
+        } else {
+            element.to_owned()
+        }
+    }
+}
+
+/// The fields of a struct that appear in the file; `None` if there is no such struct.
+fn fields(code: &str, name: &str) -> Option<Vec<Field>> {
+    let body = code.split_once(&format!("pub struct {name} {{\n"))?.1.split_once("\n}")?.0;
+    let (mut fields, mut comment, mut is_skipped) = (Vec::new(), Vec::new(), false);
+    for line in body.lines().map(str::trim) {
+        is_skipped |= line == "#[serde(skip)]";
+        comment.extend(line.strip_prefix("/// "));
+        if let Some((name, rust_type)) =
+            line.strip_prefix("pub ").and_then(|it| it.split_once(": "))
+        {
+            let description = std::mem::take(&mut comment).join(" ");
+            let rust_type = rust_type.trim_end_matches(',').to_owned();
+            if !std::mem::take(&mut is_skipped) {
+                fields.push(Field { name: name.to_owned(), rust_type, description });
+            }
+        }
+    }
+    Some(fields)
+}
+
+impl Section {
+    fn all() -> Vec<Self> {
+        let code = sources(&repository().join("crates/server/src"));
+        Self::below(
+            &code,
+            Vec::new(),
+            Field { rust_type: "NodeConfig".to_owned(), ..Field::default() },
+        )
+    }
+
+    fn below(code: &str, path: Vec<String>, field: Field) -> Vec<Self> {
+        let mut section = Self { keys: fields(code, field.element()).unwrap(), path, field };
+        let names: Vec<&str> = section.keys.iter().map(|key| key.name.as_str()).collect();
+        assert_eq!(names, section.accepted_keys(), "the source and the parser disagree");
+        let tables = section.keys.extract_if(.., |key| fields(code, key.element()).is_some());
+        let below = |table: Field| {
+            let path = section.path.iter().chain([&table.name]).cloned().collect();
+            Self::below(code, path, table)
+        };
+        let subsections: Vec<Self> = tables.flat_map(below).collect();
+        std::iter::once(section).chain(subsections).collect()
+    }
+
+    fn header(&self) -> String {
+        match self.path.join(".") {
+            path if path.is_empty() => path,
+            path if self.field.rust_type.contains("Vec<") => format!("[[{path}]]"),
+            path => format!("[{path}]"),
+        }
+    }
+
+    /// The keys that the parser offers when it rejects an unknown one.
+    fn accepted_keys(&self) -> Vec<String> {
+        let error =
+            toml::from_str::<NodeConfig>(&format!("{}\nnonsense = 1", self.header())).unwrap_err();
+        let expected = error.message().split_once("expected").unwrap().1;
+        expected.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+    }
+
+    fn get<'a>(&self, file: &'a Value, key: &str) -> Option<&'a Value> {
+        let table = self.path.iter().try_fold(file, |table, name| table.get(name))?;
+        table.get(0).unwrap_or(table).get(key)
+    }
+
+    fn default_of(&self, key: &Field) -> String {
+        let (minimal, name): (Value, _) = (toml::from_str(MINIMAL).unwrap(), &key.name);
+        if self.get(&minimal, name).is_some() {
+            return "*required*".to_owned();
+        }
+        let config: NodeConfig = toml::from_str(MINIMAL).unwrap();
+        match self.get(&Value::try_from(&config).unwrap(), name) {
+            Some(&Value::Integer(count @ 1024..)) if name.contains("bytes") => {
+                format!("`{count}` ({})", ByteSize(count.unsigned_abs()))
+            }
+            Some(&Value::Integer(count @ 61..)) if name.ends_with("seconds") => {
+                let duration = Duration::from_secs(count.unsigned_abs());
+                format!("`{count}` ({})", humantime::format_duration(duration))
+            }
+            Some(value) => format!("`{value}`"),
+            None if key.rust_type.starts_with("Option<") => "unset".to_owned(),
+            // not serialized at its default, so that older releases can read the file
+            None => {
+                let debug = format!("{config:#?}");
+                let table = debug.split_once(self.field.element()).unwrap().1;
+                let value = table.split_once(&format!(" {name}: ")).unwrap().1;
+                format!("`{}`", value.split_once(",\n").unwrap().0)
+            }
+        }
+    }
+}
+
+#[test]
+fn the_page_is_current() {
+    let mut page = INTRODUCTION.to_owned();
+    for section in Section::all() {
+        if !section.path.is_empty() {
+            page += &format!("\n## `{}`\n\n{}\n", section.header(), section.field.description);
+        }
+        page += "\n| Key | Type | Default | Description |\n|---|---|---|---|\n";
+        for key in &section.keys {
+            let name = format!("`{}`", key.name);
+            page += &row(&[&name, &key.toml_type(), &section.default_of(key), &key.description]);
+        }
+    }
+    assert_current("configuration.md", &page);
+}

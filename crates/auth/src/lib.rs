@@ -1,0 +1,122 @@
+//! Accounts, users and access keys as a node sees them.
+//!
+//! [`Auth`] mirrors the identities of the root range and caches bucket settings, so that a request is
+//! authenticated and authorised without an RPC. `docs/internals/identities.md` describes the protocol.
+
+mod builtin;
+mod cache;
+mod callers;
+mod directory;
+mod key_use;
+mod keyring;
+mod lease;
+mod mirror;
+mod object_keys;
+mod operator;
+mod resolve;
+mod secrets;
+mod session;
+#[cfg(test)]
+mod tests;
+mod update;
+
+pub use ashlar_types::journal::{ClusterDemand, Demand};
+pub use directory::Directory;
+pub use keyring::{KeyError, MasterKeyStore, missing_master_key};
+pub use lease::Freshness;
+pub use operator::RotationError;
+pub use session::{Session, SessionCredentials, Subject};
+pub use update::Changes;
+
+use ashlar_client::Client;
+use ashlar_host::Host;
+use ashlar_s3::SecretKey;
+use mirror::Mirror;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The settings of an [`Auth`].
+#[derive(Debug, Clone)]
+pub struct AuthConfig {
+    /// The canonical id and display name of the first account.
+    pub owner: String,
+    /// The id of the node's root key. It is valid until the root key is rotated.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: SecretKey,
+    /// How long the node serves from its mirror after its lease has ended.
+    pub grace: Duration,
+}
+
+/// A node's access to identities. Cheap to clone.
+#[derive(Clone)]
+pub struct Auth(Arc<Shared>);
+
+struct Shared {
+    host: Host,
+    client: Client,
+    master_keys: Arc<dyn MasterKeyStore>,
+    /// Reused by every attempt to create the keyring, so that failures do not accumulate key files.
+    proposed_master_key: OnceLock<ashlar_crypto::Key>,
+    config: AuthConfig,
+    mirror: RwLock<Mirror>,
+    reloading: tokio::sync::Mutex<()>,
+    updating: tokio::sync::Mutex<()>,
+    /// Times of use that are not in the root yet, by access key id.
+    used_keys: Mutex<BTreeMap<String, u64>>,
+    own_demand: Mutex<Vec<(String, Demand)>>,
+    cluster_demand: Mutex<Arc<ClusterDemand>>,
+}
+
+impl Auth {
+    /// Creates an empty mirror. The caller must run [`Auth::follow`] and [`Auth::record_key_use`].
+    pub fn new(
+        host: &Host,
+        client: Client,
+        master_keys: Arc<dyn MasterKeyStore>,
+        config: AuthConfig,
+    ) -> Self {
+        let directory = Directory::new(&config.owner, &config.access_key);
+        Self(Arc::new(Shared {
+            host: host.clone(),
+            client,
+            master_keys,
+            proposed_master_key: OnceLock::new(),
+            config,
+            mirror: RwLock::new(Mirror::new(directory)),
+            reloading: tokio::sync::Mutex::default(),
+            updating: tokio::sync::Mutex::default(),
+            used_keys: Mutex::default(),
+            own_demand: Mutex::default(),
+            cluster_demand: Mutex::default(),
+        }))
+    }
+
+    /// The node's clock, randomness and network.
+    pub fn host(&self) -> &Host {
+        &self.0.host
+    }
+
+    /// The node's client.
+    pub fn client(&self) -> &Client {
+        &self.0.client
+    }
+
+    /// Sets the load per account that this node reports with each poll.
+    pub fn set_demand(&self, demand: Vec<(String, Demand)>) {
+        *self.0.own_demand.lock() = demand;
+    }
+
+    /// The load on all gateways, as of the last poll.
+    pub fn demand(&self) -> Arc<ClusterDemand> {
+        Arc::clone(&self.0.cluster_demand.lock())
+    }
+}
+
+impl std::fmt::Debug for Auth {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Auth").finish_non_exhaustive()
+    }
+}

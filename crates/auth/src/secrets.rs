@@ -1,0 +1,31 @@
+//! Encrypts the secrets of access keys before they leave the process.
+
+use crate::Auth;
+use ashlar_client::Failure;
+use ashlar_s3::SecretKey;
+use ashlar_types::identity::AccessKey;
+
+impl Auth {
+    pub(crate) async fn seal_secret(
+        &self,
+        id: &str,
+        secret: &SecretKey,
+    ) -> Result<Vec<u8>, Failure> {
+        self.seal(&key_binding(id), secret.expose().as_bytes()).await
+    }
+
+    pub(crate) async fn open_secret(&self, key: &AccessKey) -> Result<SecretKey, Failure> {
+        let plain = self.open(&key_binding(&key.id), &key.sealed_secret).await?;
+        let secret = plain.and_then(|bytes| String::from_utf8(bytes).ok());
+        secret.map(SecretKey::new).ok_or_else(|| Failure::Unavailable {
+            reason: format!(
+                "the secret of access key {} cannot be decrypted: replace the key",
+                key.id
+            ),
+        })
+    }
+}
+
+fn key_binding(id: &str) -> String {
+    format!("access key {id}")
+}

@@ -1,0 +1,310 @@
+//! Identity rows and the journal of changes to them and to bucket settings.
+//!
+//! Apply checks only the base revision and the size limits. The rules of IAM are checked by the
+//! proposer, so that they can change without a new apply version.
+
+use super::{Judged, Root, done, field, row_key};
+use crate::txn::Txn;
+use crate::{CatalogError, key};
+use ashlar_types::identity::{
+    ClusterAccess, Entity, EntityKey, EntityKind, IdentityChange, KeyUse, Stored,
+};
+use ashlar_types::journal::{
+    CHANGES_MAX, ClusterDemand, IdentityOp, JournalAnswer, JournalPage, JournalQuery, JournalStatus,
+};
+use ashlar_types::{
+    BucketId, Node, NodeId, Role, RootRefusal, SETTINGS_VERSIONS, SettingKind, Versioned, decode,
+    encode,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+// These three limits are part of apply: changing one needs a new apply version.
+const JOURNAL_ENTRIES: usize = 8192;
+const ENTITIES_MAX: usize = 500_000;
+const ENTITY_BYTES_MAX: usize = 128 << 20;
+
+/// A page ends with the entity that reaches this size.
+const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Identities {
+    head: JournalHead,
+    entities: BTreeMap<EntityKey, Entity>,
+    /// The encoded size of `entities`.
+    bytes: usize,
+    journal: BTreeMap<u64, Changed>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct JournalHead {
+    revision: u64,
+    /// The revision after the last [`IdentityOp::Change`].
+    last_change: u64,
+    /// The incarnation in which each node last released its lease.
+    released: BTreeMap<NodeId, u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Changed {
+    Entity(EntityKey),
+    Bucket(BucketId),
+}
+
+impl Versioned for JournalHead {
+    const NAME: &'static str = "journal head row";
+    const VERSION: u8 = 1;
+}
+
+impl Versioned for Changed {
+    const NAME: &'static str = "journal row";
+    const VERSION: u8 = 1;
+}
+
+impl Root {
+    pub(super) fn identity_op(&mut self, txn: &mut Txn<'_>, op: &IdentityOp) -> Judged {
+        let identities = &mut self.identities;
+        match op {
+            IdentityOp::Change { base, changes } => identities.change(txn, *base, changes)?,
+            IdentityOp::RecordUse(uses) => identities.record_use(txn, uses),
+            IdentityOp::ReleaseLease { node, incarnation } => {
+                let released = identities.head.released.entry(*node).or_default();
+                *released = (*released).max(*incarnation);
+                identities.head.released.retain(|node, _| self.map.nodes.contains_key(node));
+            }
+        }
+        identities.put_head(txn);
+        Ok(done())
+    }
+
+    /// Tells nodes to drop their cached settings of a bucket.
+    pub(super) fn journal_bucket(&mut self, txn: &mut Txn<'_>, bucket: BucketId) {
+        if self.versions.root >= SETTINGS_VERSIONS.root {
+            self.identities.append(txn, Changed::Bucket(bucket));
+            self.identities.put_head(txn);
+        }
+    }
+
+    /// Leases exist only in the leader's memory, so the catalog alone grants and acknowledges nothing.
+    pub(super) fn journal_query(&self, query: &JournalQuery) -> JournalAnswer {
+        let identities = &self.identities;
+        let revision = identities.head.revision;
+        match query {
+            JournalQuery::Changes(after) => JournalAnswer::Changes(identities.changes(*after)),
+            JournalQuery::Poll(poll) => JournalAnswer::Poll {
+                page: identities.changes(poll.applied),
+                leased: false,
+                demand: ClusterDemand::default(),
+            },
+            JournalQuery::Entities(after) => {
+                JournalAnswer::Entities { revision, entities: identities.page(after.as_ref()) }
+            }
+            JournalQuery::Settings(name, bucket) => {
+                let stored = self.settings.get(bucket).into_iter().flat_map(BTreeMap::values);
+                let settings = self.open_bucket(name, *bucket).map(|_| stored.cloned().collect());
+                JournalAnswer::Settings { revision, settings }
+            }
+            JournalQuery::Status => JournalAnswer::Status(self.journal_status()),
+            JournalQuery::Acknowledged(_) => JournalAnswer::Acknowledged(false),
+            JournalQuery::Exist(keys) => {
+                JournalAnswer::Exist(keys.iter().all(|key| identities.entities.contains_key(key)))
+            }
+        }
+    }
+
+    fn journal_status(&self) -> JournalStatus {
+        let head = &self.identities.head;
+        let holds = |node: &&Node| head.released.get(&node.id) != Some(&node.incarnation);
+        let holders = self.map.nodes.values().filter(holds);
+        JournalStatus {
+            revision: head.revision,
+            holders: holders.map(|node| (node.id, node.roles.contains(&Role::Gateway))).collect(),
+            paused: self.identities.get::<ClusterAccess>("").is_some_and(|access| access.paused),
+        }
+    }
+
+    /// A backup may contain keys, grants and lifecycle rules that were removed later. If it has any,
+    /// they stay paused until the operator confirms. Session tokens end in any case.
+    pub(super) fn restore_identities(&mut self, txn: &mut Txn<'_>, lost: u64) {
+        if self.versions.root < SETTINGS_VERSIONS.root {
+            return;
+        }
+        let identities = &mut self.identities;
+        let mut settings = self.settings.values().flat_map(BTreeMap::keys);
+        let mut access = identities.get::<ClusterAccess>("").cloned().unwrap_or_default();
+        access.paused = settings.any(|kind| *kind != SettingKind::Tags)
+            || identities
+                .entities
+                .keys()
+                .any(|(kind, _)| !matches!(kind, EntityKind::ClusterAccess | EntityKind::Keyring));
+        access.session_epoch = access.session_epoch.saturating_add(lost);
+        // Nodes keep the latest root key in their directories; the backup may hold a retired one.
+        (access.root_key, access.previous_root_key) = (None, None);
+        // The gap makes every mirror reload.
+        for revision in std::mem::take(&mut identities.journal).into_keys() {
+            txn.remove(journal_key(revision));
+        }
+        identities.head.revision = identities.head.revision.saturating_add(lost);
+        identities.put(txn, access.into());
+        identities.head.last_change = identities.head.revision;
+        identities.head.released.clear();
+        identities.put_head(txn);
+    }
+}
+
+impl Identities {
+    pub(super) fn load(&mut self, row: &[u8], value: &[u8]) -> Result<(), CatalogError> {
+        let malformed = || CatalogError::Inconsistent("malformed key in an identity row");
+        match row {
+            [_, field::JOURNAL] => self.head = decode(value)?,
+            [_, field::JOURNAL, revision @ ..] => {
+                self.journal.insert(key::read_u64(revision).ok_or_else(malformed)?, decode(value)?);
+            }
+            _ => {
+                let entity: Entity = decode(value)?;
+                if row != entity_key(&entity.key()) {
+                    return Err(malformed());
+                }
+                self.bytes += size(&entity);
+                self.entities.insert(entity.key(), entity);
+            }
+        }
+        Ok(())
+    }
+
+    fn get<T: Stored>(&self, id: &str) -> Option<&T> {
+        self.entities.get(&(T::KIND, id.to_owned())).and_then(T::of)
+    }
+
+    fn change(
+        &mut self,
+        txn: &mut Txn<'_>,
+        base: u64,
+        changes: &[IdentityChange],
+    ) -> Result<(), RootRefusal> {
+        if !(self.head.last_change..=self.head.revision).contains(&base) {
+            return Err(RootRefusal::StaleIdentities);
+        }
+        self.check_limits(changes)?;
+        for change in changes {
+            match change {
+                IdentityChange::Put(entity) => self.put(txn, entity.clone()),
+                IdentityChange::Delete(key) => self.delete(txn, key),
+            }
+        }
+        self.head.last_change = self.head.revision;
+        Ok(())
+    }
+
+    /// Changes that add nothing always pass, so keys can be revoked at the limit.
+    fn check_limits(&self, changes: &[IdentityChange]) -> Result<(), RootRefusal> {
+        let (mut entities, mut bytes) = (0, 0);
+        for change in changes {
+            let IdentityChange::Put(entity) = change else { continue };
+            if ClusterAccess::of(entity).is_none() {
+                let old = self.entities.get(&entity.key());
+                entities += usize::from(old.is_none());
+                bytes += size(entity).saturating_sub(old.map_or(0, size));
+            }
+        }
+        let exceeds = changes.len() > CHANGES_MAX
+            || (entities > 0 && self.entities.len() + entities > ENTITIES_MAX)
+            || (bytes > 0 && self.bytes + bytes > ENTITY_BYTES_MAX);
+        if exceeds { Err(RootRefusal::IdentityLimit) } else { Ok(()) }
+    }
+
+    fn record_use(&mut self, txn: &mut Txn<'_>, uses: &[KeyUse]) {
+        for used in uses {
+            if self.entities.contains_key(&(EntityKind::AccessKey, used.id.clone()))
+                && self.get::<KeyUse>(&used.id).is_none_or(|known| known.used_ms < used.used_ms)
+            {
+                self.put(txn, used.clone().into());
+            }
+        }
+    }
+
+    fn put(&mut self, txn: &mut Txn<'_>, entity: Entity) {
+        let key = entity.key();
+        txn.put(entity_key(&key), &entity);
+        self.bytes += size(&entity);
+        self.bytes -= self.entities.insert(key.clone(), entity).as_ref().map_or(0, size);
+        self.append(txn, Changed::Entity(key));
+    }
+
+    fn delete(&mut self, txn: &mut Txn<'_>, key: &EntityKey) {
+        let Some(old) = self.entities.remove(key) else { return };
+        self.bytes -= size(&old);
+        txn.remove(entity_key(key));
+        self.append(txn, Changed::Entity(key.clone()));
+        if let (EntityKind::AccessKey, id) = key {
+            self.delete(txn, &(EntityKind::KeyUse, id.clone()));
+        }
+    }
+
+    fn append(&mut self, txn: &mut Txn<'_>, changed: Changed) {
+        self.head.revision = self.head.revision.saturating_add(1);
+        txn.put(journal_key(self.head.revision), &changed);
+        self.journal.insert(self.head.revision, changed);
+        if self.journal.len() > JOURNAL_ENTRIES
+            && let Some((oldest, _)) = self.journal.pop_first()
+        {
+            txn.remove(journal_key(oldest));
+        }
+    }
+
+    fn put_head(&self, txn: &mut Txn<'_>) {
+        txn.put(row_key(field::JOURNAL, &[]), &self.head);
+    }
+
+    fn changes(&self, after: u64) -> Option<JournalPage> {
+        let next = after.checked_add(1)?;
+        if after != self.head.revision && !self.journal.contains_key(&next) {
+            return None;
+        }
+        let (mut page, mut bytes) = (JournalPage { through: after, ..JournalPage::default() }, 0);
+        for (&revision, changed) in self.journal.range(next..) {
+            match changed {
+                Changed::Bucket(bucket) => page.buckets.push(*bucket),
+                Changed::Entity(key) => page.identities.push(match self.entities.get(key) {
+                    Some(entity) => {
+                        bytes += size(entity);
+                        IdentityChange::Put(entity.clone())
+                    }
+                    None => IdentityChange::Delete(key.clone()),
+                }),
+            }
+            page.through = revision;
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        page.complete = page.through == self.head.revision;
+        Some(page)
+    }
+
+    fn page(&self, after: Option<&EntityKey>) -> Vec<Entity> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for (_, entity) in self.entities.range((from, Bound::Unbounded)) {
+            page.push(entity.clone());
+            bytes += size(entity);
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        page
+    }
+}
+
+fn size(entity: &Entity) -> usize {
+    encode(entity).len()
+}
+
+fn entity_key((kind, id): &EntityKey) -> Vec<u8> {
+    row_key(field::IDENTITY, &[&[*kind as u8], id.as_bytes()].concat())
+}
+
+fn journal_key(revision: u64) -> Vec<u8> {
+    row_key(field::JOURNAL, &revision.to_be_bytes())
+}

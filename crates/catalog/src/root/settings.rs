@@ -1,0 +1,90 @@
+//! Bucket settings: one row per bucket id and kind, so that concurrent changes to different settings
+//! cannot overwrite each other. Apply interprets only the presence of object lock.
+
+use super::{Judged, Root, done, field, row_key};
+use crate::txn::Txn;
+use crate::{CatalogError, key};
+use ashlar_types::{
+    BucketId, BucketName, BucketSetting, RootOutcome, RootRefusal, SettingChange, SettingKind,
+    Versioning, decode,
+};
+
+impl Root {
+    pub(super) fn setting(
+        &self,
+        name: &BucketName,
+        bucket: BucketId,
+        kind: SettingKind,
+    ) -> Result<Option<BucketSetting>, RootRefusal> {
+        self.open_bucket(name, bucket)?;
+        Ok(self.settings.get(&bucket).and_then(|settings| settings.get(&kind)).cloned())
+    }
+
+    pub(super) fn change_setting(
+        &mut self,
+        txn: &mut Txn<'_>,
+        name: &BucketName,
+        bucket: BucketId,
+        change: &SettingChange,
+    ) -> Judged {
+        let is_versioned = self.open_bucket(name, bucket)?.row.versioning == Versioning::On;
+        if change.kind() == SettingKind::ObjectLock && !(is_versioned && change.value().is_some()) {
+            return Err(RootRefusal::LockNeedsVersioning);
+        }
+        let (kind, settings) = (change.kind(), self.settings.entry(bucket).or_default());
+        if let Some(setting) = change.value() {
+            txn.put(setting_key(bucket, kind), setting);
+            settings.insert(kind, setting.clone());
+        } else if settings.remove(&kind).is_some() {
+            txn.remove(setting_key(bucket, kind));
+        }
+        if settings.is_empty() {
+            self.settings.remove(&bucket);
+        }
+        self.journal_bucket(txn, bucket);
+        Ok(done())
+    }
+
+    /// Completes the creation of a bucket. Its row is written, so no setting may be refused here.
+    pub(super) fn store_initial_settings(
+        &mut self,
+        txn: &mut Txn<'_>,
+        name: &BucketName,
+        bucket: BucketId,
+        settings: &[BucketSetting],
+    ) -> Judged {
+        for setting in settings {
+            if setting.kind() == SettingKind::ObjectLock {
+                self.set_versioning(txn, name, bucket, Versioning::On)?;
+            }
+            self.change_setting(txn, name, bucket, &SettingChange::Put(setting.clone()))?;
+        }
+        self.open_bucket(name, bucket).map(RootOutcome::Bucket)
+    }
+
+    /// Removes all settings of a deleted bucket.
+    pub(super) fn remove_settings(&mut self, txn: &mut Txn<'_>, bucket: BucketId) {
+        self.journal_bucket(txn, bucket);
+        for kind in self.settings.remove(&bucket).unwrap_or_default().into_keys() {
+            txn.remove(setting_key(bucket, kind));
+        }
+    }
+
+    pub(super) fn load_setting(&mut self, row: &[u8], value: &[u8]) -> Result<(), CatalogError> {
+        let setting: BucketSetting = decode(value)?;
+        let bucket = row
+            .get(2..10)
+            .and_then(key::read_u64)
+            .map(BucketId)
+            .filter(|&bucket| row == setting_key(bucket, setting.kind()))
+            .ok_or(CatalogError::Inconsistent("malformed key in a bucket setting row"))?;
+        self.settings.entry(bucket).or_default().insert(setting.kind(), setting);
+        Ok(())
+    }
+}
+
+fn setting_key(bucket: BucketId, kind: SettingKind) -> Vec<u8> {
+    let mut row = row_key(field::SETTING, &bucket.0.to_be_bytes());
+    row.push(kind as u8);
+    row
+}

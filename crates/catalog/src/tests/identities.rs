@@ -1,0 +1,253 @@
+//! Identities and their journal. `Roots` reloads the root from its rows before every entry.
+
+use super::format::hex;
+use super::root::{Roots, done, refused};
+use super::settings::{create_bucket, set_tags};
+use ashlar_types::identity::{self, *};
+use ashlar_types::journal::*;
+use ashlar_types::*;
+
+pub(super) fn change(base: u64, changes: impl IntoIterator<Item = IdentityChange>) -> RootOp {
+    RootOp::Identity(IdentityOp::Change { base, changes: changes.into_iter().collect() })
+}
+
+pub(super) fn key(id: &str) -> IdentityChange {
+    IdentityChange::Put(AccessKey { id: id.to_owned(), ..AccessKey::default() }.into())
+}
+
+pub(super) fn delete(id: &str) -> IdentityChange {
+    IdentityChange::Delete((EntityKind::AccessKey, id.to_owned()))
+}
+
+pub(super) fn used(id: &str, used_ms: u64) -> RootOp {
+    RootOp::Identity(IdentityOp::RecordUse(vec![KeyUse { id: id.to_owned(), used_ms }]))
+}
+
+fn upgraded() -> Roots {
+    let mut roots = Roots::bootstrapped();
+    let base = roots.root.map().epoch;
+    assert_eq!(roots.send(RootOp::RaiseApplyVersions { base, to: SETTINGS_VERSIONS }), done());
+    roots
+}
+
+fn ask(roots: &Roots, query: JournalQuery) -> JournalAnswer {
+    let RootAnswer::Journal(answer) = roots.root.query(&RootQuery::Journal(query)) else {
+        panic!()
+    };
+    answer
+}
+
+fn changes(roots: &Roots, after: u64) -> Option<JournalPage> {
+    let JournalAnswer::Changes(page) = ask(roots, JournalQuery::Changes(after)) else { panic!() };
+    page
+}
+
+fn entities(roots: &Roots, after: Option<EntityKey>) -> Vec<Entity> {
+    let JournalAnswer::Entities { entities, .. } = ask(roots, JournalQuery::Entities(after)) else {
+        panic!()
+    };
+    entities
+}
+
+fn status(roots: &Roots) -> JournalStatus {
+    let JournalAnswer::Status(status) = ask(roots, JournalQuery::Status) else { panic!() };
+    status
+}
+
+#[test]
+fn a_stale_or_resent_change_revives_nothing() {
+    let mut roots = upgraded();
+    assert_eq!(roots.send_as(99, change(0, [key("a")])), done());
+    assert_eq!(roots.send(change(1, [delete("a")])), done());
+    assert_eq!(roots.send_as(99, change(0, [key("a")])), done());
+    for base in [0, 1, 3] {
+        assert_eq!(roots.send(change(base, [key("a")])), refused(RootRefusal::StaleIdentities));
+    }
+    assert_eq!(entities(&roots, None), []);
+}
+
+#[test]
+fn key_use_and_settings_are_journalled_but_cause_no_conflict() {
+    let mut roots = upgraded();
+    for op in [
+        change(0, [key("a")]),
+        used("a", 7),
+        used("a", 6),
+        used("b", 7),
+        create_bucket(5),
+        set_tags(5, Some("v")),
+    ] {
+        roots.send(op);
+    }
+    let page = changes(&roots, 1).unwrap();
+    assert_eq!(
+        page.identities,
+        [IdentityChange::Put(KeyUse { id: "a".into(), used_ms: 7 }.into())]
+    );
+    assert_eq!(page.buckets, [BucketId(5)]);
+    assert_eq!(roots.send(change(1, [delete("a")])), done());
+    assert_eq!(entities(&roots, None), []);
+}
+
+#[test]
+fn the_journal_reports_a_gap_once_it_is_trimmed() {
+    let mut roots = upgraded();
+    assert_eq!(roots.send(change(0, vec![key("a"); 1001])), refused(RootRefusal::IdentityLimit));
+    for round in 0..9 {
+        assert_eq!(roots.send(change(round * 1000, vec![key("a"); 1000])), done());
+    }
+    let covered = [807, 808, 9000, 9001].map(|after| changes(&roots, after).is_some());
+    assert_eq!(covered, [false, true, true, false]);
+}
+
+#[test]
+fn large_entities_are_paged() {
+    let mut roots = upgraded();
+    let large = |id: &str| {
+        Entity::from(User { id: id.into(), path: "/".repeat(600_000), ..User::default() })
+    };
+    roots.send(change(0, ["a", "b", "c"].map(|id| IdentityChange::Put(large(id)))));
+    let ends = [0, 2].map(|after| changes(&roots, after).map(|page| (page.through, page.complete)));
+    assert_eq!(ends, [Some((2, false)), Some((3, true))]);
+    assert_eq!(entities(&roots, None).len(), 2);
+    assert!(entities(&roots, Some(large("b").key())) == [large("c")]);
+}
+
+#[test]
+fn a_release_applies_to_one_incarnation() {
+    let (mut roots, node) = (upgraded(), NodeId(1));
+    let boot =
+        |incarnation| RootOp::Boot { node, incarnation, address: "a:1".into(), disks: Vec::new() };
+    let release = || RootOp::Identity(IdentityOp::ReleaseLease { node, incarnation: 5 });
+    for (op, holds) in [(boot(5), true), (release(), false), (boot(6), true), (release(), true)] {
+        roots.send(op);
+        assert_eq!(status(&roots).holders.contains_key(&node), holds);
+    }
+}
+
+#[test]
+fn a_restore_ends_sessions_and_pauses_only_a_cluster_with_identities() {
+    let mut roots = upgraded();
+    roots.restore();
+    assert_eq!(
+        entities(&roots, None),
+        [ClusterAccess { session_epoch: LOST, ..ClusterAccess::default() }.into()]
+    );
+
+    let rotated =
+        ClusterAccess { root_key: Some(AccessKey::default()), ..ClusterAccess::default() };
+    let mut roots = upgraded();
+    roots.send(change(0, [key("a"), IdentityChange::Put(rotated.into())]));
+    roots.restore();
+    assert!(status(&roots).paused);
+    assert_eq!(changes(&roots, 2), None);
+    assert_eq!(ClusterAccess::of(&entities(&roots, None)[1]).unwrap().root_key, None);
+}
+
+/// One entity of each kind, with a different value in every field.
+fn samples() -> Vec<Entity> {
+    let text = str::to_owned;
+    let map = |key, value| Tags::from([(text(key), text(value))]);
+    let permissions = || Permissions { inline: map("k", "d"), attached: [text("m")].into() };
+    macro_rules! named {
+        ($type:path { $($field:ident: $value:expr),* }) => {{
+            use $type as Named;
+            Named { id: text("i"), account: text("a"), name: text("n"), path: text("/"), created_ms: 1, $($field: $value),* }.into()
+        }};
+    }
+    let limits = AccountLimits {
+        requests_per_second: Some(2),
+        upload_bytes_per_second: Some(3),
+        download_bytes_per_second: None,
+    };
+    let key = AccessKey {
+        id: text("i"),
+        account: text("a"),
+        user: Some(text("u")),
+        sealed_secret: vec![9],
+        active: true,
+        created_ms: 2,
+        expires_ms: Some(3),
+    };
+    let versions = [(2, PolicyVersion { document: text("d"), created_ms: 4 })].into();
+    vec![
+        Account {
+            id: text("i"),
+            name: text("n"),
+            canonical_id: text("c"),
+            display_name: text("d"),
+            email: Some(text("e")),
+            disabled: true,
+            limits,
+            created_ms: 4,
+        }
+        .into(),
+        named!(User {
+            permissions: permissions(),
+            groups: [text("g")].into(),
+            tags: map("t", "v")
+        }),
+        named!(Group { permissions: permissions() }),
+        named!(identity::Role {
+            permissions: permissions(),
+            trust_policy: text("p"),
+            trusted_ids: map("r", "u"),
+            description: None,
+            max_session_seconds: 2,
+            revoked_before_ms: 3,
+            tags: map("t", "v")
+        }),
+        named!(ManagedPolicy {
+            description: None,
+            versions: versions,
+            default_version: 2,
+            last_version: 3,
+            tags: map("t", "v")
+        }),
+        key.clone().into(),
+        KeyUse { id: text("i"), used_ms: 2 }.into(),
+        OidcProvider {
+            id: text("i"),
+            account: text("a"),
+            url: text("u"),
+            client_ids: vec![text("c")],
+            thumbprints: vec![text("h")],
+            created_ms: 2,
+            tags: map("t", "v"),
+        }
+        .into(),
+        ClusterAccess {
+            id: text(""),
+            root_key: Some(key),
+            previous_root_key: None,
+            session_epoch: 4,
+            paused: true,
+        }
+        .into(),
+    ]
+}
+
+#[test]
+fn bytes_of_identities() {
+    let mut roots = upgraded();
+    roots.send(change(0, samples().into_iter().map(IdentityChange::Put)));
+    let rows = roots.rows.0.iter().filter(|(key, _)| matches!(key[..], [b'z', 40 | 41, ..]));
+    let rows: Vec<_> =
+        rows.take(11).map(|(key, value)| format!("{} {}", hex(key), hex(value))).collect();
+    assert_eq!(
+        rows,
+        [
+            "7a280069 01000169016e0163016401016501010201030004",
+            "7a280169 010101690161016e012f0101016b016401016d0101670101740176",
+            "7a280269 010201690161016e012f0101016b016401016d",
+            "7a280369 010301690161016e012f0101016b016401016d017001017201750002030101740176",
+            "7a280469 010401690161016e012f0100010201640402030101740176",
+            "7a280569 010501690161010175010901020103",
+            "7a280669 0106016902",
+            "7a280769 0107016901610175010163010168020101740176",
+            "7a2808 0108000101690161010175010901020103000401",
+            "7a29 01090900",
+            "7a290000000000000001 0100000169",
+        ]
+    );
+}

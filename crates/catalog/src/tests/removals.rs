@@ -1,0 +1,67 @@
+//! Scheduled removals. `Roots` reloads the root from its rows after every entry.
+
+use super::format::is_kept;
+use super::root::{Roots, boot, disk, done};
+use ashlar_types::*;
+
+const DISK: Removal = Removal::Disk(DiskId(1));
+const NODE: Removal = Removal::Node(NodeId(1));
+
+fn set(root: &mut Roots, state: DiskState) {
+    assert_eq!(root.send(RootOp::SetDiskState { disk: DiskId(1), state }), done());
+}
+
+fn assert_scheduled(root: &Roots, expected: &[Removal]) {
+    assert_eq!(root.root.query(&RootQuery::Removals), RootAnswer::Removals(expected.to_vec()));
+}
+
+fn both_scheduled() -> Roots {
+    let mut root = Roots::bootstrapped();
+    root.send(boot(1, vec![disk(1, 1)]));
+    for removal in [DISK, NODE] {
+        assert_ne!(root.send(RootOp::ScheduleRemoval(removal)), done(), "the disk is in service");
+    }
+    set(&mut root, DiskState::Draining);
+    for removal in [DISK, NODE, DISK] {
+        assert_eq!(root.send(RootOp::ScheduleRemoval(removal)), done());
+    }
+    assert_scheduled(&root, &[DISK, NODE]);
+    root
+}
+
+#[test]
+fn cancelling_a_drain_cancels_the_removal() {
+    let mut root = both_scheduled();
+    set(&mut root, DiskState::Healthy);
+    set(&mut root, DiskState::Draining);
+    assert_scheduled(&root, &[]);
+
+    let mut root = both_scheduled();
+    root.send(RootOp::DrainReplicas { node: NodeId(1), drain: false });
+    assert_scheduled(&root, &[DISK]);
+}
+
+#[test]
+fn a_removal_lasts_until_the_disk_is_removed() {
+    let mut root = both_scheduled();
+    set(&mut root, DiskState::Dead);
+    assert_scheduled(&root, &[DISK, NODE]);
+    set(&mut root, DiskState::Removed);
+    assert_eq!(root.send(RootOp::ScheduleRemoval(DISK)), done());
+    assert_scheduled(&root, &[NODE]);
+}
+
+#[test]
+fn a_restore_cancels_removals() {
+    let mut root = both_scheduled();
+    root.restore();
+    assert_scheduled(&root, &[]);
+}
+
+#[test]
+fn bytes_of_removals() {
+    is_kept(&DISK, "010001");
+    is_kept(&RootCommand { nonce: 7, op: RootOp::ScheduleRemoval(NODE) }, "0107290101");
+    is_kept(&RootQuery::Removals, "0112");
+    is_kept(&RootAnswer::Removals(vec![NODE]), "0112010101");
+}

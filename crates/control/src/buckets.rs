@@ -1,0 +1,6 @@
+//! Workers that maintain buckets.
+
+pub(crate) mod deletions;
+pub mod lifecycle;
+pub(crate) mod stale_uploads;
+pub mod stored_bytes;

@@ -1,0 +1,10 @@
+//! Workers that maintain shards: audit, garbage collection, repair, re-encoding and moves.
+
+pub mod audit;
+pub(crate) mod collect;
+pub(crate) mod empty_groups;
+pub(crate) mod moves;
+pub(crate) mod recode;
+pub(crate) mod repair;
+pub(crate) mod sessions;
+pub(crate) mod suspicion;

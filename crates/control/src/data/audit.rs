@@ -1,0 +1,343 @@
+//! The audit: is everything there that is named, and is everything named that is there (D2, D3, D4)? And from what was
+//! counted: what survives what.
+//!
+//! The root's leader does a pass from time to time; any node does one when it is asked to. Passes may overlap: all that
+//! they change goes through the logs of ranges, which judge it again. A pass that meets a range without a leader, or one
+//! that changes meanwhile, ends without a result; the last report stays, and says its age.
+
+mod disks;
+mod durability;
+mod gauges;
+mod liveness;
+mod pass;
+mod report;
+mod reuse;
+mod stop;
+mod walk;
+
+pub use durability::{Count, DOMAINS, Domain, Durability, Histogram, Margins};
+pub(crate) use liveness::Liveness;
+pub use report::{AuditReport, ObjectStanding, ShardCounts, SilentDisk};
+pub use stop::CanStop;
+
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use anyhow::{Context, Result};
+use ashlar_client::Client;
+use ashlar_host::{Host, Monotonic};
+use ashlar_types::{Cause, ClusterMap, Job, NodeId, WorkKind, decode};
+use gauges::show;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// A new leader of the root waits so long for the cluster to settle; also the pause behind a pass without a result.
+const SETTLE: Duration = Duration::from_secs(120);
+/// Between two looks whether a pass is due.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Between two checks whether the gauges still describe the cluster.
+const REFRESH_EVERY: Duration = Duration::from_secs(10);
+const NO_MEMBERSHIP: &str = "cannot determine the current fault tolerance (check that a majority of the metadata nodes is running)";
+
+/// Does passes, and keeps what the last one has found.
+pub struct Auditor {
+    host: Host,
+    client: Client,
+    node: NodeId,
+    /// Held while a pass goes on.
+    passing: tokio::sync::Mutex<()>,
+    last: Mutex<Option<Ended>>,
+    /// The cluster has changed since the last report, and that is old enough to replace.
+    is_outdated: AtomicBool,
+    /// The gauges show the last report. A former root leader has withdrawn it.
+    is_published: AtomicBool,
+}
+
+impl std::fmt::Debug for Auditor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Auditor({})", self.node)
+    }
+}
+
+/// A pass that has a result.
+struct Ended {
+    at: Monotonic,
+    report: AuditReport,
+    /// Identifies the membership and liveness that the report describes.
+    fingerprint: u64,
+}
+
+impl Auditor {
+    /// One that knows nothing yet.
+    pub fn new(host: &Host, client: &Client, node: NodeId) -> Arc<Self> {
+        let (host, client) = (host.clone(), client.clone());
+        Arc::new(Self {
+            host,
+            client,
+            node,
+            passing: tokio::sync::Mutex::default(),
+            last: Mutex::default(),
+            is_outdated: AtomicBool::new(false),
+            is_published: AtomicBool::new(false),
+        })
+    }
+
+    /// Does a pass now, after one that goes on here.
+    pub async fn pass(&self) -> Result<AuditReport> {
+        let _alone = self.passing.lock().await;
+        let report = pass::run(&self.host, &self.client, self.node).await;
+        let (report, fingerprint) = report.context("cannot complete the audit (it needs a majority of the voters of every range; check /health/ready)")?;
+        tell(&report);
+        show(&report, &self.client.map());
+        let at = self.host.clock.now();
+        *self.last() = Some(Ended { at, report: report.clone(), fingerprint });
+        self.is_published.store(true, Ordering::Relaxed);
+        self.is_outdated.store(false, Ordering::Relaxed);
+        Ok(report)
+    }
+
+    /// A pass that goes on here.
+    pub(crate) fn job(&self) -> Option<Job> {
+        self.passing.try_lock().is_err().then(|| Job::new(Cause::of(WorkKind::Audit)))
+    }
+
+    /// What the last pass here has found, with its age.
+    pub fn report(&self) -> Option<AuditReport> {
+        self.report_and_fingerprint().map(|(report, _)| report)
+    }
+
+    /// The last report of this node, and the fingerprint of the cluster state that it describes.
+    pub fn report_and_fingerprint(&self) -> Option<(AuditReport, u64)> {
+        self.last().as_ref().map(|ended| {
+            let age = self.host.clock.now() - ended.at;
+            let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            (AuditReport { age_ms, ..ended.report.clone() }, ended.fingerprint)
+        })
+    }
+
+    /// The newest report of any node, current or not.
+    pub async fn youngest(&self) -> Option<AuditReport> {
+        self.youngest_and_fingerprint().await.map(|(report, _)| report)
+    }
+
+    async fn youngest_and_fingerprint(&self) -> Option<(AuditReport, Option<u64>)> {
+        let map = self.client.map();
+        let others = map.nodes.values().filter(|node| node.id != self.node);
+        let calls = others.map(|node| self.client.last_audit_of(&node.address));
+        let reports = futures::future::join_all(calls).await.into_iter().filter_map(|reply| {
+            let (report, fingerprint) = reply.ok()??;
+            Some((decode::<AuditReport>(&report).ok()?, fingerprint))
+        });
+        let own = self.report_and_fingerprint().map(|(report, then)| (report, Some(then)));
+        reports.chain(own).min_by_key(|(report, _)| report.age_ms)
+    }
+
+    /// The lowest fault tolerance of any range or open placement group now. It reads no objects.
+    pub async fn tolerance(&self, map: &ClusterMap) -> Result<Margins> {
+        Ok(Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?.weakest())
+    }
+
+    /// A report for the current membership and liveness: the newest of any node if it can be reused, otherwise a new one.
+    pub async fn recent(&self, age_max: Duration) -> Result<AuditReport> {
+        if age_max.is_zero() {
+            return self.pass().await;
+        }
+        if let Some((report, Some(then))) = self.youngest_and_fingerprint().await
+            && reuse::is_recent(&report, age_max)
+            && !reuse::is_transient(&report)
+        {
+            let map = self.client.map_now().await.context(NO_MEMBERSHIP)?;
+            let now = Liveness::observe(&self.client, &map).await.context(NO_MEMBERSHIP)?;
+            if reuse::is_current(&report, then, &now) {
+                return Ok(report);
+            }
+        }
+        self.pass().await
+    }
+
+    fn age(&self) -> Option<Duration> {
+        let now = self.host.clock.now();
+        self.last().as_ref().map(|ended| now - ended.at)
+    }
+
+    fn last(&self) -> parking_lot::MutexGuard<'_, Option<Ended>> {
+        self.last.lock()
+    }
+}
+
+/// Runs an audit on the root leader once per `cycle`, and sooner when the last report is outdated.
+pub(crate) struct ScheduledAudit {
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) cycle: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct AuditTiming {
+    led_since: Option<Monotonic>,
+    not_before: Monotonic,
+}
+
+impl Worker for ScheduledAudit {
+    type State = AuditTiming;
+    const NAME: &'static str = "audit";
+    const SCOPE: Scope = Scope::RootLeader;
+    const KIND: Option<WorkKind> = Some(WorkKind::Audit);
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(LOOK_EVERY.min(self.cycle))
+    }
+
+    async fn step(&mut self, timing: &mut Self::State, step: Step) -> Result<Next> {
+        let (auditor, settle) = (&self.auditor, SETTLE.min(self.cycle));
+        let map = auditor.client.map();
+        auditor.is_published.store(true, Ordering::Relaxed);
+        follow_lead(&mut timing.led_since, Some(step.now), || auditor.report(), &map);
+        if let Some(age) = auditor.age() {
+            metrics::gauge!("ashlar_audit_age_seconds").set(age.as_secs_f64());
+        }
+        let is_old = auditor.age().is_none_or(|age| age >= self.cycle);
+        let is_due = !step.is_paused && (is_old || auditor.is_outdated.load(Ordering::Relaxed));
+        if !is_due || step.now - step.since < settle || step.now < timing.not_before {
+            return Ok(Next::Regular);
+        }
+        if let Err(error) = auditor.pass().await {
+            metrics::counter!("ashlar_audit_failed_total").increment(1);
+            tracing::warn!(error = format!("{error:#}"), "audit failed; it will be retried");
+            timing.not_before = auditor.host.clock.now() + settle;
+            return Err(error);
+        }
+        Ok(Next::Regular)
+    }
+
+    fn step_down(&mut self, mut timing: AuditTiming) -> Next {
+        self.auditor.is_published.store(false, Ordering::Relaxed);
+        follow_lead(&mut timing.led_since, None, || None, &self.auditor.client.map());
+        Next::Regular
+    }
+}
+
+/// Keeps the fault-tolerance gauges true between audits, on every node that has published them.
+pub(crate) struct GaugeRefresh(pub(crate) Arc<Auditor>);
+
+impl Worker for GaugeRefresh {
+    type State = ();
+    const NAME: &'static str = "audit gauges";
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(REFRESH_EVERY)
+    }
+
+    async fn step(&mut self, (): &mut (), _: Step) -> Result<Next> {
+        let auditor = &self.0;
+        if auditor.age().is_none() {
+            return Ok(Next::Regular);
+        }
+        let map = auditor.client.map();
+        let now = Liveness::observe(&auditor.client, &map).await.ok();
+        let Some((report, then)) = auditor.report_and_fingerprint() else {
+            return Ok(Next::Regular);
+        };
+        let is_current = now.as_ref().is_some_and(|now| reuse::is_current(&report, then, now));
+        if is_current {
+            gauges::show_stops(&report, &map);
+        } else {
+            gauges::estimate_stops(&report, &map, now.as_ref());
+        }
+        if auditor.is_published.load(Ordering::Relaxed) {
+            let limit = (!is_current).then(|| now.map_or(Margins::UNREADABLE, |now| now.weakest()));
+            gauges::show_margins(&report, limit);
+        }
+        let has_changed = !is_current || reuse::is_transient(&report);
+        let is_outdated = has_changed && !reuse::is_recent(&report, SETTLE);
+        auditor.is_outdated.store(is_outdated, Ordering::Relaxed);
+        Ok(Next::Regular)
+    }
+}
+
+/// Whoever begins to lead the root says again what its last audit has found. Whoever does not lead it any more takes that back:
+/// from now on another node does the audits, and an alarm would stand here for ever.
+fn follow_lead(
+    led_since: &mut Option<Monotonic>,
+    leads_at: Option<Monotonic>,
+    last: impl FnOnce() -> Option<AuditReport>,
+    map: &ClusterMap,
+) {
+    match (*led_since, leads_at) {
+        (None, Some(_)) => {
+            *led_since = leads_at;
+            last().iter().for_each(|report| show(report, map));
+        }
+        (Some(_), None) => {
+            *led_since = None;
+            gauges::withdraw();
+            metrics::gauge!("ashlar_audit_age_seconds").set(0.0);
+        }
+        (Some(_), Some(_)) | (None, None) => {}
+    }
+}
+
+/// That there was an audit: a line of the log, and a count.
+fn tell(report: &AuditReport) {
+    metrics::counter!("ashlar_audit_passes_total").increment(1);
+    tracing::info!(
+        extents = report.extents,
+        found = report.shards.found,
+        missing = report.shards.missing,
+        lost = report.shards.lost,
+        unknown = report.shards.unknown,
+        orphans = report.orphans,
+        lost_objects = report.durability.lost.objects,
+        took_ms = report.took_ms,
+        "audit finished"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::two_disk_nodes;
+
+    /// The only object of a cluster cannot be read, then it is deleted.
+    #[test]
+    fn no_alarm_is_left_of_what_the_next_audit_does_not_find_any_more() {
+        let (map, mut report) = (two_disk_nodes(&["a"]), AuditReport::default());
+        let unreadable: Histogram = [(-1, Count { objects: 1, bytes: 5 })].into();
+        report.durability.by_margin.insert(Domain::Node, unreadable.clone());
+        report.durability.with_stopped.insert(NodeId(1), unreadable);
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        let page_behind = |report: &AuditReport| {
+            metrics::with_local_recorder(&recorder, || show(report, &map));
+            recorder.handle().render()
+        };
+        let lines = [
+            "ashlar_durability_objects{domain=\"node\",margin=\"-1\"}",
+            "ashlar_node_stop_unreadable_objects{node=\"node-1\"}",
+        ];
+        let (alarm, quiet) = (page_behind(&report), page_behind(&AuditReport::default()));
+        for line in lines {
+            assert!(alarm.contains(&format!("{line} 1\n")), "{alarm}");
+            assert!(quiet.contains(&format!("{line} 0\n")), "{quiet}");
+        }
+    }
+
+    #[test]
+    fn only_who_leads_the_root_says_what_its_last_audit_has_found() {
+        let (map, mut report) = (two_disk_nodes(&["a"]), AuditReport::default());
+        report.durability.lost = Count { objects: 3, bytes: 5 };
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        let (mut led_since, now) = (None, Some(Monotonic::default()));
+        let mut says_when = |leads_at| {
+            let last = || Some(report.clone());
+            let follow = || follow_lead(&mut led_since, leads_at, last, &map);
+            metrics::with_local_recorder(&recorder, follow);
+            let page = recorder.handle().render();
+            let mut lines = page.lines();
+            let lost = lines.find_map(|line| line.strip_prefix("ashlar_durability_lost_objects "));
+            lost.map(str::to_owned)
+        };
+        assert_eq!(says_when(None), None);
+        let said = [now, now, None, None, now].map(says_when);
+        assert_eq!(said, ["3", "3", "0", "0", "3"].map(|lost| Some(lost.to_owned())));
+    }
+}

@@ -1,0 +1,268 @@
+//! Current membership and liveness: the input of every fault-tolerance figure.
+//!
+//! Voters come from a linearizable read of the root range. The client's routing cache will not do: a range keeps its epoch when
+//! its voters change, so the cache can list the initial voter for as long as that node answers.
+
+use super::durability::{Margins, Places, Quorum, RangeMargins};
+use ashlar_client::{Client, Failure};
+use ashlar_types::{
+    BucketId, ClusterMap, DiskId, Interval, KeyPoint, Node, NodeId, PlacementGroup, RangeId,
+    RangeReplicas, Role,
+};
+use futures::future::{join, join_all};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// The nodes, disks and metadata replicas that work at one moment.
+#[derive(Debug)]
+pub(crate) struct Liveness<'a> {
+    pub(super) map: &'a ClusterMap,
+    pub(super) nodes: BTreeSet<NodeId>,
+    disks: BTreeSet<DiskId>,
+    ranges: BTreeMap<RangeId, RangeVoters>,
+    /// Whether every voter that a range cannot do without has its metadata on two disks.
+    is_mirrored: bool,
+}
+
+#[derive(Debug)]
+struct RangeVoters {
+    keys: Interval,
+    /// Two during a membership change, when either may be in force.
+    quorums: Vec<Quorum>,
+}
+
+/// For each reachable node, the ranges in which it can vote; `None` if it did not report them.
+type Votes = BTreeMap<NodeId, Option<BTreeSet<RangeId>>>;
+
+impl<'a> Liveness<'a> {
+    /// Reads the membership and probes every node of `map`. Fails if the root range has no majority.
+    pub(crate) async fn observe(client: &Client, map: &'a ClusterMap) -> Result<Self, Failure> {
+        let directory = client.replicas_now().await?;
+        let probes = join_all(map.nodes.values().map(|node| probe(client, node)));
+        let (votes, pings) = join(probes, client.ping_nodes(map)).await;
+        let disks = pings.iter().flat_map(|ping| &ping.disks);
+        let disks = disks
+            .filter(|status| !status.out && !status.silent)
+            .filter_map(|status| status.disk[..].try_into().ok())
+            .map(|id| DiskId(u128::from_be_bytes(id)));
+        let live = Self::new(map, &directory.ranges, &votes.into_iter().flatten().collect(), disks);
+        let needed = live.needed_voters();
+        let needed = needed.iter().filter_map(|node| map.nodes.get(node));
+        let mirrors = join_all(needed.map(|node| client.has_mirror(node))).await;
+        Ok(Self { is_mirrored: !mirrors.is_empty() && !mirrors.contains(&false), ..live })
+    }
+
+    fn new(
+        map: &'a ClusterMap,
+        ranges: &[RangeReplicas],
+        votes: &Votes,
+        disks: impl Iterator<Item = DiskId>,
+    ) -> Self {
+        let ranges = ranges.iter().filter(|one| !one.has_ended());
+        Self {
+            map,
+            nodes: votes.keys().copied().collect(),
+            disks: disks.filter(|&disk| map.is_read(disk)).collect(),
+            ranges: ranges.map(|one| (one.range.id, RangeVoters::new(one, votes))).collect(),
+            is_mirrored: false,
+        }
+    }
+
+    /// The fault tolerance of the metadata for `keys`. It includes the root range, which holds the buckets.
+    pub(super) fn metadata(&self, keys: &Interval) -> RangeMargins {
+        let starts_before_end = |one: &Interval, other: &Interval| {
+            other.end.as_ref().is_none_or(|end| one.start < *end)
+        };
+        let needed = self.ranges.iter().filter(|(id, range)| {
+            **id == RangeId::ROOT
+                || (starts_before_end(keys, &range.keys) && starts_before_end(&range.keys, keys))
+        });
+        let mut margins =
+            RangeMargins::new(&Places::new(self.map), needed.flat_map(|(_, range)| &range.quorums));
+        if self.is_mirrored && margins.now.disk == 0 {
+            margins.now.disk = 1;
+        }
+        margins
+    }
+
+    /// The nodes without which some range has no majority.
+    pub(super) fn needed_voters(&self) -> Vec<NodeId> {
+        self.metadata(&Interval { start: KeyPoint::least(), end: None }).needed()
+    }
+
+    /// The fault tolerance of a bucket whose data is in `groups`: the minimum over these and its metadata.
+    pub(crate) fn bucket<'g>(
+        &self,
+        bucket: BucketId,
+        groups: impl Iterator<Item = &'g PlacementGroup>,
+    ) -> Margins {
+        if bucket.is_class() {
+            // Objects of a storage class can be in any range.
+            return self.margins(&Interval { start: KeyPoint::least(), end: None }, groups);
+        }
+        let end = bucket.0.checked_add(1).map(|next| KeyPoint::new(BucketId(next), []));
+        self.margins(&Interval { start: KeyPoint::new(bucket, []), end }, groups)
+    }
+
+    /// The lowest fault tolerance of any range or open placement group.
+    pub(super) fn weakest(&self) -> Margins {
+        let groups = self.map.groups.values().filter(|group| group.open);
+        self.margins(&Interval { start: KeyPoint::least(), end: None }, groups)
+    }
+
+    fn margins<'g>(
+        &self,
+        keys: &Interval,
+        groups: impl Iterator<Item = &'g PlacementGroup>,
+    ) -> Margins {
+        let places = Places::new(self.map);
+        groups
+            .map(|group| places.margins(&self.readable(group), usize::from(group.profile.data)))
+            .fold(self.metadata(keys).now, Margins::least)
+    }
+
+    /// Whether `group` is readable now and would not be without `node`.
+    pub(super) fn depends_on(&self, group: &PlacementGroup, node: NodeId) -> bool {
+        let (disks, needed) = (self.readable(group), usize::from(group.profile.data));
+        let places = Places::new(self.map);
+        let left = disks.iter().filter(|&&disk| places.node(disk) != Some(node)).count();
+        disks.len() >= needed && left < needed
+    }
+
+    fn readable(&self, group: &PlacementGroup) -> Vec<DiskId> {
+        group.homes.iter().copied().filter(|disk| self.disks.contains(disk)).collect()
+    }
+
+    /// Changes when a node, disk or voter fails, returns, joins or leaves; with `placement`, also when a slot moves or a range
+    /// splits. Two builds may compute different values, which costs an extra audit.
+    pub(super) fn fingerprint(&self, placement: bool) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        let quorums: Vec<_> = self.ranges.values().map(|range| &range.quorums).collect();
+        let zones: Vec<_> = self.map.nodes.values().map(|node| (node.id, &node.zone)).collect();
+        // an offline disk that is declared dead turns unknown shards into missing ones
+        let disks: Vec<_> = self.map.disks.keys().filter(|&&id| self.map.is_read(id)).collect();
+        (zones, disks, &self.nodes, &self.disks, BTreeSet::from_iter(&quorums)).hash(&mut hasher);
+        self.is_mirrored.hash(&mut hasher);
+        if placement {
+            (self.map.epoch.0, quorums).hash(&mut hasher);
+        }
+        hasher.finish()
+    }
+}
+
+impl RangeVoters {
+    fn new(replicas: &RangeReplicas, votes: &Votes) -> Self {
+        let range = &replicas.range;
+        let can_vote = |node: &NodeId| {
+            votes
+                .get(node)
+                .is_some_and(|ids| ids.as_ref().is_none_or(|ids| ids.contains(&range.id)))
+        };
+        let mut quorums = vec![Quorum::new(&range.voters, can_vote)];
+        // the root learns of a membership change only after the range has made it
+        if replicas.moving.as_ref().is_some_and(|step| step.to.iter().all(can_vote)) {
+            quorums.push(Quorum::new(&replicas.wanted(), can_vote));
+        }
+        Self { keys: range.interval.clone(), quorums }
+    }
+}
+
+async fn probe(client: &Client, node: &Node) -> Option<(NodeId, Option<BTreeSet<RangeId>>)> {
+    client.sessions_of(&node.address).await.ok()?;
+    let status =
+        if node.roles.contains(&Role::Meta) { client.leaders_at(node).await } else { None };
+    Some((node.id, status.map(|status| status.may_lead)))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::fixture::{put_group, two_disk_nodes};
+    use ashlar_types::{Epoch, Profile, RangeDescriptor, ReplicaMove};
+
+    /// The root range, then one range for each of the buckets 1, 2, ...
+    pub(crate) fn ranges(voters: &[&[u64]]) -> Vec<RangeReplicas> {
+        let range = |(id, voters): (u64, &&[u64])| {
+            let point = |bucket| KeyPoint::new(BucketId(bucket), []);
+            let interval = Interval { start: point(id), end: Some(point(id + 1)) };
+            let voters = voters.iter().copied().map(NodeId).collect();
+            let range = RangeDescriptor { id: RangeId(id), epoch: Epoch(1), interval, voters };
+            RangeReplicas { range, moving: None }
+        };
+        (0..).zip(voters).map(range).collect()
+    }
+
+    /// Only the nodes `up` and their disks work.
+    pub(crate) fn live<'a>(
+        map: &'a ClusterMap,
+        ranges: &[RangeReplicas],
+        up: &[u64],
+    ) -> Liveness<'a> {
+        let votes = up.iter().map(|&node| (NodeId(node), None)).collect();
+        let disks = map.disks.values().filter(|disk| up.contains(&disk.node.0));
+        Liveness::new(map, ranges, &votes, disks.map(|disk| disk.id))
+    }
+
+    const THREE: &[u64] = &[1, 2, 3];
+    const ALL: &[u64] = &[1, 2, 3, 4];
+
+    fn map() -> ClusterMap {
+        let mut map = two_disk_nodes(&["a", "b", "c", "d"]);
+        put_group(&mut map, Profile::RS_2_1, &[20, 30, 40]);
+        map
+    }
+
+    fn tolerated_nodes(live: &Liveness<'_>, bucket: u64) -> i16 {
+        live.bucket(BucketId(bucket), live.map.groups.values()).node
+    }
+
+    #[test]
+    fn a_bucket_is_limited_by_its_own_ranges_and_the_root() {
+        let map = map();
+        let weak_range = live(&map, &ranges(&[THREE, THREE, &[1, 2], THREE]), ALL);
+        assert_eq!([1, 2, 3].map(|bucket| tolerated_nodes(&weak_range, bucket)), [1, 0, 1]);
+        assert_eq!(weak_range.needed_voters(), [1, 2].map(NodeId));
+        let weak_root = live(&map, &ranges(&[&[4], THREE]), ALL);
+        assert_eq!(tolerated_nodes(&weak_root, 1), 0);
+        assert_eq!(weak_root.needed_voters(), [NodeId(4)]);
+    }
+
+    #[test]
+    fn offline_voters_and_disks_do_not_count() {
+        let (map, ranges) = (map(), ranges(&[THREE, THREE]));
+        let healthy = live(&map, &ranges, ALL);
+        let mut no_disk = live(&map, &ranges, ALL);
+        no_disk.disks.remove(&DiskId(40));
+        for degraded in [live(&map, &ranges, &[2, 3, 4]), live(&map, &ranges, THREE), no_disk] {
+            assert_eq!(tolerated_nodes(&degraded, 1), 0, "{degraded:?}");
+            assert_ne!(degraded.fingerprint(false), healthy.fingerprint(false));
+        }
+    }
+
+    #[test]
+    fn a_replica_that_cannot_vote_does_not_count_although_its_node_runs() {
+        let map = map();
+        let mut votes: Votes = map.nodes.keys().map(|&node| (node, None)).collect();
+        votes.insert(NodeId(3), Some([RangeId::ROOT].into()));
+        let live = Liveness::new(&map, &ranges(&[THREE, THREE]), &votes, map.disks.keys().copied());
+        assert_eq!(live.needed_voters(), [1, 2].map(NodeId));
+    }
+
+    #[test]
+    fn a_membership_change_counts_with_its_weaker_side() {
+        let (map, mut ranges) = (map(), ranges(&[THREE, THREE]));
+        ranges[1].moving =
+            Some(ReplicaMove { range: RangeId(1), from: vec![NodeId(3)], to: vec![] });
+        assert_eq!(tolerated_nodes(&live(&map, &ranges, ALL), 1), 0);
+    }
+
+    #[test]
+    fn new_voters_change_the_fingerprint_and_a_split_does_only_with_placement() {
+        let map = map();
+        let of =
+            |voters: &[&[u64]], placement| live(&map, &ranges(voters), ALL).fingerprint(placement);
+        assert_ne!(of(&[THREE, &[1]], false), of(&[THREE; 2], false));
+        assert_eq!(of(&[THREE; 3], false), of(&[THREE; 2], false));
+        assert_ne!(of(&[THREE; 3], true), of(&[THREE; 2], true));
+    }
+}

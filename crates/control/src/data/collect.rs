@@ -1,0 +1,475 @@
+//! Collecting garbage: what was overwritten, deleted or abandoned gives its room back (D3).
+//!
+//! The node that leads a range works off the range's gc queue, in rounds:
+//! 1. read the head of the queue, and with it the range's generation;
+//! 2. ask every gateway which number its next read will have, and wait until no read below it is open: whatever begins
+//!    later sees a range that names these extents no more;
+//! 3. ask the homes of each extent that was freed up to that generation to delete its shards; each data node asks the
+//!    range itself whether it may (D2);
+//! 4. once every home has answered, tell the range to forget the extent.
+//!
+//! Every step may be repeated, done by two nodes at once, or late. An extent whose home does not answer stays in the
+//! queue, so that a node which returns after long brings nothing back for good. A gateway that cannot be reached is
+//! waited for; after [`SILENT_MAX`] no longer: a read that it then still has is cut, never mixed (C5), because no
+//! extent id is used twice (D8).
+
+use crate::worker::leading::{Leading, answered};
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use crate::worker::work::Work;
+use ashlar_client::{Client, GarbagePage, GatewayReads};
+use ashlar_host::{Host, Monotonic};
+use ashlar_types::{
+    COLLECT_SHARDS_MAX, Cause, ClusterMap, CollectOutcome, DiskId, Extent, ExtentId, Generation,
+    Job, KeptFrom, KeyPoint, NodeId, RangeDescriptor, RangeId, Role, ShardName, Slot, WorkKind,
+    bug,
+};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Between two rounds. It doubles up to [`ROUND_EVERY_MAX`] while something is left.
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+const ROUND_EVERY_MAX: Duration = Duration::from_secs(60);
+/// Between two looks at the reads of the gateways.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A gateway that has not answered for so long is not waited for.
+const SILENT_MAX: Duration = Duration::from_secs(600);
+/// A data node that has not answered is not asked for so long, but for the next round: else each page would wait for it, and
+/// while a node is down hardly anything is deleted that has no shard there.
+const PASSED_OVER_FOR: Duration = Duration::from_secs(5);
+/// Extents of one page: what a range forgets by one entry.
+const PAGE_EXTENTS: u32 = 500;
+/// What this duty is called where its work is shown.
+const NAME: &str = "collect";
+
+/// Works off the gc queues of the ranges that this node leads.
+pub(crate) struct Collector {
+    host: Host,
+    client: Client,
+    leading: Leading,
+    work: Work,
+    silent: Silences,
+    /// Until when data nodes are passed over in this round.
+    away: BTreeMap<NodeId, Monotonic>,
+}
+
+/// Since when gateways have not answered, and when they were last asked.
+#[derive(Debug, Default)]
+struct Silences(BTreeMap<NodeId, (Monotonic, Monotonic)>);
+
+impl Silences {
+    /// A gateway does not answer now. Whether it has not for so long that it is not waited for. Nobody asks it while there is no
+    /// garbage: a silence of long ago says nothing of what it reads now.
+    fn is_over(&mut self, gateway: NodeId, now: Monotonic) -> bool {
+        let (since, asked) = self.0.entry(gateway).or_insert((now, now));
+        if now - *asked >= SILENT_MAX {
+            *since = now;
+        }
+        *asked = now;
+        now - *since >= SILENT_MAX
+    }
+
+    fn has_answered(&mut self, gateway: NodeId) {
+        self.0.remove(&gateway);
+    }
+}
+
+/// A queue that is not empty, and up to which generation it is worked off.
+struct Queue {
+    at: KeyPoint,
+    range: RangeId,
+    upto: Generation,
+    /// Whether something of it stays, because a backup names it.
+    keeps: bool,
+}
+
+/// A gateway whose reads are waited for.
+struct Awaited {
+    node: NodeId,
+    address: String,
+    /// What it said first: its reads below that number are waited for. `None`: it has not answered yet.
+    mark: Option<GatewayReads>,
+}
+
+impl Awaited {
+    /// Whether none of the reads that were open at its mark is open any more.
+    fn is_over(&mut self, now: GatewayReads) -> bool {
+        let mark = *self.mark.get_or_insert(now);
+        now.incarnation != mark.incarnation || now.numbers.oldest >= mark.numbers.next
+    }
+}
+
+impl Worker for Collector {
+    type State = ();
+    const NAME: &'static str = NAME;
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(ROUND_EVERY).with_backoff(ROUND_EVERY_MAX)
+    }
+
+    async fn step(&mut self, (): &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        let is_done = self.round().await.map_err(anyhow::Error::msg)?;
+        Ok(if is_done { Next::Regular } else { Next::Backoff })
+    }
+}
+
+impl Collector {
+    /// One that has not looked yet.
+    pub(crate) fn new(host: &Host, client: &Client, leading: &Leading, work: &Work) -> Self {
+        let (host, client, leading) = (host.clone(), client.clone(), leading.clone());
+        let (silent, away) = (Silences::default(), BTreeMap::new());
+        Self { host, client, leading, work: work.clone(), silent, away }
+    }
+
+    /// One round over all ranges that this node leads. `false`: something is left that has to wait.
+    async fn round(&mut self) -> Result<bool, String> {
+        let (queues, mut all) = self.queues().await?;
+        let mut job = Job::new(Cause::of(WorkKind::Garbage));
+        if queues.is_empty() {
+            self.show(&job);
+            return Ok(all);
+        }
+        if self.work.is_paused(WorkKind::Garbage, None) {
+            for queue in &queues {
+                self.count(queue, &mut job).await?;
+            }
+            self.show(&job);
+            return Ok(false);
+        }
+        // after the queues were read: a gateway that joins later reads ranges that name their extents no more
+        let map = self.client.confirmed_map().await.map_err(|failure| failure.to_string())?;
+        if !bug!("garbage-without-grace") {
+            self.wait_for_reads(&map).await;
+        }
+        self.away.clear();
+        for queue in &queues {
+            match self.work_off(queue, &map, &mut job).await {
+                // what stays is looked at ever more seldom
+                Ok(is_empty) => all &= is_empty && !queue.keeps,
+                Err(reason) => {
+                    tracing::debug!(range = %queue.range, reason, "cannot collect garbage in range");
+                    all = false;
+                }
+            }
+        }
+        self.show(&job);
+        Ok(all)
+    }
+
+    fn show(&self, job: &Job) {
+        self.work.show(NAME, (job.left > 0).then(|| job.clone()).into_iter().collect());
+    }
+
+    async fn count(&self, queue: &Queue, job: &mut Job) -> Result<(), String> {
+        let mut after = None;
+        loop {
+            let page = self.page(&queue.at, after, PAGE_EXTENTS).await?;
+            after = page.extents.last().map(|(extent, _)| extent.id);
+            page.extents.iter().for_each(|(extent, _)| job.add_left(extent.length, None));
+            if !page.more {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Those that are not empty, and whether all ranges have told theirs.
+    async fn queues(&self) -> Result<(Vec<Queue>, bool), String> {
+        let ranges = self.leading.ranges().await.map_err(|failure| failure.to_string())?;
+        let heads = ranges.iter().map(|range| self.page(&range.interval.start, None, 1));
+        let heads = join_all(heads).await;
+        let (mut heads, all) = answered(ranges, heads);
+        heads.retain(|(_, head)| !head.extents.is_empty());
+        if heads.is_empty() {
+            return Ok((Vec::new(), all));
+        }
+        // after all generations: what was freed up to them was freed before any backup that is not known yet
+        let kept = self.client.kept_garbage().await.map_err(|failure| failure.to_string())?;
+        let queue = |(range, head): (RangeDescriptor, GarbagePage)| {
+            let may_go = KeptFrom::may_go_up_to(&kept, &range.interval);
+            let (at, upto, keeps) =
+                (range.interval.start, head.generation.min(may_go), may_go < head.generation);
+            Queue { at, range: range.id, upto, keeps }
+        };
+        Ok((heads.into_iter().map(queue).collect(), all))
+    }
+
+    async fn page(
+        &self,
+        at: &KeyPoint,
+        after: Option<ExtentId>,
+        limit: u32,
+    ) -> Result<GarbagePage, String> {
+        self.client.garbage(at, after, limit).await.map_err(|failure| failure.to_string())
+    }
+
+    /// Waits until no read is open that has begun before this call.
+    async fn wait_for_reads(&mut self, map: &ClusterMap) {
+        let gateways = map.nodes.values().filter(|node| node.roles.contains(&Role::Gateway));
+        let mut awaited: Vec<Awaited> = gateways
+            .map(|node| Awaited { node: node.id, address: node.address.clone(), mark: None })
+            .collect();
+        if awaited.len() > 1 && bug!("grace-of-one-gateway") {
+            awaited.truncate(1);
+        }
+        loop {
+            let asked = awaited.iter().map(|gateway| self.client.reads_of(&gateway.address));
+            let answers = join_all(asked).await;
+            let now = self.host.clock.now();
+            let silent = &mut self.silent;
+            let mut answers = answers.into_iter();
+            awaited.retain_mut(|gateway| match answers.next() {
+                Some(Ok(reads)) => {
+                    silent.has_answered(gateway.node);
+                    !gateway.is_over(reads)
+                }
+                Some(Err(_)) | None => !silent.is_over(gateway.node, now),
+            });
+            if awaited.is_empty() {
+                return;
+            }
+            self.host.clock.sleep(LOOK_EVERY).await;
+            let map = self.client.map();
+            awaited.retain_mut(|gateway| match map.nodes.get(&gateway.node) {
+                Some(node) => {
+                    gateway.address.clone_from(&node.address);
+                    true
+                }
+                None => false,
+            });
+        }
+    }
+
+    /// `false`: extents are left whose homes have not all answered.
+    async fn work_off(
+        &mut self,
+        queue: &Queue,
+        map: &ClusterMap,
+        job: &mut Job,
+    ) -> Result<bool, String> {
+        let (mut after, mut all) = (None, true);
+        loop {
+            let page = self.page(&queue.at, after, PAGE_EXTENTS).await?;
+            after = page.extents.last().map(|(extent, _)| extent.id);
+            let freed = page
+                .extents
+                .iter()
+                .filter(|(_, freed)| *freed <= queue.upto || bug!("garbage-of-behind-the-grace"));
+            let freed: Vec<&Extent> = freed.map(|(extent, _)| extent).collect();
+            let gone = self.delete(queue, map, &freed).await;
+            let gone = self.of_same_groups(map, &freed, gone).await?;
+            all &= gone.len() == freed.len();
+            let left = page.extents.iter().filter(|(extent, _)| !gone.contains(&extent.id));
+            left.for_each(|(extent, _)| job.add_left(extent.length, None));
+            if gone.len() < freed.len() {
+                job.held_up =
+                    Some("a disk is unreachable, or its shards are being moved".to_owned());
+            } else if queue.keeps {
+                job.held_up =
+                    Some("retained for a backup (ashlar cluster snapshot release)".to_owned());
+            }
+            if !gone.is_empty() {
+                let count = gone.len() as u64;
+                let told = self.client.collected(&queue.at, gone).await;
+                told.map_err(|failure| failure.to_string())?;
+                metrics::counter!("ashlar_gc_extents_total").increment(count);
+                tracing::debug!(range = %queue.range, extents = count, "collected garbage");
+            }
+            if !page.more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Those of the extents whose group is now what it was when their homes were asked. Where a slot has begun to move
+    /// meanwhile, its shards may have been copied from a home before that was asked: they wait for the next round.
+    async fn of_same_groups(
+        &self,
+        map: &ClusterMap,
+        freed: &[&Extent],
+        gone: Vec<ExtentId>,
+    ) -> Result<Vec<ExtentId>, String> {
+        if gone.is_empty() || bug!("gone-although-it-moved") {
+            return Ok(gone);
+        }
+        let now = self.client.confirmed_map().await.map_err(|failure| failure.to_string())?;
+        let epoch = |map: &ClusterMap, extent: &Extent| map.groups.get(&extent.pg).map(|g| g.epoch);
+        let is_same = |extent: &&&Extent| epoch(map, extent) == epoch(&now, extent);
+        let same: BTreeSet<ExtentId> =
+            freed.iter().filter(is_same).map(|extent| extent.id).collect();
+        Ok(gone.into_iter().filter(|id| same.contains(id)).collect())
+    }
+
+    /// Deletes the shards of extents; gives those of which no home has anything any more.
+    async fn delete(
+        &mut self,
+        queue: &Queue,
+        map: &ClusterMap,
+        freed: &[&Extent],
+    ) -> Vec<ExtentId> {
+        let mut left: BTreeSet<ExtentId> = BTreeSet::new();
+        let (mut at_homes, mut at_targets) = (ShardsByNode::new(), ShardsByNode::new());
+        for extent in freed {
+            if map.is_struck_off(extent.pg) {
+                // its homes had nothing any more: the last word of this extent was under way then
+                continue;
+            }
+            let Some(group) = map.groups.get(&extent.pg) else {
+                tracing::warn!(extent = %extent.id, pg = %extent.pg,
+                    "cannot collect an extent: its placement group is not in the cluster map");
+                left.insert(extent.id);
+                continue;
+            };
+            let homes = extent.profile.slots().zip(group.homes.iter().copied());
+            note(&mut at_homes, map, extent.id, homes);
+            let target = group.moving.filter(|_| !bug!("collected-at-homes-alone"));
+            note(&mut at_targets, map, extent.id, target);
+        }
+        left.extend(self.ask_all(queue, at_homes).await);
+        // Last: whatever a target copies, it has begun to copy by now, and takes note that it must not keep it. If it
+        // were asked first, it could still find the shard at a home afterwards.
+        left.extend(self.ask_all(queue, at_targets).await);
+        freed.iter().map(|extent| extent.id).filter(|id| !left.contains(id)).collect()
+    }
+
+    /// Asks all of these nodes; gives the extents of which they may still have something.
+    async fn ask_all(&mut self, queue: &Queue, mut shards: ShardsByNode) -> Vec<ExtentId> {
+        let mut left = pass_over(&mut shards, &self.away, self.host.clock.now());
+        if !left.is_empty() && bug!("passed-over-is-gone") {
+            left.clear();
+        }
+        let chunks = shards.iter().flat_map(|(&node, shards)| {
+            shards.chunks(COLLECT_SHARDS_MAX).map(move |chunk| (node, chunk))
+        });
+        let chunks: Vec<(NodeId, &[ShardName])> = chunks.collect();
+        let asked = chunks.iter().map(|&(node, chunk)| self.ask(node, &queue.at, chunk));
+        let answers = join_all(asked).await;
+        for ((node, chunk), answer) in chunks.into_iter().zip(answers) {
+            if let Some(its) = answer {
+                left.extend(its);
+            } else {
+                left.extend(chunk.iter().map(|shard| shard.extent));
+                self.away.insert(node, self.host.clock.now() + PASSED_OVER_FOR);
+            }
+        }
+        left
+    }
+
+    /// Asks one node; gives the extents of which it may still have something. `None`: it does not say.
+    async fn ask(
+        &self,
+        node: NodeId,
+        at: &KeyPoint,
+        shards: &[ShardName],
+    ) -> Option<Vec<ExtentId>> {
+        match self.client.collect_shards(node, at, shards.to_vec()).await {
+            Ok(ends) => {
+                let left = shards.iter().zip(ends).filter(|(_, end)| *end != CollectOutcome::Gone);
+                Some(left.map(|(shard, _)| shard.extent).collect())
+            }
+            Err(_) if bug!("silence-is-gone") => Some(Vec::new()),
+            Err(reason) => {
+                tracing::debug!(%node, reason, "garbage collection failed on a data node");
+                None
+            }
+        }
+    }
+}
+
+/// Takes out what is on nodes that are passed over; gives its extents.
+fn pass_over(
+    shards: &mut ShardsByNode,
+    away: &BTreeMap<NodeId, Monotonic>,
+    now: Monotonic,
+) -> Vec<ExtentId> {
+    let mut passed_over = Vec::new();
+    shards.retain(|node, shards| {
+        let is_away = away.get(node).is_some_and(|until| now < *until);
+        if is_away {
+            passed_over.extend(shards.iter().map(|shard| shard.extent));
+        }
+        !is_away
+    });
+    passed_over
+}
+
+type ShardsByNode = BTreeMap<NodeId, Vec<ShardName>>;
+
+/// Notes shards at the nodes that have these disks. A dead one is asked for nothing.
+fn note(
+    shards: &mut ShardsByNode,
+    map: &ClusterMap,
+    extent: ExtentId,
+    places: impl IntoIterator<Item = (Slot, DiskId)>,
+) {
+    for (slot, disk) in places {
+        if let Some(home) = map.disks.get(&disk).filter(|disk| disk.state.is_read()) {
+            shards.entry(home.node).or_default().push(ShardName { disk, extent, slot });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_client::OpenReadNumbers;
+    use ashlar_types::SessionId;
+
+    fn reads(incarnation: u64, oldest: u64, next: u64) -> GatewayReads {
+        GatewayReads { incarnation, numbers: OpenReadNumbers { oldest, next } }
+    }
+
+    fn awaited() -> Awaited {
+        Awaited { node: NodeId(1), address: String::new(), mark: None }
+    }
+
+    #[test]
+    fn a_gateway_is_waited_for_until_its_reads_of_then_are_over() {
+        let mut gateway = awaited();
+        assert!(!gateway.is_over(reads(1, 3, 7)), "3 to 6 may be open");
+        assert!(!gateway.is_over(reads(1, 6, 9)), "6 is open");
+        assert!(gateway.is_over(reads(1, 7, 9)), "what is open began later");
+        assert!(awaited().is_over(reads(1, 7, 7)), "nothing is open");
+    }
+
+    /// C5: once it had been away for ten minutes, a single answer that was late would have cut what it reads days later.
+    #[test]
+    fn a_gateway_that_was_silent_long_ago_is_waited_for_like_any_other() {
+        let (mut silent, at) = (Silences::default(), |s| Monotonic(Duration::from_secs(s)));
+        let mut is_over = |gateway, second| silent.is_over(NodeId(gateway), at(second));
+        assert!((0..600).step_by(60).all(|second| !is_over(1, second)));
+        assert!(is_over(1, 600) && is_over(1, 660), "it has not answered for ten minutes");
+        assert!(!is_over(2, 660), "another one");
+        assert!(!is_over(1, 90_000), "nobody has asked it for a day");
+        assert!((90_060..90_600).step_by(60).all(|second| !is_over(1, second)));
+        assert!(is_over(1, 90_600));
+        silent.has_answered(NodeId(1));
+        assert!(!silent.is_over(NodeId(1), at(90_660)));
+    }
+
+    /// D3: each page waited for it, and so room came back after hours.
+    #[test]
+    fn d3_a_data_node_that_does_not_answer_is_passed_over_for_a_while() {
+        let name = |counter| {
+            let extent = ExtentId { session: SessionId(1), counter };
+            ShardName { disk: DiskId(1), extent, slot: Slot(0) }
+        };
+        let (down, up) = (NodeId(1), NodeId(2));
+        let shards = || ShardsByNode::from([(down, vec![name(1)]), (up, vec![name(1), name(2)])]);
+        let at = |s| Monotonic(Duration::from_secs(s));
+        let away = BTreeMap::from([(down, at(10))]);
+        let mut asked = shards();
+        assert_eq!(pass_over(&mut asked, &away, at(9)), [name(1).extent], "it stays in the queue");
+        assert_eq!(asked.into_keys().collect::<Vec<_>>(), [up]);
+        let mut asked = shards();
+        assert_eq!(pass_over(&mut asked, &away, at(10)), []);
+        assert_eq!(asked, shards());
+    }
+
+    #[test]
+    fn a_gateway_that_has_booted_again_has_none_of_its_reads() {
+        let mut gateway = awaited();
+        assert!(!gateway.is_over(reads(1, 3, 7)));
+        assert!(gateway.is_over(reads(2, 0, 5)));
+    }
+}

@@ -1,0 +1,259 @@
+//! Strikes off groups that take nothing new and have nothing any more: the last bucket of their profile has another one, or the
+//! cluster has outgrown them. A wide one that stayed for ever would hold its disks: where there are no others, none of these
+//! could be drained.
+//!
+//! A group is empty when all of its homes list nothing at the epoch at which it was closed. By that answer a home refuses
+//! whatever comes under an older epoch (R12), and under this one nobody begins anything: so nothing can come any more (D2).
+//!
+//! One without parity, from when there was a single disk, has no other home. What that has must be written again elsewhere
+//! first, and if it dies nobody else can say whether anything was left. So such a group ends, dead or alive, once an audit has found
+//! nothing named in it. The same goes for one with parity that has lost more than m of its disks, as long as their slots have no
+//! other homes.
+
+use crate::data::audit::Auditor;
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use ashlar_client::{Client, Failure};
+use ashlar_host::Host;
+use ashlar_types::{
+    BUCKET_PROFILES_APPLY_VERSION, ClusterMap, Epoch, ListShards, PgId, PlacementGroup, RootOp,
+    SessionId, ShardsListed,
+};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// A look has every home go through all of its shards, once for each group: between two there is so many times as much rest.
+const REST_TIMES: u32 = 3;
+
+/// Looks for them, where this node leads the root.
+pub(crate) struct EmptyGroups {
+    pub(crate) host: Host,
+    pub(crate) client: Client,
+    pub(crate) auditor: Arc<Auditor>,
+}
+
+impl Worker for EmptyGroups {
+    type State = ();
+    const NAME: &'static str = "remove empty groups";
+    const SCOPE: Scope = Scope::RootLeader;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(LOOK_EVERY)
+    }
+
+    async fn step(&mut self, (): &mut Self::State, step: Step) -> anyhow::Result<Next> {
+        // A failed scan can cost as much as a complete one, so it is followed by the same delay.
+        if let Err(failure) = self.look().await {
+            tracing::debug!(%failure, "cannot remove empty placement groups");
+        }
+        Ok(Next::After(LOOK_EVERY.max((self.host.clock.now() - step.now) * REST_TIMES)))
+    }
+}
+
+impl EmptyGroups {
+    async fn look(&self) -> Result<(), Failure> {
+        let map = self.client.map();
+        // of this node: who leads the root does the audits
+        let report = self.auditor.report();
+        let left = |group: &PlacementGroup| report.as_ref()?.left_in(group);
+        let closed: Vec<&PlacementGroup> =
+            map.groups.values().filter(|one| may_end(one, left(one))).collect();
+        let is_known = async || -> Result<bool, Failure> {
+            Ok(self.client.apply_versions().await?.root >= BUCKET_PROFILES_APPLY_VERSION)
+        };
+        if closed.is_empty() || !is_known().await? {
+            return Ok(());
+        }
+        // after a restoration the map may name homes of long ago: that they have nothing does not say that nothing is there
+        if self.client.spared().await? > SessionId(0) {
+            return Ok(());
+        }
+        let mut empty: Vec<(PgId, Epoch)> = Vec::new();
+        for group in closed {
+            if is_empty(&map, group, left(group), |ask| self.client.list_shards(ask)).await {
+                empty.push((group.id, group.epoch));
+            }
+        }
+        if !empty.is_empty() {
+            let count = empty.len();
+            self.client.root(RootOp::StrikeOffGroups(empty)).await?;
+            self.client.want_map();
+            tracing::info!(count, "removed empty closed placement groups");
+        }
+        Ok(())
+    }
+}
+
+/// Whether a closed group has nothing any more, as its homes say. Those that are lost say nothing, and one that is not lost and does
+/// not answer may have anything. `left` as in [`may_end`].
+async fn is_empty<F>(
+    map: &ClusterMap,
+    group: &PlacementGroup,
+    left: Option<u64>,
+    list: impl Fn(ListShards) -> F,
+) -> bool
+where
+    F: Future<Output = Result<ShardsListed, String>>,
+{
+    let mut answered = 0;
+    for (slot, &disk) in group.profile.slots().zip(&group.homes) {
+        if !map.is_read(disk) {
+            continue;
+        }
+        let (group, epoch, after) = (group.id, group.epoch, None);
+        let ask = ListShards { disk, group, slot, epoch, after, limit: 1 };
+        if !has_none(ask, &list).await {
+            return false;
+        }
+        answered += 1;
+    }
+    are_enough(group, answered, left)
+}
+
+/// Whether a home has nothing of a slot, to the end of its list. Of many shards it looks at a part for each page: one without
+/// any need not be the last.
+async fn has_none<F>(mut ask: ListShards, list: impl Fn(ListShards) -> F) -> bool
+where
+    F: Future<Output = Result<ShardsListed, String>>,
+{
+    loop {
+        match list(ask).await {
+            Ok(ShardsListed::Page { shards, next }) if shards.is_empty() => match next {
+                Some(next) => ask.after = Some(next),
+                None => return true,
+            },
+            Ok(_) | Err(_) => return false,
+        }
+    }
+}
+
+/// `left`: how many extents the last audit has found named in it, if it was closed then.
+fn may_end(group: &PlacementGroup, left: Option<u64>) -> bool {
+    !group.open && group.moving.is_none() && (group.profile.parity > 0 || left == Some(0))
+}
+
+/// Whether a group is empty if so many of its homes have nothing, and all others are lost. An extent that is not lost with these has
+/// a shard at one of any m + 1 homes. Where fewer live, an audit has to have found that nothing is named there.
+fn are_enough(group: &PlacementGroup, answered: usize, left: Option<u64>) -> bool {
+    answered > usize::from(group.profile.parity) || left == Some(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{set, two_disk_nodes};
+    use ashlar_types::{BucketId, DiskId, DiskState, ExtentId, ListedShard, Profile, Slot};
+    use futures::future::ready;
+
+    type Answer = Result<ShardsListed, String>;
+
+    fn extent(counter: u64) -> ExtentId {
+        ExtentId { session: SessionId(1), counter }
+    }
+
+    fn shard(counter: u64) -> ListedShard {
+        let (profile, bucket) = (Profile::RS_2_1, BucketId(5));
+        ListedShard { extent: extent(counter), profile, bucket, length: 1, crc: 0 }
+    }
+
+    fn closed(profile: Profile, homes: Vec<DiskId>) -> PlacementGroup {
+        PlacementGroup { id: PgId(2), profile, epoch: Epoch(4), homes, moving: None, open: false }
+    }
+
+    /// Whether a closed group is found empty in which so much is named, and whose homes answer so. `None`: one is lost.
+    async fn ends(profile: Profile, left: Option<u64>, answers: &[Option<Answer>]) -> bool {
+        let mut map = two_disk_nodes(&["a", "b", "c"]);
+        let homes = [10, 20, 30].map(DiskId);
+        for (home, _) in homes.iter().zip(answers).filter(|(_, answer)| answer.is_none()) {
+            set(&mut map, home.0, DiskState::Dead);
+        }
+        let list = |ask: ListShards| {
+            let home = homes.iter().position(|home| *home == ask.disk).unwrap();
+            ready(answers[home].clone().expect("nobody asks a lost disk"))
+        };
+        let group = closed(profile, homes[..answers.len()].to_vec());
+        may_end(&group, left) && is_empty(&map, &group, left, list).await
+    }
+
+    /// What a home may answer that has nothing, and that one which may have something.
+    fn answers() -> (Answer, [Answer; 4]) {
+        let page = |shards| Ok(ShardsListed::Page { shards, next: None });
+        let (away, late, out) =
+            (Err("away".to_owned()), Ok(ShardsListed::NotYet), Ok(ShardsListed::UnknownDisk));
+        (page(vec![]), [page(vec![shard(1)]), away, late, out])
+    }
+
+    #[tokio::test]
+    async fn d2_a_group_without_parity_stays_while_its_disk_may_have_anything() {
+        let (nothing, others) = answers();
+        assert!(ends(Profile::RS_1_0, Some(0), &[Some(nothing)]).await);
+        assert!(ends(Profile::RS_1_0, Some(0), &[None]).await, "its disk is lost");
+        for other in others {
+            assert!(!ends(Profile::RS_1_0, Some(0), &[Some(other.clone())]).await, "{other:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn d2_an_uncounted_group_ends_only_if_all_living_homes_and_more_than_m_have_nothing() {
+        let (nothing, others) = answers();
+        let nothing = Some(nothing);
+        let two = [nothing.clone(), nothing.clone()];
+        let with = |third: Option<Answer>| [two.as_slice(), &[third]].concat();
+        assert!(ends(Profile::RS_2_1, None, &with(nothing.clone())).await);
+        assert!(
+            ends(Profile::RS_2_1, None, &with(None)).await,
+            "an extent has two shards at least"
+        );
+        assert!(!ends(Profile::RS_2_1, None, &[nothing, None, None]).await);
+        for other in others {
+            assert!(!ends(Profile::RS_2_1, None, &with(Some(other.clone()))).await, "{other:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn l1_a_group_that_has_lost_more_than_m_disks_ends_when_nothing_is_named_in_it() {
+        let (nothing, others) = answers();
+        let homes = [Some(nothing), None, None];
+        assert!(ends(Profile::RS_2_1, Some(0), &homes).await);
+        for left in [None, Some(1)] {
+            assert!(!ends(Profile::RS_2_1, left, &homes).await, "{left:?}");
+        }
+        for other in others {
+            let homes = [Some(other.clone()), None, None];
+            assert!(!ends(Profile::RS_2_1, Some(0), &homes).await, "{other:?}");
+        }
+    }
+
+    /// What is found on a disk that looks at ten extents a page and has 35 of other groups, and perhaps one of this.
+    async fn is_found_empty(own: Option<u64>) -> bool {
+        let (disk, group, slot) = (DiskId(1), PgId(2), Slot(3));
+        let ask = ListShards { disk, group, slot, epoch: Epoch(4), after: None, limit: 1 };
+        let list = |ask: ListShards| async move {
+            let from = ask.after.map_or(0, |after| after.counter + 1);
+            let shards = own.filter(|own| (from..from + 10).contains(own)).map(shard);
+            let next = (from + 10 < 35).then(|| extent(from + 9));
+            Ok(ShardsListed::Page { shards: shards.into_iter().collect(), next })
+        };
+        has_none(ask, list).await
+    }
+
+    #[test]
+    fn l1_a_group_without_parity_ends_with_its_disk_when_an_audit_has_found_nothing_in_it() {
+        let single = closed(Profile::RS_1_0, vec![DiskId(1)]);
+        assert!(may_end(&single, Some(0)) && are_enough(&single, 0, Some(0)));
+        assert!(!may_end(&single, Some(1)) && !may_end(&single, None));
+        let open = PlacementGroup { open: true, ..single };
+        assert!(!may_end(&open, Some(0)));
+        let wide = closed(Profile::RS_2_1, vec![DiskId(1)]);
+        assert!(may_end(&wide, None));
+        assert!(are_enough(&wide, 2, None) && !are_enough(&wide, 1, None));
+    }
+
+    #[tokio::test]
+    async fn a_home_of_many_shards_is_asked_to_the_end_of_its_list() {
+        assert!(is_found_empty(None).await, "none of these is of the group");
+        for own in [0, 9, 10, 34] {
+            assert!(!is_found_empty(Some(own)).await, "{own}");
+        }
+    }
+}

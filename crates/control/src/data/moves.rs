@@ -1,0 +1,626 @@
+//! Data moves by itself: the node that leads the root declares disks dead that have been away for long, and lets slots
+//! begin to move, the most urgent first. The copying is done by the nodes to which slots move
+//! (`ashlar_node`), and each of them tells the root when a slot has arrived.
+//!
+//! Nothing is kept here: what has begun stands in the map, and what is to begin is computed from it
+//! (`ashlar_placement::schedule`). Two nodes that both believe that they lead do no harm: the root judges each step by
+//! the epoch from which it was decided.
+//!
+//! A disk is away when its node does not say that it has it. A dead disk never returns, so it is not declared
+//! dead automatically if a group would become unreadable, or if the failure looks like a network or power outage: a
+//! whole zone, or more than a quarter of all disks across several failure domains.
+
+use crate::data::audit::Auditor;
+use crate::data::suspicion::{Judged, Writes};
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use crate::worker::work::{Beginnings, MOVES, Work};
+use ashlar_client::{Client, Failure};
+use ashlar_host::{Host, Monotonic};
+use ashlar_placement::{
+    MoveLimits, Outlook, Reach, Settings, extend_beside, is_one_domain, outlook, scattered_failures,
+};
+use ashlar_types::{
+    ClusterMap, Disk, DiskId, DiskState, Job, Margin, PgId, PlacementGroup, RootOp, Slot, SlotMove,
+    WorkKind, bug,
+};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Each slot that begins to move, or has arrived, makes another map, which every node reads while clients wait for it. So those
+/// of a round move together, and then there is rest.
+const ROUND_EVERY: Duration = Duration::from_millis(500);
+/// While something lost is rebuilt: each slot that has arrived makes room for another one.
+const URGENT_ROUND_EVERY: Duration = Duration::from_millis(100);
+/// Moves that begin in one round: each is an entry of the root.
+const BEGUN_AT_ONCE: usize = 64;
+/// While clients go first a round begins one move, and rests for this divided by the thousandths that they leave to moves:
+/// half a second at most. What a small slot costs is its two maps, which no limit in bytes holds back; one that takes
+/// minutes loses nothing by it.
+const REST_AT_A_THOUSANDTH: Duration = Duration::from_secs(64);
+
+/// What nodes have last said of their disks, and what is paused.
+struct Known<'a>(&'a Client, &'a Work);
+
+impl Reach for Known<'_> {
+    fn is_there(&self, disk: DiskId) -> bool {
+        self.0.is_readable(disk)
+    }
+
+    fn takes(&self, disk: DiskId) -> bool {
+        self.0.takes_moves(disk)
+    }
+
+    fn is_paused(&self, kind: WorkKind, margin: Margin) -> bool {
+        self.1.is_paused(kind, margin)
+    }
+
+    fn has_to_wait(&self, group: PgId, to: DiskId) -> bool {
+        self.0.has_to_wait(group, to)
+    }
+}
+
+/// What could move if the disks that have been away for long never came back. What is paused is not held up by them.
+struct Left<'a> {
+    client: &'a Client,
+    away: &'a BTreeSet<DiskId>,
+}
+
+impl Reach for Left<'_> {
+    fn is_there(&self, disk: DiskId) -> bool {
+        !self.away.contains(&disk)
+    }
+
+    fn takes(&self, disk: DiskId) -> bool {
+        self.is_there(disk)
+    }
+
+    fn has_to_wait(&self, group: PgId, to: DiskId) -> bool {
+        self.client.has_to_wait(group, to)
+    }
+}
+
+/// Lets data move, where this node leads the root.
+pub(crate) struct Mover {
+    pub(crate) host: Host,
+    pub(crate) client: Client,
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) limits: MoveLimits,
+    pub(crate) settings: Settings,
+    pub(crate) work: Work,
+    /// A disk that has taken no writes, or failed to read, for so long is suspect.
+    pub(crate) suspect_after: Duration,
+    /// A disk that has been away for so long is dead.
+    pub(crate) dead_after: Duration,
+}
+
+/// What the root leader has observed during its leadership.
+#[derive(Default)]
+pub(crate) struct Observations {
+    writes: Writes,
+    beginnings: Beginnings,
+    arrivals: Arrivals,
+}
+
+impl Worker for Mover {
+    type State = Observations;
+    const NAME: &'static str = MOVES;
+    const SCOPE: Scope = Scope::RootMonitor;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(ROUND_EVERY)
+    }
+
+    async fn step(&mut self, seen: &mut Self::State, step: Step) -> anyhow::Result<Next> {
+        // One clock reading serves the whole step, so a stall within it makes nothing look older.
+        let Step { now, since, .. } = step;
+        seen.arrivals.look(&self.client.map(), now);
+        self.judge_away(&seen.arrivals, since, now).await;
+        self.judge_writes(&mut seen.writes, now).await;
+        Ok(Next::After(self.begin_moves(&mut seen.beginnings).await))
+    }
+
+    fn step_down(&mut self, seen: Observations) -> Next {
+        if !seen.arrivals.0.is_empty() && bug!("moves-end-with-the-lead") {
+            return Next::Stop;
+        }
+        Next::Regular
+    }
+}
+
+impl Mover {
+    /// Disks that take no writes, or fail to read, become suspect, and those that are well again are used again.
+    async fn judge_writes(&self, writes: &mut Writes, now: Monotonic) {
+        let map = self.client.map();
+        let said = |disk| self.client.takes_writes(disk);
+        for judged in writes.due(&map, &said, now, self.suspect_after) {
+            let Judged { disk, from, to, .. } = judged;
+            match self.client.root(RootOp::JudgeDisk { disk, from, to }).await {
+                Ok(_) => {
+                    judged.tell(&map, now, self.host.clock.wall_ms());
+                    self.client.want_map();
+                }
+                Err(failure) => tracing::debug!(%disk, %failure, "cannot update disk state"),
+            }
+        }
+    }
+
+    /// Declares disks dead that have been away for long. Where that may not be, new disks are used without them.
+    async fn judge_away(&self, arrivals: &Arrivals, since: Monotonic, now: Monotonic) {
+        let map = self.client.map();
+        let seen =
+            |disk| self.client.disk_seen(disk).max(arrivals.since(disk)).unwrap_or(now).max(since);
+        let away = away(&map, &seen, now, self.dead_after);
+        if away.is_empty() {
+            return;
+        }
+        // of this node: who leads the root does the audits
+        let report = self.auditor.report();
+        let is_paused = |margin| self.work.is_paused(WorkKind::Rebuild, margin);
+        let disks = match is_rebuild_held(&map, &away, &is_paused) {
+            true => Vec::new(),
+            false => losable(&map, &away, &|group| report.as_ref()?.left_in(group)),
+        };
+        if disks.is_empty() {
+            return self.place_beside(&map, &away).await;
+        }
+        match self.client.root(RootOp::LoseDisks { base: map.epoch, disks: disks.clone() }).await {
+            Ok(_) => {
+                metrics::counter!("ashlar_disks_declared_dead_total").increment(disks.len() as u64);
+                tracing::error!(
+                    ?disks,
+                    "disks exceeded the offline timeout and are declared dead; rebuilding their shards on other disks"
+                );
+                self.client.want_map();
+            }
+            Err(failure) => tracing::debug!(%failure, "cannot declare disks dead"),
+        }
+    }
+
+    /// New disks get slots of the groups that there are before they get others (`Duties::place`). Where all that is left of that waits
+    /// for disks that may never come back, new extents need not: too few homes of the old groups may be left to take any (L1).
+    async fn place_beside(&self, map: &ClusterMap, away: &BTreeSet<DiskId>) {
+        let left = Left { client: &self.client, away };
+        let Some(diff) = extend_beside(map, &self.settings, &left) else { return };
+        match self.client.root(RootOp::Place(diff)).await {
+            Ok(_) => {
+                tracing::warn!(
+                    ?away,
+                    "new disks receive only new data: rebalancing waits for offline disks"
+                );
+                self.client.want_map();
+            }
+            Err(failure) => tracing::debug!(%failure, "placement change rejected"),
+        }
+    }
+
+    /// Begins what may begin; tells how long to rest then.
+    async fn begin_moves(&self, beginnings: &mut Beginnings) -> Duration {
+        let map = self.client.map();
+        let moving = map.groups.values().filter(|group| group.moving.is_some()).count();
+        metrics::gauge!("ashlar_moves_running")
+            .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
+        let known = Known(&self.client, &self.work);
+        let Outlook { mut steps, mut jobs } = outlook(&map, self.limits, &known);
+        beginnings.fill(&mut jobs);
+        self.weigh(&map, &mut jobs);
+        let is_paused = |job: &Job| known.is_paused(job.cause.kind, job.margin);
+        let rest = rest_behind(&jobs, &is_paused);
+        let left = self.client.least_move_per_mille().filter(|_| !steps.is_empty());
+        let yielding = left.and_then(|per_mille| rest_for_clients(&jobs, &is_paused, per_mille));
+        self.work.show(MOVES, jobs);
+        steps.truncate(BEGUN_AT_ONCE);
+        let has_begun = match yielding {
+            Some(_) => self.begin_one(&steps).await,
+            None => self.begin_all(&steps).await,
+        };
+        if has_begun {
+            self.client.map_after(map.epoch, ROUND_EVERY).await;
+            self.client.tell_epoch().await;
+        } else if moving > 0 {
+            self.client.want_map();
+        }
+        yielding.unwrap_or(rest)
+    }
+
+    /// Whether any has begun.
+    async fn begin_all(&self, steps: &[SlotMove]) -> bool {
+        join_all(steps.iter().map(|step| self.begin(*step))).await.iter().any(Result::is_ok)
+    }
+
+    /// The first that the root takes: one that it refuses keeps no other waiting (L1).
+    async fn begin_one(&self, steps: &[SlotMove]) -> bool {
+        for step in steps {
+            match self.begin(*step).await {
+                Err(Failure::Root(_)) => {}
+                begun => return begun.is_ok(),
+            }
+        }
+        false
+    }
+
+    /// Slots are taken to be as large as they are on average: what is in each, nobody has counted.
+    fn weigh(&self, map: &ClusterMap, jobs: &mut [Job]) {
+        let homes = map.groups.values().flat_map(|group| &group.homes);
+        let slots = homes.filter(|home| map.is_read(**home)).count() as u64;
+        let read = map.disks.keys().filter(|disk| map.is_read(**disk));
+        let bytes: u64 = read.map(|disk| self.client.held_bytes(*disk)).sum();
+        let average = bytes / slots.max(1);
+        for job in jobs {
+            job.done_bytes = job.done.saturating_mul(average);
+            job.left_bytes = job.left.saturating_mul(average);
+        }
+    }
+
+    async fn begin(&self, step: SlotMove) -> Result<(), Failure> {
+        let SlotMove { group, slot, to, .. } = step;
+        let begun = self.client.root(RootOp::BeginMove(step)).await.map(drop);
+        match &begun {
+            Ok(()) => tracing::info!(%group, slot = slot.0, disk = %to, "slot move started"),
+            Err(Failure::Root(refusal)) => {
+                tracing::debug!(%group, %refusal, "slot move rejected");
+                self.client.want_map();
+            }
+            Err(failure) => tracing::debug!(%group, %failure, "cannot start slot move"),
+        }
+        begun
+    }
+}
+
+/// The time behind a single move, where clients leave moves so many thousandths. `None`: a rebuild is running, and
+/// rebuilds do not yield.
+fn rest_for_clients(
+    jobs: &[Job],
+    is_paused: &dyn Fn(&Job) -> bool,
+    per_mille: u32,
+) -> Option<Duration> {
+    let rest = (REST_AT_A_THOUSANDTH / per_mille.max(1)).clamp(URGENT_ROUND_EVERY, ROUND_EVERY);
+    (!is_rebuilding(jobs, is_paused)).then_some(rest)
+}
+
+/// The time between a round that has these jobs and the next one.
+fn rest_behind(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool) -> Duration {
+    if is_rebuilding(jobs, is_paused) { URGENT_ROUND_EVERY } else { ROUND_EVERY }
+}
+
+fn is_rebuilding(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool) -> bool {
+    // what nothing holds up moves, or begins to just now: a small slot has arrived before the next round would see it
+    let is_urgent = |job: &Job| job.cause.kind == WorkKind::Rebuild && job.held_up.is_none();
+    jobs.iter().any(|job| is_urgent(job) && !is_paused(job))
+}
+
+/// Since when this node has seen each disk on the map: one that has just come was not away before, though its node has not yet
+/// answered a ping.
+#[derive(Debug, Default)]
+struct Arrivals(BTreeMap<DiskId, Monotonic>);
+
+impl Arrivals {
+    fn look(&mut self, map: &ClusterMap, now: Monotonic) {
+        self.0.retain(|disk, _| map.disks.contains_key(disk));
+        for disk in map.disks.keys() {
+            self.0.entry(*disk).or_insert(now);
+        }
+    }
+
+    fn since(&self, disk: DiskId) -> Option<Monotonic> {
+        self.0.get(&disk).copied()
+    }
+}
+
+/// The disks whose nodes have not said for so long that they have them.
+fn away(
+    map: &ClusterMap,
+    seen: &dyn Fn(DiskId) -> Monotonic,
+    now: Monotonic,
+    dead_after: Duration,
+) -> BTreeSet<DiskId> {
+    let is_away = |disk: &&Disk| disk.state.is_read() && now - seen(disk.id) >= dead_after;
+    map.disks.values().filter(is_away).map(|disk| disk.id).collect()
+}
+
+/// Whether an operator has all of it stand still that would be rebuilt if these disks were dead. Then they may as well come back, as
+/// from a node that is down for some hours on purpose: a dead disk does not.
+fn is_rebuild_held(
+    map: &ClusterMap,
+    away: &BTreeSet<DiskId>,
+    is_paused: &dyn Fn(Margin) -> bool,
+) -> bool {
+    if !is_paused(None) {
+        return false;
+    }
+    let mut lost = map.clone();
+    let disks = lost.disks.values_mut().filter(|disk| away.contains(&disk.id));
+    disks.for_each(|disk| disk.state = DiskState::Dead);
+    let lost = &lost;
+    let mut margins = map.groups.values().flat_map(|group| {
+        let is_hurt = move |slot: &Slot| group.places(*slot).any(|disk| away.contains(&disk));
+        let hurt = group.profile.slots().filter(is_hurt);
+        hurt.map(move |slot| lost.cause_of_move(group, slot).1)
+    });
+    margins.all(is_paused)
+}
+
+/// Those of the disks that are away that may be declared dead without an operator.
+fn losable(
+    map: &ClusterMap,
+    away: &BTreeSet<DiskId>,
+    left: &dyn Fn(&PlacementGroup) -> Option<u64>,
+) -> Vec<DiskId> {
+    let broken: Vec<&PlacementGroup> = broken_groups(map, away, left).collect();
+    if broken.is_empty() && is_one_domain(map, away) {
+        return away.iter().copied().collect();
+    }
+    let is_needed = |disk: DiskId| broken.iter().any(|group| group.names(disk));
+    scattered_failures(map, away).into_iter().filter(|disk| !is_needed(*disk)).collect()
+}
+
+/// The groups that can be read now, if the disks that are away come back, and could not be read without them. One without
+/// parity to which nothing new is written stands back once nothing is `left` in it: of a cluster that has grown such
+/// groups are the remains, and what they have is written again elsewhere, but not at once.
+pub(crate) fn broken_groups<'a>(
+    map: &'a ClusterMap,
+    away: &'a BTreeSet<DiskId>,
+    left: &'a dyn Fn(&PlacementGroup) -> Option<u64>,
+) -> impl Iterator<Item = &'a PlacementGroup> {
+    let is_emptied = move |group: &PlacementGroup| is_remains(group) && left(group) == Some(0);
+    map.groups.values().filter(move |group| {
+        let needed = usize::from(group.profile.data);
+        let (now, then) = (slots_read(map, group, &BTreeSet::new()), slots_read(map, group, away));
+        let breaks = now.into_iter().zip(then).any(|(now, then)| now >= needed && then < needed);
+        breaks && !is_emptied(group)
+    })
+}
+
+/// How many slots of a group can be read without some disks: at home, and with what is where a lost one moves. That is a part of it
+/// at first; where too few homes are left, it is what can still be read.
+fn slots_read(map: &ClusterMap, group: &PlacementGroup, away: &BTreeSet<DiskId>) -> [usize; 2] {
+    let is_there = |disk: DiskId| map.is_read(disk) && !away.contains(&disk);
+    let at_home = group.homes.iter().filter(|home| is_there(**home)).count();
+    let anywhere = group.profile.slots().filter(|slot| group.places(*slot).any(is_there)).count();
+    [at_home, anywhere]
+}
+
+/// Whether nothing new comes to a group, and each of its disks is needed for what it has.
+pub(crate) fn is_remains(group: &PlacementGroup) -> bool {
+    !group.open && group.profile.parity == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{put_group, set, two_disk_nodes as cluster};
+    use crate::worker::watch::Watch;
+    use ashlar_types::{Cause, Profile};
+
+    const NONE: [u128; 0] = [];
+
+    fn lost(map: &ClusterMap, away: &[u128]) -> Vec<u128> {
+        lost_with(map, away, None)
+    }
+
+    /// Where so many extents were counted in each group, if any were.
+    fn lost_with(map: &ClusterMap, away: &[u128], left: Option<u64>) -> Vec<u128> {
+        let away = away.iter().map(|&id| DiskId(id)).collect();
+        losable(map, &away, &|_| left).into_iter().map(|id| id.0).collect()
+    }
+
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic(Duration::from_secs(seconds))
+    }
+
+    const DEAD_AFTER: Duration = Duration::from_secs(60);
+
+    /// What a leader finds away that looks now, and whose pings were answered last at this time.
+    fn found(watch: &mut Watch, answered: u64, now: u64) -> usize {
+        let map = cluster(&["a", "a", "b", "b"]);
+        let Some(since) = watch.look(at(now), true) else { return 0 };
+        away(&map, &|_| at(answered).max(since), at(now), DEAD_AFTER).len()
+    }
+
+    #[test]
+    fn l1_lost_slots_follow_each_other_at_once_and_others_leave_clients_time() {
+        let job = |kind| Job::new(Cause::of(kind));
+        let mut jobs = vec![job(WorkKind::Drain), job(WorkKind::Rebalance)];
+        assert_eq!(rest_behind(&jobs, &|_| false), ROUND_EVERY);
+        jobs.push(job(WorkKind::Rebuild));
+        assert_eq!(rest_behind(&jobs, &|_| false), URGENT_ROUND_EVERY);
+        assert_eq!(rest_behind(&jobs, &|job| job.cause.kind == WorkKind::Rebuild), ROUND_EVERY);
+        jobs[2].held_up = Some("a disk that is needed does not answer".to_owned());
+        assert_eq!(rest_behind(&jobs, &|_| false), ROUND_EVERY);
+    }
+
+    #[test]
+    fn d4_slots_begin_as_slowly_as_clients_need_unless_they_are_rebuilt() {
+        let mut jobs = [Job::new(Cause::of(WorkKind::Drain))];
+        let rest = |left| rest_for_clients(&jobs, &|_| false, left).unwrap().as_millis();
+        assert_eq!([0, 125, 250, 999].map(rest), [500, 500, 256, 100]);
+        jobs[0] = Job { margin: Some(1), ..Job::new(Cause::of(WorkKind::Rebuild)) };
+        assert_eq!(rest_for_clients(&jobs, &|_| false, 125), None);
+        assert!(rest_for_clients(&jobs, &|_| true, 125).is_some(), "it does not move");
+    }
+
+    #[test]
+    fn d2_a_leader_that_has_stood_still_itself_declares_nobody_dead() {
+        let mut watch = Watch::begin(at(0));
+        for now in 1..=100 {
+            assert_eq!(found(&mut watch, now, now), 0, "all answer");
+        }
+        // it goes on behind an hour: the last answers that it has seen are as old, and no ping was sent since
+        for now in 3700..3760 {
+            assert_eq!(found(&mut watch, 100, now), 0, "at {now}");
+        }
+        assert_eq!(found(&mut watch, 100, 3761), 8, "now it has watched them being away");
+    }
+
+    /// Its node may not have answered a ping before the next look.
+    #[test]
+    fn l1_a_disk_that_has_just_come_was_not_away_before() {
+        let (mut map, mut arrivals) = (cluster(&["a", "a", "b", "b"]), Arrivals::default());
+        let (last, disk) = map.disks.pop_last().unwrap();
+        let found = |arrivals: &Arrivals, map: &_, now| {
+            away(map, &|disk| arrivals.since(disk).unwrap(), at(now), DEAD_AFTER)
+        };
+        arrivals.look(&map, at(0));
+        map.disks.insert(last, disk);
+        arrivals.look(&map, at(100));
+        assert_eq!(found(&arrivals, &map, 100).len(), 7, "all but the new one");
+        arrivals.look(&map, at(159));
+        assert!(!found(&arrivals, &map, 159).contains(&last));
+        assert!(found(&arrivals, &map, 160).contains(&last));
+    }
+
+    #[test]
+    fn what_was_away_before_a_node_led_is_not_known_to_it() {
+        let mut watch = Watch::begin(at(0));
+        for now in 1..=200 {
+            assert_eq!(watch.look(at(now), false), None);
+        }
+        for now in 201..261 {
+            assert_eq!(found(&mut watch, 100, now), 0, "at {now}");
+        }
+        assert_eq!(found(&mut watch, 100, 261), 8);
+    }
+
+    #[test]
+    fn one_domain_is_declared_dead_by_itself_and_never_a_zone() {
+        let map = cluster(&["a", "a", "b", "b", "c", "c"]);
+        assert_eq!(lost(&map, &[10]), [10]);
+        assert_eq!(lost(&map, &[10, 11]), [10, 11], "a node");
+        assert_eq!(lost(&map, &[10, 11, 20]), [10, 11, 20], "most of a zone");
+        assert_eq!(lost(&map, &[10, 11, 20, 21]), NONE, "a zone");
+    }
+
+    #[test]
+    fn l1_failures_in_several_domains_are_rebuilt_up_to_a_quarter_of_all_disks() {
+        for zones in [["a", "a", "b", "b", "c", "c"], ["a"; 6]] {
+            let mut map = cluster(&zones);
+            put_group(&mut map, Profile::RS_4_2, &[10, 20, 30, 40, 50, 60]);
+            assert_eq!(lost(&map, &[10, 30]), [10, 30]);
+            assert_eq!(lost(&map, &[10, 30, 51]), [10, 30, 51]);
+            assert_eq!(lost(&map, &[10, 30, 51, 61]), NONE, "four of twelve");
+        }
+        let map = cluster(&["a", "b", "c", "d", "e", "f"]);
+        assert_eq!(lost(&map, &[10, 11, 30]), [30], "never a whole zone");
+    }
+
+    #[test]
+    fn d2_an_unreadable_group_keeps_only_its_own_disks_from_being_declared_dead() {
+        let mut map = cluster(&["a", "a", "b", "b", "c", "c"]);
+        put_group(&mut map, Profile::RS_2_1, &[10, 30, 50]);
+        assert_eq!(lost(&map, &[10, 30, 60]), [60]);
+        set(&mut map, 10, DiskState::Dead);
+        assert_eq!(lost(&map, &[30, 60]), [60]);
+    }
+
+    /// L1: a node was down for an hour, for which its operator had paused the rebuild. It came back, and all of its disks were dead.
+    #[test]
+    fn l1_disks_that_are_away_are_not_declared_dead_while_their_rebuild_is_paused() {
+        let mut map = cluster(&["a", "a", "b", "b", "c", "c"]);
+        let away = [10, 11].map(DiskId).into();
+        let is_paused = |margin: Margin| margin != Some(0);
+        put_group(&mut map, Profile::RS_4_2, &[10, 20, 30, 40, 50, 60]);
+        assert!(!is_rebuild_held(&map, &away, &|_| false));
+        assert!(is_rebuild_held(&map, &away, &is_paused));
+        put_group(&mut map, Profile::RS_2_1, &[10, 20, 30]);
+        assert!(!is_rebuild_held(&map, &away, &is_paused), "it survives no further failure");
+        assert!(is_rebuild_held(&map, &away, &|_| true), "an operator has accepted that");
+    }
+
+    #[test]
+    fn where_all_is_one_zone_the_domain_is_a_node() {
+        let map = cluster(&["a", "a", "a"]);
+        assert_eq!(lost(&map, &[10, 11]), [10, 11]);
+        assert_eq!(lost(&map, &[10, 20]), NONE, "two nodes");
+        let alone = cluster(&["a"]);
+        assert_eq!(lost(&alone, &[10]), [10]);
+        assert_eq!(lost(&alone, &[10, 11]), NONE, "all that there is");
+    }
+
+    #[test]
+    fn what_is_dead_and_not_rebuilt_yet_counts() {
+        let mut map = cluster(&["a", "a", "b", "b"]);
+        set(&mut map, 10, DiskState::Dead);
+        assert_eq!(lost(&map, &[30, 31]), [30, 31], "nothing is left on the dead one");
+        put_group(&mut map, Profile::RS_1_1, &[10, 40]);
+        assert_eq!(lost(&map, &[30, 31]), NONE, "its shards are still missing");
+        assert_eq!(lost(&map, &[30]), [30], "two of eight");
+        assert_eq!(lost(&map, &[20]), [20], "the same zone");
+    }
+
+    #[test]
+    fn what_nothing_is_left_on_does_not_stand_for_the_rest_of_its_zone() {
+        let mut map = cluster(&["a", "a", "b", "b"]);
+        set(&mut map, 10, DiskState::Dead);
+        assert_eq!(lost(&map, &[11, 20, 21]), NONE, "all of the zone that is used");
+        for removed in [30, 31, 40, 41] {
+            set(&mut map, removed, DiskState::Removed);
+        }
+        assert_eq!(lost(&map, &[11, 20]), NONE, "there is one zone now: these are two nodes");
+    }
+
+    /// L1: a zone that was emptied and switched off kept lost disks of all others from being rebuilt.
+    #[test]
+    fn l1_what_was_emptied_and_is_away_keeps_no_other_disk_from_being_declared_dead() {
+        for emptied in [DiskState::Draining, DiskState::Suspect] {
+            let mut map = cluster(&["a", "b", "b", "c", "c"]);
+            set(&mut map, 10, emptied);
+            set(&mut map, 11, emptied);
+            assert_eq!(lost(&map, &[10, 11]), NONE, "nobody needs to know");
+            assert_eq!(lost(&map, &[10, 11, 20]), [10, 11, 20]);
+            assert_eq!(lost(&map, &[10, 11, 20, 40]), [20, 40], "two of the eight in use");
+            put_group(&mut map, Profile::RS_1_1, &[10, 40]);
+            assert_eq!(lost(&map, &[10, 11, 20]), [20], "something is left there");
+        }
+    }
+
+    /// L1: the last disk of a node that is used is lost, and the other one was emptied, because it had failed before.
+    #[test]
+    fn l1_an_emptied_disk_that_is_there_stands_for_the_rest_of_its_zone() {
+        let mut map = cluster(&["a", "b", "c"]);
+        set(&mut map, 10, DiskState::Suspect);
+        put_group(&mut map, Profile::RS_1_1, &[11, 20]);
+        assert_eq!(lost(&map, &[11]), [11], "it is no network that has failed");
+        assert_eq!(lost(&map, &[10, 11]), NONE);
+    }
+
+    #[test]
+    fn d2_nothing_is_declared_dead_without_which_a_group_cannot_be_read() {
+        let mut map = cluster(&["a", "a", "a", "a", "b", "b", "b", "b"]);
+        put_group(&mut map, Profile::RS_4_2, &[10, 20, 30, 50, 60, 70]);
+        assert_eq!(lost(&map, &[10, 11, 20, 21]), [10, 11, 20, 21]);
+        assert_eq!(lost(&map, &[10, 20, 30]), NONE, "three of six");
+        set(&mut map, 70, DiskState::Removed);
+        set(&mut map, 60, DiskState::Removed);
+        set(&mut map, 50, DiskState::Removed);
+        assert_eq!(lost(&map, &[11, 21]), NONE, "what is lost already counts as hurt elsewhere");
+    }
+
+    /// Two disks were lost, the second one before all of the first was rebuilt: what had been is all that can still be read.
+    #[test]
+    fn d2_nothing_is_declared_dead_that_has_what_is_left_of_a_group() {
+        let mut map = cluster(&["a", "a", "a", "a", "a"]);
+        put_group(&mut map, Profile::RS_2_1, &[10, 20, 30]);
+        set(&mut map, 10, DiskState::Dead);
+        let group = map.groups.get_mut(&PgId(1)).unwrap();
+        group.moving = Some((Slot(0), DiskId(40)));
+        let needed = |map: &ClusterMap, away: u128| {
+            let away = [DiskId(away)].into();
+            broken_groups(map, &away, &|_| None).count() == 1
+        };
+        assert_eq!([20, 30, 40].map(|disk| needed(&map, disk)), [true, true, false]);
+        set(&mut map, 20, DiskState::Dead);
+        assert_eq!([30, 40, 50].map(|disk| needed(&map, disk)), [true, true, false]);
+    }
+
+    #[test]
+    fn d2_the_remains_of_a_smaller_cluster_hold_up_nothing_once_they_are_empty() {
+        let mut map = cluster(&["a", "a", "a"]);
+        put_group(&mut map, Profile::RS_1_0, &[10]);
+        assert_eq!(lost_with(&map, &[10], Some(0)), NONE, "it is written to");
+        map.groups.values_mut().for_each(|group| group.open = false);
+        assert_eq!(lost_with(&map, &[10], None), NONE, "nobody knows what is left in it");
+        assert_eq!(lost_with(&map, &[10], Some(1)), NONE);
+        assert_eq!(lost_with(&map, &[10], Some(0)), [10]);
+    }
+}

@@ -1,0 +1,187 @@
+//! Gives extents the code that new content gets: what was written as copies while too few homes lived, what was written
+//! when the cluster was smaller, and what was written before its bucket got the
+//! profile that it has. The profile of an object's storage class takes precedence over that of its bucket.
+//!
+//! The node that leads a range walks over what the range names, and writes what has another code again, one extent at a
+//! time: readers go on reading the old one, and the range takes the copy only where nothing has changed meanwhile. A
+//! walk that is cut off loses nothing but its place. Where anything is to be done, a walk that only counts comes first.
+
+use crate::worker::leading::{Leading, answered};
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use crate::worker::work::Work;
+use ashlar_client::{Client, Failure};
+use ashlar_host::{Host, Meter};
+use ashlar_types::{
+    BucketId, Cause, Extent, ExtentOwner, HeldContent, InventoryEntry, Job, Profile,
+    RangeDescriptor, WorkKind,
+};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Extents of one page.
+const PAGE_EXTENTS: u32 = 500;
+/// When a bucket has got another profile, a gateway may not have heard of it for as long as it asks for the map, and some
+/// more. What one writes by the old profile that heard of it even later is found by the next walk.
+const HEARD_WITHIN: Duration = Duration::from_secs(3);
+/// So many copies in a row that cannot be made now end a walk: their homes are away, and the next walk comes.
+const FAILURES_MAX: u32 = 3;
+/// What this duty is called where its work is shown.
+const NAME: &str = "recode";
+
+/// Recodes in the ranges that this node leads.
+pub(crate) struct Recoder {
+    pub(crate) host: Host,
+    pub(crate) client: Client,
+    pub(crate) leading: Leading,
+    /// Between two walks.
+    pub(crate) every: Duration,
+    pub(crate) work: Work,
+}
+
+/// What the walks over all led ranges have come to.
+struct Walk {
+    /// Extents that have another code than they should.
+    job: Job,
+    /// They are not only counted.
+    recodes: bool,
+    failures: u32,
+    meter: Meter,
+}
+
+impl Worker for Recoder {
+    type State = BTreeMap<BucketId, Profile>;
+    const NAME: &'static str = NAME;
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(Duration::ZERO)
+    }
+
+    async fn step(&mut self, profiles: &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        if self.client.profiles_change(profiles, self.every).await {
+            profiles.clone_from(&self.client.map().profiles);
+            self.host.clock.sleep(HEARD_WITHIN).await;
+        }
+        let (job, all_answer) = self.walk_all().await?;
+        anyhow::ensure!(all_answer, "some ranges did not answer");
+        let waiting = u32::try_from(job.left).unwrap_or(u32::MAX);
+        metrics::gauge!("ashlar_recode_waiting_extents").set(f64::from(waiting));
+        Ok(Next::Regular)
+    }
+}
+
+impl Recoder {
+    /// Gives what there was to do, and whether all ranges have said so.
+    async fn walk_all(&self) -> Result<(Job, bool), Failure> {
+        let ranges = self.leading.ranges().await?;
+        let job = Job::new(Cause::of(WorkKind::Recode));
+        let mut walk = Walk { job, recodes: false, failures: 0, meter: Meter::default() };
+        let mut walked = Vec::with_capacity(ranges.len());
+        for range in &ranges {
+            walked.push(self.walk(range, &mut walk).await);
+        }
+        let (counted, all_answer) = answered(ranges, walked);
+        self.show(&mut walk);
+        if walk.job.left > 0 && !self.work.is_paused(WorkKind::Recode, None) {
+            walk.recodes = true;
+            for (range, ()) in &counted {
+                if let Err(failure) = self.walk(range, &mut walk).await {
+                    tracing::debug!(range = %range.id, %failure, "re-encoding scan interrupted");
+                }
+            }
+            walk.meter = Meter::default();
+            self.show(&mut walk);
+        }
+        Ok((walk.job, all_answer))
+    }
+
+    fn show(&self, walk: &mut Walk) {
+        walk.job.bytes_per_second = walk.meter.rate(self.host.clock.now());
+        let is_work = walk.job.left > 0;
+        self.work.show(NAME, is_work.then(|| walk.job.clone()).into_iter().collect());
+    }
+
+    /// Objects come first, then parts, which name whatever objects of several parts have; then garbage, which stays as
+    /// it is.
+    async fn walk(&self, range: &RangeDescriptor, walk: &mut Walk) -> Result<(), Failure> {
+        let mut after = None;
+        loop {
+            let at = &range.interval.start;
+            let page = self.client.inventory(at, after, PAGE_EXTENTS).await?;
+            let at_garbage = matches!(page.entries.last(), Some(InventoryEntry::Garbage(_)));
+            for (content, profile_id) in self.client.with_profile_ids(page.entries).await? {
+                self.look_at(content, profile_id, walk).await;
+            }
+            after = page.next;
+            if at_garbage || after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn look_at(&self, content: HeldContent, profile_id: BucketId, walk: &mut Walk) {
+        for extent in content.extents {
+            let wanted = self.client.wanted_profile(profile_id, extent.length);
+            let Some(wanted) = wanted.filter(|wanted| *wanted != extent.profile) else { continue };
+            if !walk.recodes {
+                walk.job.add_left(extent.length, None);
+            } else if walk.failures < FAILURES_MAX && !self.work.is_paused(WorkKind::Recode, None) {
+                self.recode(content.owner.clone(), extent, wanted, walk).await;
+                self.show(walk);
+            }
+        }
+    }
+
+    async fn recode(&self, owner: ExtentOwner, extent: Extent, wanted: Profile, walk: &mut Walk) {
+        let (id, bytes) = (extent.id, extent.length);
+        match self.client.recode(owner, extent, wanted).await {
+            Ok(changed) => {
+                walk.job.note_done(bytes);
+                walk.meter.add(self.host.clock.now(), bytes);
+                walk.failures = 0;
+                if changed {
+                    metrics::counter!("ashlar_recode_extents_total").increment(1);
+                    metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
+                    tracing::info!(extent = %id, profile = %wanted, "re-encoded an extent with the current profile");
+                }
+            }
+            Err(failure) => {
+                walk.failures += u32::from(!is_its_own(&failure));
+                walk.job.held_up = Some(failure.to_string());
+                metrics::counter!("ashlar_recode_failed_total").increment(1);
+                tracing::debug!(extent = %id, %failure, "cannot re-encode extent");
+            }
+        }
+    }
+}
+
+/// Whether an extent cannot be written again because of itself: what is lost, or damaged beyond its code, says nothing of the
+/// others, and is met again by each walk.
+fn is_its_own(failure: &Failure) -> bool {
+    matches!(failure, Failure::Lost { .. } | Failure::Corrupt { .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::{ExtentId, Ownership, PgId, SessionId, SlotSet};
+
+    #[test]
+    fn l1_what_is_lost_does_not_keep_the_rest_from_being_written_again() {
+        let extent = Box::new(Extent {
+            id: ExtentId { session: SessionId(1), counter: 2 },
+            pg: PgId(3),
+            profile: Profile::RS_2_1,
+            cell_bytes: 64,
+            length: 64,
+            missing: SlotSet::EMPTY,
+            ownership: Ownership::Owned,
+            crc64: 0,
+        });
+        assert!(is_its_own(&Failure::Lost { extent: extent.clone(), readable: 1 }));
+        assert!(is_its_own(&Failure::Corrupt { extent }));
+        // all that come behind it need such homes, too
+        let reason = "no group has all of its homes now".to_owned();
+        assert!(!is_its_own(&Failure::Unavailable { reason }));
+    }
+}

@@ -1,0 +1,280 @@
+//! Repair of what was acknowledged short: the node that leads a range rebuilds the slots that its extents miss, the
+//! worst first, as soon as their homes take writes again.
+//!
+//! Each extent is one job of its own: read, encode, write, commit by compare-and-set. Whoever is killed in the middle
+//! leaves the entry in the repair index, and the next leader begins it anew; two that repair the same write the same
+//! bytes, and the range takes one (D4). What cannot be repaired now stays in the index, and is met once a round.
+
+use crate::worker::leading::{Leading, answered};
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use crate::worker::work::Work;
+use ashlar_client::{Client, Failure};
+use ashlar_host::{Host, Meter};
+use ashlar_types::{Cause, Extent, ExtentId, Job, KeyPoint, Margin, MissingExtent, WorkKind, bug};
+use futures::StreamExt;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Between two rounds. It doubles up to [`ROUND_EVERY_MAX`] while nothing can be done.
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+const ROUND_EVERY_MAX: Duration = Duration::from_secs(16);
+/// Extents of one page.
+const PAGE_EXTENTS: u32 = 200;
+/// Extents that one node rebuilds at once: repair is slower than service on purpose.
+const REBUILDS_AT_ONCE: usize = 2;
+/// What this duty is called where its work is shown.
+const NAME: &str = "repair";
+
+/// Repairs in the ranges that this node leads.
+pub(crate) struct Repairer {
+    pub(crate) host: Host,
+    pub(crate) client: Client,
+    pub(crate) leading: Leading,
+    pub(crate) work: Work,
+}
+
+/// What became of an extent that misses shards.
+enum Repair {
+    /// It misses nothing any more.
+    Whole,
+    /// It has ended, or is named otherwise by now.
+    Overtaken,
+    /// It misses fewer, and has to wait for the others; why.
+    InPart(String),
+    /// It has to wait; why.
+    Waits(String),
+    /// An operator wants it to.
+    Paused,
+}
+
+impl Worker for Repairer {
+    type State = Meter;
+    const NAME: &'static str = NAME;
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(ROUND_EVERY).with_backoff(ROUND_EVERY_MAX)
+    }
+
+    async fn step(&mut self, meter: &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        let (job, all_answer) = self.round(meter).await?;
+        if all_answer {
+            let waiting = u32::try_from(job.left).unwrap_or(u32::MAX);
+            metrics::gauge!("ashlar_repair_waiting_extents").set(f64::from(waiting));
+        }
+        let is_stuck = job.done == 0 && (job.left > 0 || !all_answer);
+        Ok(if is_stuck { Next::Backoff } else { Next::Regular })
+    }
+}
+
+impl Repairer {
+    /// First all that waits is counted, so that people can see how much it is; then it is worked off: what survives least
+    /// first, whichever range has it. Gives what there was, and whether all ranges have said so.
+    async fn round(&self, meter: &mut Meter) -> Result<(Job, bool), Failure> {
+        let (mut job, mut margins) = (Job::new(Cause::of(WorkKind::Repair)), BTreeSet::new());
+        let ranges = self.leading.ranges().await?;
+        let counts = join_all(ranges.iter().map(|range| self.count(&range.interval.start))).await;
+        let (listed, all_answer) = answered(ranges, counts);
+        for (_, (waiting, its)) in &listed {
+            job.join(waiting.clone());
+            margins.extend(its);
+        }
+        self.show(&mut job, meter);
+        for margin in margins {
+            for (range, _) in &listed {
+                let at = &range.interval.start;
+                if let Err(failure) = self.work_off(at, margin, &mut job, meter).await {
+                    tracing::debug!(range = %range.id, %failure, "cannot process the repair queue of range");
+                }
+            }
+        }
+        Ok((job, all_answer))
+    }
+
+    fn show(&self, job: &mut Job, meter: &mut Meter) {
+        job.bytes_per_second = meter.rate(self.host.clock.now());
+        let is_work = job.left > 0 || job.bytes_per_second > 0;
+        self.work.show(NAME, is_work.then(|| job.clone()).into_iter().collect());
+    }
+
+    /// Counts what a range lists; gives that, and the margins that it has.
+    async fn count(&self, at: &KeyPoint) -> Result<(Job, BTreeSet<Margin>), Failure> {
+        let (mut job, mut margins) = (Job::new(Cause::of(WorkKind::Repair)), BTreeSet::new());
+        let (mut after, mut met) = (None, None);
+        loop {
+            let (entries, more) = self.client.missing(at, after, PAGE_EXTENTS).await?;
+            after = entries.last().map(|entry| entry.extent.id);
+            let new = entries.iter().filter(|entry| is_new(&mut met, place(&entry.extent)));
+            for MissingExtent { extent, .. } in new {
+                job.add_left(extent.length, margin(extent));
+                margins.insert(margin(extent));
+            }
+            if !more {
+                return Ok((job, margins));
+            }
+        }
+    }
+
+    /// Works off what a range lists with this margin.
+    async fn work_off(
+        &self,
+        at: &KeyPoint,
+        wanted: Margin,
+        job: &mut Job,
+        meter: &mut Meter,
+    ) -> Result<(), Failure> {
+        let (mut after, mut met) = (None::<ExtentId>, None);
+        loop {
+            let (entries, more) = self.client.missing(at, after, PAGE_EXTENTS).await?;
+            let more = more && entries.last().is_some_and(|last| margin(&last.extent) <= wanted);
+            let listed: Vec<ExtentId> = entries.iter().map(|entry| entry.extent.id).collect();
+            let is_due = |entry: &MissingExtent| {
+                is_new(&mut met, place(&entry.extent)) && margin(&entry.extent) == wanted
+            };
+            let due: Vec<MissingExtent> = entries.into_iter().filter(is_due).collect();
+            let repairs = due.into_iter().map(|entry| self.repair(entry));
+            let mut repairs = futures::stream::iter(repairs).buffer_unordered(REBUILDS_AT_ONCE);
+            let mut gone = BTreeSet::new();
+            while let Some((extent, bytes, repair)) = repairs.next().await {
+                if matches!(repair, Repair::Whole | Repair::InPart(_)) {
+                    gone.insert(extent);
+                }
+                match repair {
+                    Repair::Whole | Repair::Overtaken => {
+                        job.note_done(bytes);
+                        meter.add(self.host.clock.now(), bytes);
+                    }
+                    Repair::InPart(why) | Repair::Waits(why) => job.held_up = Some(why),
+                    Repair::Paused => {}
+                }
+                self.show(job, meter);
+            }
+            if !more {
+                return Ok(());
+            }
+            after = next_after(&listed, &gone, after);
+        }
+    }
+
+    /// Which it is, its length, and what became of it.
+    async fn repair(&self, missing: MissingExtent) -> (ExtentId, u64, Repair) {
+        let (id, length) = (missing.extent.id, missing.extent.length);
+        (id, length, self.try_to_repair(missing).await)
+    }
+
+    async fn try_to_repair(&self, missing: MissingExtent) -> Repair {
+        if self.work.is_paused(WorkKind::Repair, margin(&missing.extent)) {
+            return Repair::Paused;
+        }
+        let (id, short) = (missing.extent.id, missing.extent.missing.count());
+        let rebuilt = match self.client.rebuild(&missing).await {
+            Ok(rebuilt) => rebuilt,
+            Err(_) if bug!("failed-rebuild-counts") => missing.extent.missing,
+            Err(failure) => {
+                metrics::counter!("ashlar_repair_failed_total").increment(1);
+                tracing::warn!(extent = %id, %failure, "cannot repair a degraded extent yet");
+                return Repair::Waits(failure.to_string());
+            }
+        };
+        let away = || "the disks assigned to the missing shards are not writable".to_owned();
+        if rebuilt.is_empty() {
+            return Repair::Waits(away());
+        }
+        if bug!("rebuilt-and-not-told") {
+            return Repair::Overtaken;
+        }
+        let count = rebuilt.count();
+        match self.client.repaired(missing, rebuilt).await {
+            Ok(true) => {
+                metrics::counter!("ashlar_repair_shards_total").increment(u64::from(count));
+                tracing::info!(extent = %id, shards = count, "rebuilt missing shards");
+                if count == short { Repair::Whole } else { Repair::InPart(away()) }
+            }
+            Ok(false) => Repair::Overtaken,
+            Err(failure) => {
+                tracing::debug!(extent = %id, %failure, "cannot commit repair");
+                Repair::Waits(failure.to_string())
+            }
+        }
+    }
+}
+
+/// How many more shards it can lose.
+fn margin(extent: &Extent) -> Margin {
+    let parity = u32::from(extent.profile.parity);
+    u8::try_from(parity.saturating_sub(extent.missing.count())).ok()
+}
+
+/// Where an extent stands in the index of a range.
+type Place = (Margin, ExtentId);
+
+fn place(extent: &Extent) -> Place {
+    (margin(extent), extent.id)
+}
+
+/// Whether a round meets this place for the first time; `met`: how far it has come. If the extent behind which a page was to begin
+/// is gone, deleted mostly, the range begins anew: what the round has met is passed over then, and not tried again.
+fn is_new(met: &mut Option<Place>, place: Place) -> bool {
+    let is_new = met.is_none_or(|met| met < place);
+    if is_new {
+        *met = Some(place);
+    }
+    is_new
+}
+
+/// Behind which extent of the index the next page begins: the last one that is still where it was. Behind one that is gone a
+/// range would begin anew, with all that waits: what is lost for good stands first, and takes longest to be given up.
+fn next_after(
+    listed: &[ExtentId],
+    gone: &BTreeSet<ExtentId>,
+    before: Option<ExtentId>,
+) -> Option<ExtentId> {
+    listed.iter().rfind(|id| !gone.contains(id)).copied().or(before)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::SessionId;
+    use std::collections::BTreeMap;
+
+    /// What a round tries, and how often, in an index of a hundred of which each seventh cannot be repaired. `meanwhile`: what
+    /// clients do before the next page is asked for, behind this extent.
+    fn tried(meanwhile: impl Fn(&mut Vec<ExtentId>, Option<ExtentId>)) -> BTreeMap<ExtentId, u32> {
+        const PAGE: usize = 10;
+        let extent = |counter| ExtentId { session: SessionId(1), counter };
+        let waits = |id: &ExtentId| id.counter.is_multiple_of(7);
+        let mut index: Vec<ExtentId> = (0..100).map(extent).collect();
+        let mut tried = BTreeMap::<ExtentId, u32>::new();
+        let (mut after, mut met) = (None::<ExtentId>, None);
+        loop {
+            // as a range gives its pages
+            let last = after.and_then(|after| index.iter().position(|id| *id == after));
+            let from = last.map_or(0, |last| last + 1);
+            let page: Vec<ExtentId> = index[from..].iter().take(PAGE).copied().collect();
+            if page.is_empty() {
+                return tried;
+            }
+            let due = page.iter().copied().filter(|id| is_new(&mut met, (Some(1), *id)));
+            let due: Vec<ExtentId> = due.collect();
+            due.iter().for_each(|id| *tried.entry(*id).or_default() += 1);
+            let gone: BTreeSet<ExtentId> = due.into_iter().filter(|id| !waits(id)).collect();
+            index.retain(|id| !gone.contains(id));
+            after = next_after(&page, &gone, after);
+            meanwhile(&mut index, after);
+        }
+    }
+
+    #[test]
+    fn l1_what_cannot_be_repaired_is_tried_once_a_round_however_much_is_made_whole_behind_it() {
+        let tried = tried(|_, _| ());
+        assert!(tried.len() == 100 && tried.values().all(|times| *times == 1), "{tried:?}");
+    }
+
+    #[test]
+    fn l1_what_cannot_be_repaired_is_tried_once_a_round_also_when_others_are_deleted_meanwhile() {
+        let tried = tried(|index, after| index.retain(|id| Some(*id) != after));
+        assert!(tried.len() == 100 && tried.values().all(|times| *times == 1), "{tried:?}");
+    }
+}

@@ -1,0 +1,80 @@
+//! What an operator is told of buckets: what each has, and may have.
+
+use ashlar_client::{Client, Failure};
+use ashlar_types::{
+    Bucket, BucketName, BucketShare, DecodeError, Profile, Versioned, Versioning, decode,
+};
+use futures::{StreamExt as _, TryStreamExt as _};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How many buckets are counted at once: each is a question to every range that it has keys in.
+const ASKED_AT_ONCE: usize = 16;
+
+/// What a bucket has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketUsage {
+    /// Its name.
+    pub name: BucketName,
+    /// Whether it keeps versions.
+    pub versioning: Versioning,
+    /// What is in it; each range was counted at its own moment.
+    pub held: BucketShare,
+    /// How many bytes it may hold; `None`: there is no limit.
+    pub limit: Option<u64>,
+}
+
+/// Of all buckets, by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketsReport {
+    /// What each has.
+    pub buckets: Vec<BucketUsage>,
+    /// The profiles of those that have one of their own.
+    pub profiles: BTreeMap<BucketName, Profile>,
+}
+
+/// A map without entries, as it is encoded.
+const NO_PROFILES: [u8; 1] = [0];
+
+impl Versioned for BucketsReport {
+    const NAME: &'static str = "report of buckets";
+    const VERSION: u8 = 2;
+
+    fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
+        // format 1 ends before the profiles: no bucket had one of its own
+        (version == 1).then(|| decode(&[&[Self::VERSION], body, &NO_PROFILES].concat()))
+    }
+}
+
+/// A wish for a quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetQuota {
+    /// The bucket.
+    pub bucket: BucketName,
+    /// How many bytes it may hold; `None`: as many as there is room for.
+    pub limit: Option<u64>,
+}
+
+impl Versioned for SetQuota {
+    const NAME: &'static str = "request for a quota";
+    const VERSION: u8 = 1;
+}
+
+/// Counts all buckets.
+pub async fn buckets(client: &Client) -> Result<BucketsReport, Failure> {
+    let buckets = client.buckets().await?;
+    let own = client.map_now().await?.profiles;
+    let profile = |bucket: &Bucket| Some((bucket.name.clone(), *own.get(&bucket.row.bucket)?));
+    let profiles = buckets.iter().filter_map(profile).collect();
+    // one that is being deleted may be gone before it is counted
+    let open = buckets.into_iter().filter(Bucket::is_open);
+    let counted = futures::stream::iter(open.map(|bucket| usage(client, bucket)));
+    let buckets = counted.buffered(ASKED_AT_ONCE).try_collect().await?;
+    Ok(BucketsReport { buckets, profiles })
+}
+
+async fn usage(client: &Client, bucket: Bucket) -> Result<BucketUsage, Failure> {
+    let held = client.usage(bucket.row.bucket).await?;
+    let limit = client.quota(bucket.row.bucket).await?.limit;
+    Ok(BucketUsage { name: bucket.name, versioning: bucket.row.versioning, held, limit })
+}

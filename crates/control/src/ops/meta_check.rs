@@ -1,0 +1,122 @@
+//! What an operator is told of the metadata plane: whether the replicas of a range have what they say, and by which versions
+//! the cluster applies.
+
+use crate::ranges::raise::{Told, ask_all, relevant};
+use ashlar_client::{Client, Failure};
+use ashlar_types::{
+    ApplyVersions, Node, NodeId, NodeVersions, RangeDescriptor, RangeId, ReplicaReport, Versioned,
+};
+use futures::StreamExt;
+use serde::{Deserialize, Serialize};
+
+/// How many ranges are asked at once.
+const ASKED_AT_ONCE: usize = 8;
+
+/// What the replicas of a range have found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeReport {
+    /// The range.
+    pub range: RangeId,
+    /// Its replicas, by node; an error says why one has no answer.
+    pub replicas: Vec<(NodeId, Result<ReplicaReport, String>)>,
+}
+
+impl RangeReport {
+    /// Whether every replica has answered, and none has found anything.
+    pub fn is_right(&self) -> bool {
+        let is_right = |report: &Result<ReplicaReport, String>| {
+            report.as_ref().is_ok_and(ReplicaReport::is_right)
+        };
+        self.replicas.iter().all(|(_, report)| is_right(report))
+    }
+}
+
+impl Versioned for RangeReport {
+    const NAME: &'static str = "report of a range";
+    const VERSION: u8 = 1;
+}
+
+/// By which versions the cluster applies, and who knows which.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionsReport {
+    /// The root's, and those to which ranges may be raised.
+    pub used: ApplyVersions,
+    /// What the metadata nodes support, and any other node that holds back an upgrade; an error says why one has no answer.
+    pub nodes: Vec<(NodeId, Result<NodeVersions, String>)>,
+    /// The ranges that apply by an earlier version than they may; an error says why it is not known.
+    pub behind: Vec<(RangeId, Result<u32, String>)>,
+}
+
+impl Versioned for VersionsReport {
+    const NAME: &'static str = "report of versions";
+    const VERSION: u8 = 1;
+}
+
+/// Has every replica of a range visit its rows, one after the other: a range is served meanwhile, and one node at a time has
+/// the work. `None`: there is no such range.
+pub async fn verify_range(client: &Client, range: RangeId) -> Result<Option<RangeReport>, Failure> {
+    let directory = client.replicas_now().await?;
+    let Some(known) = directory.ranges.into_iter().find(|one| one.range.id == range) else {
+        return Ok(None);
+    };
+    let mut replicas = Vec::new();
+    for node in known.range.voters {
+        replicas.push((node, client.verify_replica(node, range).await));
+    }
+    Ok(Some(RangeReport { range, replicas }))
+}
+
+/// What the cluster uses, and what its nodes know.
+pub async fn versions(client: &Client) -> Result<VersionsReport, Failure> {
+    let map = client.map_now().await?;
+    let told = ask_all(client, &map).await;
+    // nothing was raised while one of them does not know how; as the root's leader, it would not know the question
+    let is_of_before = |(_, said): &Told<'_>| said.as_ref().is_ok_and(NodeVersions::is_of_before);
+    let used = match told.iter().any(is_of_before) {
+        true => ApplyVersions::FIRST,
+        false => client.apply_versions().await?,
+    };
+    let advised = |(node, said): Told<'_>| (node.id, said.map_err(|why| advice(node, &why)));
+    let nodes = relevant(told, used).into_iter().map(advised).collect();
+    let ranges = client.ranges_now().await?;
+    let asked = ranges.into_iter().map(|range| behind(client, range, used.ranges));
+    let behind: Vec<_> = futures::stream::iter(asked).buffered(ASKED_AT_ONCE).collect().await;
+    Ok(VersionsReport { used, nodes, behind: behind.into_iter().flatten().collect() })
+}
+
+async fn behind(
+    client: &Client,
+    range: RangeDescriptor,
+    used: u32,
+) -> Option<(RangeId, Result<u32, String>)> {
+    let state = client.split_state(&range.interval.start).await;
+    let version = state.map(|state| state.apply_version).map_err(|failure| failure.to_string());
+    let is_there = version.as_ref().is_ok_and(|version| *version >= used);
+    (!is_there).then_some((range.id, version))
+}
+
+/// What to do about a node that does not say what it knows.
+fn advice(node: &Node, why: &str) -> String {
+    match node.incarnation {
+        0 => format!("{why}. The node has never run: start it, or remove it (ashlar node remove)"),
+        _ => format!(
+            "{why}. The version upgrade waits for this node: if it is permanently lost, remove it (ashlar node remove)"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::two_disk_nodes;
+
+    #[test]
+    fn l1_an_operator_is_told_what_to_do_about_a_node_for_which_later_versions_wait() {
+        let mut node = two_disk_nodes(&["a"]).nodes.remove(&NodeId(1)).expect("the first");
+        let told = advice(&node, "it does not answer");
+        assert!(told.starts_with("it does not answer. The version upgrade waits"), "{told}");
+        assert!(told.contains("ashlar node remove"), "{told}");
+        node.incarnation = 0;
+        assert!(advice(&node, "it does not answer").contains("never run"));
+    }
+}

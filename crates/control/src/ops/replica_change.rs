@@ -1,0 +1,123 @@
+//! What operators change of who holds which range, and of who is a member.
+//!
+//! A move that was asked for is done when the directory names the new voters and nothing of the range moves. Said again,
+//! what was done already changes nothing (C7).
+
+use ashlar_client::{Client, Failure};
+use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove, RootOp, RootRefusal, Versioned};
+use serde::{Deserialize, Serialize};
+
+/// What an operator asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangeReplicas {
+    /// A range is to be held by `to`, and not by `from` any more. Either may be missing.
+    Move {
+        /// The range.
+        range: RangeId,
+        /// Who holds it.
+        from: Option<NodeId>,
+        /// Who is to hold it.
+        to: Option<NodeId>,
+    },
+    /// Whatever moves of a range is given up: earlier releases ask so.
+    Cancel(RangeId),
+    /// A node is to hold no range any more; or it may again.
+    Drain {
+        /// The node.
+        node: NodeId,
+        /// Whether it is to be emptied.
+        drain: bool,
+    },
+    /// A node is struck off for good.
+    RemoveNode(NodeId),
+    /// This very move is given up, and no other one that has begun since.
+    CancelMove(ReplicaMove),
+}
+
+impl Versioned for ChangeReplicas {
+    const NAME: &'static str = "change replicas";
+    const VERSION: u8 = 1;
+}
+
+/// Does what was asked for, as the root judges it.
+pub async fn change_replicas(client: &Client, asked: &ChangeReplicas) -> Result<(), Failure> {
+    match *asked {
+        ChangeReplicas::CancelMove(ref step) => {
+            match is_given_up(&find(client, step.range).await?, step) {
+                true => Ok(()),
+                false => client.root(RootOp::CancelReplicaMove(step.clone())).await.map(|_| ()),
+            }
+        }
+        ChangeReplicas::Move { range, from, to } => {
+            let known = find(client, range).await?;
+            let (from, to) = (from.into_iter().collect(), to.into_iter().collect());
+            let step = ReplicaMove { range, from, to };
+            if is_done(&known, &step) {
+                return Ok(());
+            }
+            client.begin_replica_move(known.range.voters, step).await
+        }
+        ChangeReplicas::Cancel(range) => match find(client, range).await?.moving {
+            Some(step) => client.root(RootOp::CancelReplicaMove(step)).await.map(|_| ()),
+            None => Ok(()),
+        },
+        ChangeReplicas::Drain { node, drain } => {
+            client.root(RootOp::DrainReplicas { node, drain }).await.map(|_| ())
+        }
+        ChangeReplicas::RemoveNode(node) => {
+            client.await_no_unlisted_voter(node).await?;
+            client.root(RootOp::RemoveNode(node)).await?;
+            client.want_map();
+            Ok(())
+        }
+    }
+}
+
+async fn find(client: &Client, range: RangeId) -> Result<RangeReplicas, Failure> {
+    let known = client.replicas_now().await?.ranges.into_iter();
+    let found = known.into_iter().find(|one| one.range.id == range);
+    found.ok_or(Failure::Root(RootRefusal::NoSuchRange))
+}
+
+/// Whether a move is over without having been done. What is left to do, or comes too late, the root judges.
+fn is_given_up(known: &RangeReplicas, step: &ReplicaMove) -> bool {
+    known.moving.is_none() && !is_done(known, step)
+}
+
+/// Whether a range has the voters that a move wants, and nothing of it moves.
+pub fn is_done(known: &RangeReplicas, step: &ReplicaMove) -> bool {
+    let voters = &known.range.voters;
+    known.moving.is_none()
+        && step.to.iter().all(|to| voters.contains(to))
+        && !step.from.iter().any(|from| voters.contains(from))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::{Epoch, Interval, KeyPoint, RangeDescriptor};
+
+    fn moved(from: u64, to: u64) -> ReplicaMove {
+        ReplicaMove { range: RangeId(3), from: vec![NodeId(from)], to: vec![NodeId(to)] }
+    }
+
+    /// After a lost answer the same is said again: it never gives up what somebody has begun since.
+    #[test]
+    fn c7_a_move_that_was_given_up_is_so_when_it_is_said_again_and_another_one_goes_on() {
+        let known = |voters: &[u64], moving| {
+            let interval = Interval { start: KeyPoint::least(), end: None };
+            let voters = voters.iter().copied().map(NodeId).collect();
+            let range = RangeDescriptor { id: RangeId(3), epoch: Epoch(1), interval, voters };
+            RangeReplicas { range, moving }
+        };
+        let step = moved(1, 4);
+        assert!(is_given_up(&known(&[1, 2, 3], None), &step), "said twice");
+        for judged_by_the_root in [
+            known(&[1, 2, 3], Some(step.clone())),
+            known(&[1, 2, 3], Some(moved(2, 5))),
+            known(&[2, 3, 4], None),
+        ] {
+            assert!(!is_given_up(&judged_by_the_root, &step), "{judged_by_the_root:?}");
+        }
+    }
+}

@@ -1,0 +1,412 @@
+//! Replicas of ranges move by themselves: to other nodes from one that is lost or drained, to new nodes where a range has too
+//! few, to other zones and to nodes that hold little (`docs/adr/0021`). When nothing moves, leaders are spread. When these are,
+//! replicas change places, so that all nodes have about as much to write.
+//!
+//! Each node of the metadata plane follows the root's directory, and tells the root of moves that are done in ranges
+//! that it leads. What is to begin is decided by the node that leads the root, from who answers it; nothing of that is
+//! kept. Two that both believe that they lead do no harm: the root judges each step by the voters that it was decided from.
+
+use crate::ranges::past_writes::PastWrites;
+use crate::worker::leading::Leading;
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use ashlar_client::{Client, Failure};
+use ashlar_host::Monotonic;
+use ashlar_placement::{
+    LeaderNode, ReplicaNode, ReplicaNodeState, ReplicaStep, plan_exchange, plan_leaders,
+    plan_replicas,
+};
+use ashlar_types::{
+    ClusterMap, Node, NodeId, RangeId, RangeReplicas, ReplicaDirectory, ReplicaMove, Role, RootOp,
+    bug,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+const PLAN_EVERY: Duration = Duration::from_secs(1);
+/// A move that takes longer is given up, and nothing goes to its target for as long. A range is split at some hundred MiB,
+/// which take a minute on a slow link.
+const MOVE_PATIENCE: Duration = Duration::from_secs(600);
+/// One range gets another leader when none has changed for so long: longer than elections, and the starts of nodes, follow
+/// each other.
+const LEADERS_CALM: Duration = Duration::from_secs(5);
+/// An answer is late when it takes so many times what is usual, and this much longer: less is not worth another leader.
+const LATE_TIMES: u32 = 3;
+const LATE_BY: Duration = Duration::from_millis(50);
+/// Whose answers are late so many times in a row is slow, and for so long after that.
+const LATE_LOOKS: u32 = 3;
+const SLOW_FOR: Duration = Duration::from_secs(30);
+
+/// Passes the replica directory to the local metadata node.
+pub(crate) struct DirectoryFollower(pub(crate) Leading);
+
+impl Worker for DirectoryFollower {
+    type State = ();
+    const NAME: &'static str = "follow replica directory";
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(FOLLOW_EVERY)
+    }
+
+    async fn step(&mut self, (): &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        let Leading { client, meta, .. } = &self.0;
+        let directory = match client.replicas_now().await {
+            Err(_) if bug!("directory-followed-no-more") => return Ok(Next::Stop),
+            directory => directory?,
+        };
+        // This node needs the address of every future peer, also after a cluster-wide power loss.
+        let map = client.map();
+        let mut wanted = directory.ranges.iter().flat_map(RangeReplicas::wanted);
+        if wanted.any(|node| !map.nodes.contains_key(&node)) {
+            client.want_map();
+        }
+        meta.note_directory(&directory.ranges);
+        Ok(Next::Regular)
+    }
+}
+
+/// Reports completed replica moves to the root. A worker of its own, because a range without a quorum is slow to answer.
+pub(crate) struct MoveFinisher(pub(crate) Leading);
+
+impl Worker for MoveFinisher {
+    type State = ();
+    const NAME: &'static str = "finish replica moves";
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(FOLLOW_EVERY)
+    }
+
+    async fn step(&mut self, (): &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        for step in self.0.meta.settled_moves().await {
+            match self.0.client.root(RootOp::EndReplicaMove(step.clone())).await {
+                Ok(_) => {
+                    metrics::counter!("ashlar_replica_moves_total").increment(1);
+                    tracing::info!(%step, "replica move completed");
+                }
+                Err(failure) => tracing::debug!(%step, %failure, "cannot finish replica move"),
+            }
+        }
+        Ok(Next::Regular)
+    }
+}
+
+/// Plans replica moves and leadership transfers.
+pub(crate) struct Replicator {
+    pub(crate) client: Client,
+    pub(crate) leading: Leading,
+    /// How many voters a range is to have.
+    pub(crate) count: usize,
+    /// A node that has not answered for so long is lost.
+    pub(crate) lost_after: Duration,
+    /// A node that has had more to write than others for so long gives of it; zero: none does.
+    pub(crate) busy_after: Duration,
+}
+
+impl Worker for Replicator {
+    type State = Seen;
+    const NAME: &'static str = "move replicas";
+    const SCOPE: Scope = Scope::RootMonitor;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(PLAN_EVERY)
+    }
+
+    async fn step(&mut self, seen: &mut Self::State, step: Step) -> anyhow::Result<Next> {
+        self.plan_once(seen, step.since, step.now).await?;
+        Ok(Next::Regular)
+    }
+}
+
+impl Replicator {
+    async fn plan_once(
+        &self,
+        seen: &mut Seen,
+        since: Monotonic,
+        now: Monotonic,
+    ) -> Result<(), Failure> {
+        let directory = self.client.replicas_now().await?;
+        let map = self.client.map();
+        let mut leaders = self.client.leaders_now().await;
+        for node in leaders.keys() {
+            seen.answered.insert(*node, now);
+        }
+        seen.mark_slow(&mut leaders, self.leading.node, now);
+        for step in seen.too_long(&directory, now) {
+            tracing::warn!(%step, "replica move timed out and is cancelled; check the target node's health and free space");
+            self.take(ReplicaStep::Cancel(step)).await;
+        }
+        let drained = directory.drained.iter().copied().collect();
+        let silence = |node| now - seen.answered.get(&node).map_or(since, |&seen| seen.max(since));
+        let mut nodes = standing(&map, &drained, &silence, self.lost_after, &leaders);
+        seen.shun(&mut nodes, now);
+        let moving = directory.ranges.iter().filter(|one| one.moving.is_some()).count();
+        metrics::gauge!("ashlar_replica_moves_running")
+            .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
+        seen.writes.look(&directory.ranges, &leaders, self.busy_after, now);
+        let mut steps = plan_replicas(&nodes, &directory.ranges, self.count, seen.writes.now());
+        if steps.is_empty() {
+            let is_calm = seen.are_leaders_calm(&leaders, now);
+            let is_any_slow = leaders.values().any(|node| node.is_slow);
+            let are_spread = self.spread_leaders(leaders, &nodes, &directory.ranges, is_calm).await;
+            // last of all: another leader costs nothing, another replica a copy of its range. Who is slow is to get no busy one
+            if are_spread && is_calm && !is_any_slow {
+                steps = plan_exchange(&nodes, &directory.ranges, &seen.writes.lasting());
+            }
+        }
+        for step in steps {
+            self.take(step).await;
+        }
+        Ok(())
+    }
+
+    /// One of them, if one leads clearly more than its share. Who is to lead nothing is not waited for. Gives whether all are
+    /// spread.
+    async fn spread_leaders(
+        &self,
+        mut leaders: BTreeMap<NodeId, LeaderNode>,
+        nodes: &BTreeMap<NodeId, ReplicaNode>,
+        ranges: &[RangeReplicas],
+        is_calm: bool,
+    ) -> bool {
+        let is_well = |id| nodes.get(id).is_some_and(|node| node.state == ReplicaNodeState::Well);
+        leaders
+            .iter_mut()
+            .filter(|(id, _)| !is_well(id))
+            .for_each(|(_, node)| node.may_lead.clear());
+        let Some(step) = plan_leaders(&leaders, ranges) else { return true };
+        let is_to_rest = leaders.get(&step.from).is_some_and(LeaderNode::is_to_rest);
+        if !is_calm && !is_to_rest {
+            return false;
+        }
+        match self.client.hand_over(step).await {
+            Ok(()) => metrics::counter!("ashlar_leaders_spread_total").increment(1),
+            Err(why) => tracing::debug!(?step, why, "cannot transfer leadership"),
+        }
+        false
+    }
+
+    async fn take(&self, step: ReplicaStep) {
+        let (taken, what) = match step {
+            ReplicaStep::Begin(voters, step) => {
+                (self.client.begin_replica_move(voters, step.clone()).await, step)
+            }
+            ReplicaStep::Cancel(step) => {
+                let taken = self.client.root(RootOp::CancelReplicaMove(step.clone())).await;
+                (taken.map(|_| ()), step)
+            }
+        };
+        match taken {
+            Ok(()) => tracing::info!(step = %what, "updated replica placement"),
+            Err(failure) => {
+                tracing::debug!(step = %what, %failure, "cannot update replica placement");
+            }
+        }
+    }
+}
+
+/// What the node that leads the root has seen since it leads it.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    /// When a node answered last.
+    answered: BTreeMap<NodeId, Monotonic>,
+    /// Since when each move is under way.
+    moving: BTreeMap<RangeId, (ReplicaMove, Monotonic)>,
+    /// Nodes that a range did not come to, and when that was given up.
+    failed: BTreeMap<NodeId, Monotonic>,
+    /// What each node leads, and since when that has not changed.
+    leaders: Option<(BTreeMap<NodeId, BTreeSet<RangeId>>, Monotonic)>,
+    /// How many answers of a node in a row were late, and until when it is slow for that.
+    late: BTreeMap<NodeId, (u32, Monotonic)>,
+    /// What ranges have to write.
+    writes: PastWrites,
+}
+
+impl Seen {
+    /// The moves that have been under way for too long. A target that answers may all the same be unable to take a range: its
+    /// disk is full, or what comes before it there does not come.
+    fn too_long(&mut self, directory: &ReplicaDirectory, now: Monotonic) -> Vec<ReplicaMove> {
+        let moving = directory.ranges.iter().filter_map(|one| one.moving.clone());
+        let before = std::mem::take(&mut self.moving);
+        for step in moving {
+            let known = before.get(&step.range).filter(|(known, _)| *known == step);
+            let since = known.map_or(now, |(_, since)| *since);
+            self.moving.insert(step.range, (step, since));
+        }
+        let is_late = |(step, since): &(ReplicaMove, Monotonic)| {
+            (now - *since >= MOVE_PATIENCE).then(|| step.clone())
+        };
+        let late: Vec<ReplicaMove> = self.moving.values().filter_map(is_late).collect();
+        self.failed.extend(late.iter().flat_map(|step| &step.to).map(|&node| (node, now)));
+        late
+    }
+
+    /// Marks who has answered much later than others for a while. Of two halves the faster one is usual. What `own` asks of
+    /// itself says nothing: if it is the slow one, it finds all others alike.
+    fn mark_slow(
+        &mut self,
+        leaders: &mut BTreeMap<NodeId, LeaderNode>,
+        own: NodeId,
+        now: Monotonic,
+    ) {
+        let mut others: Vec<_> = leaders.iter_mut().filter(|(id, _)| **id != own).collect();
+        others.sort_by_key(|(_, node)| node.took);
+        let Some((_, usual)) = others.get(others.len().saturating_sub(1) / 2) else { return };
+        let late = usual.took * LATE_TIMES + LATE_BY;
+        for (id, node) in others {
+            let (looks, slow_until) = self.late.entry(*id).or_default();
+            *looks = if node.took > late { *looks + 1 } else { 0 };
+            if *looks >= LATE_LOOKS {
+                *slow_until = now + SLOW_FOR;
+            }
+            node.is_slow = now < *slow_until;
+        }
+    }
+
+    /// Whether the leaders, and who answers, have been the same for a while.
+    fn are_leaders_calm(&mut self, leaders: &BTreeMap<NodeId, LeaderNode>, now: Monotonic) -> bool {
+        let led: BTreeMap<_, _> =
+            leaders.iter().map(|(&id, node)| (id, node.leads.clone())).collect();
+        match &self.leaders {
+            Some((known, since)) if *known == led => now - *since >= LEADERS_CALM,
+            _ => {
+                self.leaders = Some((led, now));
+                false
+            }
+        }
+    }
+
+    /// For a while nothing more goes to those.
+    fn shun(&self, nodes: &mut BTreeMap<NodeId, ReplicaNode>, now: Monotonic) {
+        for (node, when) in &self.failed {
+            if let Some(node) = nodes.get_mut(node)
+                && node.state == ReplicaNodeState::Well
+                && now - *when < MOVE_PATIENCE
+            {
+                node.state = ReplicaNodeState::Silent;
+            }
+        }
+    }
+}
+
+fn holds_metadata(node: &Node) -> bool {
+    node.roles.contains(&Role::Meta)
+}
+
+/// How the nodes of the metadata plane stand. One that answered in this very round is well, unless it is short of
+/// room, as `leaders` has it; for how long the others have not is `silence`.
+fn standing(
+    map: &ClusterMap,
+    drained: &BTreeSet<NodeId>,
+    silence: &dyn Fn(NodeId) -> Duration,
+    lost_after: Duration,
+    leaders: &BTreeMap<NodeId, LeaderNode>,
+) -> BTreeMap<NodeId, ReplicaNode> {
+    let is_short = |node| leaders.get(&node).is_some_and(|node| node.is_short_of_room);
+    let state = |node: &Node| match silence(node.id) {
+        silent if silent >= lost_after => ReplicaNodeState::Lost,
+        _ if drained.contains(&node.id) => ReplicaNodeState::Drained,
+        silent if silent > Duration::ZERO => ReplicaNodeState::Silent,
+        _ if is_short(node.id) => ReplicaNodeState::ShortOfRoom,
+        _ => ReplicaNodeState::Well,
+    };
+    let nodes = map.nodes.values().filter(|node| holds_metadata(node));
+    nodes
+        .map(|node| (node.id, ReplicaNode { zone: node.zone.clone(), state: state(node) }))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::RangeDescriptor;
+
+    #[test]
+    fn a_move_that_takes_too_long_is_given_up_and_its_target_left_alone_for_a_while() {
+        let at = |seconds| Monotonic(Duration::from_secs(seconds));
+        let (one, two) = (NodeId(1), NodeId(2));
+        let step = |to| ReplicaMove { range: RangeId::ROOT, from: vec![one], to: vec![to] };
+        let directory = |step| ReplicaDirectory {
+            ranges: vec![RangeReplicas { range: RangeDescriptor::root(vec![one]), moving: step }],
+            drained: Vec::new(),
+        };
+        let mut seen = Seen::default();
+        assert_eq!(seen.too_long(&directory(Some(step(two))), at(0)), []);
+        assert_eq!(seen.too_long(&directory(Some(step(NodeId(3)))), at(599)), [], "another one");
+        assert_eq!(seen.too_long(&directory(Some(step(two))), at(600)), []);
+        assert_eq!(seen.too_long(&directory(Some(step(two))), at(1_200)), [step(two)]);
+        assert_eq!(seen.too_long(&directory(None), at(1_201)), []);
+        let well =
+            |zone: &str| ReplicaNode { zone: zone.to_owned(), state: ReplicaNodeState::Well };
+        let mut nodes = BTreeMap::from([(one, well("a")), (two, well("b"))]);
+        seen.shun(&mut nodes, at(1_800));
+        assert!(nodes.values().all(|node| node.state == ReplicaNodeState::Well));
+        seen.shun(&mut nodes, at(1_799));
+        assert_eq!(nodes[&two].state, ReplicaNodeState::Silent);
+        assert_eq!(nodes[&one].state, ReplicaNodeState::Well);
+    }
+
+    #[test]
+    fn who_answers_late_for_a_while_is_slow_and_for_some_time_after_that() {
+        let mut seen = Seen::default();
+        // the first one asks
+        let mut is_slow = |ms: [u64; 3], seconds| {
+            let answers = ms
+                .map(|ms| LeaderNode { took: Duration::from_millis(ms), ..LeaderNode::default() });
+            let mut leaders: BTreeMap<_, _> = (1..).map(NodeId).zip(answers).collect();
+            let now = Monotonic(Duration::from_secs(seconds));
+            seen.mark_slow(&mut leaders, NodeId(1), now);
+            [1, 2, 3].map(|id| leaders[&NodeId(id)].is_slow)
+        };
+        let (none, third) = ([false; 3], [false, false, true]);
+        for seconds in 0..10 {
+            assert_eq!(is_slow([0, 100, 100], seconds), none, "they are not: who asks is");
+        }
+        assert_eq!(is_slow([0, 1, 100], 10), none);
+        assert_eq!(is_slow([0, 1, 100], 11), none);
+        assert_eq!(is_slow([0, 1, 100], 12), third);
+        assert_eq!(is_slow([0, 1, 1], 41), third);
+        assert_eq!(is_slow([0, 1, 1], 42), none);
+    }
+
+    #[test]
+    fn leaders_are_calm_when_none_has_changed_for_a_while() {
+        let at = |seconds| Monotonic(Duration::from_secs(seconds));
+        let leads = |ranges: &[u64]| {
+            let leads = ranges.iter().copied().map(RangeId).collect();
+            BTreeMap::from([(NodeId(1), LeaderNode { leads, ..LeaderNode::default() })])
+        };
+        let mut seen = Seen::default();
+        let mut is_calm = |ranges, seconds| seen.are_leaders_calm(&leads(ranges), at(seconds));
+        assert!(!is_calm(&[1, 2], 0) && !is_calm(&[1, 2], 4) && is_calm(&[1, 2], 5));
+        assert!(!is_calm(&[1], 6) && !is_calm(&[1], 10) && is_calm(&[1], 11));
+    }
+
+    #[test]
+    fn a_node_is_lost_after_a_while_and_before_that_it_only_gets_nothing() {
+        let mut map = ClusterMap::default();
+        for id in (1..=6).map(NodeId) {
+            let role = if id == NodeId(5) { Role::Data } else { Role::Meta };
+            let (name, zone, address) = (String::new(), format!("zone-{id}"), String::new());
+            let node = Node { id, name, zone, address, roles: vec![role], incarnation: 1 };
+            map.nodes.insert(id, node);
+        }
+        let silence = |node: NodeId| match node.0 {
+            1 | 6 => Duration::ZERO,
+            2 => Duration::from_secs(9),
+            _ => Duration::from_secs(10),
+        };
+        let drained = BTreeSet::from([NodeId(1), NodeId(3)]);
+        let short = LeaderNode { is_short_of_room: true, ..LeaderNode::default() };
+        let leaders = BTreeMap::from([(NodeId(1), short.clone()), (NodeId(6), short)]);
+        let nodes = standing(&map, &drained, &silence, Duration::from_secs(10), &leaders);
+        use ReplicaNodeState::{Drained, Lost, ShortOfRoom, Silent};
+        let states: Vec<_> = nodes.values().map(|node| node.state).collect();
+        assert_eq!(
+            states,
+            [Drained, Silent, Lost, Lost, ShortOfRoom],
+            "what is lost is missing, drained or not"
+        );
+    }
+}

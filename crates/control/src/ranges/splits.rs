@@ -1,0 +1,199 @@
+//! Splits, and merges, of the ranges that this node leads: begun where one has grown (`growth`), driven through their steps, told to the root.
+//!
+//! All that a split is at lies in the range's state, so that whoever leads next goes on where this one stopped. No
+//! range is parted while the root does not answer: until its directory has both sides, gateways do not find the right one.
+
+use crate::ranges::growth::Outgrown;
+use crate::ranges::splitter::{NotNow, Splitter};
+use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use ashlar_client::Failure;
+use ashlar_types::{
+    Applied, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery, Refusal, SplitAt, SplitState, bug,
+};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two rounds.
+const ROUND_EVERY: Duration = Duration::from_millis(500);
+
+/// What is due in a range, each by itself. One that waits for an ended neighbour to leave its nodes goes on with its splits, and
+/// has to: it takes no keys before its last split has left nothing. What must not meet, the entries refuse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Duty {
+    Merge,
+    Split,
+}
+
+/// What is being looked after.
+#[derive(Default)]
+pub(crate) struct Underway(BTreeSet<(RangeId, Duty)>);
+
+impl Underway {
+    /// What is to be begun in a range.
+    fn begin(&mut self, range: RangeId) -> impl Iterator<Item = Duty> {
+        [Duty::Merge, Duty::Split].into_iter().filter(move |duty| self.0.insert((range, *duty)))
+    }
+
+    fn end(&mut self, done: (RangeId, Duty)) {
+        self.0.remove(&done);
+    }
+}
+
+impl Worker for Arc<Splitter> {
+    type State = (FuturesUnordered<BoxFuture<'static, (RangeId, Duty)>>, Underway);
+    const NAME: &'static str = "split ranges";
+    const SCOPE: Scope = Scope::Node;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(Duration::ZERO)
+    }
+
+    async fn step(&mut self, state: &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        // Splits and merges outlive a step and run independently, so a slow one delays no other.
+        let (running, underway) = state;
+        let mut pause = self.host.clock.sleep(ROUND_EVERY);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut pause => break,
+                Some(done) = running.next() => underway.end(done),
+            }
+        }
+        let led = self.leading.data_ranges();
+        self.ends.keep(&led);
+        for range in led {
+            for duty in underway.begin(range) {
+                let splitter = self.clone();
+                running.push(Box::pin(async move { splitter.look_after(range, duty).await }));
+            }
+        }
+        Ok(Next::Regular)
+    }
+}
+
+impl Splitter {
+    async fn look_after(&self, range: RangeId, duty: Duty) -> (RangeId, Duty) {
+        let done = match duty {
+            Duty::Merge => self.merge(range).await,
+            Duty::Split => self.get_on(range).await,
+        };
+        if let Err(NotNow(why)) = done {
+            tracing::debug!(%range, ?duty, why, "split or merge deferred");
+        }
+        (range, duty)
+    }
+
+    async fn get_on(&self, range: RangeId) -> Result<(), NotNow> {
+        let state = self.state(range).await?;
+        // before anything else: requests for the right side go in a circle until then
+        self.tell(range, &state).await?;
+        if state.more_steps {
+            self.step(range).await?;
+        }
+        if let Some(split) = state.prepared {
+            self.part(range, split).await?;
+            return self.tell(range, &self.state(range).await?).await;
+        }
+        self.let_expire(range).await?;
+        // requests wait for the keys of an ended neighbour: before this range has them, it begins no split, nor does it end
+        if self.leading.meta.due_merge(range).is_some() {
+            return Ok(());
+        }
+        if state.untold.is_empty()
+            && state.is_supported()
+            && let Some(outgrown) = self.outgrown(range, state.objects).await?
+        {
+            return self.begin(range, outgrown).await;
+        }
+        self.end_if_empty(range, &state).await
+    }
+
+    /// What has expired goes with the entries of whoever writes. Where nobody does it would stay, and the range with it, however
+    /// empty it is.
+    async fn let_expire(&self, range: RangeId) -> Result<(), NotNow> {
+        if self.leading.meta.has_expired(range) {
+            self.execute(range, RangeOp::ReportHash).await?;
+        }
+        Ok(())
+    }
+
+    /// Not while the root is silent: nobody could be told where the right side is. The steps may have taken long, so it is
+    /// asked here and not before them.
+    async fn part(&self, range: RangeId, split: SplitAt) -> Result<(), NotNow> {
+        self.client.ranges_now().await?;
+        match self.execute(range, RangeOp::Split(split.clone())).await? {
+            Outcome::Applied(_) => {
+                metrics::counter!("ashlar_range_splits_total").increment(1);
+                tracing::info!(%range, child = %split.child, bucket = %split.at.bucket, "range split completed");
+                Ok(())
+            }
+            Outcome::Refused(refusal) => Err(NotNow(refusal.to_string())),
+        }
+    }
+
+    /// Steps until none is left.
+    async fn step(&self, range: RangeId) -> Result<(), NotNow> {
+        loop {
+            match self.execute(range, RangeOp::StepSplit).await? {
+                Outcome::Applied(Applied::Stepped { more: true }) => {}
+                Outcome::Applied(_) => return Ok(()),
+                Outcome::Refused(refusal) => return Err(NotNow(refusal.to_string())),
+            }
+        }
+    }
+
+    /// In the order of their epochs: the root takes no other.
+    async fn tell(&self, range: RangeId, state: &SplitState) -> Result<(), NotNow> {
+        for done in &state.untold {
+            let child = done.right.id;
+            if !bug!("split-and-not-told") {
+                self.client.tell_split(done.clone()).await?;
+            }
+            self.execute(range, RangeOp::SplitTold { child }).await?;
+        }
+        Ok(())
+    }
+
+    async fn begin(&self, range: RangeId, outgrown: Outgrown) -> Result<(), NotNow> {
+        let Outgrown { by, at } = outgrown;
+        match self.client.begin_split(&at).await {
+            Ok(child) => {
+                metrics::counter!("ashlar_range_splits_due_total", "reason" => by).increment(1);
+                tracing::info!(%range, %child, by, limits = ?self.limits, "range exceeded a limit; splitting it");
+                Ok(())
+            }
+            // somebody else has begun
+            Err(Failure::Refused(Refusal::Splitting)) => Ok(()),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    async fn state(&self, range: RangeId) -> Result<SplitState, NotNow> {
+        match self.query(range, RangeQuery::SplitState).await? {
+            RangeAnswer::SplitState(state) => Ok(state),
+            other => Err(NotNow(format!("unexpected response: {other:?}"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn l1_a_range_that_waits_for_the_keys_of_its_neighbour_goes_on_with_its_splits() {
+        let (range, other) = (RangeId(1), RangeId(2));
+        let mut underway = Underway::default();
+        let mut begun = |range| underway.begin(range).collect::<Vec<_>>();
+        assert_eq!(begun(range), [Duty::Merge, Duty::Split]);
+        assert_eq!((begun(range), begun(other).len()), (vec![], 2));
+        // the neighbour has not left its nodes yet
+        underway.end((range, Duty::Split));
+        let again: Vec<_> = underway.begin(range).collect();
+        assert_eq!(again, [Duty::Split]);
+    }
+}

@@ -1,0 +1,8 @@
+//! The worker runner, and the leadership, pause and time information that workers share.
+
+pub mod cluster_time;
+pub mod leading;
+pub(crate) mod pauses;
+pub mod runner;
+pub(crate) mod watch;
+pub mod work;

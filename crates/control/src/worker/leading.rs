@@ -1,0 +1,93 @@
+//! Which ranges this node leads now: a hint that decides who does a duty. Two nodes may both believe it, so duties go
+//! through the log and may be done twice.
+
+use ashlar_client::{Client, Failure};
+use ashlar_meta::MetaNode;
+use ashlar_types::{Epoch, NodeId, RangeDescriptor, RangeId, bug};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// What duties of a leader ask first.
+#[derive(Clone)]
+pub struct Leading {
+    /// The cluster client.
+    pub client: Client,
+    /// The local metadata node.
+    pub meta: Arc<MetaNode>,
+    /// This node.
+    pub node: NodeId,
+}
+
+impl Leading {
+    fn led(&self) -> BTreeSet<RangeId> {
+        let groups = self.meta.status().into_iter();
+        groups.filter(|group| group.leader == Some(self.node)).map(|group| group.range).collect()
+    }
+
+    /// Whether this node leads the root.
+    pub fn root(&self) -> bool {
+        self.led().contains(&RangeId::ROOT)
+    }
+
+    /// The ranges of data that it leads, also such as the root's directory does not know yet.
+    pub(crate) fn data_ranges(&self) -> BTreeSet<RangeId> {
+        let mut led = self.led();
+        led.remove(&RangeId::ROOT);
+        led
+    }
+
+    /// The ranges of data that it leads, as the root has them.
+    pub(crate) async fn ranges(&self) -> Result<Vec<RangeDescriptor>, Failure> {
+        let led = self.data_ranges();
+        if led.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut ranges = self.client.ranges_now().await?;
+        ranges.retain(|range| led.contains(&range.id));
+        if ranges.iter().any(|range| range.epoch != Epoch(1)) && bug!("no-duties-behind-a-split") {
+            ranges.retain(|range| range.epoch == Epoch(1));
+        }
+        Ok(ranges)
+    }
+}
+
+/// What those ranges have said that answer, and whether all do. One that has lost its quorum goes on naming its leader: that has
+/// duties in others, too, and these must not wait for it.
+pub(crate) fn answered<T, E: Display>(
+    ranges: Vec<RangeDescriptor>,
+    answers: Vec<Result<T, E>>,
+) -> (Vec<(RangeDescriptor, T)>, bool) {
+    let asked = ranges.len();
+    let answer = |(range, answer): (RangeDescriptor, Result<T, E>)| match answer {
+        Ok(answer) => Some((range, answer)),
+        Err(why) => {
+            tracing::debug!(range = %range.id, %why, "a range led by this node is unavailable");
+            None
+        }
+    };
+    let answered: Vec<(RangeDescriptor, T)> =
+        ranges.into_iter().zip(answers).filter_map(answer).collect();
+    let all = answered.len() == asked;
+    (answered, all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::{Interval, KeyPoint};
+
+    /// L1: its leader repaired nothing, and collected no garbage, in any range.
+    #[test]
+    fn l1_a_range_without_a_quorum_keeps_no_other_from_its_duties() {
+        let range = |id| {
+            let interval = Interval { start: KeyPoint::least(), end: None };
+            RangeDescriptor { id: RangeId(id), epoch: Epoch(1), interval, voters: Vec::new() }
+        };
+        let ranges = || [1, 2, 3].map(range).to_vec();
+        let (some, all) = answered(ranges(), vec![Ok('a'), Err("no quorum"), Ok('c')]);
+        let some: Vec<(u64, char)> = some.iter().map(|(range, said)| (range.id.0, *said)).collect();
+        assert_eq!((some, all), (vec![(1, 'a'), (3, 'c')], false));
+        assert!(answered(ranges(), vec![Ok::<_, String>(()); 3]).1);
+    }
+}

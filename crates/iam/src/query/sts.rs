@@ -1,0 +1,124 @@
+//! The actions of the Security Token Service.
+
+use super::params::Params;
+use super::xml::{Xml, date};
+use crate::error::Result;
+use crate::oidc::{Issuers, Token};
+use crate::rules::Actor;
+use crate::rules::sessions::{RoleRequest, Terms};
+use ashlar_auth::Session;
+use ashlar_s3::access::{Caller, RequestRecord};
+use std::sync::Arc;
+
+/// What MinIO's users pass to AWS tools that insist on a role.
+const NO_ROLE: &str = "arn:xxx:xxx:xxx:xxxx";
+const UNSUPPORTED: &[&str] = &[
+    "Tags",
+    "TransitiveTagKeys",
+    "SerialNumber",
+    "TokenCode",
+    "SourceIdentity",
+    "ProvidedContexts",
+    "ProviderId",
+];
+
+#[derive(Clone, Copy)]
+pub(super) enum StsAction {
+    AssumeRole,
+    AssumeRoleWithWebIdentity,
+    GetCallerIdentity,
+    GetSessionToken,
+}
+
+impl StsAction {
+    pub(super) async fn run(
+        self,
+        actor: &Actor,
+        issuers: &Issuers,
+        params: &Params,
+        record: &mut RequestRecord,
+    ) -> Result<Xml> {
+        params.refuse(UNSUPPORTED)?;
+        let (caller, access_key) =
+            (&actor.caller, record.access_key.as_deref().unwrap_or_default());
+        match self {
+            Self::AssumeRole => assume_role(actor, access_key, params).await,
+            Self::AssumeRoleWithWebIdentity => web_identity(actor, issuers, params, record).await,
+            Self::GetCallerIdentity => Ok(Xml::new()
+                .field("Arn", caller.arn())
+                .field("UserId", caller.user_id())
+                .field("Account", &caller.account.id)),
+            Self::GetSessionToken => {
+                params.refuse(&["Policy", "PolicyArns"])?;
+                let seconds = params.parsed("DurationSeconds")?;
+                issue(actor, actor.read(|tx| tx.session_token(access_key, seconds)).await?).await
+            }
+        }
+    }
+}
+
+async fn assume_role(actor: &Actor, access_key: &str, params: &Params) -> Result<Xml> {
+    if matches!(params.optional("RoleArn"), None | Some("" | NO_ROLE)) {
+        let session = actor.read(|tx| tx.narrow_own_rights(access_key, &terms(params)?)).await?;
+        return Ok(with_principal(issue(actor, session).await?, &actor.caller));
+    }
+    let (request, external_id) = (role_request(params)?, params.optional("ExternalId"));
+    let (session, principal) = actor.read(|tx| tx.assume_role(&request, external_id)).await?;
+    Ok(with_principal(issue(actor, session).await?, &principal))
+}
+
+async fn web_identity(
+    actor: &Actor,
+    issuers: &Issuers,
+    params: &Params,
+    record: &mut RequestRecord,
+) -> Result<Xml> {
+    let (request, token) = (role_request(params)?, Token::parse(params.text("WebIdentityToken")?)?);
+    actor.read(|tx| tx.provider_for(request.arn, token.issuer()).map(drop)).await?;
+    let identity = issuers.verify(&token).await?;
+    record.resource = record
+        .resource
+        .take()
+        .map(|role| format!("{role} Issuer={} Subject={}", identity.issuer(), identity.subject()));
+    // The provider and the role may have changed while the keys were fetched.
+    let (session, principal, audience) =
+        actor.read(|tx| tx.assume_role_as(&request, &identity)).await?;
+    let xml = with_principal(issue(actor, session).await?, &principal);
+    record.caller = Some(Arc::new(principal));
+    Ok(xml
+        .field("SubjectFromWebIdentityToken", identity.subject())
+        .field("Provider", identity.issuer())
+        .field("Audience", audience))
+}
+
+async fn issue(actor: &Actor, session: Session) -> Result<Xml> {
+    let expiration = date(session.expires_ms);
+    let issued = actor.auth.issue_session(session).await?;
+    let credentials = Xml::new()
+        .field("AccessKeyId", &issued.access_key)
+        .field("SecretAccessKey", issued.secret_key.expose())
+        .field("SessionToken", &issued.token)
+        .field("Expiration", expiration);
+    Ok(Xml::new().element("Credentials", credentials))
+}
+
+fn with_principal(xml: Xml, principal: &Caller) -> Xml {
+    let user = Xml::new().field("Arn", principal.arn()).field("AssumedRoleId", principal.user_id());
+    xml.element("AssumedRoleUser", user)
+}
+
+fn role_request(params: &Params) -> Result<RoleRequest<'_>> {
+    Ok(RoleRequest {
+        arn: params.text("RoleArn")?,
+        session_name: params.text("RoleSessionName")?,
+        terms: terms(params)?,
+    })
+}
+
+fn terms(params: &Params) -> Result<Terms<'_>> {
+    Ok(Terms {
+        seconds: params.parsed("DurationSeconds")?,
+        policy: params.optional("Policy"),
+        policy_arns: params.list("PolicyArns", ".arn")?,
+    })
+}

@@ -1,0 +1,66 @@
+//! Keeps fjall's memtables and its worker's queue bounded, however slow the disk is.
+//!
+//! fjall leaves it to the worker to seal a full memtable, and every write to one queues another request for that. While the worker
+//! is busy, the memtable grows without limit and the requests fill the queue's 1,000 slots. Sealing then sends a flush request to
+//! the same queue, which blocks the worker, its only consumer, for ever.
+//!
+//! So the writer seals a full memtable itself, before the next write. A memtable then causes only a few messages (seal, flush,
+//! compact), and [`QUEUED_FLUSHES_MAX`] keeps the queue far from full. A second worker is no alternative: both can block in the same
+//! way, and one spins on compaction requests while the other is busy.
+
+use super::MEMTABLE_BYTES;
+use fjall::{AbstractTree, Database, Keyspace, PersistMode};
+use std::time::Duration;
+
+/// A write flushes first when this many memtables are sealed. At four, fjall would wait in a loop that never notices a dead worker.
+const SEALED_MAX: usize = 3;
+/// A write waits when the worker is this many flush requests behind. Each adds at most one run to level 0; fjall halts at 30 runs.
+const QUEUED_FLUSHES_MAX: usize = 16;
+/// fjall does not signal the worker's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Seals and flushes memtables. The map's write lock owns it, so no batch is in progress during a call.
+pub(super) struct Flusher {
+    pub(super) rows: Keyspace,
+    pub(super) db: Database,
+}
+
+impl Flusher {
+    /// Blocks until one more memtable may be sealed.
+    pub(super) fn wait_for_capacity(&self) -> fjall::Result<()> {
+        while self.db.outstanding_flushes() >= QUEUED_FLUSHES_MAX {
+            // Fails once the worker has died.
+            self.db.persist(PersistMode::Buffer)?;
+            #[expect(clippy::disallowed_methods, reason = "fjall never runs on simulated time")]
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let is_full = || self.rows.sealed_memtable_count() >= SEALED_MAX;
+        if !is_full() {
+            return Ok(());
+        }
+        // If the worker is flushing, this waits for it. If it is compacting, which takes much longer, the writer flushes instead.
+        let flushing = self.rows.tree.get_flush_lock();
+        if is_full() {
+            self.sync_journal()?;
+            let watermark = self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+            self.rows.tree.flush(&flushing, watermark)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn seal_if_full(&self) -> fjall::Result<()> {
+        if self.rows.tree.active_memtable().size() > MEMTABLE_BYTES { self.seal() } else { Ok(()) }
+    }
+
+    /// Seals the active memtable and requests its flush.
+    pub(super) fn seal(&self) -> fjall::Result<()> {
+        // A flush that has already synced the journal may still pick up this memtable.
+        self.sync_journal()?;
+        self.rows.rotate_memtable().map(drop)
+    }
+
+    /// fjall's recovery expects that no table is ahead of the journal.
+    fn sync_journal(&self) -> fjall::Result<()> {
+        self.db.persist(PersistMode::SyncData)
+    }
+}

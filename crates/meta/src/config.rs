@@ -1,0 +1,97 @@
+//! Settings of the metadata role, and how a node enters its cluster.
+
+use crate::ledger::Versions;
+use crate::raft::Timing;
+use ashlar_map::Engine;
+use ashlar_types::{ClusterId, Node, NodeId};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// What a node's metadata role is started with.
+#[derive(Debug, Clone)]
+pub struct MetaConfig {
+    /// This node.
+    pub node: NodeId,
+    /// Raised by every boot.
+    pub incarnation: u64,
+    /// Where WAL, map and snapshots lie.
+    pub dir: PathBuf,
+    /// The engine of the map.
+    pub engine: Engine,
+    /// The size of a WAL file.
+    pub wal_file_bytes: u64,
+    /// Whether a leader answers reads by its lease, without asking a quorum: only where clocks count suspend. On all nodes or on
+    /// none: a node that starts keeps what it had promised to a leader only where it knows of leases.
+    pub lease_reads: bool,
+    /// Heartbeats and elections.
+    pub timing: Timing,
+    /// A snapshot is taken when the log since the last one has grown beyond the range's size, and beyond this.
+    pub snapshot_log_bytes: u64,
+    /// So much of the disk is kept for deletes, and for all else that gives room back; 0: nothing.
+    pub reserve_bytes: u64,
+    /// How often replicas are compared that have applied something since.
+    pub compare_every: Duration,
+    /// By which versions it applies.
+    pub versions: Versions,
+}
+
+impl Default for MetaConfig {
+    fn default() -> Self {
+        Self {
+            node: NodeId(1),
+            incarnation: 1,
+            dir: PathBuf::from("meta"),
+            engine: Engine::default(),
+            wal_file_bytes: 128 << 20,
+            lease_reads: false,
+            timing: Timing::default(),
+            // half a minute of small PUTs on two cores, and a small part of the WAL's 10 GiB for each of nine ranges
+            snapshot_log_bytes: 64 << 20,
+            // the map's next compaction, which writes ten tables of 64 MiB anew, and two files of the log
+            reserve_bytes: 1 << 30,
+            // two small questions a range, only while it is written to
+            compare_every: Duration::from_secs(5),
+            versions: Versions::default(),
+        }
+    }
+}
+
+/// The first members of a cluster.
+#[derive(Debug, Clone)]
+pub struct Formation {
+    /// A random id.
+    pub cluster: ClusterId,
+    /// All first nodes.
+    pub nodes: Vec<Node>,
+    /// Those that hold the metadata: one, three or five.
+    pub voters: Vec<NodeId>,
+    /// The bucket region's name.
+    pub region: String,
+    /// Into how many data ranges the keys are split at first; at least one.
+    pub ranges: u64,
+}
+
+/// How a node came into its cluster.
+#[derive(Debug, Clone)]
+pub enum Beginning {
+    /// It is one of the first.
+    Founder(Formation),
+    /// It has joined a cluster that was there: it holds what the root's directory gives it.
+    Joined(ClusterId),
+}
+
+impl Beginning {
+    pub(crate) fn cluster(&self) -> ClusterId {
+        match self {
+            Self::Founder(formation) => formation.cluster,
+            Self::Joined(cluster) => *cluster,
+        }
+    }
+
+    pub(crate) fn formation(&self) -> Option<&Formation> {
+        match self {
+            Self::Founder(formation) => Some(formation),
+            Self::Joined(_) => None,
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The state hashes that a replica remembers and reports, so that replicas can be compared (R4).
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// The newest entries whose hashes are kept.
+const RECENT: usize = 64;
+/// Every so many entries a hash is kept for longer …
+const SPARSE_EVERY: u64 = 1024;
+/// … and so many of those.
+const SPARSE: usize = 16;
+/// How many hashes one question may ask for.
+pub(crate) const ASKED_MAX: usize = 8;
+
+/// An entry, and the state hash behind it.
+pub(crate) type Mark = (u64, u128);
+
+/// What a replica says of its state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Witness {
+    /// The hashes that it remembers, of those that were asked for.
+    pub(crate) marks: Vec<Mark>,
+    /// It has its state from another replica, and all have not agreed on it since.
+    pub(crate) is_copy: bool,
+}
+
+/// The state hashes that a replica remembers of its way.
+#[derive(Debug, Default)]
+pub(crate) struct Marks {
+    recent: VecDeque<Mark>,
+    sparse: VecDeque<Mark>,
+}
+
+impl Marks {
+    /// Forgets the way: the state has been replaced by that at `mark`.
+    pub(crate) fn begin(&mut self, mark: Option<Mark>) {
+        *self = Self::default();
+        self.recent.extend(mark);
+    }
+
+    pub(crate) fn note(&mut self, mark: Mark) {
+        keep(&mut self.recent, RECENT, mark);
+        if mark.0.is_multiple_of(SPARSE_EVERY) {
+            keep(&mut self.sparse, SPARSE, mark);
+        }
+    }
+
+    pub(crate) fn last(&self) -> Option<Mark> {
+        self.recent.back().copied()
+    }
+
+    pub(crate) fn at(&self, index: u64) -> Option<u128> {
+        let mut all = self.recent.iter().rev().chain(&self.sparse);
+        all.find(|mark| mark.0 == index).map(|mark| mark.1)
+    }
+
+    /// The entries to compare at: the newest one, older ones for those who lag, and much older ones.
+    pub(crate) fn samples(&self) -> Vec<Mark> {
+        let newest = self.recent.len().saturating_sub(1);
+        let recent = [0, newest / 2, newest].map(|at| self.recent.get(at));
+        let sparse = self.sparse.iter().rev().take(3).map(Some);
+        let found: BTreeMap<u64, u128> =
+            recent.into_iter().chain(sparse).flatten().copied().collect();
+        found.into_iter().collect()
+    }
+}
+
+fn keep(marks: &mut VecDeque<Mark>, count: usize, mark: Mark) {
+    if marks.len() == count {
+        marks.pop_front();
+    }
+    marks.push_back(mark);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_replicas_have_an_entry_in_common_also_when_one_lags_far_behind() {
+        let mut ahead = Marks::default();
+        (1..=9_000).for_each(|index| ahead.note((index, u128::from(index))));
+        let mut behind = Marks::default();
+        behind.begin(Some((4_000, 4_000)));
+        (4_001..=8_300).for_each(|index| behind.note((index, u128::from(index))));
+        let common = |one: &Marks, other: &Marks| {
+            let samples = one.samples();
+            assert!(samples.len() <= ASKED_MAX);
+            samples.iter().any(|mark| other.at(mark.0) == Some(mark.1))
+        };
+        assert!(common(&ahead, &behind) && common(&behind, &ahead));
+        assert_eq!(ahead.last(), Some((9_000, 9_000)));
+        assert_eq!(ahead.at(8_900), None, "that is not kept");
+        behind.begin(None);
+        assert_eq!((behind.last(), behind.samples()), (None, Vec::new()));
+    }
+}

@@ -1,0 +1,153 @@
+//! Elects the first leader of each new range, and proposes the first entry of a new cluster.
+
+use super::Inner;
+use crate::birth::{Origin, first_ranges};
+use crate::config::Formation;
+use crate::group::Group;
+use crate::members;
+use crate::raft::peer_node;
+use ashlar_host::TaskKind;
+use ashlar_types::{
+    NodeId, RangeId, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a founder asks for an election until its group has its first leader.
+const FOUNDING_PERIOD: Duration = Duration::from_millis(50);
+const FOUNDING_PERIOD_MAX: Duration = Duration::from_secs(1);
+/// The same for what has just split off: the others open it a few milliseconds after the one that is to lead it, and requests wait.
+const PARTED_PERIOD: Duration = Duration::from_millis(5);
+
+impl Inner {
+    /// Each range's founder among its voters asks for an election until there is a first leader. The ranges have
+    /// different founders, so that their leaders are spread.
+    pub(super) fn elect_first_leaders(self: &Arc<Self>) {
+        self.groups().into_iter().for_each(|group| self.elect_first_leader_of(group));
+    }
+
+    fn elect_first_leader_of(self: &Arc<Self>, group: Arc<Group>) {
+        let descriptor = group.descriptor();
+        let voters = &descriptor.voters;
+        let turn = usize::try_from(group.range.0).unwrap_or(0) % voters.len().max(1);
+        let task = Box::pin(elect_first_leader(self.clone(), group, voters.get(turn).copied()));
+        let _electing = self.host.tasks.spawn(TaskKind::Background("first election"), task);
+    }
+
+    /// Whoever leads what the range was a part of has applied the split first: it is the one to lead.
+    pub(super) fn elect_after_split(self: &Arc<Self>, group: Arc<Group>, origin: Option<&Origin>) {
+        let parent = origin.and_then(|origin| self.group(origin.parent));
+        if parent.is_some_and(|parent| parent.leader() == Some(self.node)) {
+            let asks_first = !members::is_alone(&group, self.node);
+            let task = elect_until_led(self.clone(), group, asks_first, PARTED_PERIOD);
+            let task = Box::pin(task);
+            let _electing = self.host.tasks.spawn(TaskKind::Background("first election"), task);
+        } else {
+            self.elect_first_leader_of(group);
+        }
+    }
+
+    /// Proposes the first entry of the root, once, on whichever founder leads it.
+    pub(super) async fn bootstrap(self: Arc<Self>, formation: Formation) {
+        let ranges = first_ranges(&formation);
+        let command = RootCommand {
+            nonce: self.host.random.next_u128(),
+            op: RootOp::Bootstrap {
+                cluster: formation.cluster,
+                nodes: formation.nodes,
+                ranges,
+                region: formation.region,
+            },
+        };
+        while !self.is_stopping() && !self.host.shutdown.is_requested() {
+            if self.is_bootstrapped(&command).await {
+                return;
+            }
+            self.host.clock.sleep(FOUNDING_PERIOD).await;
+        }
+    }
+
+    /// Whether the cluster exists. On the root's leader, makes it.
+    async fn is_bootstrapped(&self, command: &RootCommand) -> bool {
+        let Some(root) = self.group(RangeId::ROOT) else { return true };
+        if root.leader() != Some(self.node) {
+            // the leader does it; this node only watches that somebody leads it, and applied an entry of ours
+            let known =
+                root.state.reader().map(|reader| reader.root(&RootQuery::Map { newer_than: None }));
+            return matches!(known, Some(Ok(answer)) if answer != RootAnswer::NotBootstrapped);
+        }
+        match self.root_query(RootQuery::Map { newer_than: None }).await {
+            Ok(RootAnswer::NotBootstrapped) => {}
+            Ok(_) => return true,
+            Err(_) => return false,
+        }
+        match self.root_execute(command.clone(), 0).await {
+            Ok(RootOutcome::Refused(RootRefusal::Bootstrapped)) => true,
+            Ok(RootOutcome::Refused(why)) => {
+                tracing::error!(%why, "cannot bootstrap the cluster");
+                true
+            }
+            Ok(_) => {
+                tracing::info!("cluster bootstrapped");
+                true
+            }
+            Err(_) => false,
+        }
+    }
+}
+
+async fn elect_first_leader(node: Arc<Inner>, group: Arc<Group>, founder: Option<NodeId>) {
+    let raft = &group.raft;
+    // a torn tail may have held a vote for another founder: who founds a range votes for itself
+    while !group.may_vote() {
+        if node.has_ended() || group.stopped().is_some() {
+            return;
+        }
+        node.host.clock.sleep(FOUNDING_PERIOD).await;
+    }
+    // one that begins anew has a vote, and is founded by nobody
+    let fresh = !matches!(raft.is_initialized().await, Ok(true))
+        && group.state.wal.state(group.range).vote.is_none();
+    let founds = fresh && founder == Some(node.node);
+    if founds {
+        let members: BTreeMap<u64, _> =
+            group.descriptor().voters.iter().map(|id| (id.0, peer_node())).collect();
+        if let Err(error) = raft.initialize(members).await {
+            tracing::warn!(range = %group.range, %error, "cannot bootstrap the range on this node");
+        }
+    }
+    // a single voter need not wait for anybody, at no start
+    let alone = match raft.is_initialized().await {
+        Ok(true) => members::is_alone(&group, node.node),
+        _ => group.descriptor().voters.len() == 1,
+    };
+    if alone || founds {
+        // the other voters may still be starting
+        elect_until_led(node, group, !alone, FOUNDING_PERIOD).await;
+    }
+}
+
+/// Asks for an election until somebody leads, after longer and longer pauses. `asks_first`: whether the others are asked before
+/// the term is raised.
+async fn elect_until_led(
+    node: Arc<Inner>,
+    group: Arc<Group>,
+    asks_first: bool,
+    mut pause: Duration,
+) {
+    let vote = || node.wal.state(group.range).vote;
+    let first = vote();
+    while group.leader().is_none() && !node.is_stopping() && !node.host.shutdown.is_requested() {
+        if !group.stand(asks_first).await {
+            return;
+        }
+        node.host.clock.sleep(pause).await;
+        // an election has begun, and to ask again would begin it anew: on a slow disk it takes longer than a short pause
+        if pause < FOUNDING_PERIOD && vote() != first {
+            pause = FOUNDING_PERIOD;
+            node.host.clock.sleep(pause).await;
+        }
+        pause = (pause * 2).min(FOUNDING_PERIOD_MAX);
+    }
+}

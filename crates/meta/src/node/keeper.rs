@@ -1,0 +1,161 @@
+//! Background duties of a node's groups: snapshots when the log has grown, votes after a torn tail, members that are to be
+//! changed, a new beginning where one has stopped, metrics. And of the map and the disk that they share.
+
+use super::Inner;
+use crate::group::Group;
+use crate::members;
+use crate::replicas::show_leader;
+use crate::room;
+use ashlar_map::TIDY_PERIOD;
+use ashlar_wal::GroupHealth;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How often the duties are looked at.
+const PERIOD: Duration = Duration::from_millis(250);
+/// How long a node whose tail was torn waits for a leader's appends. All nodes lose power together: then every tail may be torn,
+/// none of them was acknowledged, and somebody has to vote.
+const TORN_TAIL_PATIENCE: Duration = Duration::from_secs(4);
+
+/// So many ranges may each have as much log as is configured, whatever their size. More of them share what these may have: each
+/// start reads the whole log, and each of its entries takes memory.
+const RANGES_IN_FULL: u64 = 32;
+
+/// Runs until the node is gone or stops.
+pub(crate) async fn run(node: Weak<Inner>) {
+    for look in 0_usize.. {
+        let Some(inner) = node.upgrade() else { return };
+        if inner.has_ended() {
+            return;
+        }
+        let early = room::due_snapshot(&inner.room, &inner.replicas, inner.snapshot_log_bytes);
+        let groups = by_turns(inner.groups(), look);
+        let log_bytes = log_bytes_each(inner.snapshot_log_bytes, groups.len());
+        for group in groups {
+            look_after(&inner, &group, early == Some(group.range), log_bytes).await;
+        }
+        inner.open_due_soon();
+        let clock = inner.host.clock.clone();
+        drop(inner);
+        clock.sleep(PERIOD).await;
+    }
+}
+
+/// Tidies the map, until the node is gone or stops.
+pub(crate) async fn tidy(node: Weak<Inner>) {
+    loop {
+        let Some(clock) = node.upgrade().map(|inner| inner.host.clock.clone()) else { return };
+        clock.sleep(TIDY_PERIOD).await;
+        let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
+        let Some(map) = inner.map() else { return };
+        let tasks = inner.host.tasks.clone();
+        drop(inner);
+        if let Err(error) = tasks.run_blocking(move || map.tidy()).await {
+            tracing::warn!(%error, "cannot compact the metadata store; listings may be slower until a retry succeeds");
+        }
+    }
+}
+
+/// Looks how much the disk has left, until the node is gone or stops. By itself, and where it may block: a disk that hangs may not even
+/// say that.
+pub(crate) async fn watch_free_space(node: Weak<Inner>) {
+    loop {
+        let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
+        let (host, dir) = (inner.host.clone(), inner.dir.clone());
+        drop(inner);
+        let disk = host.disk.clone();
+        let usage = host.tasks.run_blocking(move || disk.usage(&dir)).await;
+        // a disk that does not say it is taken to be as before
+        if let (Some(inner), Ok(usage)) = (node.upgrade(), usage) {
+            inner.room.note(usage.free_bytes);
+        }
+        host.clock.sleep(PERIOD).await;
+    }
+}
+
+/// At each look another one is the first. Few snapshots are written at once, and who is asked first gets the turn: always in one order,
+/// those that are due at each look would leave none to the last ones.
+fn by_turns<T>(mut all: Vec<T>, look: usize) -> Vec<T> {
+    let first = look % all.len().max(1);
+    all.rotate_left(first);
+    all
+}
+
+/// How much log a range may have before that is worth a snapshot, where a node has so many.
+fn log_bytes_each(configured: u64, ranges: usize) -> u64 {
+    let ranges = u64::try_from(ranges).unwrap_or(u64::MAX);
+    configured.saturating_mul(RANGES_IN_FULL) / ranges.max(RANGES_IN_FULL)
+}
+
+/// `is_early`: it is to have a snapshot, whatever its log says. `log_bytes`: so much log is worth none, however small the range is.
+async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_bytes: u64) {
+    let leads = group.leader() == Some(inner.node);
+    show_leader(group, leads);
+    group.load.look(inner.host.clock.now(), leads);
+    if let Some(why) = group.state.outgrown() {
+        inner.note_outgrown(group.range, why);
+    }
+    if let Some(why) = group.stopped() {
+        return inner.let_rest(group, &why);
+    }
+    // one whose tail is whole waits for its own log alone, or for the end of a lease, if for anything
+    if group.health != GroupHealth::TornTail
+        || waits_in_vain(group.health, group.silence(), members::is_alone(group, inner.node))
+    {
+        group.allow_votes();
+    }
+    group.note_full(room::is_full(&inner.room, &inner.sender, group));
+    members::tend_members(&inner.sender, &inner.directory, group);
+    group.forget_arriving();
+    let size = group.state.newest().map_or(0, |file| file.length);
+    let grown = group.state.log_bytes.load(Ordering::Relaxed);
+    let is_due = is_early
+        || grown > size.max(log_bytes)
+        || members::waits_for_newer(inner.node, group)
+        || inner.wants_proof(&group.state)
+        || inner.host.random.rarely("snapshot-early");
+    if is_due
+        && group.state.may_build()
+        && let Err(error) = group.raft.trigger().snapshot().await
+    {
+        tracing::warn!(range = %group.range, %error, "cannot take a snapshot: the range is stopped on this node");
+    }
+}
+
+/// Whether nobody will mend a torn tail: there is nobody else, or nobody leads. Only appends that arrive say that somebody
+/// does: the stored vote still names the leader of before the power cut.
+fn waits_in_vain(health: GroupHealth, silence: Duration, is_alone: bool) -> bool {
+    health == GroupHealth::TornTail && (is_alone || silence > TORN_TAIL_PATIENCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn l1_many_small_ranges_have_no_more_log_than_some_do() {
+        const MIB: u64 = 1 << 20;
+        for ranges in [1, 9, 32] {
+            assert_eq!(log_bytes_each(64 * MIB, ranges), 64 * MIB);
+        }
+        assert_eq!(log_bytes_each(64 * MIB, 64), 32 * MIB);
+        assert_eq!(log_bytes_each(64 * MIB, 1024), 2 * MIB);
+    }
+
+    #[test]
+    fn l1_each_range_is_the_first_that_is_asked_for_a_snapshot_when_it_is_its_turn() {
+        let orders = [0, 1, 2, 3].map(|look| by_turns(vec!['a', 'b', 'c'], look));
+        assert_eq!(orders, [['a', 'b', 'c'], ['b', 'c', 'a'], ['c', 'a', 'b'], ['a', 'b', 'c']]);
+        assert!(by_turns(Vec::<char>::new(), 7).is_empty());
+    }
+
+    #[test]
+    fn only_a_torn_tail_that_no_leader_mends_gives_up_waiting() {
+        let longer = TORN_TAIL_PATIENCE + PERIOD;
+        assert!(waits_in_vain(GroupHealth::TornTail, longer, false));
+        assert!(!waits_in_vain(GroupHealth::TornTail, TORN_TAIL_PATIENCE, false));
+        assert!(!waits_in_vain(GroupHealth::Corrupt, longer, true));
+        assert!(waits_in_vain(GroupHealth::TornTail, Duration::ZERO, true));
+    }
+}

@@ -1,0 +1,600 @@
+//! Opens a node's log and key-value store, and the replicas stored in them.
+
+use super::Inner;
+use super::resting::pause_after;
+use super::shutdown::shut;
+use crate::backup::unfinished_mark;
+use crate::birth::{
+    Birth, Births, Created, FoundingList, Nursery, Origin, parents_first, parted_since,
+};
+use crate::boots::{Boot, Boots};
+use crate::breakage::Breakage;
+use crate::codec::{log_id_bytes, read_log_id, read_vote};
+use crate::config::{Beginning, Formation, MetaConfig};
+use crate::directory::Directory;
+use crate::error::MetaError;
+use crate::group::Group;
+use crate::life::Life;
+use crate::log::{LogStore, has_had};
+use crate::machine::{Machine, State, forget_rows, read_applied, write_first};
+use crate::network::{Addresses, Peers, Sender};
+use crate::raft::{LogId, Raft, library_config};
+use crate::refill::{Damaged, Removal};
+use crate::replicas::{Replicas, Waiting};
+use crate::room::Room;
+use crate::snapshot::{SnapshotError, Snapshots, Turns};
+use ashlar_catalog::{MapError, OrderedMap};
+use ashlar_host::{Host, Shutdown, TaskKind};
+use ashlar_map::StallTimer;
+use ashlar_types::{ClusterId, RangeDescriptor, RangeId, bug};
+use ashlar_wal::{GroupHealth, Record, Wal, WalConfig};
+use ashlar_wire::Dialer;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+/// Says that the map was synced and closed: it may be trusted under every engine.
+pub(super) const CLEAN_MARK: &str = "map.clean";
+/// A kill may meet a node while it opens its map. Two in a row are no kills: the engine does not survive a file of it.
+const OPENINGS_MAX: usize = 2;
+
+/// A node's stores, before its groups run.
+pub(super) struct Opening {
+    host: Host,
+    pub(super) config: MetaConfig,
+    wal: Wal,
+    pub(super) nursery: Arc<Nursery>,
+    pub(super) breakage: Arc<Breakage>,
+    pub(super) stall_timer: Arc<StallTimer>,
+    turns: Turns,
+}
+
+/// The replicas of a node while they are opened.
+#[derive(Default)]
+struct Opened {
+    groups: BTreeMap<RangeId, Arc<Group>>,
+    waiting: BTreeMap<RangeId, Waiting>,
+    damaged: BTreeMap<RangeId, Damaged>,
+}
+
+/// The groups of a node when it starts.
+pub(super) struct Founded {
+    stored: Vec<Created>,
+    /// They were founded, and are not stored any more.
+    lost: Vec<RangeDescriptor>,
+}
+
+impl Opening {
+    pub(super) fn open(
+        host: Host,
+        config: MetaConfig,
+        nursery: Arc<Nursery>,
+    ) -> Result<Self, MetaError> {
+        if host.disk.exists(&unfinished_mark(&config.dir)) {
+            return Err(MetaError::HalfRestored(config.dir));
+        }
+        let snapshots = config.dir.join("snapshots");
+        host.disk
+            .create_dir_all(&snapshots)
+            .map_err(|error| MetaError::Directory(snapshots, error))?;
+        let wal = WalConfig {
+            file_bytes: config.wal_file_bytes,
+            ..WalConfig::new(config.dir.join("wal"))
+        };
+        let wal = Wal::open(&host, wal)?;
+        let breakage = Arc::new(Breakage::new(&host, config.dir.join("map")));
+        let stall_timer = StallTimer::new(host.clock.clone());
+        Ok(Self { host, config, wal, nursery, breakage, stall_timer, turns: Turns::default() })
+    }
+
+    fn births(&self, cluster: ClusterId) -> Births {
+        Births { cluster, node: self.config.node, nursery: self.nursery.clone() }
+    }
+
+    /// The groups that are stored. Where nothing was ever founded here, those of the formation, made durable.
+    pub(super) async fn found(&self, formation: Option<&Formation>) -> Result<Founded, MetaError> {
+        let mut stored = self.stored()?;
+        let lacking =
+            formation.map(|formation| FoundingList::lacking(formation, self.config.node, &stored));
+        if lacking.as_ref().is_none_or(FoundingList::is_empty) {
+            return Ok(Founded { stored, lost: Vec::new() });
+        }
+        let mark = founded_mark(&self.config.dir);
+        // a crash may have left some of them; the root comes last, so that with it all were there
+        let has_root = stored.iter().any(|created| created.range() == RangeId::ROOT);
+        if self.host.disk.exists(&mark) || has_root {
+            self.mark_founded(&mark)?;
+            let mut lost = lacking.map_or_else(Vec::new, FoundingList::into_lost);
+            // what has left says so in the log
+            lost.retain(|range| !self.wal.state(range.id).dropped);
+            return Ok(Founded { stored, lost });
+        }
+        for birth in lacking.into_iter().flat_map(FoundingList::births) {
+            stored.push(birth.write(&self.wal).await?);
+        }
+        // before any of them runs: what votes was founded once, and is never founded again
+        self.mark_founded(&mark)?;
+        Ok(Founded { stored, lost: Vec::new() })
+    }
+
+    fn mark_founded(&self, mark: &std::path::Path) -> Result<(), MetaError> {
+        if self.host.disk.exists(mark) {
+            return Ok(());
+        }
+        let marked = self.host.disk.replace(mark, b"");
+        marked.map_err(|error| MetaError::Directory(mark.to_owned(), error))
+    }
+
+    pub(super) fn stored(&self) -> Result<Vec<Created>, MetaError> {
+        let mut stored = Vec::new();
+        for group in self.wal.groups() {
+            let created = Created::stored(&self.wal, group);
+            stored.extend(created.map_err(|why| MetaError::Stored(group, why.to_string()))?);
+        }
+        Ok(stored)
+    }
+
+    pub(super) fn check_cluster(
+        &self,
+        founded: &Founded,
+        beginning: &Beginning,
+    ) -> Result<ClusterId, MetaError> {
+        let wanted = beginning.cluster();
+        match founded.stored.first().map(Created::cluster) {
+            Some(found) if found != wanted => Err(MetaError::OtherCluster { found, wanted }),
+            _ => Ok(wanted),
+        }
+    }
+
+    pub(super) async fn start_groups(
+        self,
+        dialer: Dialer,
+        addresses: Addresses,
+        cluster: ClusterId,
+        founded: Founded,
+    ) -> Result<Arc<Inner>, MetaError> {
+        let Founded { stored, lost } = founded;
+        let map = self.open_map(&stored)?;
+        self.tell_of_rebuilding(&*map, &stored);
+        let map = self.breakage.watch(self.stall_timer.watch(map));
+        let config = &self.config;
+        let own = Boot { incarnation: config.incarnation, nonce: self.host.random.next_u64() };
+        let boots = Arc::new(Boots::load(self.wal.clone(), config.node.0, own));
+        let sender = Sender {
+            host: self.host.clone(),
+            dialer,
+            addresses,
+            life: Arc::new(Life::load(self.wal.clone(), cluster)),
+            node: config.node,
+            boots: boots.clone(),
+            heartbeats: Arc::default(),
+            patience: config.timing.election_min,
+        };
+        let mut here = Opened::default();
+        for descriptor in lost {
+            let lost =
+                "the replica's log is missing, although the range was bootstrapped on this node";
+            here.damaged.insert(descriptor.id, Damaged::lost(descriptor, lost));
+        }
+        for created in parents_first(stored) {
+            let range = created.range();
+            if self.wal.state(range).health == GroupHealth::Corrupt
+                && !bug!("damaged-replica-votes")
+            {
+                let corrupt = "the synced part of the replica's log is damaged";
+                here.damaged.insert(range, Damaged::stored(&created, corrupt));
+                continue;
+            }
+            if let Some(why) = self.distrusted(range) {
+                here.damaged.insert(range, Damaged::stored(&created, why));
+                continue;
+            }
+            match self.open_replica(&map, &sender, &created, &mut here).await {
+                Ok(()) => {}
+                // they are the same for all groups
+                Err(error @ (MetaError::Settings(_) | MetaError::OldRelease(..))) => {
+                    futures::future::join_all(here.groups.values().map(|group| shut(group))).await;
+                    return Err(error);
+                }
+                Err(MetaError::DamagedSnapshot(why)) => {
+                    here.damaged.insert(range, Damaged::stored(&created, why));
+                }
+                Err(error @ MetaError::NoBeginning(_)) => {
+                    here.damaged.insert(range, Damaged::stored(&created, error.to_string()));
+                }
+                // nothing is known to be damaged: it is read again
+                Err(error) => {
+                    let until = self.host.clock.now() + pause_after(1);
+                    let unread = Damaged::unread(&created, error.to_string(), 1, until);
+                    here.damaged.insert(range, unread);
+                }
+            }
+        }
+        let Opened { groups, waiting, damaged } = here;
+        Ok(Arc::new(Inner {
+            host: self.host.clone(),
+            node: config.node,
+            cluster,
+            boots,
+            sender,
+            snapshot_log_bytes: config.snapshot_log_bytes,
+            journal: super::journal::Journal::default(),
+            room: Room::new(config.dir.clone(), config.reserve_bytes),
+            map: Mutex::new(Some(map)),
+            wal: self.wal.clone(),
+            dir: config.dir.clone(),
+            directory: Directory::default(),
+            opening: Arc::new(self),
+            replicas: Arc::new(Replicas::new(groups, waiting, damaged)),
+            opening_due: tokio::sync::Mutex::default(),
+            reading_again: tokio::sync::Mutex::default(),
+            made_room: Mutex::default(),
+            stops: Mutex::default(),
+            distrusted: AtomicU64::new(0),
+            outgrown: OnceLock::new(),
+            outgrowing: Shutdown::default(),
+            stopping: Shutdown::default(),
+            closed: Shutdown::default(),
+        }))
+    }
+
+    /// Opens a replica whose parent, if it is here, was looked at before: its group runs, or it waits.
+    async fn open_replica(
+        &self,
+        map: &Arc<dyn OrderedMap>,
+        sender: &Sender,
+        created: &Created,
+        here: &mut Opened,
+    ) -> Result<(), MetaError> {
+        let state = Arc::new(self.open_state(map, created.descriptor())?);
+        let parent = created.origin().map(|origin| origin.parent);
+        let runs = |id: RangeId| here.groups.get(&id).map(|group| group.state.clone());
+        let waits = |id: RangeId| here.waiting.get(&id).map(|parent| parent.state.clone());
+        if let Some(parent) = parent.and_then(|id| runs(id).or_else(|| waits(id))) {
+            parent.adopt(&state);
+        }
+        let is_lost = parent.is_some_and(|id| here.damaged.contains_key(&id));
+        let (range, waiting) = (created.range(), Waiting::new(created.clone(), state));
+        if is_lost || !self.may_open(created.origin(), runs) {
+            here.waiting.insert(range, waiting);
+            return Ok(());
+        }
+        let runs = |id: RangeId| here.groups.contains_key(&id);
+        match self.start_group(sender, created, waiting.state.clone(), &runs).await {
+            Ok(group) => drop(here.groups.insert(range, group)),
+            Err(
+                error @ (MetaError::Settings(_)
+                | MetaError::NoBeginning(_)
+                | MetaError::OldRelease(..)),
+            ) => return Err(error),
+            // a full disk, or one that fails for a moment: it is tried again
+            Err(error) => {
+                tracing::error!(%range, %error, "cannot open the range on this node; will retry");
+                here.waiting.insert(range, waiting);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether what a range was a part of is past the split here, or is not here: until then they would overlap. `runs`:
+    /// the state of a range whose group runs.
+    pub(super) fn may_open(
+        &self,
+        origin: Option<&Origin>,
+        runs: impl Fn(RangeId) -> Option<Arc<State>>,
+    ) -> bool {
+        let Some(Origin { parent, split, .. }) = origin else { return true };
+        match runs(*parent) {
+            Some(state) => {
+                let applied = state.applied().ok().flatten();
+                applied.is_some_and(|applied| applied.index >= split.index)
+            }
+            None => self.wal.state(*parent).created.is_none(),
+        }
+    }
+
+    /// A range that begins from nothing applies what it had before its splits once more, and may meet no rows of those
+    /// who have them now. They wait meanwhile, and begin again from their own snapshots and logs. One that runs was here when
+    /// the range had left: what comes back begins with a snapshot of behind their split, and applies nothing of before. One
+    /// that has run, and rests, keeps its rows too: from its snapshot it might begin before a split whose other side runs (R5).
+    fn forget_descendants(
+        &self,
+        map: &dyn OrderedMap,
+        began: &Created,
+        runs: &(dyn Fn(RangeId) -> bool + Sync),
+    ) -> Result<(), MetaError> {
+        let waits = |child: &&Created| !runs(child.range());
+        for child in parted_since(self.stored()?, began).iter().filter(waits) {
+            let forgotten = forget_rows(map, child.descriptor());
+            forgotten.map_err(|error| MetaError::Group(began.range(), error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn start_group(
+        &self,
+        sender: &Sender,
+        created: &Created,
+        state: Arc<State>,
+        runs: &(dyn Fn(RangeId) -> bool + Sync),
+    ) -> Result<Arc<Group>, MetaError> {
+        let range = created.range();
+        let refused = |why: String| MetaError::Group(range, why);
+        let stored = self.wal.state(range);
+        if stored.installing.is_some() {
+            state.forget_applied().map_err(|error| refused(error.to_string()))?;
+        }
+        let applied = state.applied().map_err(|error| refused(error.to_string()))?;
+        if applied.is_none() {
+            self.forget_descendants(&*state.map, created, runs)?;
+        }
+        self.note_parted(range, applied).await?;
+        self.check_beginning(created, &state)?;
+        let library =
+            library_config(range.to_string(), self.config.timing).map_err(MetaError::Settings)?;
+        let clock = self.host.clock.clone();
+        let log = LogStore::new(self.wal.clone(), range, created.first(), clock);
+        let births = self.births(created.cluster());
+        let machine = Machine::new(state.clone(), births, created.anew_at());
+        let machine = machine.map_err(|error| unopened(&state, &error))?;
+        let peers = Peers { sender: sender.clone(), range };
+        let raft = Raft::build(self.config.node.0, library, peers, log, machine).await;
+        // it installs and applies what is stored
+        let raft = raft.map_err(|error| unopened(&state, &error))?;
+        let lease = self.config.lease_reads.then_some(self.config.timing.election_max);
+        let past = (stored.health, created.anew_at());
+        let group = Group::start(&self.host, raft, state, past, lease);
+        group.raft.run();
+        if created.first().is_some() && group.state.newest().is_none() {
+            let replica = Arc::downgrade(&group.state);
+            let writing = Box::pin(write_first(replica, group.closed.clone()));
+            let _writing = self.host.tasks.spawn(TaskKind::Background("first snapshot"), writing);
+        }
+        Ok(group)
+    }
+
+    /// What a range has made here by a split, or what has come here beside it, says how far it was applied then: so much is
+    /// committed. Its own log says so with the next entry only. Where that never came, and the map is lost, the range would be
+    /// back before the split, and the other side would wait for it. If that side has ended meanwhile, and the leader has no more
+    /// than a snapshot that has its keys, neither would ever get on (L1).
+    async fn note_parted(&self, range: RangeId, applied: Option<LogId>) -> Result<(), MetaError> {
+        let known = self.wal.state(range);
+        if applied.map(|id| id.index) >= known.last.map(|(index, _)| index) {
+            return Ok(());
+        }
+        let stored = self.stored()?;
+        let origins = stored.iter().filter_map(Created::origin);
+        let parted = origins.filter(|origin| origin.parent == range).map(|origin| origin.split);
+        let Some(last) = parted.max() else { return Ok(()) };
+        let noted = known.committed.and_then(|id| read_log_id(id).ok());
+        // a replica that begins anew has it not yet
+        if noted < Some(last) && has_had(&self.wal, range, last) {
+            self.wal.submit_durable(range, Record::Committed(log_id_bytes(last))).await?;
+        }
+        Ok(())
+    }
+
+    /// What its log goes on from is here. A range that began with its parent's state has that, or a snapshot of later, and a
+    /// vote no older than the entry that made it; one whose log was purged has a snapshot: without it, it was on its way out
+    /// when this node stopped.
+    fn check_beginning(&self, created: &Created, state: &State) -> Result<(), MetaError> {
+        let range = created.range();
+        let refused = |why: String| MetaError::Group(range, why);
+        let stored = self.wal.state(range);
+        let purged = stored.purged.and_then(|(_, id)| read_log_id(id).ok());
+        let Some(first) = purged.max(created.first()) else { return Ok(()) };
+        if !state.reaches(first).map_err(|error| refused(error.to_string()))? {
+            return Err(MetaError::NoBeginning(range));
+        }
+        let Some(first) = created.first() else { return Ok(()) };
+        let vote = stored.vote.and_then(|bytes| read_vote(bytes).ok());
+        if vote.is_none_or(|vote| vote.leader_id.term < first.leader_id.term) {
+            return Err(refused(
+                "its stored vote is older than the split that created it".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn open_state(
+        &self,
+        map: &Arc<dyn OrderedMap>,
+        descriptor: &RangeDescriptor,
+    ) -> Result<State, MetaError> {
+        let range = descriptor.id;
+        let snapshots = self.snapshots(range);
+        let opened = State::open(
+            &self.host,
+            map.clone(),
+            descriptor.clone(),
+            snapshots,
+            self.wal.clone(),
+            self.config.versions,
+        );
+        opened.map_err(|error| match error {
+            SnapshotError::Damaged(..) | SnapshotError::Foreign(..) => {
+                MetaError::DamagedSnapshot(error.to_string())
+            }
+            SnapshotError::Newer(..) | SnapshotError::Disk(..) => {
+                MetaError::Snapshot(error.to_string())
+            }
+        })
+    }
+
+    /// Says, in the directory of the role, that a replica is not to be trusted, and why: also after a crash it takes no part
+    /// until it has begun anew.
+    fn distrust_mark(&self, range: RangeId) -> PathBuf {
+        self.config.dir.join(format!("distrusted-{}", range.0))
+    }
+
+    pub(super) fn distrusted(&self, range: RangeId) -> Option<String> {
+        let mark = self.distrust_mark(range);
+        if !self.host.disk.exists(&mark) {
+            return None;
+        }
+        let unread = "the replica is marked as diverged; the recorded reason is unreadable";
+        let why = self.host.disk.read(&mark).map(|why| String::from_utf8_lossy(&why).into_owned());
+        Some(why.unwrap_or_else(|_| unread.to_owned()))
+    }
+
+    pub(super) fn distrust(&self, range: RangeId, why: &str) -> Result<(), MetaError> {
+        let mark = self.distrust_mark(range);
+        let marked = self.host.disk.replace(&mark, why.as_bytes());
+        marked.map_err(|error| MetaError::Directory(mark, error))
+    }
+
+    /// The replica has begun anew, or is gone.
+    pub(super) fn end_distrust(&self, range: RangeId) -> Result<(), MetaError> {
+        let (mark, disk) = (self.distrust_mark(range), &self.host.disk);
+        if !disk.exists(&mark) {
+            return Ok(());
+        }
+        let removed = disk.remove_file(&mark).and_then(|()| disk.sync_dir(&self.config.dir));
+        removed.map_err(|error| MetaError::Directory(mark, error))
+    }
+
+    fn snapshots(&self, range: RangeId) -> Snapshots {
+        let directory = self.config.dir.join("snapshots");
+        Snapshots::new(self.host.disk.clone(), directory, range.0).among(&self.turns)
+    }
+
+    /// Forgets all of a range but its log: snapshots and rows.
+    pub(super) fn forget(
+        &self,
+        map: &dyn OrderedMap,
+        descriptor: &RangeDescriptor,
+    ) -> Result<(), MetaError> {
+        let range = descriptor.id;
+        let snapshots = self.snapshots(range).remove_all();
+        snapshots.map_err(|error| MetaError::Snapshot(error.to_string()))?;
+        let rows = forget_rows(map, descriptor);
+        rows.map_err(|error| MetaError::Group(range, error.to_string()))?;
+        // so that a crash does not cost the other ranges their rows: without it the map would lie ahead of this log
+        map.sync().map_err(|error| MetaError::Map(error.to_string()))
+    }
+
+    /// The group begins anew in the log, in one batch.
+    pub(super) async fn drop_log(
+        &self,
+        cluster: ClusterId,
+        removal: Removal,
+    ) -> Result<Created, MetaError> {
+        let range = removal.descriptor().id;
+        let own = self.wal.state(range).vote.and_then(|bytes| read_vote(bytes).ok());
+        Ok(Birth::refilled(cluster, removal, own).write(&self.wal).await?)
+    }
+
+    /// The map, if it may be trusted; otherwise an empty one, which snapshots and logs fill again.
+    fn open_map(&self, stored: &[Created]) -> Result<Arc<dyn OrderedMap>, MetaError> {
+        let dir = self.config.dir.join("map");
+        let mark = self.config.dir.join(CLEAN_MARK);
+        let disk = &self.host.disk;
+        let at = |error| MetaError::Directory(dir.clone(), error);
+        let clean = disk.exists(&mark);
+        if clean {
+            disk.remove_file(&mark).map_err(at)?;
+            disk.sync_dir(&self.config.dir).map_err(at)?;
+        }
+        let is_left = !clean && self.config.engine.must_be_clean() && disk.exists(&dir);
+        let is_discarded = ashlar_map::is_half_discarded(&**disk, &dir);
+        if is_discarded {
+            self.breakage.check_disk()?;
+        }
+        let ends_starts = ashlar_map::unended_openings(&**disk, &dir) >= OPENINGS_MAX;
+        if is_left || is_discarded || ends_starts {
+            match ashlar_map::condemned(&**disk, &dir) {
+                Some(why) => {
+                    tracing::warn!(
+                        why,
+                        "the metadata store failed; rebuilding it from snapshots and logs"
+                    );
+                }
+                None if ends_starts => {
+                    tracing::warn!(
+                        "the node exited twice while opening the metadata store; rebuilding it from snapshots and logs"
+                    );
+                }
+                None => {
+                    tracing::info!(
+                        "the metadata store was not closed cleanly; rebuilding it from snapshots and logs"
+                    );
+                }
+            }
+            ashlar_map::discard(&**disk, &dir).map_err(at)?;
+        }
+        disk.create_dir_all(&dir).map_err(at)?;
+        match self.open_engine(&dir) {
+            Ok(map) if self.fits(&*map, stored) => return Ok(map),
+            Ok(map) => drop(map),
+            Err(error) => tracing::warn!(%error, "cannot open the metadata store"),
+        }
+        tracing::warn!("rebuilding the metadata store from snapshots and logs");
+        ashlar_map::discard(&**disk, &dir).map_err(at)?;
+        disk.create_dir_all(&dir).map_err(at)?;
+        ashlar_map::open_on(&**disk, self.config.engine, &dir)
+            .map_err(|error| MetaError::Map(error.to_string()))
+    }
+
+    /// Says so where the map has nothing and the logs have: it was thrown away just now, or was gone, which nobody else says.
+    fn tell_of_rebuilding(&self, map: &dyn OrderedMap, stored: &[Created]) {
+        let has_begun = |created: &Created| {
+            let state = self.wal.state(created.range());
+            state.last.is_some() || state.purged.is_some()
+        };
+        let view = map.view();
+        let has_nothing =
+            |created: &Created| matches!(read_applied(&*view, created.range()), Ok((None, _)));
+        if stored.iter().any(has_begun) && stored.iter().all(has_nothing) {
+            tracing::warn!(
+                "the metadata store is empty; recovering its contents from snapshots, logs or peers"
+            );
+            metrics::counter!("ashlar_raft_rebuilt_maps_total").increment(1);
+        }
+    }
+
+    fn open_engine(&self, dir: &std::path::Path) -> Result<Arc<dyn OrderedMap>, MapError> {
+        let (engine, disk) = (self.config.engine, &*self.host.disk);
+        let open = || ashlar_map::open_on(disk, engine, dir);
+        if engine.reads_files() { ashlar_map::open_noted(disk, dir, open) } else { open() }
+    }
+
+    /// Whether the map lies nowhere ahead of its log: what is not in the log is not known to be committed.
+    fn fits(&self, map: &dyn OrderedMap, stored: &[Created]) -> bool {
+        let view = map.view();
+        stored.iter().all(|created| {
+            let state = self.wal.state(created.range());
+            if state.health == GroupHealth::Corrupt {
+                // it begins anew, and so do its rows
+                return true;
+            }
+            let purged = state.purged.and_then(|(_, id)| read_log_id(id).ok());
+            let before = purged.max(created.first()).map(|id| id.index);
+            let last = state.last.map(|(index, _)| index).max(before);
+            match read_applied(&*view, created.range()) {
+                Ok((applied, _)) => {
+                    applied.map(|id| id.index) <= last
+                        || (state.health == GroupHealth::Sound && bug!("map-ahead-of-a-sound-log"))
+                }
+                Err(_) => false,
+            }
+        })
+    }
+}
+
+/// The file that says, outside of a directory of metadata, that its groups were founded: without them, it was wiped, and
+/// founds nothing.
+pub fn founded_mark(dir: &std::path::Path) -> PathBuf {
+    let mut name = dir.file_name().unwrap_or_default().to_owned();
+    name.push(".founded");
+    dir.with_file_name(name)
+}
+
+/// Why a group does not open: its state may have been raised beyond what this binary knows.
+fn unopened(state: &State, error: &dyn std::error::Error) -> MetaError {
+    match state.outgrown() {
+        Some(why) => MetaError::OldRelease(state.range, why.to_owned()),
+        None => MetaError::Group(state.range, error.to_string()),
+    }
+}

@@ -1,0 +1,306 @@
+//! Serves commands and reads: finds the replica, checks epoch and version, then proposes or reads.
+
+use super::{Inner, agreement};
+use crate::group::{Group, NotDone, no_quorum};
+use crate::ledger::{CommandResult, Proposal, Reader, Unanswered};
+use crate::machine::State;
+use crate::refill::Reason;
+use crate::room::{added_bucket, added_setting, adds_rows};
+use ashlar_catalog::{CatalogError, RangeReader};
+use ashlar_types::journal::JournalQuery;
+use ashlar_types::{
+    Applied, BucketId, BucketName, Command, CommandReply, Epoch, Outcome, RangeAnswer, RangeId,
+    RangeOp, RangeQuery, ReplicaReport, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery,
+    bug,
+};
+use std::sync::Arc;
+
+impl Inner {
+    pub(crate) async fn execute(
+        &self,
+        range: RangeId,
+        epoch: Epoch,
+        command: Command,
+        bytes: usize,
+    ) -> Result<CommandReply, NotDone> {
+        let group = self.group_at(range, epoch)?;
+        check_version(&command.op, group.state.apply_version(), self.known().ranges)?;
+        if adds_rows(&command.op) && group.is_full() {
+            return self.recall(&group, epoch, &command).await;
+        }
+        if matches!(command.op, RangeOp::CompleteUpload(_) | RangeOp::CompleteUploadWith(..))
+            && !group.state.time.is_known()
+        {
+            // its result is kept for some days from now (C10), and now is nowhere in a new range
+            return Err(NotDone::Busy {
+                retry_after_ms: 100,
+                reason: "the cluster clock is not initialised yet".to_owned(),
+            });
+        }
+        if let RangeOp::Join(join) = &command.op
+            && !bug!("joined-without-room")
+        {
+            let made = self.make_room(range, &join.estate.range).await;
+            made.map_err(|reason| NotDone::Busy { retry_after_ms: 50, reason })?;
+        }
+        let is_delete = matches!(command.op, RangeOp::Delete(_));
+        let done = group.propose(epoch, Proposal::Range(Box::new(command)), bytes).await;
+        if is_delete
+            && matches!(done, Err(NotDone::Unknown(_)))
+            && bug!("acknowledged-before-commit")
+        {
+            let outcome = Outcome::Applied(Applied::Deleted { existed: true });
+            return Ok(CommandReply { index: 0, outcome });
+        }
+        let done = done?;
+        group.gate.pass(&*self.host.clock).await;
+        match done {
+            (index, CommandResult::Range(outcome)) => Ok(CommandReply { index, outcome }),
+            (_, CommandResult::Root(_)) => {
+                Err(NotDone::Unknown("a data range returned a root result".to_owned()))
+            }
+        }
+    }
+
+    pub(crate) async fn root_execute(
+        &self,
+        command: RootCommand,
+        bytes: usize,
+    ) -> Result<RootOutcome, NotDone> {
+        if let RootOp::RaiseApplyVersions { to, .. } = &command.op
+            && !self.known().include(to)
+        {
+            return Err(unknown_here(self.known().root));
+        }
+        let group = self.group_at(RangeId::ROOT, Epoch(0))?;
+        check_known(command.op.apply_version(), group.state.apply_version(), "the root range")?;
+        if let Some((name, bucket)) = added_bucket(&command.op)
+            && group.is_full()
+            && let Some(done) = self.recall_bucket(name, bucket).await?
+        {
+            return Ok(done);
+        }
+        if group.is_full()
+            && let Some((query, stored)) = added_setting(&command.op)
+            && self.root_query(query).await? != stored
+        {
+            return Err(NotDone::NoRoom);
+        }
+        if group.is_full() && self.adds_identity(&command.op).await? {
+            return Err(NotDone::NoRoom);
+        }
+        let done = group.propose(Epoch(0), Proposal::Root(Box::new(command)), bytes).await?;
+        group.gate.pass(&*self.host.clock).await;
+        match done {
+            (_, CommandResult::Root(outcome)) => Ok(*outcome),
+            (_, CommandResult::Range(_)) => {
+                Err(NotDone::Unknown("the root range returned a data range result".to_owned()))
+            }
+        }
+    }
+
+    pub(crate) async fn query(
+        &self,
+        range: RangeId,
+        epoch: Epoch,
+        query: RangeQuery,
+    ) -> Result<RangeAnswer, NotDone> {
+        let group = self.group_at(range, epoch)?;
+        let page = group.load.note_read(epoch, &query);
+        let blocks = is_long(&query);
+        let unasked = bug!("read-unconfirmed") || (blocks && bug!("list-unconfirmed"));
+        let confirmed = if unasked { 0 } else { group.confirm_read().await? };
+        let state = group.state.clone();
+        let read = move || read_at(&state, confirmed, epoch, |range| range.query(&query));
+        let answer = if blocks { self.host.tasks.run_blocking(read).await } else { read() };
+        group.gate.pass(&*self.host.clock).await;
+        if let (Some(start), Ok(answer)) = (page, &answer) {
+            group.load.note_page(epoch, &start, answer);
+        }
+        answer
+    }
+
+    pub(crate) async fn root_query(&self, query: RootQuery) -> Result<RootAnswer, NotDone> {
+        match query {
+            RootQuery::Journal(JournalQuery::Poll(poll)) => {
+                Box::pin(self.poll_journal(poll)).await.map(RootAnswer::Journal)
+            }
+            RootQuery::Journal(JournalQuery::Acknowledged(revision)) => {
+                Box::pin(self.acknowledge(revision)).await.map(RootAnswer::Journal)
+            }
+            query => self.confirmed_root_read(query).await,
+        }
+    }
+
+    pub(super) async fn confirmed_root_read(
+        &self,
+        query: RootQuery,
+    ) -> Result<RootAnswer, NotDone> {
+        let group = self.group_at(RangeId::ROOT, Epoch(0))?;
+        match group.confirm_read().await {
+            Err(why) if why == no_quorum() && bug!("root-answers-without-quorum") => {}
+            Err(why) => return Err(why),
+            Ok(_) => {}
+        }
+        self.read_root(&group, &query).await
+    }
+
+    /// Reads the local replica, which may be stale.
+    pub(super) async fn read_root(
+        &self,
+        group: &Group,
+        query: &RootQuery,
+    ) -> Result<RootAnswer, NotDone> {
+        let answer = reader_of(&group.state)?.root(query).map_err(|error| view_failed(&error));
+        group.gate.pass(&*self.host.clock).await;
+        answer
+    }
+
+    pub(crate) async fn verify(self: &Arc<Self>, range: RangeId) -> Result<ReplicaReport, NotDone> {
+        let group = self.group(range).ok_or_else(|| self.not_here(range))?;
+        agreement::verify(self, &group).await
+    }
+
+    fn group_at(&self, range: RangeId, epoch: Epoch) -> Result<Arc<Group>, NotDone> {
+        let group = self.group(range).ok_or_else(|| self.not_here(range))?;
+        let known = group.descriptor().epoch;
+        if range == RangeId::ROOT || known == epoch || bug!("read-behind-the-split") {
+            return Ok(group);
+        }
+        if known > epoch {
+            return Err(NotDone::Epoch(Some(known)));
+        }
+        // this replica is behind what the caller knows: to say its own epoch would send the caller back
+        Err(match group.leader() {
+            Some(leader) if leader == self.node => opening(),
+            leader => NotDone::Leader(leader),
+        })
+    }
+
+    /// Why a range does not run here: another node serves it, or none knows it.
+    fn not_here(&self, range: RangeId) -> NotDone {
+        let is_waiting = self.replicas.is_waiting(range);
+        let is_here = self.replicas.is_out(range, |replica| replica.reason != Reason::Leaves);
+        if is_waiting || is_here || self.is_unfit() {
+            NotDone::Leader(None)
+        } else {
+            NotDone::Epoch(None)
+        }
+    }
+
+    /// Answers a write for which there is no room. One that was done before is answered as it was then, for that answer may have
+    /// been lost (C7). The state says so, and nothing is proposed: it takes no room, however often it comes.
+    async fn recall(
+        &self,
+        group: &Group,
+        epoch: Epoch,
+        command: &Command,
+    ) -> Result<CommandReply, NotDone> {
+        let confirmed = group.confirm_read().await?;
+        let done = read_at(&group.state, confirmed, epoch, |range| range.recall(command))?;
+        group.gate.pass(&*self.host.clock).await;
+        done.ok_or(NotDone::NoRoom)
+    }
+
+    /// The same of a bucket that is to be made. `None`: another one has the name, so that the command adds none, and is to be
+    /// proposed. Only the log knows whether this very command had made a bucket that was deleted since; and where it had not, an
+    /// earlier send that is still on its way finds the refusal there, and makes none later (C7).
+    async fn recall_bucket(
+        &self,
+        name: &BucketName,
+        bucket: BucketId,
+    ) -> Result<Option<RootOutcome>, NotDone> {
+        match self.root_query(RootQuery::Bucket(name.clone())).await? {
+            RootAnswer::Bucket(Some(known)) if known.row.bucket == bucket => {
+                Ok(Some(RootOutcome::Bucket(known)))
+            }
+            RootAnswer::Bucket(Some(known)) if known.is_open() => Ok(None),
+            _ => Err(NotDone::NoRoom),
+        }
+    }
+}
+
+/// Whether a read visits many rows: those run where they may block, a point read costs less than the way there.
+fn is_long(query: &RangeQuery) -> bool {
+    match query {
+        RangeQuery::Object { .. }
+        | RangeQuery::ObjectSpan { .. }
+        | RangeQuery::Pieces { .. }
+        | RangeQuery::Version { .. }
+        | RangeQuery::VersionPieces { .. }
+        | RangeQuery::Usage { .. }
+        | RangeQuery::Share { .. } => false,
+        RangeQuery::List(_)
+        | RangeQuery::ListWith(_)
+        | RangeQuery::ListUploads { .. }
+        | RangeQuery::Upload { .. }
+        | RangeQuery::Collectable { .. }
+        | RangeQuery::AreCollectable { .. }
+        | RangeQuery::Missing { .. }
+        | RangeQuery::SplitState
+        | RangeQuery::Middle
+        | RangeQuery::StorageClasses(_)
+        | RangeQuery::ListVersions(_)
+        | RangeQuery::MergeState
+        | RangeQuery::Inventory { .. } => true,
+    }
+}
+
+/// What a range cannot apply by its version must not get into its log (R4): replicas of an earlier release could not read
+/// it. No more must what this binary cannot apply itself: nobody would be left who can.
+fn check_version(op: &RangeOp, applies_by: u32, known: u32) -> Result<(), NotDone> {
+    match op {
+        RangeOp::RaiseApplyVersion { version } if *version > known => Err(unknown_here(known)),
+        op => check_known(op.apply_version(), applies_by, "the range"),
+    }
+}
+
+fn check_known(needed: u32, applies_by: u32, what: &str) -> Result<(), NotDone> {
+    if needed <= applies_by {
+        return Ok(());
+    }
+    Err(too_early(format!(
+        "{what} is at apply version {applies_by}, but this operation needs {needed}: upgrade all nodes, and the version is raised automatically"
+    )))
+}
+
+fn unknown_here(known: u32) -> NotDone {
+    too_early(format!("this release supports apply versions up to {known}: upgrade this node"))
+}
+
+fn too_early(reason: String) -> NotDone {
+    NotDone::Busy { retry_after_ms: 1000, reason }
+}
+
+/// Reads a range as its rows are when `confirmed` is applied.
+fn read_at<T>(
+    state: &State,
+    confirmed: u64,
+    epoch: Epoch,
+    read: impl FnOnce(&RangeReader<'_>) -> Result<T, CatalogError>,
+) -> Result<T, NotDone> {
+    let reader = reader_of(state)?;
+    // a snapshot may have begun to replace the rows since the confirmation
+    let view = state.view_at(confirmed).map_err(|error| view_failed(&error))?;
+    let view = view.ok_or_else(opening)?;
+    let answered = reader.range(&*view, epoch).and_then(|range| Ok(read(&range)?));
+    answered.map_err(|why| match why {
+        Unanswered::Epoch(known) => NotDone::Epoch(Some(known)),
+        Unanswered::Failed(error) => {
+            state.note_unread(&error);
+            view_failed(&error)
+        }
+    })
+}
+
+fn reader_of(state: &State) -> Result<Reader, NotDone> {
+    state.reader().ok_or_else(opening)
+}
+
+fn opening() -> NotDone {
+    NotDone::Busy { retry_after_ms: 50, reason: "the range is catching up with its log".to_owned() }
+}
+
+pub(super) fn view_failed(error: &dyn std::error::Error) -> NotDone {
+    NotDone::Busy { retry_after_ms: 1000, reason: error.to_string() }
+}

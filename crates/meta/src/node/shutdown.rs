@@ -1,0 +1,114 @@
+//! Stops the metadata role: transfers leadership, then closes the groups, the store and the log.
+
+use super::Inner;
+use super::open::CLEAN_MARK;
+use crate::boots::Boots;
+use crate::breakage::Breakage;
+use crate::group::Group;
+use crate::replicas::show_leader;
+use ashlar_catalog::OrderedMap;
+use ashlar_host::Shutdown;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How long tasks of a stopped group may take to let go of the map.
+const CLOSE_PATIENCE: Duration = Duration::from_secs(2);
+
+impl Inner {
+    pub(super) async fn stop(&self) {
+        if self.stopping.is_requested() {
+            return;
+        }
+        self.stopping.request();
+        // they still answer meanwhile: the heirs need this node's vote, and it has to hear of its successors
+        let groups = self.groups();
+        futures::future::join_all(groups.iter().map(|group| self.hand_over(group))).await;
+        drop(groups);
+        self.close_groups(self.take_groups()).await;
+        if let Some((map, is_alone)) = self.last_map().await {
+            self.close_map(map, is_alone).await;
+        }
+        self.wal.close().await;
+    }
+
+    pub(super) fn take_groups(&self) -> Vec<Arc<Group>> {
+        // they hold the map
+        self.replicas.clear_waiting();
+        self.opening.nursery.forget();
+        self.replicas.take_groups()
+    }
+
+    pub(super) async fn close_groups(&self, groups: Vec<Arc<Group>>) {
+        self.closed.request();
+        // what still comes for one of them, or waits for its turn to be installed, would keep the map in use, and the port open
+        groups.iter().for_each(|group| group.closed.request());
+        for group in groups {
+            shut(&group).await;
+        }
+    }
+
+    /// Whoever still uses it mostly compacts it, which may take longer than a stop waits, and changes no row. With all of them synced
+    /// the next start opens it as ever, but for an engine that must have been closed.
+    async fn close_map(&self, map: Arc<dyn OrderedMap>, is_alone: bool) {
+        // where nobody else uses it, it is closed there too: before the mark says so
+        match self.host.tasks.run_blocking(move || map.sync()).await {
+            Ok(()) if is_alone => self.mark_clean(),
+            Ok(()) => tracing::info!("the metadata store is synced but still in use at shutdown"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot sync the metadata store; the next start checks or rebuilds it");
+            }
+        }
+    }
+
+    /// The map, and whether nobody else uses it any more; that is waited for, but not for long. `None`: it was given before.
+    pub(super) async fn last_map(&self) -> Option<(Arc<dyn OrderedMap>, bool)> {
+        let map = self.map.lock().take()?;
+        let alone = async {
+            while Arc::strong_count(&map) > 1 {
+                self.host.clock.sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let waited = self.host.clock.timeout(CLOSE_PATIENCE, alone).await;
+        Some((map, waited.is_ok()))
+    }
+
+    fn mark_clean(&self) {
+        if let Err(error) = self.host.disk.replace(&self.dir.join(CLEAN_MARK), b"") {
+            tracing::warn!(%error, "cannot mark the metadata store as clean; the next start checks or rebuilds it");
+        }
+    }
+}
+
+/// An old image of a node, or a copy, takes no part: its groups end as soon as a peer has said so. Those of a node whose map is
+/// broken end too, also where nobody ends the node: it would go on to lead them, and refuse their reads for ever (L1).
+pub(super) async fn leave_when_unfit(
+    node: Weak<Inner>,
+    boots: Arc<Boots>,
+    breakage: Arc<Breakage>,
+    stopping: Shutdown,
+    shutdown: Shutdown,
+) {
+    let hands_over = tokio::select! {
+        biased;
+        () = stopping.requested() => return,
+        () = shutdown.requested() => return,
+        _ = boots.until_outdated() => false,
+        () = breakage.until_found() => true,
+    };
+    let Some(inner) = node.upgrade() else { return };
+    if hands_over {
+        let groups = inner.groups();
+        futures::future::join_all(groups.iter().map(|group| inner.hand_over(group))).await;
+    }
+    let groups = inner.take_groups();
+    for group in &groups {
+        show_leader(group, false);
+    }
+    inner.close_groups(groups).await;
+}
+
+pub(super) async fn shut(group: &Group) {
+    if let Err(error) = group.raft.shutdown().await {
+        tracing::warn!(range = %group.range, %error, "the range did not shut down cleanly");
+    }
+}

@@ -1,0 +1,243 @@
+//! The registry of a node's replicas: running, waiting to be opened, damaged, or shutting down.
+//!
+//! Each set has its own lock. Only `groups` and `ending` are ever held together, in that order.
+
+use crate::birth::Created;
+use crate::group::Group;
+use crate::machine::State;
+use crate::refill::{Damaged, Reason};
+use ashlar_host::Monotonic;
+use ashlar_types::RangeId;
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+/// The replicas of one node, by state.
+pub(crate) struct Replicas {
+    groups: RwLock<BTreeMap<RangeId, Arc<Group>>>,
+    /// Not opened until their parent has applied the split, or until their retry delay is over.
+    waiting: Mutex<BTreeMap<RangeId, Waiting>>,
+    /// Not opened until they are resynced or become readable.
+    damaged: Mutex<BTreeMap<RangeId, Damaged>>,
+    /// Closed, but tasks may still use their state.
+    ending: Mutex<BTreeMap<RangeId, Weak<State>>>,
+}
+
+/// A replica that was a part of a range which is behind the split here: its rows would be under the entries that the
+/// other has still to apply. Or one that has stopped, or did not open, and is tried again.
+#[derive(Clone)]
+pub(crate) struct Waiting {
+    pub(crate) created: Created,
+    pub(crate) state: Arc<State>,
+    /// It has run since the node's start, and stopped.
+    pub(crate) has_run: bool,
+    /// How often in a row it has stopped, or did not open.
+    pub(crate) failures: u32,
+    /// It is not opened before.
+    pub(crate) until: Monotonic,
+}
+
+impl Waiting {
+    /// One that has not failed.
+    pub(crate) fn new(created: Created, state: Arc<State>) -> Self {
+        Self { created, state, has_run: false, failures: 0, until: Monotonic::default() }
+    }
+}
+
+impl Replicas {
+    pub(crate) fn new(
+        groups: BTreeMap<RangeId, Arc<Group>>,
+        waiting: BTreeMap<RangeId, Waiting>,
+        damaged: BTreeMap<RangeId, Damaged>,
+    ) -> Self {
+        Self {
+            groups: groups.into(),
+            waiting: waiting.into(),
+            damaged: damaged.into(),
+            ending: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn group(&self, range: RangeId) -> Option<Arc<Group>> {
+        self.groups.read().get(&range).cloned()
+    }
+
+    pub(crate) fn groups(&self) -> Vec<Arc<Group>> {
+        self.groups.read().values().cloned().collect()
+    }
+
+    /// Registers a running group. Returns a group that must be shut down: the one it replaces, or itself if the node `has_ended`.
+    pub(crate) fn admit(
+        &self,
+        group: Arc<Group>,
+        has_ended: impl FnOnce() -> bool,
+    ) -> Option<Arc<Group>> {
+        let range = group.range;
+        let mut groups = self.groups.write();
+        // Checked under the lock: shutdown sets its flag first and then takes all groups.
+        let refused = if has_ended() { Some(group) } else { groups.insert(range, group) };
+        drop(groups);
+        self.clear_damaged(range);
+        refused
+    }
+
+    pub(crate) fn take_groups(&self) -> Vec<Arc<Group>> {
+        std::mem::take(&mut *self.groups.write()).into_values().collect()
+    }
+
+    /// Takes a group out of those that run, if it is still this one. Whatever of it still works on its rows keeps a new life
+    /// from beginning.
+    pub(crate) fn withdraw(&self, group: &Arc<Group>) -> Option<Arc<Group>> {
+        let mut groups = self.groups.write();
+        let is_same = groups.get(&group.range).is_some_and(|known| Arc::ptr_eq(known, group));
+        if is_same {
+            // under the lock: at no moment it looks as if it had never run
+            let state = Arc::downgrade(&group.state);
+            self.ending.lock().insert(group.range, state);
+        }
+        let taken = is_same.then(|| groups.remove(&group.range)).flatten();
+        taken.inspect(|closed| show_leader(closed, false))
+    }
+
+    /// Whether something of a group that was ended may still write its rows.
+    pub(crate) fn is_ending(&self, range: RangeId) -> bool {
+        let mut ending = self.ending.lock();
+        ending.retain(|_, state| state.strong_count() > 0);
+        ending.contains_key(&range)
+    }
+
+    /// The state of a replica that runs here, or waits.
+    pub(crate) fn state_of(&self, range: RangeId) -> Option<Arc<State>> {
+        let waiting = self.waiting.lock();
+        let waits = waiting.get(&range).map(|replica| replica.state.clone());
+        drop(waiting);
+        waits.or_else(|| self.group(range).map(|group| group.state.clone()))
+    }
+
+    pub(crate) fn waiting(&self) -> BTreeMap<RangeId, Waiting> {
+        self.waiting.lock().clone()
+    }
+
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiting.lock().is_empty()
+    }
+
+    pub(crate) fn is_waiting(&self, range: RangeId) -> bool {
+        self.waiting.lock().contains_key(&range)
+    }
+
+    pub(crate) fn add_waiting(&self, replica: Waiting) {
+        self.waiting.lock().insert(replica.created.range(), replica);
+    }
+
+    pub(crate) fn update_waiting(&self, range: RangeId, update: impl FnOnce(&mut Waiting)) {
+        if let Some(replica) = self.waiting.lock().get_mut(&range) {
+            update(replica);
+        }
+    }
+
+    /// Removes a replica that is now registered as running or damaged.
+    pub(crate) fn remove_waiting(&self, range: RangeId) {
+        self.waiting.lock().remove(&range);
+    }
+
+    pub(crate) fn clear_waiting(&self) {
+        self.waiting.lock().clear();
+    }
+
+    pub(crate) fn wait_again(&self, replica: Waiting, has_ended: impl FnOnce() -> bool) {
+        let range = replica.created.range();
+        let mut waiting = self.waiting.lock();
+        // under the lock: whoever stops the node lets go of all that wait after it has said so
+        if !has_ended() {
+            waiting.insert(range, replica);
+        }
+        drop(waiting);
+        // not before: until then nobody drops its rows
+        self.ending.lock().remove(&range);
+    }
+
+    /// Whether a replica has stopped, and is to begin again with the rows that it has.
+    pub(crate) fn rests(&self, range: RangeId) -> bool {
+        let waiting = self.waiting.lock();
+        waiting.get(&range).is_some_and(|replica| replica.has_run)
+    }
+
+    /// The replicas that wait for `parent`.
+    pub(crate) fn waiting_for(&self, parent: RangeId) -> Vec<Arc<State>> {
+        let waiting = self.waiting.lock();
+        let is_child =
+            |created: &Created| created.origin().is_some_and(|origin| origin.parent == parent);
+        let children = waiting.values().filter(|child| is_child(&child.created));
+        children.map(|child| child.state.clone()).collect()
+    }
+
+    /// Takes a replica out of those that wait, for it is not to be opened. What it was a part of may just be writing a snapshot of
+    /// it: until that is done it has not ended.
+    pub(crate) fn wait_no_more(&self, range: RangeId) {
+        let waited = self.waiting.lock().remove(&range);
+        if let Some(Waiting { state, .. }) = waited {
+            let state = Arc::downgrade(&state);
+            self.ending.lock().insert(range, state);
+        }
+    }
+
+    /// The replicas that are not opened until they are refilled, or can be read.
+    pub(crate) fn damaged(&self) -> Vec<Damaged> {
+        self.damaged.lock().values().cloned().collect()
+    }
+
+    /// What a damaged replica waits for.
+    pub(crate) fn note_standing(&self, range: RangeId, standing: String) {
+        let mut damaged = self.damaged.lock();
+        let Some(replica) = damaged.get_mut(&range) else { return };
+        if replica.standing != standing {
+            match replica.reason {
+                Reason::Damaged => {
+                    tracing::error!(%range, why = replica.why, standing, "the replica is damaged and waiting for a resync");
+                }
+                Reason::Comes => tracing::info!(%range, standing, "waiting to add the replica"),
+                // one that cannot be read asks others only when it leaves
+                Reason::Leaves | Reason::Unread { .. } => {
+                    tracing::info!(%range, standing, "waiting to remove the replica");
+                }
+            }
+            replica.standing = standing;
+        }
+    }
+
+    pub(crate) fn is_out(&self, range: RangeId, is_it: impl FnOnce(&Damaged) -> bool) -> bool {
+        let damaged = self.damaged.lock();
+        damaged.get(&range).is_some_and(is_it)
+    }
+
+    pub(crate) fn note_damaged(&self, replica: Damaged) {
+        let mut damaged = self.damaged.lock();
+        damaged.entry(replica.descriptor.id).or_insert(replica);
+    }
+
+    /// As `note_damaged`, but replaces an earlier record.
+    pub(crate) fn set_damaged(&self, replica: Damaged) {
+        self.damaged.lock().insert(replica.descriptor.id, replica);
+    }
+
+    pub(crate) fn clear_damaged(&self, range: RangeId) {
+        self.damaged.lock().remove(&range);
+    }
+
+    pub(crate) fn is_damaged(&self, range: RangeId) -> bool {
+        self.damaged.lock().contains_key(&range)
+    }
+
+    /// Whether the replica is damaged or `is_stored`. Both are checked under one lock, because a resync moves it from one to the other.
+    pub(crate) fn is_damaged_or(&self, range: RangeId, is_stored: impl FnOnce() -> bool) -> bool {
+        let damaged = self.damaged.lock();
+        damaged.contains_key(&range) || is_stored()
+    }
+}
+
+/// Says whether this node leads a group.
+pub(crate) fn show_leader(group: &Group, leads: bool) {
+    let range = group.range.0.to_string();
+    metrics::gauge!("ashlar_raft_leader", "range" => range).set(f64::from(u8::from(leads)));
+}

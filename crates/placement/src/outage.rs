@@ -1,0 +1,49 @@
+//! Classifies a set of offline disks by failure domain.
+
+use ashlar_types::{ClusterMap, Disk, DiskId, DiskState};
+use std::collections::BTreeSet;
+
+/// Whether all that is hurt lies in one zone, or node where all is one zone, and something else of it is well.
+pub fn is_one_domain(map: &ClusterMap, away: &BTreeSet<DiskId>) -> bool {
+    let is_named = |disk: &Disk| map.groups.values().any(|group| group.names(disk.id));
+    // One that is not used any more, and that nothing is left on, is as good as removed: it fails with nobody. As long as it is well
+    // it shows that its zone is there.
+    let is_well = |disk: &Disk| disk.state.is_read() && !away.contains(&disk.id);
+    let is_counted =
+        |disk: &&Disk| disk.state == DiskState::Healthy || is_named(disk) || is_well(disk);
+    let counted: Vec<&Disk> = map.disks.values().filter(is_counted).collect();
+    let is_hurt = |disk: &&Disk| away.contains(&disk.id) || !disk.state.is_read();
+    let zone = |disk: &Disk| map.nodes.get(&disk.node).map(|node| node.zone.as_str());
+    let zones: BTreeSet<_> = counted.iter().map(|disk| zone(disk)).collect();
+    let domain = |disk: &&Disk| match zones.len() {
+        0 | 1 => (None, Some(disk.node)),
+        _ => (zone(disk), None),
+    };
+    let hurt: BTreeSet<_> = counted.iter().copied().filter(is_hurt).map(|d| domain(&d)).collect();
+    let is_elsewhere = |disk: &&Disk| !hurt.contains(&domain(disk));
+    let is_well_in_it = |disk: &&Disk| hurt.contains(&domain(disk)) && !is_hurt(disk);
+    let is_a_node = zones.len() <= 1;
+    let others = counted.iter().copied().any(|disk| is_elsewhere(&disk));
+    let rest = counted.iter().copied().any(|disk| is_well_in_it(&disk));
+    hurt.len() == 1 && (rest || (is_a_node && others))
+}
+
+/// The offline disks that look like independent failures and not like a network or power outage.
+///
+/// Empty if more than a quarter of the disks in use are offline or await a rebuild. Disks in a zone that is entirely offline are
+/// never included.
+pub fn scattered_failures(map: &ClusterMap, away: &BTreeSet<DiskId>) -> BTreeSet<DiskId> {
+    let is_used = |disk: &&Disk| {
+        disk.state == DiskState::Healthy || map.groups.values().any(|group| group.names(disk.id))
+    };
+    let is_online = |disk: &&Disk| disk.state.is_read() && !away.contains(&disk.id);
+    let (online, failed): (Vec<_>, Vec<_>) =
+        map.disks.values().filter(is_used).partition(is_online);
+    if 4 * failed.len() > online.len() + failed.len() {
+        return BTreeSet::new();
+    }
+    let zone = |disk: &Disk| map.nodes.get(&disk.node).map(|node| &node.zone);
+    let online_zones: BTreeSet<_> = online.into_iter().map(zone).collect();
+    let is_scattered = |disk: &&Disk| away.contains(&disk.id) && online_zones.contains(&zone(disk));
+    failed.into_iter().filter(is_scattered).map(|disk| disk.id).collect()
+}

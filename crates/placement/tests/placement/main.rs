@@ -1,0 +1,7 @@
+//! Placement on generated clusters.
+
+mod buckets;
+mod choice;
+mod clusters;
+mod moves;
+mod tables;

@@ -1,0 +1,256 @@
+//! The `Condition` element.
+
+use crate::error::{ParseError, Parsed};
+use crate::json::Json;
+use crate::pattern::Pattern;
+use crate::request::{Context, normalize_key};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ipnet::IpNet;
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
+use std::cmp::Ordering;
+use std::net::IpAddr;
+
+/// A fixed value for one of these keys makes a statement non-public.
+const CALLER_KEYS: [&str; 12] = [
+    "aws:principalaccount",
+    "aws:principalarn",
+    "aws:principalorgid",
+    "aws:sourceaccount",
+    "aws:sourcearn",
+    "aws:sourceip",
+    "aws:sourceowner",
+    "aws:sourcevpc",
+    "aws:sourcevpce",
+    "aws:userid",
+    "s3:dataaccesspointaccount",
+    "s3:dataaccesspointarn",
+];
+
+/// One operator applied to one key.
+#[derive(Debug, Clone)]
+pub(crate) struct Condition {
+    operator: Operator,
+    key: String,
+    operands: Vec<Operand>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Operator {
+    test: Test,
+    is_negated: bool,
+    /// Whether every value of the request must pass, instead of at least one.
+    for_all: bool,
+    if_exists: bool,
+}
+
+type Comparison = fn(Ordering) -> bool;
+
+#[derive(Debug, Clone, Copy)]
+enum Test {
+    Equals,
+    EqualsIgnoreCase,
+    Like,
+    Arn,
+    Numeric(Comparison),
+    Date(Comparison),
+    Bool,
+    Binary,
+    IpAddress,
+    Null,
+}
+
+#[derive(Debug, Clone)]
+enum Operand {
+    Equals(Pattern),
+    EqualsIgnoreCase(Pattern),
+    Like(Pattern),
+    Arn(Vec<Pattern>),
+    Numeric(Comparison, f64),
+    Date(Comparison, Timestamp),
+    Bool(bool),
+    Binary(Vec<u8>),
+    Network(IpNet),
+}
+
+impl Condition {
+    pub(crate) fn parse_all(json: &Json, has_variables: bool) -> Parsed<Vec<Self>> {
+        let mut conditions = Vec::new();
+        for (name, keys) in json.object()? {
+            let operator = Operator::parse(name)
+                .ok_or_else(|| ParseError::new(format!("unknown operator {name:?}")))?;
+            for (key, values) in keys.object().map_err(|error| error.within(name))? {
+                let operands = values
+                    .each(|text| Operand::parse(operator.test, text, has_variables))
+                    .map_err(|error| error.within(key).within(name))?;
+                conditions.push(Self { operator, key: normalize_key(key), operands });
+            }
+        }
+        Ok(conditions)
+    }
+
+    pub(crate) fn holds(&self, context: &dyn Context) -> bool {
+        let Operator { test, is_negated, for_all, if_exists } = self.operator;
+        let passes = |value: &str| {
+            self.operands.iter().any(|operand| operand.matches(value, context)) != is_negated
+        };
+        let values = context.values(&self.key);
+        if matches!(test, Test::Null) {
+            passes(if values.is_empty() { "true" } else { "false" })
+        } else if for_all {
+            values.iter().all(|value| passes(value))
+        } else {
+            (if_exists && values.is_empty()) || values.iter().any(|value| passes(value))
+        }
+    }
+
+    /// Whether only a fixed set of callers can satisfy the condition.
+    pub(crate) fn restricts_caller(&self) -> bool {
+        let Operator { is_negated, for_all, if_exists, .. } = self.operator;
+        !(is_negated || for_all || if_exists)
+            && CALLER_KEYS.contains(&self.key.as_str())
+            && self.operands.iter().all(Operand::is_specific)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        let variables = self.operands.iter().flat_map(Operand::patterns).flat_map(Pattern::keys);
+        variables.chain([self.key.as_str()])
+    }
+}
+
+impl Operator {
+    fn parse(name: &str) -> Option<Self> {
+        let (for_all, name) = match name.split_once(':') {
+            Some(("ForAllValues", name)) => (Some(true), name),
+            Some(("ForAnyValue", name)) => (Some(false), name),
+            _ => (None, name),
+        };
+        let if_exists = name.ends_with("IfExists");
+        let name = name.strip_suffix("IfExists").unwrap_or(name);
+        let test = match name {
+            "StringEquals" | "StringNotEquals" => Test::Equals,
+            "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => Test::EqualsIgnoreCase,
+            "StringLike" | "StringNotLike" => Test::Like,
+            "ArnEquals" | "ArnNotEquals" | "ArnLike" | "ArnNotLike" => Test::Arn,
+            "IpAddress" | "NotIpAddress" => Test::IpAddress,
+            "Bool" => Test::Bool,
+            "BinaryEquals" => Test::Binary,
+            "Null" if !if_exists => Test::Null,
+            _ => match name.strip_prefix("Numeric") {
+                Some(rest) => Test::Numeric(comparison(rest)?),
+                None => Test::Date(comparison(name.strip_prefix("Date")?)?),
+            },
+        };
+        let is_negated = name.contains("Not");
+        Some(Self { test, is_negated, for_all: for_all.unwrap_or(is_negated), if_exists })
+    }
+}
+
+fn comparison(name: &str) -> Option<Comparison> {
+    Some(match name {
+        "Equals" | "NotEquals" => Ordering::is_eq,
+        "LessThan" => Ordering::is_lt,
+        "LessThanEquals" => Ordering::is_le,
+        "GreaterThan" => Ordering::is_gt,
+        "GreaterThanEquals" => Ordering::is_ge,
+        _ => return None,
+    })
+}
+
+impl Operand {
+    fn parse(test: Test, text: &str, has_variables: bool) -> Parsed<Self> {
+        let pattern = || Pattern::parse(text, has_variables);
+        let not = |expected: &str| ParseError::new(format!("{text:?} is not {expected}"));
+        Ok(match test {
+            Test::Equals => Self::Equals(pattern()?),
+            Test::EqualsIgnoreCase => Self::EqualsIgnoreCase(pattern()?),
+            Test::Like => Self::Like(pattern()?),
+            Test::Arn => Self::Arn(pattern()?.arn_fields()),
+            Test::Numeric(compare) => {
+                Self::Numeric(compare, number(text).ok_or_else(|| not("a number"))?)
+            }
+            Test::Date(compare) => {
+                Self::Date(compare, date(text).ok_or_else(|| not("an ISO 8601 date"))?)
+            }
+            Test::Bool if has_variables && text.starts_with("${") => {
+                Self::EqualsIgnoreCase(pattern()?)
+            }
+            Test::Bool | Test::Null => {
+                Self::Bool(boolean(text).ok_or_else(|| not("true or false"))?)
+            }
+            Test::Binary => Self::Binary(BASE64_STANDARD.decode(text).map_err(|_| not("base64"))?),
+            Test::IpAddress => {
+                let network = text.parse().ok().or_else(|| address(text).map(IpNet::from));
+                Self::Network(network.ok_or_else(|| not("an IP address or CIDR range"))?)
+            }
+        })
+    }
+
+    fn matches(&self, value: &str, context: &dyn Context) -> bool {
+        match self {
+            Self::Equals(pattern) => pattern.expand(context).is_some_and(|text| text == value),
+            Self::EqualsIgnoreCase(pattern) => pattern
+                .expand(context)
+                .is_some_and(|text| text.to_lowercase() == value.to_lowercase()),
+            Self::Like(pattern) => pattern.matches(value, context),
+            Self::Arn(patterns) => {
+                let mut fields = value.splitn(patterns.len(), ':');
+                patterns.iter().all(|pattern| {
+                    fields.next().is_some_and(|field| pattern.matches(field, context))
+                })
+            }
+            Self::Numeric(compare, bound) => {
+                number(value).and_then(|value| value.partial_cmp(bound)).is_some_and(compare)
+            }
+            Self::Date(compare, bound) => {
+                date(value).is_some_and(|value| compare(value.cmp(bound)))
+            }
+            Self::Bool(expected) => boolean(value) == Some(*expected),
+            Self::Binary(bytes) => BASE64_STANDARD.decode(value).is_ok_and(|value| value == *bytes),
+            Self::Network(network) => address(value).is_some_and(|value| network.contains(&value)),
+        }
+    }
+
+    fn patterns(&self) -> &[Pattern] {
+        match self {
+            Self::Equals(one) | Self::EqualsIgnoreCase(one) | Self::Like(one) => {
+                std::slice::from_ref(one)
+            }
+            Self::Arn(fields) => fields,
+            _ => &[],
+        }
+    }
+
+    fn is_specific(&self) -> bool {
+        match self {
+            Self::Network(IpNet::V4(network)) => network.prefix_len() >= 8,
+            Self::Network(IpNet::V6(network)) => network.prefix_len() >= 32,
+            _ => {
+                // `anonymous` is the user id and account of every unsigned request.
+                let is_specific = |pattern: &Pattern| {
+                    pattern.is_fixed() && !pattern.prefix().eq_ignore_ascii_case("anonymous")
+                };
+                !self.patterns().is_empty() && self.patterns().iter().all(is_specific)
+            }
+        }
+    }
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    let is_true = text.eq_ignore_ascii_case("true");
+    (is_true || text.eq_ignore_ascii_case("false")).then_some(is_true)
+}
+
+fn address(text: &str) -> Option<IpAddr> {
+    text.parse().ok().map(|address: IpAddr| address.to_canonical())
+}
+
+fn date(text: &str) -> Option<Timestamp> {
+    if let Ok(seconds) = text.parse() {
+        return Timestamp::from_second(seconds).ok();
+    }
+    text.parse().ok().or_else(|| Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok())
+}

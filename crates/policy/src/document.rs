@@ -1,0 +1,121 @@
+//! A whole policy document.
+
+use crate::error::{ParseError, Parsed};
+use crate::json::Json;
+use crate::pattern::Pattern;
+use crate::principal::{Binding, Grantee};
+use crate::statement::{Kind, Statement};
+use std::collections::BTreeSet;
+
+/// A validated policy.
+#[derive(Debug, Clone)]
+pub struct Policy {
+    pub(crate) kind: Kind,
+    pub(crate) name: String,
+    pub(crate) statements: Vec<Statement>,
+    keys: BTreeSet<String>,
+    is_public: bool,
+}
+
+impl Policy {
+    fn new(kind: Kind, statements: Vec<Statement>) -> Self {
+        let keys = statements.iter().flat_map(Statement::keys).map(str::to_owned).collect();
+        let is_public = statements.iter().any(Statement::is_public);
+        Self { kind, name: String::new(), statements, keys, is_public }
+    }
+
+    /// Parses a JSON document.
+    pub fn parse(text: &str, kind: Kind) -> Result<Self, ParseError> {
+        if text.len() > kind.max_bytes() {
+            return Err(ParseError::too_large(text.len(), kind.max_bytes()));
+        }
+        let json: Json = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| ParseError::new(format!("invalid JSON: {error}")))?;
+        // MinIO writes `ID`.
+        let fields = json.fields(&["Version", "Id", "ID", "Statement"])?;
+        let has_variables = match fields.get("Version").map(Json::text) {
+            Some(Ok("2012-10-17")) => true,
+            None | Some(Ok("2008-10-17" | "")) => false,
+            _ => return Err(ParseError::new(r#"Version: expected "2012-10-17""#)),
+        };
+        let items = fields.get("Statement").map_or(&[][..], Json::items);
+        if items.is_empty() {
+            return Err(ParseError::new("Statement is missing or empty"));
+        }
+        let statements = items.iter().enumerate().map(|(index, json)| {
+            Statement::parse(json, kind, has_variables).map_err(|error| in_statement(error, index))
+        });
+        Ok(Self::new(kind, statements.collect::<Parsed<_>>()?))
+    }
+
+    /// Parses a bucket policy, and rejects resources outside the bucket.
+    pub fn parse_for_bucket(text: &str, bucket: &str) -> Result<Self, ParseError> {
+        let policy = Self::parse(text, Kind::Bucket)?;
+        let (arn, objects) = (format!("arn:aws:s3:::{bucket}"), format!("arn:aws:s3:::{bucket}/"));
+        let is_outside = |pattern: &&Pattern| {
+            let prefix = pattern.prefix();
+            let may_be_bucket =
+                if pattern.is_fixed() { arn == prefix } else { arn.starts_with(prefix) };
+            !may_be_bucket && !prefix.starts_with(&objects)
+        };
+        for (index, statement) in policy.statements.iter().enumerate() {
+            if let Some(pattern) = statement.resources.values.iter().find(is_outside) {
+                let message = format!(
+                    "Resource: {:?} is outside the bucket; use {arn} or {objects}*",
+                    pattern.prefix()
+                );
+                return Err(in_statement(ParseError::new(message), index));
+            }
+        }
+        Ok(policy)
+    }
+
+    /// Parses a stored document. An unreadable one denies every request.
+    pub fn parse_or_deny(text: &str, kind: Kind) -> Self {
+        Self::parse(text, kind)
+            .unwrap_or_else(|_| Self::new(kind, vec![Statement::deny_all("UnreadablePolicy")]))
+    }
+
+    /// Sets the name that decisions report.
+    #[must_use]
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..self }
+    }
+
+    /// Whether a statement allows everyone, with no condition that fixes the caller or its network.
+    pub fn is_public(&self) -> bool {
+        self.is_public
+    }
+
+    /// Whether a condition or variable reads a key that starts with this lower-case prefix.
+    pub fn uses_key(&self, prefix: &str) -> bool {
+        self.keys.iter().any(|key| key.starts_with(prefix))
+    }
+
+    /// The ARNs of the users and roles that are named as principals.
+    pub fn principal_arns(&self) -> impl Iterator<Item = &str> {
+        self.statements.iter().flat_map(Statement::grantees).filter_map(|grantee| match grantee {
+            Grantee::Entity(arn, _) => Some(arn.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Ties grants and exemptions to unique ids, so that a later user or role of the same name
+    /// inherits nothing. Denials still apply by name.
+    #[must_use]
+    pub fn bind_principals(mut self, id_of: impl Fn(&str) -> Option<String>) -> Self {
+        for Statement { allows, principals, .. } in &mut self.statements {
+            let favoured = principals.iter_mut().filter(|element| *allows || element.is_negated);
+            for grantee in favoured.flat_map(|element| &mut element.values) {
+                if let Grantee::Entity(arn, binding) = grantee {
+                    *binding = id_of(arn).map_or(Binding::Nobody, Binding::Id);
+                }
+            }
+        }
+        self
+    }
+}
+
+fn in_statement(error: ParseError, index: usize) -> ParseError {
+    error.within(&format!("Statement {}", index + 1))
+}

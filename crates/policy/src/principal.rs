@@ -1,0 +1,103 @@
+//! The `Principal` element.
+
+use crate::error::{ParseError, Parsed};
+use crate::json::Json;
+use crate::request::Principal;
+
+#[derive(Debug, Clone)]
+pub(crate) enum Grantee {
+    Everyone,
+    Account(String),
+    CanonicalUser(String),
+    /// A user or role.
+    Entity(String, Binding),
+    Session(String),
+    Federated(String),
+    /// An AWS service, which no request comes from.
+    Service,
+}
+
+/// Ties an ARN to the user or role that had it when the policy was stored.
+#[derive(Debug, Clone)]
+pub(crate) enum Binding {
+    ByName,
+    Id(String),
+    Nobody,
+}
+
+/// How closely a statement names the caller, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Named {
+    Account,
+    Caller,
+    Session,
+}
+
+impl Grantee {
+    pub(crate) fn parse_all(json: &Json) -> Parsed<Vec<Self>> {
+        if json.text() == Ok("*") {
+            return Ok(vec![Self::Everyone]);
+        }
+        if !json.object().is_ok_and(|fields| !fields.is_empty()) {
+            return Err(ParseError::new(r#"expected "*" or an object such as {"AWS": "ARN"}"#));
+        }
+        let mut grantees = Vec::new();
+        for (kind, names) in json.fields(&["AWS", "CanonicalUser", "Federated", "Service"])? {
+            grantees.extend(names.each(|name| match kind.as_str() {
+                "AWS" => Self::aws(name),
+                "CanonicalUser" => Ok(Self::CanonicalUser(name.to_owned())),
+                "Federated" => Ok(Self::Federated(name.to_owned())),
+                _ => Ok(Self::Service),
+            })?);
+        }
+        Ok(grantees)
+    }
+
+    fn aws(name: &str) -> Parsed<Self> {
+        match name.splitn(6, ':').collect::<Vec<_>>()[..] {
+            ["*"] => Ok(Self::Everyone),
+            _ if name.contains(['*', '?']) => Err(ParseError::new(format!(
+                "{name:?} has a wildcard; use a condition on aws:PrincipalArn"
+            ))),
+            [id] if id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_digit()) => {
+                Ok(Self::Account(id.to_owned()))
+            }
+            ["arn", _, "iam", "", account, "root"] => Ok(Self::Account(account.to_owned())),
+            ["arn", _, "iam", "", _, path]
+                if path.starts_with("user/") || path.starts_with("role/") =>
+            {
+                Ok(Self::Entity(name.to_owned(), Binding::ByName))
+            }
+            ["arn", _, "sts" | "iam", "", _, path]
+                if path.starts_with("assumed-role/") || path.starts_with("federated-user/") =>
+            {
+                Ok(Self::Session(name.to_owned()))
+            }
+            _ => Err(ParseError::new(format!(
+                "{name:?} is not an account id or the ARN of an account, user, role or session"
+            ))),
+        }
+    }
+
+    pub(crate) fn names(&self, principal: &Principal<'_>) -> Option<Named> {
+        let caller = match (self, principal) {
+            (Self::Everyone, Principal::Anonymous | Principal::Aws(_)) => {
+                return Some(Named::Caller);
+            }
+            (Self::Federated(arn), Principal::Federated(provider)) => {
+                return (arn == provider).then_some(Named::Caller);
+            }
+            (_, Principal::Aws(caller)) => caller,
+            _ => return None,
+        };
+        let account = if caller.is_root { Named::Caller } else { Named::Account };
+        match self {
+            Self::Account(id) if id == caller.account => Some(account),
+            Self::CanonicalUser(id) if id == caller.canonical_id => Some(account),
+            Self::Entity(arn, Binding::ByName) if arn == caller.arn => Some(Named::Caller),
+            Self::Entity(_, Binding::Id(id)) if id == caller.id => Some(Named::Caller),
+            Self::Session(arn) if caller.session_arn == Some(arn) => Some(Named::Session),
+            _ => None,
+        }
+    }
+}

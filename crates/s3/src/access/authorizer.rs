@@ -1,0 +1,330 @@
+//! The authorisation of one request.
+//!
+//! [`Authorizer::admit`] runs before the handler, and again when the body has arrived. If a policy
+//! or ACL makes the decision depend on the object, `admit` defers it until the handler has read the
+//! record that it serves or changes.
+
+use super::actions::{self, Subject};
+use super::bucket::BucketState;
+use super::caller::{Caller, Question};
+use super::decision::{ARN_PREFIX, explain, is_policy_action, object_permission};
+use super::grant::Grant;
+use super::identities::{AccountRef, Identities};
+use super::keys::{BodyKeys, RequestKeys};
+use super::origin::Origin;
+use super::signer::Signer;
+use crate::backend::{Backend, Failure};
+use crate::condition;
+use crate::copy::Source;
+use crate::error::{Code, S3Error, S3Result};
+use crate::operation::Operation;
+use crate::request::Request;
+use crate::response::done;
+use crate::versions::parse_version;
+use ashlar_policy::Decision;
+use ashlar_types::access::Initiator;
+use ashlar_types::{Attributes, BucketName, ObjectKey, VersionName, WriteCondition};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
+
+/// For actions that do not concern a stored object.
+static NO_OBJECT: LazyLock<Attributes> = LazyLock::new(Attributes::default);
+
+/// What all requests of a service are authorised against.
+#[derive(Clone)]
+pub(crate) struct Authority {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) identities: Arc<dyn Identities>,
+    pub(crate) region: Arc<str>,
+}
+
+/// See the module.
+pub(crate) struct Authorizer {
+    pub(crate) request: Arc<Request>,
+    pub(crate) operation: Operation,
+    pub(crate) signer: Signer,
+    pub(crate) origin: Origin,
+    pub(crate) identities: Arc<dyn Identities>,
+    pub(crate) grant: Arc<Grant>,
+    pub(super) region: Arc<str>,
+    pub(super) subject: Subject,
+    pub(super) source: Option<Source>,
+    /// Of the upload in the URL, once it has been read.
+    pub(super) initiator: OnceLock<Option<Initiator>>,
+    pub(super) backend: Arc<dyn Backend>,
+    action: &'static str,
+    version: Option<VersionName>,
+    /// Replaces the caller and the buckets once the body has arrived.
+    confirmed: OnceLock<(Arc<Caller>, Grant)>,
+    is_deferred: AtomicBool,
+    is_settled: AtomicBool,
+}
+
+/// One action to be decided.
+#[derive(Clone, Copy)]
+pub(super) struct Check<'a> {
+    pub(super) action: &'a str,
+    /// `None` if the bucket does not exist yet.
+    pub(super) bucket: Option<&'a BucketState>,
+    pub(super) key: Option<&'a ObjectKey>,
+    pub(super) version: Option<VersionName>,
+    /// `None` if the object has not been read yet.
+    pub(super) object: Option<&'a Attributes>,
+    pub(super) body: Option<&'a BodyKeys>,
+}
+
+impl Authorizer {
+    pub(crate) fn new(
+        authority: &Authority,
+        request: Request,
+        operation: Operation,
+        signer: Signer,
+        origin: Origin,
+    ) -> S3Result<Self> {
+        let Authority { backend, identities, region } = authority.clone();
+        let (action, subject) = actions::required(operation, &request.method);
+        let copies = matches!(operation, Operation::CopyObject | Operation::UploadPartCopy);
+        let has_versions = subject == Subject::Object || operation == Operation::DeleteObject;
+        let version = request.query.get("versionId").filter(|_| has_versions);
+        Ok(Self {
+            version: version.map(parse_version).transpose()?,
+            source: copies.then(|| Source::of(&request)).transpose()?,
+            request: Arc::new(request),
+            operation,
+            signer,
+            origin,
+            identities,
+            region,
+            subject,
+            backend,
+            action,
+            grant: Arc::default(),
+            initiator: OnceLock::new(),
+            confirmed: OnceLock::new(),
+            is_deferred: AtomicBool::new(false),
+            is_settled: AtomicBool::new(false),
+        })
+    }
+
+    /// Finds the buckets and makes the first decision.
+    pub(crate) async fn begin(&mut self) -> S3Result<()> {
+        self.grant = Arc::new(done(self.find_buckets(false).await)?);
+        let Err(denial) = self.admit().await else { return Ok(()) };
+        // A cached name may refer to a deleted bucket. Unsigned requests are not worth the lookup.
+        if self.caller().is_anonymous() {
+            return Err(denial);
+        }
+        match self.find_buckets(true).await {
+            Ok(grant) => self.grant = Arc::new(grant),
+            Err(Failure::NoSuchBucket) => return Err(Code::NoSuchBucket.into()),
+            Err(_) => return Err(denial),
+        }
+        self.initiator.take();
+        self.admit().await
+    }
+
+    /// Decides again with the present keys, policies and settings.
+    pub(super) async fn confirm(&self) -> S3Result<()> {
+        let caller = self.signer.resolve_again(&*self.identities).await?;
+        let mut grant = Grant::clone(&self.grant);
+        for state in grant.target.iter_mut().chain(&mut grant.source) {
+            *state = done(BucketState::load(&*self.backend, state.bucket.clone()).await)?;
+            done(self.grant.check(&state.bucket, &*self.backend).await)?;
+        }
+        self.confirmed.get_or_init(|| (caller, grant));
+        self.admit().await
+    }
+
+    async fn find_buckets(&self, fresh: bool) -> Result<Grant, Failure> {
+        let name = self.request.bucket.as_ref().filter(|_| self.subject != Subject::Account);
+        let Some(name) = name else { return Ok(Grant::default()) };
+        // Only operations on objects and listings are frequent enough to need the cache.
+        let is_rare = self.request.key.is_none() && !self.request.method.is_safe();
+        let target = self.find_bucket(name, fresh || is_rare).await?;
+        let source = match &self.source {
+            Some(source) if source.place.bucket == *name => Some(target.clone()),
+            Some(source) => Some(self.find_bucket(&source.place.bucket, fresh).await?),
+            None => None,
+        };
+        Ok(Grant { target: Some(target), source })
+    }
+
+    async fn find_bucket(&self, name: &BucketName, fresh: bool) -> Result<BucketState, Failure> {
+        let bucket = self.backend.find_bucket(name, fresh).await?;
+        if !bucket.is_open() && self.operation == Operation::DeleteBucket {
+            // Its settings can no longer be read. The owning account may finish the deletion.
+            return Ok(BucketState { bucket, settings: Arc::default() });
+        }
+        BucketState::load(&*self.backend, bucket).await
+    }
+
+    async fn admit(&self) -> S3Result<()> {
+        let check = self.on_target();
+        self.check_owner("x-amz-expected-bucket-owner", check.bucket)?;
+        match self.subject {
+            Subject::Account | Subject::EachKey if self.is_stranger() => {
+                return Err(self.denial(&check));
+            }
+            Subject::Account | Subject::EachKey => {}
+            Subject::Path => self.require(&check)?,
+            Subject::Object => self.require_or_defer(&check)?,
+            Subject::Upload => Box::pin(self.admit_to_upload()).await?,
+        }
+        // Comparing an ETag reveals the content, so S3 treats it as a read.
+        let writes = matches!(
+            self.operation,
+            Operation::PutObject
+                | Operation::CopyObject
+                | Operation::CompleteMultipartUpload
+                | Operation::DeleteObject
+        );
+        if writes
+            && (matches!(condition::of_write(&self.request), Ok(WriteCondition::Matches(_)))
+                || condition::excluded_etags(&self.request)?.is_some())
+        {
+            self.require(&Check { action: "s3:GetObject", ..check })?;
+        }
+        if is_policy_action(self.action) && !self.is_member() {
+            let message = "only the account that owns a bucket can manage its policy";
+            return Err(S3Error::new(Code::MethodNotAllowed, message));
+        }
+        if self.source.is_some() {
+            let check = self.on_read();
+            self.check_owner("x-amz-source-expected-bucket-owner", check.bucket)?;
+            self.require_or_defer(&check)?;
+        }
+        Ok(())
+    }
+
+    fn require_or_defer(&self, check: &Check<'_>) -> S3Result<()> {
+        let (decision, is_incomplete) = self.evaluate(&Check { object: None, ..*check });
+        let depends_on_acl = check.bucket.is_some_and(|bucket| bucket.settings.acls_enabled())
+            && object_permission(check.action).is_some()
+            && !decision.is_explicit_deny();
+        if is_incomplete || depends_on_acl {
+            self.is_deferred.store(true, Ordering::Relaxed);
+        } else if !decision.is_allowed() {
+            return Err(self.denial(check));
+        }
+        Ok(())
+    }
+
+    fn check_owner(&self, header: &str, bucket: Option<&BucketState>) -> S3Result<()> {
+        let (Some(expected), Some(bucket)) = (self.request.header(header)?, bucket) else {
+            return Ok(());
+        };
+        let by_canonical_id = self.identities.account(AccountRef::CanonicalId(expected));
+        if by_canonical_id.as_ref().map_or(expected, |account| &account.id) == bucket.account() {
+            return Ok(());
+        }
+        Err(S3Error::new(Code::AccessDenied, format!("the bucket owner does not match {header}")))
+    }
+
+    pub(super) fn caller(&self) -> &Caller {
+        self.confirmed.get().map_or(&self.signer.caller, |(caller, _)| caller)
+    }
+
+    pub(super) fn buckets(&self) -> &Grant {
+        self.confirmed.get().map_or(&self.grant, |(_, grant)| grant)
+    }
+
+    /// Whether the caller belongs to the account that owns the bucket.
+    pub(super) fn is_member(&self) -> bool {
+        self.buckets().target.as_ref().is_some_and(|it| it.account() == self.caller().account.id)
+    }
+
+    /// Whether nothing exists that could grant the caller any access.
+    fn is_stranger(&self) -> bool {
+        let Some(BucketState { settings, .. }) = &self.buckets().target else {
+            return self.caller().is_anonymous();
+        };
+        !self.is_member() && settings.policy().is_none() && settings.acl().is_none()
+    }
+
+    /// The operation's own action on the bucket or key in the URL.
+    pub(super) fn on_target(&self) -> Check<'_> {
+        Check {
+            action: self.action,
+            bucket: self.buckets().target.as_ref(),
+            key: self.request.key.as_ref(),
+            version: self.version,
+            object: Some(&NO_OBJECT),
+            body: None,
+        }
+    }
+
+    /// The action on the object that the operation reads: the source of a copy, or else the target.
+    pub(super) fn on_read(&self) -> Check<'_> {
+        let Some(Source { place, version }) = &self.source else { return self.on_target() };
+        let (bucket, key) = (self.buckets().source.as_ref(), Some(&place.key));
+        Check { action: "s3:GetObject", bucket, key, version: *version, ..self.on_target() }
+    }
+
+    /// Whether the decision depends on the stored object.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.is_deferred.load(Ordering::Relaxed)
+    }
+
+    /// Makes a deferred decision.
+    pub(super) fn settle(&self, object: &Attributes, body: Option<&BodyKeys>) -> S3Result<()> {
+        if self.is_deferred() {
+            self.require(&Check { object: Some(object), body, ..self.on_read() })?;
+        }
+        self.is_settled.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Withholds the response of a handler that never made a deferred decision.
+    pub(crate) fn finish(&self) -> Result<(), Failure> {
+        if self.is_deferred() && !self.is_settled.load(Ordering::Relaxed) {
+            return Err(Failure::Internal("the handler did not authorise its object".into()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn require(&self, check: &Check<'_>) -> S3Result<()> {
+        if self.allows(check) { Ok(()) } else { Err(self.denial(check)) }
+    }
+
+    pub(super) fn allows(&self, check: &Check<'_>) -> bool {
+        self.evaluate(check).0.is_allowed()
+    }
+
+    /// The decision, and whether it used a condition key whose value is not known yet.
+    pub(super) fn evaluate<'a>(&'a self, check: &Check<'a>) -> (Decision<'a>, bool) {
+        let keys = RequestKeys { authorizer: self, check, is_incomplete: Cell::new(false) };
+        let (caller, action) = (self.caller(), check.effective_action());
+        let decision = if let Some(bucket) = check.bucket {
+            let (key, object) =
+                (check.key.map(ObjectKey::as_str), check.object.unwrap_or(&NO_OBJECT));
+            explain(caller, bucket, key, object, action, &self.origin, &keys)
+        } else {
+            let resource = self.resource(check);
+            let question = caller.question(action, &resource, &self.origin);
+            caller.decide_under(None, &Question { keys: &keys, ..question })
+        };
+        (decision, keys.is_incomplete.get())
+    }
+
+    /// The message repeats only what the caller sent, so that it reveals nothing about the object.
+    pub(super) fn denial(&self, check: &Check<'_>) -> S3Error {
+        let (caller, action) = (self.caller(), check.effective_action());
+        let who = if caller.is_anonymous() { "an unsigned request".into() } else { caller.arn() };
+        let resource = self.resource(check);
+        let message = format!("access denied: {who} may not perform {action} on {resource}");
+        S3Error::new(Code::AccessDenied, message)
+    }
+
+    fn resource(&self, check: &Check<'_>) -> String {
+        let bucket = check.bucket.map(|state| &state.bucket.name).or(self.request.bucket.as_ref());
+        let key = check.key.map(|key| format!("/{}", key.as_str())).unwrap_or_default();
+        format!("{ARN_PREFIX}{}{key}", bucket.map_or("*", BucketName::as_str))
+    }
+}
+
+impl Check<'_> {
+    fn effective_action(&self) -> &str {
+        if self.version.is_some() { actions::for_version(self.action) } else { self.action }
+    }
+}

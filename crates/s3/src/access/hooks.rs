@@ -1,0 +1,64 @@
+//! The points at which other crates take part in a request.
+
+use super::caller::Caller;
+use super::origin::Origin;
+use crate::error::S3Result;
+use ashlar_types::{BucketName, ObjectKey};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Extensions, Response};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Who asked for what, as far as it became known. Every response has one in its extensions.
+#[derive(Debug, Clone, Default)]
+pub struct RequestRecord {
+    /// `s3`, `iam` or `sts`.
+    pub api: &'static str,
+    /// The operation; `-` if the request was rejected before it was known.
+    pub operation: &'static str,
+    /// The error code of a failed request.
+    pub error: Option<&'static str>,
+    /// The key that the request claims to be signed with.
+    pub access_key: Option<String>,
+    /// `None` if authentication failed.
+    pub caller: Option<Arc<Caller>>,
+    /// The id of the account that owns the bucket.
+    pub bucket_account: Option<String>,
+    /// The bucket.
+    pub bucket: Option<BucketName>,
+    /// The object's key.
+    pub key: Option<ObjectKey>,
+    /// The version id in the response or, failing that, in the request.
+    pub version: Option<String>,
+    /// The target of an IAM or STS request.
+    pub resource: Option<String>,
+    /// The client's address.
+    pub source: Option<IpAddr>,
+    /// The key, version id and error code of each entry of DeleteObjects.
+    pub deleted: Vec<(String, Option<String>, Option<&'static str>)>,
+}
+
+/// Limits the rate of requests.
+pub trait Throttle: Send + Sync {
+    /// Called after authentication and authorisation. An error becomes the response.
+    fn admit(&self, record: &RequestRecord, extensions: &Extensions) -> S3Result<()>;
+
+    /// Called when an IAM or STS request ends, also if its client has disconnected.
+    fn note(&self, _record: &RequestRecord, _extensions: &Extensions) {}
+}
+
+/// The IAM and STS APIs, which share the S3 endpoint.
+#[async_trait]
+pub trait QueryApi: Send + Sync {
+    /// Answers `POST /` or `GET /?Action=`, and fills in `record`. The request is not authenticated.
+    async fn call(
+        &self,
+        parts: Parts,
+        body: Bytes,
+        origin: Origin,
+        request_id: &str,
+        record: &mut RequestRecord,
+    ) -> Response<Bytes>;
+}

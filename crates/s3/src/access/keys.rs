@@ -1,0 +1,193 @@
+//! The condition keys of an S3 request, computed when a policy asks for them.
+//!
+//! A header or parameter becomes a key only in operations that obey it. Otherwise a client could
+//! satisfy a condition with an option that has no effect.
+
+use super::actions::Subject;
+use super::authorizer::{Authorizer, Check};
+use super::decision::EXISTING_TAG;
+use crate::object_lock::{hold_name, mode_name};
+use crate::operation::Operation as Op;
+use crate::request::{Query, Request};
+use crate::time::iso_exact;
+use ashlar_policy::Context;
+use ashlar_types::{Attribute, Tags};
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+/// Condition keys that come from a request body. Names are in lower case, except for tag names.
+pub(crate) type BodyKeys = BTreeMap<String, Vec<String>>;
+
+const REQUEST_TAG: &str = "s3:requestobjecttag/";
+const REQUEST_TAG_KEYS: &str = "s3:requestobjecttagkeys";
+const REMAINING_DAYS: &str = "s3:object-lock-remaining-retention-days";
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// The headers of a new object that policies can test, after `x-amz-`.
+const OPTIONS: &[&str] = &[
+    "acl",
+    "grant-full-control",
+    "grant-read",
+    "grant-read-acp",
+    "grant-write",
+    "grant-write-acp",
+    "object-lock-legal-hold",
+    "object-lock-mode",
+    "object-lock-retain-until-date",
+    "server-side-encryption",
+    "server-side-encryption-aws-kms-key-id",
+    "server-side-encryption-customer-algorithm",
+    "storage-class",
+    "tagging",
+    "website-redirect-location",
+];
+
+pub(super) struct RequestKeys<'a> {
+    pub(super) authorizer: &'a Authorizer,
+    pub(super) check: &'a Check<'a>,
+    /// Set if a policy asked about an object, a body or an upload that has not been read yet.
+    pub(super) is_incomplete: Cell<bool>,
+}
+
+impl Context for RequestKeys<'_> {
+    fn values(&self, key: &str) -> Vec<Cow<'_, str>> {
+        if let Some(values) = self.check.body.and_then(|body| body.get(key)) {
+            return values.iter().map(Cow::from).collect();
+        }
+        if key == REQUEST_TAG_KEYS {
+            return self.tags().map(|(name, _)| name.into()).collect();
+        }
+        self.value(key).into_iter().collect()
+    }
+}
+
+impl RequestKeys<'_> {
+    fn value(&self, key: &str) -> Option<Cow<'_, str>> {
+        let Authorizer { request, operation, signer, origin, .. } = self.authorizer;
+        let header = |name| header(request, name).map(Cow::from);
+        let lists = matches!(
+            operation,
+            Op::ListObjects | Op::ListObjectsV2 | Op::ListObjectVersions | Op::ListMultipartUploads
+        );
+        let commits =
+            matches!(operation, Op::PutObject | Op::CopyObject | Op::CompleteMultipartUpload);
+        match key {
+            "aws:referer" => header("referer"),
+            "aws:useragent" => header("user-agent"),
+            "aws:requestedregion" => Some(self.authorizer.region.as_ref().into()),
+            "s3:authtype" => Some(signer.signing?.auth_type.into()),
+            "s3:signatureversion" => Some(signer.signing?.version.into()),
+            "s3:signatureage" => {
+                Some(origin.now_ms.saturating_sub(signer.signing?.signed_ms).to_string().into())
+            }
+            "s3:x-amz-content-sha256" => {
+                header(&key[3..]).or(Some(Cow::Borrowed("UNSIGNED-PAYLOAD")))
+            }
+            "s3:versionid" => Some(self.check.version?.to_string().into()),
+            "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
+                request.query.get(&key[3..]).map(Cow::from)
+            }
+            // Policies require this key to forbid overwrites, which a list of ETags would permit.
+            "s3:if-none-match" if commits => header(&key[3..]).filter(|value| value == "*"),
+            "s3:if-match" if commits || *operation == Op::DeleteObject => header(&key[3..]),
+            "s3:objectcreationoperation" => Some(commits.to_string().into()),
+            "s3:x-amz-object-ownership" if *operation == Op::CreateBucket => header(&key[3..]),
+            "s3:x-amz-metadata-directive" if *operation == Op::CopyObject => header(&key[3..]),
+            "s3:x-amz-copy-source" => {
+                let place = &self.authorizer.source.as_ref()?.place;
+                Some(format!("{}/{}", place.bucket, place.key.as_str()).into())
+            }
+            REMAINING_DAYS => {
+                let until = self.option("object-lock-retain-until-date")?;
+                let until_ms = until.parse::<jiff::Timestamp>().ok()?.as_millisecond();
+                Some(remaining_days(until_ms.try_into().ok()?, origin.now_ms).into())
+            }
+            _ if key.starts_with(EXISTING_TAG) => self.unknown_if(self.check.object.is_none()),
+            _ if key.starts_with(REQUEST_TAG) => {
+                self.tags().find(|tag| tag.0 == key[REQUEST_TAG.len()..]).map(|tag| tag.1.into())
+            }
+            _ => {
+                let name = key.strip_prefix("s3:")?;
+                self.option(name.strip_prefix("x-amz-").unwrap_or(name)).map(Cow::from)
+            }
+        }
+    }
+
+    /// One of [`OPTIONS`], if it applies to the operation.
+    fn option(&self, name: &str) -> Option<&str> {
+        let Authorizer { request, operation, subject, initiator, .. } = self.authorizer;
+        if !OPTIONS.contains(&name) {
+            return None;
+        }
+        let applies = match operation {
+            _ if *subject == Subject::Upload => {
+                let Some(initiator) = initiator.get() else { return self.unknown_if(true) };
+                return initiator.as_ref()?.headers.get(name).map(String::as_str);
+            }
+            Op::StoredAttribute(..) => return self.unknown_if(self.check.object.is_none()),
+            Op::CopyObject if name == "tagging" => {
+                header(request, "x-amz-tagging-directive") == Some("REPLACE")
+            }
+            Op::PutObject | Op::CopyObject | Op::CreateMultipartUpload => true,
+            Op::CreateBucket | Op::PutBucketAcl | Op::PutObjectAcl => {
+                name == "acl" || name.starts_with("grant-")
+            }
+            _ => false,
+        };
+        option(request, name).filter(|_| applies)
+    }
+
+    fn tags(&self) -> impl Iterator<Item = (String, String)> {
+        let tags = self.option("tagging").and_then(|text| Query::parse(text).ok());
+        tags.unwrap_or_default().0.into_iter()
+    }
+
+    fn unknown_if<T>(&self, is_unknown: bool) -> Option<T> {
+        self.is_incomplete.set(self.is_incomplete.get() || is_unknown);
+        None
+    }
+}
+
+/// The keys of a request that stores this attribute.
+pub(crate) fn of_attribute(attribute: Option<&Attribute>, now_ms: u64) -> BodyKeys {
+    match attribute {
+        Some(Attribute::Tags(tags)) => of_tags(tags, REQUEST_TAG, REQUEST_TAG_KEYS),
+        Some(Attribute::Retention(retention)) => [
+            ("s3:object-lock-mode", mode_name(retention.mode).to_owned()),
+            ("s3:object-lock-retain-until-date", iso_exact(retention.until_ms)),
+            (REMAINING_DAYS, remaining_days(retention.until_ms, now_ms)),
+        ]
+        .map(|(key, value)| (key.to_owned(), vec![value]))
+        .into(),
+        Some(Attribute::LegalHold(is_on)) => {
+            [("s3:object-lock-legal-hold".to_owned(), vec![hold_name(*is_on).to_owned()])].into()
+        }
+        _ => BodyKeys::new(),
+    }
+}
+
+/// One key per tag, and the key `names` that lists them.
+pub(crate) fn of_tags(tags: &Tags, prefix: &str, names: &str) -> BodyKeys {
+    let each = tags.iter().map(|(name, value)| (format!("{prefix}{name}"), vec![value.clone()]));
+    each.chain([(names.to_owned(), tags.keys().cloned().collect())]).collect()
+}
+
+/// The options that are kept with an upload.
+pub(super) fn options(request: &Request) -> BTreeMap<String, String> {
+    OPTIONS.iter().filter_map(|&name| Some((name.into(), option(request, name)?.into()))).collect()
+}
+
+fn remaining_days(until_ms: u64, now_ms: u64) -> String {
+    until_ms.saturating_sub(now_ms).div_ceil(DAY_MS).to_string()
+}
+
+fn option<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
+    header(request, &format!("x-amz-{name}"))
+}
+
+/// The first value. Handlers reject an option that is repeated.
+fn header<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
+    let text = std::str::from_utf8(request.headers.get(name)?.as_bytes()).ok()?;
+    Some(text.trim()).filter(|text| !text.is_empty())
+}

@@ -1,0 +1,111 @@
+//! Requests that continue a multipart upload are decided by who started it, and with which options.
+
+use super::authorizer::{Authorizer, Check};
+use super::caller::{Caller, CallerKind};
+use super::keys;
+use crate::backend::{Backend, Failure, Place};
+use crate::error::S3Result;
+use crate::handler::{Handler, token_of};
+use crate::operation::Operation;
+use crate::response::done;
+use ashlar_types::access::Initiator;
+use ashlar_types::{Attribute, AttributeChange, AttributeKind, Attributes, UploadId};
+
+impl Authorizer {
+    pub(super) async fn admit_to_upload(&self) -> S3Result<()> {
+        let check = self.on_target();
+        let (decision, is_incomplete) = self.evaluate(&check);
+        if decision.is_allowed() && !is_incomplete {
+            return Ok(());
+        }
+        let (write, may_depend) = self.evaluate(&Check { action: "s3:PutObject", ..check });
+        let upload_matters =
+            is_incomplete || may_depend || self.initiator.get().is_some() || write.is_allowed();
+        let Some((place, upload)) = self.upload().filter(|_| upload_matters) else {
+            return self.require(&check);
+        };
+        let restricted = self.backend.restricted(&self.grant);
+        let backend = restricted.as_deref().unwrap_or(&*self.backend);
+        if self.initiator.get().is_none() {
+            let attributes = done(upload_attributes(backend, &place, upload).await)?;
+            self.initiator.get_or_init(|| match attributes.get(AttributeKind::Initiator) {
+                Some(Attribute::Initiator(initiator)) => Some(initiator.clone()),
+                _ => None,
+            });
+        }
+        let (decision, _) = self.evaluate(&check);
+        if decision.is_allowed()
+            || (!decision.is_explicit_deny() && self.is_initiator())
+            || done(self.repeats_completion(backend, &place, upload).await)?
+        {
+            return Ok(());
+        }
+        Err(self.denial(&check))
+    }
+
+    /// An initiator who may still write the key may also list and abort its upload.
+    fn is_initiator(&self) -> bool {
+        let initiator = self.initiator.get().and_then(Option::as_ref);
+        initiator.is_some_and(|initiator| initiator.id == names(self.caller()).0)
+            && self.allows(&Check { action: "s3:PutObject", ..self.on_target() })
+    }
+
+    /// Completion discards the options, but its retry must get the same answer (C7).
+    async fn repeats_completion(
+        &self,
+        backend: &dyn Backend,
+        place: &Place,
+        upload: UploadId,
+    ) -> Result<bool, Failure> {
+        let token = token_of(self);
+        if token.is_none() || self.operation != Operation::CompleteMultipartUpload {
+            return Ok(false);
+        }
+        match backend.parts(place, upload, 0, 1).await {
+            Err(Failure::NoSuchUpload) => Ok(false),
+            parts => Ok(parts?.completed.is_some_and(|record| record.token == token)),
+        }
+    }
+
+    fn upload(&self) -> Option<(Place, UploadId)> {
+        let place = Place { bucket: self.request.bucket.clone()?, key: self.request.key.clone()? };
+        Some((place, self.request.query.get("uploadId")?.parse().ok()?))
+    }
+}
+
+impl Handler<'_> {
+    /// Adds the initiator to the attributes of a new upload. The owner's root needs none in a bucket
+    /// without a policy, so its uploads also work before an upgrade has finished.
+    pub(crate) fn initiated(&self, mut attributes: Attributes) -> Attributes {
+        let has_policy = self.state().is_ok_and(|state| state.settings.policy().is_some());
+        if has_policy || !self.caller.is_root() || !self.authorizer.is_member() {
+            let (id, name) = names(self.caller);
+            let headers = keys::options(&self.request);
+            let initiator = Initiator { id: id.to_owned(), name: name.to_owned(), headers };
+            attributes.change(AttributeChange::Put(Attribute::Initiator(initiator)));
+        }
+        attributes
+    }
+}
+
+/// Empty if the upload does not exist, which the caller may not be allowed to learn.
+async fn upload_attributes(
+    backend: &dyn Backend,
+    place: &Place,
+    upload: UploadId,
+) -> Result<Attributes, Failure> {
+    match backend.parts_with(place, upload, 0, 1).await {
+        Err(Failure::NoSuchUpload) => Ok(Attributes::default()),
+        found => found.map(|(_, attributes)| attributes),
+    }
+}
+
+/// The id and the display name of an initiator.
+fn names(caller: &Caller) -> (&str, &str) {
+    match &caller.kind {
+        CallerKind::Anonymous => ("anonymous", "anonymous"),
+        CallerKind::Root => (&caller.account.canonical_id, &caller.account.display_name),
+        CallerKind::User { arn, name, .. }
+        | CallerKind::Session { session_arn: arn, session_name: name, .. } => (arn, name),
+    }
+}

@@ -1,0 +1,72 @@
+//! Rotates the root key and confirms a restore.
+
+use crate::api::services::{Routes, Services, failed};
+use crate::identity::RootKey;
+use ashlar_admin::Call;
+use ashlar_api::access::{
+    CONFIRM_RESTORE, ROTATE_ROOT_KEY, RestoreConfirmation, RootCredentials, RotateRootKey,
+};
+use ashlar_api::{ApiError, Empty};
+use ashlar_auth::RotationError;
+use ashlar_s3::SecretKey;
+use std::sync::Arc;
+
+const OVERLAP_SECONDS_MAX: u64 = 30 * 86_400;
+const SECRET_BYTES_MAX: usize = 1024;
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(&ROTATE_ROOT_KEY, rotate_root_key);
+    routes.add(&CONFIRM_RESTORE, confirm_restore);
+}
+
+async fn rotate_root_key(
+    services: Arc<Services>,
+    call: Call,
+    request: RotateRootKey,
+) -> Result<RootCredentials, ApiError> {
+    // Any other caller would gain rights.
+    if !call.caller.is_root() || call.caller.is_temporary {
+        return Err(ApiError::denied(
+            "only the root can replace the root key: sign with that key, or use --member",
+        ));
+    }
+    if !call.is_secure {
+        return Err(ApiError::invalid(
+            "the new root key would be sent unencrypted: use HTTPS or --member",
+        ));
+    }
+    let previous_until_ms = match request.overlap_seconds {
+        0 => None,
+        seconds @ 1..=OVERLAP_SECONDS_MAX => Some(services.host.clock.wall_ms() + seconds * 1000),
+        _ => return Err(ApiError::invalid("the overlap must not exceed 30 days")),
+    };
+    let key = match request.key {
+        Some(RootCredentials { access_key, secret_key }) => RootKey { access_key, secret_key },
+        None => RootKey::generate(&services.host),
+    };
+    key.check().map_err(ApiError::invalid)?;
+    let RootKey { access_key, secret_key } = key;
+    if secret_key.len() > SECRET_BYTES_MAX {
+        return Err(ApiError::invalid(format!(
+            "the secret key must not exceed {SECRET_BYTES_MAX} bytes"
+        )));
+    }
+    call.set_resource(&access_key);
+    match services
+        .auth
+        .rotate_root_key(&access_key, &SecretKey::new(&secret_key), previous_until_ms)
+        .await
+    {
+        Ok(()) => Ok(RootCredentials { access_key, secret_key }),
+        Err(RotationError::Cluster(failure)) => Err(failed(failure)),
+        Err(taken @ RotationError::KeyTaken(_)) => Err(ApiError::conflict(taken)),
+    }
+}
+
+async fn confirm_restore(
+    services: Arc<Services>,
+    _: Call,
+    _: Empty,
+) -> Result<RestoreConfirmation, ApiError> {
+    Ok(RestoreConfirmation { was_paused: services.auth.confirm_restore().await.map_err(failed)? })
+}

@@ -1,0 +1,78 @@
+//! Bucket usage, quotas and erasure-coding profiles.
+
+use crate::api::services::{Routes, Services, failed};
+use crate::operator::views;
+use ashlar_admin::Call;
+use ashlar_api::buckets::{self as api, ProfileInfo, SetBucketProfile, SetBucketQuota};
+use ashlar_api::status::Tolerance;
+use ashlar_api::{ApiError, Empty};
+use ashlar_control::ops::bucket_profile::{
+    self, AskProfile, ProfileReport, ProfileWish, Redundancy,
+};
+use ashlar_control::ops::bucket_usage;
+use ashlar_types::BucketName;
+use std::sync::Arc;
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(&api::LIST_BUCKETS, |services, _, _| async move {
+        Ok(views::buckets(&bucket_usage::buckets(&services.client).await.map_err(failed)?))
+    });
+    routes.add(&api::SET_QUOTA, set_quota);
+    routes.add(&api::GET_PROFILE, |services, call, request| {
+        profile(services, call, request.bucket, None)
+    });
+    routes.add(&api::SET_PROFILE, set_profile);
+}
+
+async fn set_quota(
+    services: Arc<Services>,
+    call: Call,
+    request: SetBucketQuota,
+) -> Result<Empty, ApiError> {
+    let bucket = bucket_name(&call, &request.bucket)?;
+    services.client.set_quota(&bucket, request.quota_bytes).await.map_err(failed)?;
+    Ok(Empty {})
+}
+
+async fn set_profile(
+    services: Arc<Services>,
+    call: Call,
+    request: SetBucketProfile,
+) -> Result<ProfileInfo, ApiError> {
+    let wanted =
+        request.profile.as_deref().map(str::parse).transpose().map_err(ApiError::invalid)?;
+    let wish = ProfileWish { profile: wanted, dry_run: request.dry_run, accept: request.accept };
+    profile(services, call, request.bucket, Some(wish)).await
+}
+
+async fn profile(
+    services: Arc<Services>,
+    call: Call,
+    bucket: String,
+    wish: Option<ProfileWish>,
+) -> Result<ProfileInfo, ApiError> {
+    let request = AskProfile { bucket: bucket_name(&call, &bucket)?, wish };
+    let report = bucket_profile::ask(&services.client, &request).await.map_err(failed)?;
+    let waiting = wish.is_none().then(|| report.held.iter().map(|held| held.waiting).sum());
+    profile_info(&report, waiting)
+}
+
+pub(super) fn profile_info(
+    report: &ProfileReport,
+    extents_to_recode: Option<u64>,
+) -> Result<ProfileInfo, ApiError> {
+    if !report.refusals.is_empty() {
+        return Err(ApiError::conflict(report.refusals.join("; ")));
+    }
+    let Redundancy { profile, disks, nodes, zones, .. } = report.then.unwrap_or(report.now);
+    let [disks, nodes, zones] = [disks, nodes, zones].map(u64::cast_signed);
+    Ok(ProfileInfo {
+        profile: profile.to_string(),
+        tolerance: Tolerance { disks, nodes, zones },
+        extents_to_recode,
+    })
+}
+
+fn bucket_name(call: &Call, name: &str) -> Result<BucketName, ApiError> {
+    BucketName::parse(name).inspect(|name| call.set_resource(name)).map_err(ApiError::invalid)
+}

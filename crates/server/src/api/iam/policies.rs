@@ -1,0 +1,95 @@
+//! Managed policies.
+
+use super::actor::{Reply, actor, rejected};
+use crate::api::services::Services;
+use ashlar_admin::Call;
+use ashlar_api::{ApiError, Empty, iam as api};
+use ashlar_iam::{Holder, Result, Transaction};
+use ashlar_types::identity::{Group, ManagedPolicy, Role, User};
+use std::sync::Arc;
+
+pub(super) async fn list(
+    services: Arc<Services>,
+    call: Call,
+    request: api::InAccount,
+) -> Reply<api::Policies> {
+    let actor = actor(&services, &call, request.account.as_deref(), "*").await?;
+    let policies =
+        actor.read(|tx| Ok(tx.policies()?.into_iter().map(|policy| view(tx, policy)).collect()));
+    Ok(api::Policies { policies: policies.await.map_err(rejected)? })
+}
+
+pub(super) async fn get(
+    services: Arc<Services>,
+    call: Call,
+    request: api::ByName,
+) -> Reply<api::PolicyDocument> {
+    let actor = actor(&services, &call, request.account.as_deref(), &request.name).await?;
+    let found = actor.read(|tx| {
+        let (policy, version) = tx.policy_version(&tx.policy_arn(&request.name), None)?;
+        Ok(api::PolicyDocument { policy: view(tx, &policy), document: version.document })
+    });
+    found.await.map_err(rejected)
+}
+
+pub(super) async fn put(
+    services: Arc<Services>,
+    call: Call,
+    request: api::PutPolicy,
+) -> Reply<api::Policy> {
+    let actor = actor(&services, &call, request.account.as_deref(), &request.name).await?;
+    let stored = actor.write(|tx| {
+        tx.put_policy(&request.name, &request.document).map(|policy| view(tx, &policy))
+    });
+    stored.await.map_err(rejected)
+}
+
+pub(super) async fn delete(
+    services: Arc<Services>,
+    call: Call,
+    request: api::ByName,
+) -> Reply<Empty> {
+    let actor = actor(&services, &call, request.account.as_deref(), &request.name).await?;
+    actor.write(|tx| tx.purge_policy(&tx.policy_arn(&request.name))).await.map_err(rejected)?;
+    Ok(Empty {})
+}
+
+pub(super) async fn set_attached<const ATTACH: bool>(
+    services: Arc<Services>,
+    call: Call,
+    request: api::Attachment,
+) -> Reply<Empty> {
+    let (services, call, request) = (&services, &call, &request);
+    match (&request.user, &request.group, &request.role) {
+        (Some(name), None, None) => change::<User>(services, call, request, name, ATTACH).await,
+        (None, Some(name), None) => change::<Group>(services, call, request, name, ATTACH).await,
+        (None, None, Some(name)) => change::<Role>(services, call, request, name, ATTACH).await,
+        _ => Err(ApiError::invalid("give exactly one of user, group and role")),
+    }
+}
+
+async fn change<T: Holder>(
+    services: &Services,
+    call: &Call,
+    request: &api::Attachment,
+    name: &str,
+    attach: bool,
+) -> Reply<Empty> {
+    let target = format!("{}/{name} policy/{}", T::LABEL, request.policy);
+    let actor = actor(services, call, request.account.as_deref(), &target).await?;
+    let changed = actor.write(|tx| -> Result<()> {
+        let arn = tx.policy_arn(&request.policy);
+        if attach { tx.attach::<T>(name, &arn) } else { tx.detach::<T>(name, &arn) }
+    });
+    changed.await.map_err(rejected)?;
+    Ok(Empty {})
+}
+
+pub(super) fn view(tx: &Transaction<'_>, policy: &ManagedPolicy) -> api::Policy {
+    api::Policy {
+        name: policy.name.clone(),
+        arn: policy.arn(),
+        built_in: policy.account != tx.account(),
+        version: policy.default_version,
+    }
+}

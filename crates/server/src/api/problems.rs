@@ -1,0 +1,162 @@
+//! Derives problems and their remedies from the state of the cluster. Consequences of a reported cause are left out: an
+//! offline node is one problem, whatever its number of disks.
+
+use ashlar_api::jobs::JobInfo;
+use ashlar_api::status::Health::{self, Critical, Degraded};
+use ashlar_api::status::{NodeStatus, Problem, Status};
+use ashlar_api::topology::DiskInfo;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+const LOW_SPACE_PERCENT: u64 = 5;
+const ADD_SPACE: &str = "delete objects, or add disks with `ashlar disk add`";
+
+/// The problems, worst first.
+pub(super) fn find(status: &Status, lost_objects: u64) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(availability(status));
+    if lost_objects > 0 {
+        let remedy =
+            "list them with `ashlar cluster durability`, then upload them again or delete them";
+        problems.push(problem(
+            Critical,
+            format!("the last audit found {lost_objects} lost objects"),
+            remedy,
+        ));
+    }
+    problems.extend(status.nodes.iter().filter(|node| !node.online).map(offline));
+    for node in status.nodes.iter().filter(|node| node.online) {
+        let disks = status.disks.iter().filter(|disk| disk.node == node.node);
+        problems.extend(disks.filter_map(|disk| of_disk(disk, node)));
+    }
+    problems.extend(space(status));
+    problems.extend(status.jobs.iter().filter_map(of_job));
+    if status.has_quorum {
+        problems.extend(reported_by(&status.nodes));
+    }
+    problems.dedup_by(|one, other| one.summary == other.summary);
+    problems.sort_by_key(|problem| Reverse(problem.severity));
+    problems
+}
+
+fn availability(status: &Status) -> Option<Problem> {
+    let (summary, remedy) = match &status.tolerance {
+        None if status.has_quorum => {
+            let summary = "the cluster responds slowly, so this report is incomplete";
+            return Some(problem(
+                Degraded,
+                summary,
+                "check the load of the metadata nodes, then try again",
+            ));
+        }
+        None => (
+            "the metadata has no quorum that responds to this node, so requests fail",
+            "start a majority of the metadata nodes and check the network between them",
+        ),
+        Some(_) if status.profile.is_none() => {
+            ("the cluster has too few disks to store objects", "start the remaining data nodes")
+        }
+        Some(tolerance) if tolerance.disks.min(tolerance.nodes) < 0 => (
+            "too many disks or nodes are offline, so some objects may be unreadable",
+            "bring them back; `ashlar cluster durability` counts the affected objects",
+        ),
+        Some(_) => return None,
+    };
+    Some(problem(Critical, summary, remedy))
+}
+
+fn offline(NodeStatus { node, name, address, .. }: &NodeStatus) -> Problem {
+    let remedy = format!(
+        "start it; if it is lost, run `ashlar disk lose` for its disks, then `ashlar node drain {node}` and `ashlar node remove {node} --wait`"
+    );
+    problem(Degraded, format!("{name} does not respond at {address}"), remedy)
+}
+
+fn of_disk(disk: &DiskInfo, node: &NodeStatus) -> Option<Problem> {
+    let id = &disk.disk;
+    let condition = match &*disk.state {
+        "healthy" if disk.damaged_shards > Some(0) => "has damaged shards that await repair",
+        "healthy" | "draining" | "drained" | "full" => return None,
+        "dead" => "is dead",
+        "suspect" => "keeps failing",
+        "takes no writes" => "rejects writes",
+        "fails to read" => "has read errors",
+        _ => "is offline",
+    };
+    let remedy = match (&*disk.state, disk.slots) {
+        ("dead", 0) => format!("its data has been rebuilt; run `ashlar disk remove {id}`"),
+        ("dead", _) => format!("run `ashlar disk replace {id} NEW_DIRECTORY --wait`"),
+        _ => format!(
+            "check the device and its mount, or run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
+        ),
+    };
+    Some(problem(
+        Degraded,
+        format!("disk {} on {} {condition}", disk.directory.as_ref().unwrap_or(id), node.name),
+        remedy,
+    ))
+}
+
+fn space(Status { disks, capacity, .. }: &Status) -> Option<Problem> {
+    let full = disks.iter().filter(|disk| disk.state == "full").count();
+    if full > 0 {
+        let severity =
+            if disks.iter().any(|disk| disk.state == "healthy") { Degraded } else { Critical };
+        return Some(problem(
+            severity,
+            format!("{full} of {} disks are full", disks.len()),
+            ADD_SPACE,
+        ));
+    }
+    let is_low = capacity.raw_free_bytes < capacity.raw_bytes / 100 * LOW_SPACE_PERCENT;
+    is_low.then(|| {
+        problem(
+            Degraded,
+            format!("less than {LOW_SPACE_PERCENT}% of the disk space is free"),
+            ADD_SPACE,
+        )
+    })
+}
+
+fn of_job(job: &JobInfo) -> Option<Problem> {
+    let kind = &job.work;
+    if job.paused.is_some() {
+        return Some(problem(
+            Degraded,
+            format!("{kind} jobs are paused"),
+            format!("run `ashlar job resume {kind}`"),
+        ));
+    }
+    let summary = format!("some data awaits {kind} and can lose {} more shards", job.margin?);
+    Some(problem(
+        Degraded,
+        summary,
+        "keep the other nodes running until the job ends; see `ashlar job ls`",
+    ))
+}
+
+/// The nodes' own reports, with equal ones merged. Pauses and disks are covered above.
+fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
+    let mut reports = BTreeMap::<&str, Vec<&str>>::new();
+    for node in nodes {
+        let texts =
+            node.health.iter().flat_map(|health| health.reasons.iter().chain(&health.remarks));
+        for text in texts.filter(|text| !text.starts_with("paused:") && !text.starts_with("disks:"))
+        {
+            reports.entry(text).or_default().push(&node.name);
+        }
+    }
+    let describe = |(text, names): (&str, Vec<&str>)| {
+        let remedy = match text.split(':').next() {
+            Some("master key") => "run `ashlar master-key status`",
+            Some("clock") => "synchronise the clocks, for example with NTP",
+            Some("metadata") => "start the offline voters that `ashlar range ls` lists",
+            _ => "see the node's log if this persists",
+        };
+        problem(Degraded, format!("{text} (on {})", names.join(", ")), remedy)
+    };
+    reports.into_iter().map(describe).collect()
+}
+
+fn problem(severity: Health, summary: impl Into<String>, remedy: impl Into<String>) -> Problem {
+    Problem { severity, summary: summary.into(), remedy: remedy.into() }
+}

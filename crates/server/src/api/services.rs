@@ -1,0 +1,48 @@
+//! The parts of a node that handlers use.
+
+use crate::config::NodeConfig;
+use crate::mirror::Mirror;
+use crate::operator::Member;
+use ashlar_admin::{Readiness, Traffic};
+use ashlar_api::ApiError;
+use ashlar_client::{Client, Failure};
+use ashlar_control::data::audit::Auditor;
+use ashlar_host::Host;
+use ashlar_types::NodeId;
+use std::sync::Arc;
+
+pub(crate) type Routes = ashlar_admin::Routes<Services>;
+
+pub(crate) struct Services {
+    pub(crate) host: Host,
+    pub(crate) client: Client,
+    pub(crate) auth: ashlar_auth::Auth,
+    pub(crate) auditor: Arc<Auditor>,
+    pub(crate) readiness: Readiness,
+    pub(crate) usage: crate::usage::UsageReporter,
+    pub(crate) mirror: Option<Mirror>,
+    pub(crate) traffic: Traffic,
+    pub(crate) config: NodeConfig,
+    pub(crate) node: NodeId,
+    /// The operator RPCs of this node.
+    pub(crate) member: Member,
+}
+
+/// The API error for a failed step of [`crate::operator`]. An error that no RPC has classified is a refusal.
+pub(crate) fn refused(error: anyhow::Error) -> ApiError {
+    let message = format!("{error:#}");
+    match error.downcast() {
+        Ok(error) => ApiError { message, ..error },
+        Err(_) => ApiError::conflict(message),
+    }
+}
+
+/// The API error for a failed cluster request.
+pub(crate) fn failed(failure: Failure) -> ApiError {
+    match failure {
+        Failure::Root(refusal) => ApiError::conflict(refusal),
+        Failure::Refused(refusal) => ApiError::conflict(refusal),
+        Failure::Unknown { .. } => ApiError::unknown(failure),
+        _ => ApiError::unavailable(failure),
+    }
+}

@@ -1,0 +1,243 @@
+//! Makes a machine a node of a saved cluster, where the node's own directory is lost and its data disks are not.
+//!
+//! A backup does not say who the machine is, but it has the cluster map, and the disks say whose they are, and may have a newer
+//! map ([`crate::member::kept_map`]). From these the machine gets the node's id, a certificate, and the addresses of the others. Then it
+//! is what a node is that has lost its metadata alone (`docs/adr/0009`): one of them gets the backup
+//! ([`crate::backup::restore`]), the others their replicas from there.
+//!
+//! The node that was may still run somewhere. It is refused while it answers; later it is an old image
+//! ([`Identity::anew`]), and what it has of the metadata is of another life of the cluster (`docs/adr/0024`).
+
+use crate::backup::{Manifest, nobody_answers};
+use crate::config::NodeConfig;
+use crate::identity::{Identity, NodeDir, RootKey};
+use crate::member::address_book::addresses_of;
+use crate::member::kept_map;
+use crate::operator;
+use anyhow::{Context, Result, bail, ensure};
+use ashlar_host::Host;
+use ashlar_meta::{founded_mark, read_saved_map};
+use ashlar_node::held_disk;
+use ashlar_types::{ClusterMap, Disk, DiskId, Node, Role};
+use ashlar_wire::Authority;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// What an operator says of a machine that is to be a node of before.
+#[derive(Debug, Clone)]
+pub struct Adoption {
+    /// The backup. Its manifest and the file of the root are enough.
+    pub backup: PathBuf,
+    /// The node: node-3, or its name.
+    pub node: String,
+    /// A directory with copies of `root.json`, `tls/ca.pem` and `tls/ca.key` from the node that founded the cluster.
+    pub keys: PathBuf,
+    /// There are no copies: new keys are made, and put there.
+    pub new_keys: bool,
+    /// Where the node is dialled that gets the backup, if that is not where it was.
+    pub seed: Option<String>,
+}
+
+/// A machine that has become a node.
+#[derive(Debug)]
+pub struct Adopted {
+    /// Who it is now.
+    pub identity: Identity,
+    /// Which of the node's disks is in each directory; `None`: none is, and a new one begins there when the node starts.
+    pub disks: BTreeMap<PathBuf, Option<DiskId>>,
+    /// The disks of the node that are in none of them.
+    pub missing: Vec<DiskId>,
+}
+
+/// Makes the machine of this configuration a node that a backup names. Said again, it is one that is further still.
+pub async fn adopt(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<Adopted> {
+    let manifest = Manifest::read(&*host.disk, &wish.backup)?;
+    let now_ms = host.clock.wall_ms();
+    ensure!(
+        now_ms >= manifest.saved_ms,
+        "this machine's clock is earlier than the time of the backup: set the clock first"
+    );
+    let (files, from) = (host.disk.clone(), wish.backup.clone());
+    let map = host.tasks.run_blocking(move || read_saved_map(&*files, &from)).await?;
+    // it may have joined since
+    let newest = kept_map::newest(host, config, map.cluster).await;
+    let map = newest.filter(|newest| newest.epoch > map.epoch).map_or(map, Arc::new);
+    let node = node_named(&map, &wish.node)?;
+    nobody_answers(host, &BTreeMap::from([(node.id, node.address.clone())])).await?;
+    let keys = Keys::of(host, config, wish)?;
+
+    // locked: a node that runs is refused
+    let dir = NodeDir::open(host, &config.dir)?;
+    let mut identity = Identity::anew(map.cluster, node.id, now_ms);
+    check_vacant(host, config, &dir, &identity)?;
+    if let Some(known) = dir.identity()? {
+        // the clock may have been ahead when this was said last
+        identity.incarnation = identity.incarnation.max(known.incarnation);
+    }
+    let disks = disks_of(host, config, &identity)?;
+    keys.give(&dir, config, &identity)?;
+    dir.set_members(&addresses_of(&map))?;
+    if let Some(seed) = &wish.seed {
+        dir.set_seeds(std::slice::from_ref(seed))?;
+    }
+    let mut known = dir.known_disks()?;
+    known.extend(disks.iter().filter_map(|(place, held)| Some((place.clone(), (*held)?))));
+    dir.set_known_disks(&known)?;
+    // a founder without metadata would found an empty cluster
+    let mark = founded_mark(&config.meta_dir());
+    let marked = host.disk.replace(&mark, b"");
+    marked.with_context(|| format!("cannot write {}", mark.display()))?;
+    dir.set_identity(&identity)?;
+
+    let is_here = |disk: &Disk| disks.values().any(|held| *held == Some(disk.id));
+    let own = map.disks.values().filter(|disk| disk.node == node.id && disk.state.is_read());
+    let missing = own.filter(|disk| !is_here(disk)).map(|disk| disk.id).collect();
+    Ok(Adopted { identity, disks, missing })
+}
+
+fn node_named<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a Node> {
+    operator::node_named(map, name)?.with_context(|| {
+        let named = |node: &Node| format!("{} ({})", node.id, node.name);
+        let all: Vec<String> = map.nodes.values().map(named).collect();
+        format!("the backup has no node '{name}': it has {}", all.join(", "))
+    })
+}
+
+/// Nothing is written over what somebody may need.
+fn check_vacant(host: &Host, config: &NodeConfig, dir: &NodeDir, wanted: &Identity) -> Result<()> {
+    let meta = config.meta_dir();
+    let at = || format!("cannot list {}", meta.display());
+    if host.disk.exists(&meta) && !host.disk.list(&meta).with_context(at)?.is_empty() {
+        bail!("{} holds metadata: move it away first", meta.display());
+    }
+    let other = dir.identity()?;
+    let other = other.filter(|known| (known.cluster, known.node) != (wanted.cluster, wanted.node));
+    if let Some(known) = other {
+        bail!(
+            "{} belongs to {} of cluster {}: specify another directory",
+            config.dir.display(),
+            known.node(),
+            known.cluster
+        );
+    }
+    Ok(())
+}
+
+/// What is in the directories of the configuration. A disk of another node is refused.
+fn disks_of(
+    host: &Host,
+    config: &NodeConfig,
+    identity: &Identity,
+) -> Result<BTreeMap<PathBuf, Option<DiskId>>> {
+    let mut disks = BTreeMap::new();
+    for place in config.data.disks.iter().filter(|_| config.has(Role::Data)) {
+        let held = held_disk(&*host.disk, place, identity.cluster, identity.node())?;
+        disks.insert(place.clone(), held);
+    }
+    Ok(disks)
+}
+
+/// What all nodes of a cluster share, and no backup has.
+struct Keys {
+    root: RootKey,
+    /// `None`: the internal port is plain.
+    authority: Option<Authority>,
+}
+
+impl Keys {
+    /// Those that lie where the operator says; or new ones, which lie there from then on.
+    fn of(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<Self> {
+        let tls = config.internal.tls;
+        if wish.new_keys {
+            Self::make(host, &wish.keys, tls)?;
+        }
+        let place = NodeDir::beside(host, &wish.keys);
+        let lacks = |what: &str| {
+            format!(
+                "{} has no {what}: copy root.json, tls/ca.pem and tls/ca.key there from the node that created the cluster, or use --new-keys if they are lost",
+                wish.keys.display()
+            )
+        };
+        let root = place.root_key()?.with_context(|| lacks("root.json"))?;
+        let authority = match tls {
+            true => Some(place.authority()?.with_context(|| lacks("tls/ca.key"))?),
+            false => None,
+        };
+        Ok(Self { root, authority })
+    }
+
+    /// What is left of them stays: clients go on with their root key where the authority alone is lost.
+    fn make(host: &Host, place: &Path, tls: bool) -> Result<()> {
+        let dir = NodeDir::open(host, place)?;
+        let lacks_root = dir.root_key()?.is_none();
+        let lacks_authority = tls && dir.authority()?.is_none();
+        ensure!(
+            lacks_root || lacks_authority,
+            "{} has keys already, and all nodes need the same ones: omit --new-keys",
+            place.display()
+        );
+        if lacks_authority {
+            dir.set_authority(&Authority::create()?)?;
+        }
+        if lacks_root {
+            dir.set_root_key(&RootKey::from_env_or_random(host)?)?;
+        }
+        Ok(())
+    }
+
+    /// Who holds metadata has the authority's key, as founders have: others can join through it.
+    fn give(&self, dir: &NodeDir, config: &NodeConfig, to: &Identity) -> Result<()> {
+        if let Some(authority) = &self.authority {
+            if config.has(Role::Meta) {
+                dir.set_authority(authority)?;
+            }
+            dir.set_credentials(&authority.issue(&to.node().to_string())?)?;
+        }
+        dir.set_root_key(&self.root)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_host::SimDisk;
+    use ashlar_types::{ClusterId, NodeId};
+
+    #[tokio::test]
+    async fn all_machines_get_certificates_of_one_authority_and_no_second_one_is_made() {
+        let host = Host::real().with_disk(Arc::new(SimDisk::new()));
+        let config = NodeConfig::on_disks(Path::new("/disk"), &[]);
+        let keys = |new_keys| {
+            let (backup, node, keys) = (PathBuf::new(), String::new(), "/keys".into());
+            Keys::of(&host, &config, &Adoption { backup, node, keys, new_keys, seed: None })
+        };
+        let refused = |new_keys| keys(new_keys).err().expect("refused").to_string();
+        assert!(refused(false).contains("has no root.json"));
+        let made = keys(true).expect("made");
+        assert!(refused(true).contains("has keys already"));
+        let found = keys(false).expect("as they were left");
+        assert_eq!(found.root, made.root);
+
+        let dir = NodeDir::open(&host, &config.dir).expect("opens");
+        let identity = Identity::anew(ClusterId(7), NodeId(3), 1);
+        found.give(&dir, &config, &identity).expect("written");
+        dir.security(true).expect("it can speak to the others");
+        let mark = |authority: Option<Authority>| {
+            authority.expect("it holds metadata").fingerprint().expect("hashes")
+        };
+        assert_eq!(mark(dir.authority().expect("reads")), mark(made.authority));
+    }
+
+    /// Every node has the root key, and only founders the authority's: so one may be left without the other.
+    #[tokio::test]
+    async fn a_key_that_is_left_stays_where_the_other_one_is_made_anew() {
+        let host = Host::real().with_disk(Arc::new(SimDisk::new()));
+        let (place, left) = (Path::new("/keys"), RootKey::generate(&host));
+        NodeDir::open(&host, place).expect("opens").set_root_key(&left).expect("kept");
+        Keys::make(&host, place, true).expect("the authority is lost");
+        let dir = NodeDir::beside(&host, place);
+        assert_eq!(dir.root_key().expect("reads"), Some(left));
+        assert!(dir.authority().expect("reads").is_some());
+    }
+}

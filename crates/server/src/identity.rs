@@ -1,0 +1,487 @@
+//! Who a node is: its file `identity.json`, its keys, the secrets of the cluster that it holds.
+//!
+//! ```text
+//! <dir>/lock               held while the node runs
+//! <dir>/identity.json      cluster, node, incarnation (raised durably by every boot, before anything is served, and by a
+//!                          running node about once a minute)
+//! <dir>/tls/ca.pem  node.pem  node.key  [ca.key: metadata nodes]
+//! <dir>/root.json          the root access key
+//! <dir>/disks.json         which disk was last in which directory
+//! <dir>/disks-reached      how far each disk had come: an older image of one is refused
+//! <dir>/cluster-map-0      where data lies by now (`crate::member::kept_map`); each data disk has one, too
+//! ```
+
+mod root_key;
+
+pub use root_key::{RootKey, root_key};
+
+use crate::config::Founding;
+use anyhow::{Context, Result, bail};
+use ashlar_host::{Disk, Host};
+use ashlar_node::Reached;
+use ashlar_types::{ClusterId, DiskId, NodeId};
+use ashlar_wire::{Authority, Credentials, KeyPem, Security};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The version of `identity.json` that this binary writes.
+const FORMAT: u32 = 1;
+/// See [`NodeDir::disks_reached`].
+const DISKS_REACHED: &str = "disks-reached";
+/// By how much a running node raises its incarnation: an old image of it that is started again and again, each time as the
+/// next one, never comes so far. There is room for thirty million years of minutes.
+const RAISED_BY: u64 = 1 << 20;
+
+/// Who a node is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    format: u32,
+    /// The cluster that it belongs to.
+    #[serde(with = "cluster_text")]
+    pub cluster: ClusterId,
+    /// Its id.
+    pub node: u64,
+    /// Grows with every boot, and while the node runs.
+    pub incarnation: u64,
+}
+
+mod cluster_text {
+    use ashlar_types::ClusterId;
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub(super) fn serialize<S: Serializer>(
+        cluster: &ClusterId,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(cluster)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<ClusterId, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+    }
+}
+
+impl Identity {
+    /// A node that was never booted.
+    pub fn new(cluster: ClusterId, node: NodeId) -> Self {
+        Self { format: FORMAT, cluster, node: node.0, incarnation: 0 }
+    }
+
+    /// A node whose directory is lost, and that goes on in another one: further than any of its lives can have come, so that
+    /// each of them is an old image from now on (R10). What a running node counts, by 2^20 behind its start and twice a minute at
+    /// most, grows more slowly than the milliseconds since 1970 do here. There is room until the year 2500.
+    pub fn anew(cluster: ClusterId, node: NodeId, now_ms: u64) -> Self {
+        let incarnation = now_ms.saturating_mul(RAISED_BY);
+        Self { incarnation, ..Self::new(cluster, node) }
+    }
+
+    /// Its id.
+    pub fn node(&self) -> NodeId {
+        NodeId(self.node)
+    }
+}
+
+/// A node's own directory.
+pub struct NodeDir {
+    root: PathBuf,
+    disk: std::sync::Arc<dyn Disk>,
+    /// Held while the list of added disks is changed.
+    adding: Mutex<()>,
+    _lock: Box<dyn Send + Sync>,
+}
+
+impl fmt::Debug for NodeDir {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NodeDir({})", self.root.display())
+    }
+}
+
+impl NodeDir {
+    /// Makes it where it is not there, and locks it.
+    pub fn open(host: &Host, root: &Path) -> Result<Self> {
+        let said = |what: &str| {
+            format!(
+                "cannot {what} the node directory {} (it must be writable by this user)",
+                root.display()
+            )
+        };
+        host.disk.create_dir_all(&root.join("tls")).with_context(|| said("create"))?;
+        let lock = match host.disk.lock(&root.join("lock")) {
+            Ok(lock) => lock,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                bail!("{} is in use by another process: stop that one first", root.display());
+            }
+            Err(error) => return Err(error).with_context(|| said("lock")),
+        };
+        let (root, disk) = (root.to_owned(), host.disk.clone());
+        Ok(Self { root, disk, adding: Mutex::default(), _lock: lock })
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    pub(crate) fn damaged(&self, name: &str) -> String {
+        format!("{} is damaged", self.path(name).display())
+    }
+
+    pub(crate) fn read_text(&self, name: &str) -> Result<Option<String>> {
+        let path = self.path(name);
+        if !self.disk.exists(&path) {
+            return Ok(None);
+        }
+        let bytes =
+            self.disk.read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        Ok(Some(
+            String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8", path.display()))?,
+        ))
+    }
+
+    pub(crate) fn write_private(&self, name: &str, text: &str) -> Result<()> {
+        let path = self.path(name);
+        self.disk
+            .replace_private(&path, text.as_bytes())
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// Who the node is; `None`: it is nobody yet.
+    pub fn identity(&self) -> Result<Option<Identity>> {
+        let Some(text) = self.read_text("identity.json")? else { return Ok(None) };
+        let path = self.path("identity.json");
+        let identity: Identity = serde_json::from_str(&text)
+            .with_context(|| format!("{} is damaged", path.display()))?;
+        if identity.format > FORMAT {
+            bail!(
+                "{} has format {}, but this release supports up to {FORMAT}: upgrade ashlar",
+                path.display(),
+                identity.format
+            );
+        }
+        Ok(Some(identity))
+    }
+
+    /// Makes the node somebody. Durable when it returns.
+    pub fn set_identity(&self, identity: &Identity) -> Result<()> {
+        self.write_private("identity.json", &serde_json::to_string_pretty(identity)?)
+    }
+
+    /// Raises the incarnation (R10, R12). Durable when it returns; nothing is served before.
+    pub fn boot(&self, mut identity: Identity) -> Result<Identity> {
+        identity.incarnation += 1;
+        self.set_identity(&identity)?;
+        Ok(identity)
+    }
+
+    /// Raises the incarnation of a running node, so that an image of before is known to be one (R10). Durable when it returns;
+    /// gives what it has come to. What runs keeps that of its boot.
+    pub fn raise(&self) -> Result<u64> {
+        let mut identity = self
+            .identity()?
+            .context("identity.json is missing: check that the node directory is still mounted")?;
+        identity.incarnation += RAISED_BY;
+        self.set_identity(&identity)?;
+        Ok(identity.incarnation)
+    }
+
+    /// The root access key.
+    pub fn root_key(&self) -> Result<Option<RootKey>> {
+        let text = self.read_text("root.json")?;
+        text.map(|text| serde_json::from_str(&text))
+            .transpose()
+            .with_context(|| self.damaged("root.json"))
+    }
+
+    /// Keeps the root access key.
+    pub fn set_root_key(&self, key: &RootKey) -> Result<()> {
+        self.write_private("root.json", &serde_json::to_string(key)?)
+    }
+
+    /// The cluster's authority, where this node has its key.
+    pub fn authority(&self) -> Result<Option<Authority>> {
+        let (Some(certificate), Some(key)) =
+            (self.read_text("tls/ca.pem")?, self.read_text("tls/ca.key")?)
+        else {
+            return Ok(None);
+        };
+        Ok(Some(Authority::load(certificate, KeyPem::new(key))?))
+    }
+
+    /// Keeps the authority's key.
+    pub fn set_authority(&self, authority: &Authority) -> Result<()> {
+        self.write_private("tls/ca.pem", authority.certificate_pem())?;
+        self.write_private("tls/ca.key", authority.key().reveal())
+    }
+
+    /// What the node proves itself with.
+    pub fn credentials(&self) -> Result<Option<Credentials>> {
+        let (Some(authority_pem), Some(certificate_pem), Some(key)) = (
+            self.read_text("tls/ca.pem")?,
+            self.read_text("tls/node.pem")?,
+            self.read_text("tls/node.key")?,
+        ) else {
+            return Ok(None);
+        };
+        Ok(Some(Credentials { authority_pem, certificate_pem, key: KeyPem::new(key) }))
+    }
+
+    /// Keeps what the node proves itself with.
+    pub fn set_credentials(&self, credentials: &Credentials) -> Result<()> {
+        self.write_private("tls/ca.pem", &credentials.authority_pem)?;
+        self.write_private("tls/node.key", credentials.key.reveal())?;
+        self.write_private("tls/node.pem", &credentials.certificate_pem)
+    }
+
+    /// What the member in `root` proves itself with, read beside its lock: for commands that speak to it.
+    pub fn security_of(host: &Host, root: &Path, tls: bool) -> Result<Security> {
+        Self::beside(host, root).security(tls)
+    }
+
+    /// Where the member in `root` is dialled.
+    pub fn address_of(host: &Host, root: &Path) -> Result<Option<String>> {
+        Self::beside(host, root).read_text("address")
+    }
+
+    /// The directory of a node that may run, read beside its lock.
+    pub fn beside(host: &Host, root: &Path) -> Self {
+        let (root, disk) = (root.to_owned(), host.disk.clone());
+        Self { root, disk, adding: Mutex::default(), _lock: Box::new(()) }
+    }
+
+    /// Keeps where the node is dialled.
+    pub fn set_address(&self, address: &str) -> Result<()> {
+        self.write_private("address", address)
+    }
+
+    /// Where each member was last, as the cluster map said.
+    pub fn members(&self) -> Result<BTreeMap<NodeId, String>> {
+        let Some(text) = self.read_text("members.json")? else { return Ok(BTreeMap::new()) };
+        let members: BTreeMap<u64, String> =
+            serde_json::from_str(&text).with_context(|| self.damaged("members.json"))?;
+        Ok(members.into_iter().map(|(id, address)| (NodeId(id), address)).collect())
+    }
+
+    /// Keeps where the members are.
+    pub fn set_members(&self, members: &BTreeMap<NodeId, String>) -> Result<()> {
+        let members: BTreeMap<u64, &String> =
+            members.iter().map(|(id, address)| (id.0, address)).collect();
+        self.write_private("members.json", &serde_json::to_string(&members)?)
+    }
+
+    /// The members that were named when this node joined.
+    pub fn seeds(&self) -> Result<Vec<String>> {
+        let text = self.read_text("seeds.json")?;
+        Ok(text
+            .map(|text| serde_json::from_str(&text))
+            .transpose()
+            .with_context(|| self.damaged("seeds.json"))?
+            .unwrap_or_default())
+    }
+
+    /// Keeps the members that are known.
+    pub fn set_seeds(&self, seeds: &[String]) -> Result<()> {
+        self.write_private("seeds.json", &serde_json::to_string(seeds)?)
+    }
+
+    /// Which disk was in a directory when it was last served.
+    pub fn known_disks(&self) -> Result<BTreeMap<PathBuf, DiskId>> {
+        let Some(text) = self.read_text("disks.json")? else { return Ok(BTreeMap::new()) };
+        let known: BTreeMap<PathBuf, String> =
+            serde_json::from_str(&text).with_context(|| self.damaged("disks.json"))?;
+        let parsed = known.into_iter().map(|(dir, disk)| Ok((dir, disk.parse()?)));
+        parsed.collect::<Result<_>>().with_context(|| self.damaged("disks.json"))
+    }
+
+    /// Keeps which disks are where.
+    pub fn set_known_disks(&self, known: &BTreeMap<PathBuf, DiskId>) -> Result<()> {
+        let known: BTreeMap<&PathBuf, String> =
+            known.iter().map(|(dir, disk)| (dir, disk.to_string())).collect();
+        self.write_private("disks.json", &serde_json::to_string(&known)?)
+    }
+
+    /// How far disks had come. What is damaged says nothing: a wrong number would keep a good disk out.
+    pub fn disks_reached(&self) -> BTreeMap<DiskId, Reached> {
+        let reached = match self.read_text(DISKS_REACHED) {
+            Ok(None) => Some(BTreeMap::new()),
+            Ok(Some(text)) => reached_in(&text),
+            Err(_) => None,
+        };
+        reached.unwrap_or_else(|| {
+            tracing::warn!(
+                file = DISKS_REACHED,
+                "file is damaged; outdated disk images cannot be detected until it is rewritten"
+            );
+            BTreeMap::new()
+        })
+    }
+
+    /// Keeps how far they have come.
+    pub fn set_disks_reached(&self, reached: &BTreeMap<DiskId, Reached>) -> Result<()> {
+        self.write_private(DISKS_REACHED, &text_of(reached))
+    }
+
+    /// Directories that have become disks while the node ran, beside those that its configuration names.
+    pub fn added_disks(&self) -> Result<BTreeSet<PathBuf>> {
+        let text = self.read_text("added-disks.json")?;
+        let added = text.map(|text| serde_json::from_str(&text)).transpose();
+        Ok(added.with_context(|| self.damaged("added-disks.json"))?.unwrap_or_default())
+    }
+
+    /// From now on a directory is one of those, or is none of them.
+    pub fn set_added_disk(&self, directory: &Path, is_disk: bool) -> Result<()> {
+        let _one = self.adding.lock();
+        let mut added = self.added_disks()?;
+        let has_changed = match is_disk {
+            true => added.insert(directory.to_owned()),
+            false => added.remove(directory),
+        };
+        if has_changed {
+            self.write_private("added-disks.json", &serde_json::to_string(&added)?)?;
+        }
+        Ok(())
+    }
+
+    /// The founding list of a node that founded a cluster by itself.
+    pub fn founding(&self) -> Result<Option<Founding>> {
+        let text = self.read_text("founding.toml")?;
+        text.map(|text| toml::from_str(&text))
+            .transpose()
+            .with_context(|| self.damaged("founding.toml"))
+    }
+
+    /// Keeps the founding list.
+    pub fn set_founding(&self, founding: &Founding) -> Result<()> {
+        self.write_private("founding.toml", &toml::to_string(founding)?)
+    }
+
+    /// How the internal port is protected.
+    pub fn security(&self, tls: bool) -> Result<Security> {
+        if !tls {
+            return Ok(Security::Plain);
+        }
+        Ok(Security::mutual(&self.required_credentials()?)?)
+    }
+
+    pub(crate) fn required_credentials(&self) -> Result<Credentials> {
+        self.credentials()?.with_context(|| {
+            format!(
+                "{} has no node certificate: check the path, its permissions and that its disk is mounted; a new node needs `ashlar node join`, a lost node directory `ashlar cluster snapshot adopt`",
+                self.root.display()
+            )
+        })
+    }
+}
+
+/// A line with the CRC-32C of the others; then a line a disk: its id, the sequence of its superblock, its newest record.
+fn text_of(reached: &BTreeMap<DiskId, Reached>) -> String {
+    let line = |(disk, reached): (&DiskId, &Reached)| {
+        let Reached { superblock, record } = reached;
+        format!("{disk} {superblock} {record}\n")
+    };
+    let lines: String = reached.iter().map(line).collect();
+    format!("{:08x}\n{lines}", crc32c::crc32c(lines.as_bytes()))
+}
+
+/// `None`: it is damaged.
+fn reached_in(text: &str) -> Option<BTreeMap<DiskId, Reached>> {
+    let (crc, lines) = text.split_once('\n')?;
+    if u32::from_str_radix(crc, 16) != Ok(crc32c::crc32c(lines.as_bytes())) {
+        return None;
+    }
+    let line = |line: &str| {
+        let mut words = line.split(' ');
+        let disk: DiskId = words.next()?.parse().ok()?;
+        let (superblock, record) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some((disk, Reached { superblock, record }))
+    };
+    lines.lines().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incarnation_grows_with_every_boot_and_a_directory_has_one_owner() {
+        let runtime = tokio::runtime::Runtime::new().expect("starts");
+        let _inside = runtime.enter();
+        let (host, place) = (Host::real(), tempfile::tempdir().expect("makes"));
+        let dir = NodeDir::open(&host, place.path()).expect("opens");
+        assert!(dir.identity().expect("reads").is_none());
+        dir.set_identity(&Identity::new(ClusterId(7), NodeId(3))).expect("writes");
+        for expected in 1..=2 {
+            let identity = dir.identity().expect("reads").expect("is there");
+            assert_eq!(dir.boot(identity).expect("writes").incarnation, expected);
+        }
+        let second = NodeDir::open(&host, place.path()).expect_err("is locked");
+        assert!(second.to_string().contains("in use by another process"));
+    }
+
+    #[test]
+    fn r10_an_image_of_a_running_node_stays_behind_it_however_often_it_starts() {
+        let runtime = tokio::runtime::Runtime::new().expect("starts");
+        let _inside = runtime.enter();
+        let (host, place) = (Host::real(), tempfile::tempdir().expect("makes"));
+        let dir = NodeDir::open(&host, place.path()).expect("opens");
+        let mut image = dir.boot(Identity::new(ClusterId(7), NodeId(3))).expect("writes");
+        let reached = dir.raise().expect("writes");
+        let found = dir.identity().expect("reads").expect("is there");
+        assert_eq!(dir.boot(found).expect("writes").incarnation, reached + 1, "the node itself");
+        for _ in 0..9 {
+            image = dir.boot(image).expect("writes");
+            assert!(image.incarnation < reached);
+        }
+    }
+
+    #[test]
+    fn r10_who_goes_on_without_its_directory_is_past_all_its_lives() {
+        let anew = |now_ms| Identity::anew(ClusterId(7), NodeId(3), now_ms).incarnation;
+        let (day_ms, now_ms) = (24 * 3600 * 1000, 1_800_000_000_000);
+        // it has run since 1970, and was raised twice a minute
+        let ran = now_ms / 30_000 * RAISED_BY;
+        assert!(ran < anew(now_ms));
+        // its directory is lost once more, a day later
+        let ran_on = anew(now_ms) + 1 + day_ms / 30_000 * RAISED_BY;
+        assert!(ran_on < anew(now_ms + day_ms));
+        assert!(anew(now_ms) < u64::MAX / 8, "it can go on");
+    }
+
+    #[test]
+    fn r10_how_far_disks_had_come_is_kept_and_a_wrong_number_keeps_no_disk_out() {
+        let runtime = tokio::runtime::Runtime::new().expect("starts");
+        let _inside = runtime.enter();
+        let (host, place) = (Host::real(), tempfile::tempdir().expect("makes"));
+        let dir = NodeDir::open(&host, place.path()).expect("opens");
+        assert_eq!(dir.disks_reached(), BTreeMap::new());
+        let reached = BTreeMap::from([
+            (DiskId(7), Reached { superblock: 12, record: (3 << 40) + 5 }),
+            (DiskId(255), Reached { superblock: 1, record: 2 }),
+        ]);
+        dir.set_disks_reached(&reached).expect("writes");
+        assert_eq!(dir.disks_reached(), reached);
+        // as the first release has written it
+        let text = "c8280fe5\n00000000000000000000000000000007 12 3298534883333\n\
+                    000000000000000000000000000000ff 1 2\n";
+        assert_eq!(text_of(&reached), text);
+        for damaged in [text.replace(" 12 ", " 92 "), text.replace("ff 1 2\n", ""), String::new()] {
+            dir.write_private(DISKS_REACHED, &damaged).expect("writes");
+            assert_eq!(dir.disks_reached(), BTreeMap::new(), "{damaged}");
+        }
+    }
+
+    #[test]
+    fn a_newer_identity_is_refused() {
+        let runtime = tokio::runtime::Runtime::new().expect("starts");
+        let _inside = runtime.enter();
+        let (host, place) = (Host::real(), tempfile::tempdir().expect("makes"));
+        let dir = NodeDir::open(&host, place.path()).expect("opens");
+        let newer = Identity { format: FORMAT + 1, ..Identity::new(ClusterId(7), NodeId(3)) };
+        dir.set_identity(&newer).expect("writes");
+        assert!(dir.identity().expect_err("is refused").to_string().contains("upgrade"));
+    }
+}

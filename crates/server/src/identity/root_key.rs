@@ -1,0 +1,108 @@
+//! The root key: generated or taken from the environment at bootstrap, and stored from then on.
+
+use anyhow::{Context, Result, bail, ensure};
+use ashlar_host::Host;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::path::Path;
+
+const ACCESS_VARIABLE: &str = "ASHLAR_ROOT_ACCESS_KEY";
+const SECRET_VARIABLE: &str = "ASHLAR_ROOT_SECRET_KEY";
+
+/// The credentials that may do everything. `Debug` omits the secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RootKey {
+    /// The access key ID.
+    pub access_key: String,
+    /// The secret access key.
+    pub secret_key: String,
+}
+
+impl fmt::Debug for RootKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "RootKey({}, …)", self.access_key)
+    }
+}
+
+impl RootKey {
+    /// A random one.
+    pub fn generate(host: &Host) -> Self {
+        let (mut access, mut secret) = ([0; 8], [0; 20]);
+        host.random.fill(&mut access);
+        host.random.fill(&mut secret);
+        Self {
+            access_key: format!("ASHL{}", hex::encode_upper(access)),
+            secret_key: hex::encode(secret),
+        }
+    }
+
+    /// The validated key from `ASHLAR_ROOT_ACCESS_KEY` and `ASHLAR_ROOT_SECRET_KEY`; `None` if neither is set.
+    pub fn from_env() -> Result<Option<Self>> {
+        let key = match (variable(ACCESS_VARIABLE)?, variable(SECRET_VARIABLE)?) {
+            (Some(access_key), Some(secret_key)) => Self { access_key, secret_key },
+            (None, None) => return Ok(None),
+            _ => bail!(
+                "only one of {ACCESS_VARIABLE} and {SECRET_VARIABLE} is set: set both, or neither to generate a key"
+            ),
+        };
+        check_access_key(&key.access_key).with_context(|| format!("invalid {ACCESS_VARIABLE}"))?;
+        check_secret_key(&key.secret_key).with_context(|| format!("invalid {SECRET_VARIABLE}"))?;
+        Ok(Some(key))
+    }
+
+    /// The validated key from the environment, or a random one if none is set.
+    pub fn from_env_or_random(host: &Host) -> Result<Self> {
+        Ok(Self::from_env()?.unwrap_or_else(|| Self::generate(host)))
+    }
+
+    /// Checks that the key is usable and not too short.
+    pub(crate) fn check(&self) -> Result<()> {
+        check_access_key(&self.access_key).and_then(|()| check_secret_key(&self.secret_key))
+    }
+
+    /// Warns if this key, stored in `file`, is invalid or differs from the environment. Clients depend on the stored
+    /// key, so neither prevents a start.
+    pub(crate) fn warn_of_problems(&self, file: &Path) {
+        const REMEDY: &str = "to change the key, run `ashlar cluster rotate-root-key`";
+        let file = file.display();
+        if let Err(error) = self.check() {
+            tracing::warn!(%file, "the stored root key is unsafe or unusable: {error}; {REMEDY}");
+        }
+        for (name, stored) in
+            [(ACCESS_VARIABLE, &self.access_key), (SECRET_VARIABLE, &self.secret_key)]
+        {
+            if !variable(name).is_ok_and(|value| value.is_none_or(|value| value == *stored)) {
+                tracing::warn!(%file, "{name} differs from the stored root key and is ignored; {REMEDY}");
+            }
+        }
+    }
+}
+
+/// Like [`RootKey::from_env_or_random`], but logs an invalid key and returns a random one in its place.
+pub fn root_key(host: &Host) -> RootKey {
+    RootKey::from_env_or_random(host).unwrap_or_else(|error| {
+        tracing::warn!("{error:#}; using a random root key");
+        RootKey::generate(host)
+    })
+}
+
+fn variable(name: &str) -> Result<Option<String>> {
+    crate::config::secrets::from_env(&ashlar_host::RealDisk, name)
+}
+
+fn check_access_key(key: &str) -> Result<()> {
+    ensure!(
+        key.len() >= 3 && crate::config::fits_credential_scope(key),
+        "the access key must have 3 to 128 printable ASCII characters, without spaces, '/' or ','"
+    );
+    Ok(())
+}
+
+fn check_secret_key(key: &str) -> Result<()> {
+    ensure!(key.chars().count() >= 8, "the secret key must have at least 8 characters");
+    ensure!(
+        key.trim() == key && !key.contains(|c: char| c.is_control() || c == '\u{feff}'),
+        "the secret key must not contain control characters, or begin or end with a space"
+    );
+    Ok(())
+}

@@ -1,0 +1,17 @@
+//! Cluster membership of this node and its disks.
+
+pub(crate) mod address_book;
+pub(crate) mod certificates;
+pub(crate) mod disk_intake;
+pub(crate) mod disks;
+pub(crate) mod duties;
+pub(crate) mod gate;
+pub(crate) mod incarnation;
+pub mod kept_map;
+pub mod membership;
+pub(crate) mod new_node;
+mod range_health;
+pub(crate) mod reads;
+pub(crate) mod release;
+pub(crate) mod roster;
+pub(crate) mod stalls;

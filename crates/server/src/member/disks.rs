@@ -1,0 +1,115 @@
+//! What a node says of its disks: which are out or suspect, under `/health/ready`; and it keeps which disk was in which
+//! directory, so that a disk that is not mounted at the next start is missed instead of being made anew in its mount point;
+//! and how far each disk has come, so that an older image of it is refused then (R10).
+
+use crate::member::duties::Duties;
+use ashlar_node::{DiskReport, DisksReached};
+use ashlar_types::{DiskId, DiskState};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A disk that is written to has its superblock written so often.
+const ADVANCE_EVERY: Duration = Duration::from_secs(60);
+/// Why a disk is out that is no part of the cluster any more.
+const STRUCK_OFF: &str = "the disk was removed from the cluster: detach it, and delete its directory from the configuration";
+
+impl Duties {
+    /// Looks at the disks, and tells of each change.
+    pub(crate) async fn tell_of_disks(self) {
+        let Some(data) = self.data.clone() else { return };
+        let mut reports = data.follow_disks();
+        let telling = async {
+            loop {
+                let now = reports.borrow_and_update().clone();
+                self.readiness.remark("disks", remark(&now));
+                self.keep_known(&now);
+                if reports.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        futures::future::join(data.watch_disks(), telling).await;
+    }
+
+    /// Closes each disk that was struck off, so that it can be pulled out, and opens it no more by itself.
+    pub(crate) async fn let_go_of_disks(self) {
+        let Some(data) = self.data.clone() else { return };
+        while self.waits(LOOK_EVERY).await {
+            let map = self.client.map();
+            let is_gone = |disk: &DiskId| {
+                map.disks.get(disk).is_some_and(|disk| disk.state == DiskState::Removed)
+            };
+            for (disk, store) in data.stores().iter().filter(|(disk, _)| is_gone(disk)) {
+                data.put_out(*disk, STRUCK_OFF).await;
+                if let Err(error) = self.dir.set_added_disk(store.dir(), false) {
+                    tracing::warn!(%error, "cannot update the list of added disks in the node directory");
+                }
+            }
+        }
+    }
+
+    /// Keeps how far the disks have come. It is not dropped while it writes: the node's directory is free only then.
+    pub(crate) async fn keep_disks_reached(self) {
+        let Some(data) = self.data.clone() else { return };
+        let mut reached = DisksReached::new(self.dir.disks_reached());
+        while self.waits(ADVANCE_EVERY).await {
+            let has_changed = tokio::select! {
+                biased;
+                () = self.host.shutdown.requested() => return,
+                has_changed = data.advance_disks(&mut reached) => has_changed,
+            };
+            if !has_changed {
+                continue;
+            }
+            let (dir, due) = (self.dir.clone(), reached.due().clone());
+            let kept = self.host.tasks.run_blocking(move || dir.set_disks_reached(&due)).await;
+            if let Err(error) = kept {
+                tracing::warn!(%error, "cannot save disk progress markers in the node directory");
+            }
+        }
+    }
+
+    fn keep_known(&self, reports: &[DiskReport]) {
+        let known = |report: &DiskReport| Some((report.dir.clone(), report.disk?));
+        let known: BTreeMap<PathBuf, DiskId> = reports.iter().filter_map(known).collect();
+        let kept = self.dir.known_disks().and_then(|before| match before == known {
+            true => Ok(()),
+            false => self.dir.set_known_disks(&known),
+        });
+        if let Err(error) = kept {
+            tracing::warn!(%error, "cannot save the list of disks in the node directory");
+        }
+    }
+}
+
+/// What is wrong with the disks, in one line; `None`: nothing.
+fn remark(reports: &[DiskReport]) -> Option<String> {
+    let bad = |report: &DiskReport| {
+        let (dir, condition) = (report.dir.display(), &report.condition);
+        condition.reason().map(|why| format!("{dir} is {}: {why}", condition.word()))
+    };
+    let bad: Vec<String> = reports.iter().filter_map(bad).collect();
+    (!bad.is_empty()).then(|| bad.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_node::DiskCondition;
+
+    #[test]
+    fn only_what_is_bad_is_remarked() {
+        let report = |dir: &str, condition| DiskReport { dir: dir.into(), disk: None, condition };
+        let good = [report("/a", DiskCondition::Serving), report("/b", DiskCondition::Opening)];
+        assert_eq!(remark(&good), None);
+        let bad = [
+            report("/a", DiskCondition::Out("it is gone".to_owned())),
+            report("/b", DiskCondition::Serving),
+            report("/c", DiskCondition::Suspect("a sync failed".to_owned())),
+        ];
+        let told = "/a is out: it is gone; /c is suspect: a sync failed";
+        assert_eq!(remark(&bad).as_deref(), Some(told));
+    }
+}

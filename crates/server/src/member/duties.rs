@@ -1,0 +1,405 @@
+//! What a node does for the cluster besides serving: it follows the map, registers its boot and its disks, places new
+//! disks into groups, and says when it is ready.
+//!
+//! Every duty is idempotent and goes through the log: it may run on several nodes at once, late, or twice.
+
+use crate::identity::{Identity, NodeDir};
+use crate::member::address_book::{AddressBook, addresses_of};
+use crate::member::incarnation::root_voters;
+use crate::member::range_health::{Available, RangeHealth};
+use ashlar_admin::Readiness;
+use ashlar_client::{Client, Failure};
+use ashlar_control::worker::leading::Leading;
+use ashlar_host::{Host, Monotonic};
+use ashlar_meta::Herald;
+use ashlar_node::{DataNode, DiskCondition};
+use ashlar_placement::Settings;
+use ashlar_types::{
+    ClusterMap, Disk, DiskId, Epoch, KeyPoint, NodeId, PlacementDiff, Profile, RangeQuery, Role,
+    RootCommand, RootOp, RootRefusal, bug,
+};
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_EVERY: Duration = Duration::from_millis(25);
+const PLACE_EVERY: Duration = Duration::from_millis(50);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// So long a start waits, once the root answers, to be heard by one of those who know how far the node had come. They are
+/// hardly ever all away then; and if they are, nobody is left who could tell an old image.
+const HEARD_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The duties of one node.
+#[derive(Clone)]
+pub(crate) struct Duties {
+    pub(crate) host: Host,
+    pub(crate) node: NodeId,
+    pub(crate) client: Client,
+    pub(crate) herald: Herald,
+    pub(crate) data: Option<Arc<DataNode>>,
+    pub(crate) book: AddressBook,
+    pub(crate) dir: Arc<NodeDir>,
+    pub(crate) readiness: Readiness,
+    pub(crate) profile: Option<Profile>,
+    /// Whether the default profile considers disks as well as nodes.
+    pub(crate) best_profile: bool,
+    pub(crate) founders: Vec<NodeId>,
+}
+
+impl Duties {
+    /// Hands each new map to those who need it.
+    pub(crate) async fn follow_map(self) {
+        self.readiness.set("cluster", false, "waiting for the cluster map from the metadata nodes");
+        let mut seen = None;
+        while self.waits(POLL_EVERY).await {
+            if self.data.as_ref().is_some_and(|data| data.wants_map()) {
+                self.client.want_map();
+            }
+            let map = self.client.map();
+            if seen == Some(map.epoch) || map.epoch == Epoch(0) {
+                continue;
+            }
+            seen = Some(map.epoch);
+            self.keep_members(addresses_of(&map));
+            if let Some(data) = &self.data {
+                data.set_map(map.clone());
+            }
+            // nobody waits for what it reads any more, and it gets no other session to write under
+            self.readiness.set(
+                "member",
+                map.nodes.contains_key(&self.node),
+                "this node was removed, or the cluster was restored from a backup that predates it: join again with empty directories",
+            );
+            let placed = map.wide.is_some();
+            self.readiness.set(
+                "cluster",
+                placed,
+                "waiting for all initial members to start and register their disks",
+            );
+        }
+    }
+
+    /// Before they are used: after a power cut of all they must find each other without the map.
+    fn keep_members(&self, members: BTreeMap<NodeId, String>) {
+        if **self.book.load() == members {
+            return;
+        }
+        if let Err(error) = self.dir.set_members(&members) {
+            tracing::warn!(%error, "cannot save the member list; check the node directory");
+        }
+        self.book.store(Arc::new(members));
+    }
+
+    /// Says to the root that this node has booted, and which disks it has, until the root has heard it; then checks
+    /// from time to time that a command would be taken.
+    pub(crate) async fn register(self, identity: Identity, address: String) {
+        self.readiness.set(
+            "registered",
+            false,
+            "waiting for a metadata quorum to register this node",
+        );
+        if !self.may_register().await {
+            return;
+        }
+        // sent again as the same command while its outcome is not known: told twice, it would look like a clone's
+        let mut told: Option<RootCommand> = None;
+        let mut unanswered: Option<RootCommand> = None;
+        let Some(map) = map_of_root(&self.host, &self.client).await else { return };
+        let is_copy = knows_start(&map, identity.node(), identity.incarnation);
+        while self.waits(POLL_EVERY).await {
+            let boot = told.take().unwrap_or_else(|| self.boot(&identity, &address));
+            match self.client.send_root(&boot).await {
+                Err(Failure::Root(RootRefusal::StaleDisk(_))) if bug!("refused-disk-is-served") => {
+                    break;
+                }
+                // an old image, or a clone: the node's other disks are as good as before
+                Err(Failure::Root(refusal @ RootRefusal::StaleDisk(disk))) if self.has(disk) => {
+                    self.put_out(disk, &refusal.to_string()).await;
+                }
+                Err(Failure::Root(refusal)) => {
+                    if let Some(boot) = &unanswered
+                        && !is_copy
+                        && self.client.map_now().await.is_ok_and(|map| is_told(&map, boot))
+                    {
+                        break;
+                    }
+                    tracing::error!(%refusal, "the cluster refuses this node");
+                    let reason = format!("the cluster refuses this node: {refusal}");
+                    self.readiness.set("registered", false, &reason);
+                    if is_of_earlier_start(&refusal) {
+                        self.put_all_out(&reason).await;
+                    }
+                    self.host.clock.sleep(CHECK_EVERY).await;
+                }
+                Err(failure) => {
+                    tracing::debug!(%failure, "cannot register this node yet");
+                    unanswered = Some(boot.clone());
+                    told = Some(boot);
+                }
+                Ok(_) => break,
+            }
+        }
+        if let Some(data) = &self.data {
+            data.admit();
+        }
+        self.readiness.set("registered", true, "");
+        self.watch_ranges().await;
+    }
+
+    /// Whether this node may take its place at the root, which knows only its last start. How far it has come since, the
+    /// voters of the root know, and those that share ranges with it: an old image hears from them what it is, before it ends
+    /// the sessions of the node and draws its traffic (R10).
+    async fn may_register(&self) -> bool {
+        let mut unheard = Unheard::default();
+        loop {
+            // while the root does not answer, it would not hear of this start either
+            let root = root_voters(&self.client).await;
+            if let Some(root) = &root
+                && self.herald.is_heard(root).await
+            {
+                return true;
+            }
+            if self.herald.is_outdated() || !self.waits(POLL_EVERY).await {
+                return false;
+            }
+            if unheard.for_too_long(root.is_some(), self.host.clock.now()) {
+                tracing::warn!(
+                    "no peer has confirmed that this node's directory is up to date; starting without that check"
+                );
+                return true;
+            }
+        }
+    }
+
+    /// A node that is refused serves no metadata, and is not ready for anything else. If it is an old image, or a copy, its disks
+    /// may be as old, and its directory cannot tell: they are out, so that what they lack counts as unknown, and not as lost (D4).
+    pub(crate) async fn leave_when_outdated(self) {
+        let why = self.herald.until_outdated().await;
+        self.readiness.set("node", false, &why);
+        let why = self.herald.until_behind().await;
+        self.readiness.set("node", false, &why);
+        self.put_all_out(&why).await;
+    }
+
+    async fn put_all_out(&self, why: &str) {
+        let Some(data) = &self.data else { return };
+        let reports = data.disk_reports().into_iter();
+        let used = reports.filter(|report| !matches!(report.condition, DiskCondition::Out(_)));
+        let disks = used.filter_map(|report| report.disk);
+        join_all(disks.map(|disk| data.put_out(disk, why))).await;
+    }
+
+    fn boot(&self, identity: &Identity, address: &str) -> RootCommand {
+        self.client.root_command(RootOp::Boot {
+            node: identity.node(),
+            incarnation: identity.incarnation,
+            address: address.to_owned(),
+            disks: self.data.as_ref().map_or_else(Vec::new, |data| data.disks()),
+        })
+    }
+
+    fn has(&self, disk: DiskId) -> bool {
+        self.data.as_ref().is_some_and(|data| data.store(disk).is_some())
+    }
+
+    async fn put_out(&self, disk: DiskId, why: &str) {
+        if let Some(data) = &self.data {
+            data.put_out(disk, why).await;
+        }
+    }
+
+    async fn watch_ranges(&self) {
+        const REASON: &str = "some metadata ranges have no reachable leader";
+        self.readiness.set("metadata", false, REASON);
+        let (mut pause, mut health) = (POLL_EVERY, RangeHealth::new(self.host.clock.now()));
+        while self.waits(pause).await {
+            let directory = async { self.client.ranges_now().await.ok() };
+            let probe = |at: KeyPoint| async move {
+                self.client.query(&at, RangeQuery::Usage { bucket: at.bucket }).await.is_ok()
+            };
+            let available = health.check(directory, probe, self.host.clock.now()).await;
+            self.readiness.bear("metadata", available != Available::TooFew);
+            self.readiness.set("metadata", available == Available::All, REASON);
+            if available != Available::All && pause == CHECK_EVERY && bug!("never-ready-again") {
+                return;
+            }
+            pause = if available == Available::TooFew { POLL_EVERY } else { CHECK_EVERY };
+        }
+    }
+
+    /// Puts disks that no group names into new groups, where this node leads the root. The difference is judged by the root, so a
+    /// second proposer does no harm; but not all may propose. Nodes can have different profiles in their configurations, mostly
+    /// while that is being changed: each would close the groups of the others and add its own, without an end (L1).
+    pub(crate) async fn place(self, leading: Leading) {
+        // the map alone decides, and to compute it at every look was a tenth of what an idle node does
+        let (mut idle_at, mut pause) = (None, PLACE_EVERY);
+        while self.waits(pause).await {
+            let map = self.client.map();
+            if idle_at == Some(map.epoch) {
+                if map.groups.is_empty() {
+                    // a founder may have booted just now
+                    self.client.want_map();
+                }
+                continue;
+            }
+            let leads = leading.root();
+            // a new cluster serves nobody before it has groups
+            pause = if leads || map.groups.is_empty() { PLACE_EVERY } else { CHECK_EVERY };
+            if !leads {
+                continue;
+            }
+            let Some(diff) = self.to_place(&map) else {
+                idle_at = Some(map.epoch);
+                continue;
+            };
+            match self.client.root(RootOp::Place(diff)).await {
+                Ok(_) => tracing::info!("added new disks to the placement groups"),
+                Err(failure) => tracing::debug!(%failure, "placement change was not applied"),
+            }
+        }
+    }
+
+    /// What this node's operator asks of placement.
+    pub(crate) fn settings(&self) -> Settings {
+        Settings { wide: self.profile, ..Settings::default() }
+    }
+
+    /// What this map lacks. Nothing else decides of it.
+    fn to_place(&self, map: &ClusterMap) -> Option<PlacementDiff> {
+        if !self.founders_have_booted(map) {
+            return None;
+        }
+        let best = || ashlar_placement::better_profile(map).filter(|_| self.best_profile);
+        let settings = Settings { wide: self.profile.or_else(best), ..self.settings() };
+        let diff = ashlar_placement::extend(map, &settings)?;
+        // groups that were only appended would give new disks nothing of what is there: first it moves. Where that waits for disks
+        // that may never come back, the leader of the root does not (`Mover`)
+        let only_appends = diff.wide.is_none() && diff.closed.is_empty();
+        (!only_appends || !ashlar_placement::are_moves_left(map)).then_some(diff)
+    }
+
+    /// The first placement waits for all founders: a table over half of the disks would have to be moved at once.
+    fn founders_have_booted(&self, map: &ClusterMap) -> bool {
+        let booted = |id: &NodeId| {
+            // An initial member that was wiped before its first start is replaced and removed.
+            map.nodes.get(id).is_none_or(|node| {
+                let has_disk = || map.disks.values().any(|disk| disk.node == *id);
+                node.incarnation > 0 && (!node.roles.contains(&Role::Data) || has_disk())
+            })
+        };
+        map.epoch > Epoch(0) && (!map.groups.is_empty() || self.founders.iter().all(booted))
+    }
+
+    /// `false`: the node stops.
+    pub(crate) async fn waits(&self, span: Duration) -> bool {
+        tokio::select! {
+            biased;
+            () = self.host.shutdown.requested() => false,
+            () = self.host.clock.sleep(span) => true,
+        }
+    }
+}
+
+/// Since when the root has answered a start that nobody has heard.
+#[derive(Debug, Default)]
+struct Unheard(Option<Monotonic>);
+
+impl Unheard {
+    /// Whether patience has ended. It begins anew behind a silence of the root: what kept that away kept the others away, too.
+    fn for_too_long(&mut self, root_answers: bool, now: Monotonic) -> bool {
+        if !root_answers {
+            self.0 = None;
+            return false;
+        }
+        now - *self.0.get_or_insert(now) > HEARD_PATIENCE
+    }
+}
+
+/// The cluster map as the root has it: what this node has of it may not have come yet. `None`: the node stops.
+async fn map_of_root(host: &Host, client: &Client) -> Option<ClusterMap> {
+    loop {
+        if let Ok(map) = client.map_now().await {
+            return Some(map);
+        }
+        tokio::select! {
+            biased;
+            () = host.shutdown.requested() => return None,
+            () = host.clock.sleep(POLL_EVERY) => {}
+        }
+    }
+}
+
+/// Whether the map has a start of a node, or a later one. Before the root was told of this one, it is that of another copy (R10).
+fn knows_start(map: &ClusterMap, node: NodeId, incarnation: u64) -> bool {
+    map.nodes.get(&node).is_some_and(|known| known.incarnation >= incarnation)
+}
+
+/// Whether the map has a start as a command told of it. That was refused then because it had been taken before: the root forgets its
+/// answers in time, and for as long none may have come through.
+fn is_told(map: &ClusterMap, boot: &RootCommand) -> bool {
+    let RootOp::Boot { node, incarnation, address, disks } = &boot.op else { return false };
+    let known = map.nodes.get(node);
+    let is_known = |disk: &Disk| {
+        let known = map.disks.get(&disk.id);
+        known.is_some_and(|known| (known.node, known.incarnation) == (disk.node, disk.incarnation))
+    };
+    known.is_some_and(|known| (known.incarnation, &known.address) == (*incarnation, address))
+        && disks.iter().all(is_known)
+}
+
+/// Whether the root knows a later start of the node that it refuses: this one's disks may be as old. Where it knows one of the
+/// same number that may be this very start, told so long ago that the root has forgotten its answer.
+fn is_of_earlier_start(refusal: &RootRefusal) -> bool {
+    matches!(refusal, RootRefusal::StaleIncarnation { found, known, .. } if found < known)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::membership::tests::fresh_member;
+    use ashlar_control::fixture::two_disk_nodes;
+    use ashlar_host::MemoryNetwork;
+
+    #[test]
+    fn r10_a_start_has_all_its_patience_again_when_the_root_was_silent_meanwhile() {
+        let mut unheard = Unheard::default();
+        let mut gives_up = |root_answers, seconds| {
+            unheard.for_too_long(root_answers, Monotonic(Duration::from_secs(seconds)))
+        };
+        assert!(!gives_up(false, 0) && !gives_up(true, 20) && !gives_up(true, 29));
+        assert!(!gives_up(false, 40), "as long as it would not hear of the start either");
+        assert!(!gives_up(true, 50) && !gives_up(true, 60));
+        assert!(gives_up(true, 61));
+    }
+
+    /// L1: until it was started again it was refused as a copy of itself, and took in no slot.
+    #[test]
+    fn l1_a_start_that_the_root_has_taken_and_forgotten_is_known_by_the_map() {
+        let map = two_disk_nodes(&["a", "b"]);
+        let boot = |incarnation, address: &str, disks| {
+            let (node, address) = (NodeId(1), address.to_owned());
+            RootCommand { nonce: 1, op: RootOp::Boot { node, incarnation, address, disks } }
+        };
+        let disks = || [10, 11].map(|id| map.disks[&DiskId(id)].clone()).to_vec();
+        assert!(is_told(&map, &boot(1, "", disks())));
+        assert!(!is_told(&map, &boot(2, "", disks())), "it was not taken");
+        assert!(!is_told(&map, &boot(1, "elsewhere", disks())), "a copy");
+        let mut older = disks();
+        older[0].incarnation = 0;
+        assert!(!is_told(&map, &boot(1, "", older)), "a copy of its disk");
+        // the same from a copy of the machine: the root has known it before
+        assert!(knows_start(&map, NodeId(1), 1) && !knows_start(&map, NodeId(1), 2));
+    }
+
+    /// A copy was let in where its start was judged before the map had come, and its first word to the root was not answered.
+    #[tokio::test(start_paused = true)]
+    async fn r10_whether_a_start_is_that_of_a_copy_is_judged_by_a_map_that_has_come() {
+        let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
+        let client = fresh_member(&host, &Arc::default()).await.client;
+        assert!(!knows_start(&client.map(), NodeId(1), 1), "it has not come yet");
+        let map = map_of_root(&host, &client).await.expect("the root answers");
+        assert!(knows_start(&map, NodeId(1), 1));
+        host.shutdown.request();
+    }
+}

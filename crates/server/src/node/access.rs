@@ -1,0 +1,87 @@
+//! Runs the node's identity mirror, reports its health and keeps `root.json` current.
+
+use crate::config::NodeConfig;
+use crate::identity::{NodeDir, RootKey};
+use anyhow::Result;
+use ashlar_admin::Readiness;
+use ashlar_auth::{Auth, AuthConfig, Freshness};
+use ashlar_control::worker::runner::Runner;
+use ashlar_gateway::GatewayConfig;
+use ashlar_s3::SecretKey;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) fn auth_config(config: &NodeConfig, root_key: &RootKey) -> AuthConfig {
+    AuthConfig {
+        owner: GatewayConfig::default().owner,
+        access_key: root_key.access_key.clone(),
+        secret_key: SecretKey::new(&root_key.secret_key),
+        grace: Duration::from_secs(config.s3.identity_grace_seconds),
+    }
+}
+
+pub(crate) fn start(runner: &mut Runner, auth: &Auth, dir: &Arc<NodeDir>, readiness: &Readiness) {
+    runner.spawn("follow identities", auth.clone().follow());
+    runner.spawn("record key use", auth.clone().record_key_use());
+    runner.spawn("report identity health", report_health(auth.clone(), readiness.clone()));
+    runner.spawn_graceful(
+        "store the root key",
+        follow_root_key(auth.clone(), Arc::clone(dir), readiness.clone()),
+    );
+}
+
+async fn report_health(auth: Auth, readiness: Readiness) {
+    const GRACE: &str = "the root range is unreachable, so recently revoked keys and policies may still work on this node";
+    const EXPIRED: &str = "the root range is unreachable and s3.identity_grace_seconds has passed, so credentials cannot be verified";
+    const PAUSED: &str = "only the root key works and lifecycle rules are paused: review keys, policies and locks, then run `ashlar cluster confirm-restore`";
+    // Until the first lease, the node's other conditions explain what it is waiting for.
+    let mut has_expired = false;
+    while auth.freshness() == Freshness::Expired {
+        auth.host().clock.sleep(CHECK_INTERVAL).await;
+    }
+    loop {
+        let freshness = auth.freshness();
+        has_expired |= freshness == Freshness::Expired;
+        if has_expired {
+            readiness.set("identities", freshness != Freshness::Expired, EXPIRED);
+        }
+        readiness.remark("identities", (freshness == Freshness::Grace).then(|| GRACE.to_owned()));
+        readiness.remark("restore", auth.last_known().is_paused().then(|| PAUSED.to_owned()));
+        auth.host().clock.sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// The file is what counts after a restore, and on the admin port of a node that starts without a quorum.
+async fn follow_root_key(auth: Auth, dir: Arc<NodeDir>, readiness: Readiness) {
+    let (host, mut stored) = (auth.host(), None);
+    loop {
+        let is_stopping =
+            host.clock.timeout(CHECK_INTERVAL, host.shutdown.requested()).await.is_ok();
+        let problem = store_root_key(&auth, &dir, &mut stored).await.err();
+        readiness.remark(
+            "root key",
+            problem.map(|error| format!("cannot write the new key to root.json: {error:#}")),
+        );
+        if is_stopping {
+            return;
+        }
+    }
+}
+
+async fn store_root_key(
+    auth: &Auth,
+    dir: &Arc<NodeDir>,
+    stored: &mut Option<RootKey>,
+) -> Result<()> {
+    let Some((access_key, secret)) = auth.rotated_root_key().await? else { return Ok(()) };
+    let key = RootKey { access_key, secret_key: secret.expose().to_owned() };
+    if stored.as_ref() != Some(&key) {
+        let dir = Arc::clone(dir);
+        *stored = Some(
+            auth.host().tasks.run_blocking(move || dir.set_root_key(&key).map(|()| key)).await?,
+        );
+    }
+    Ok(())
+}

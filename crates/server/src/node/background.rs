@@ -1,0 +1,107 @@
+//! Starts the background work that a node's roles need.
+
+use crate::config::NodeConfig;
+use crate::identity::Identity;
+use crate::member::duties::Duties;
+use crate::member::incarnation::Advance;
+use crate::member::stalls::report_stalls;
+use ashlar_control::plane::{ControlConfig, ControlPlane};
+use ashlar_control::ranges::RangeLimits;
+use ashlar_control::worker::leading::Leading;
+use ashlar_control::worker::runner::Runner;
+use ashlar_meta::Busy;
+use ashlar_node::DataNode;
+use ashlar_placement::Settings;
+use ashlar_types::Role;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Starts the tasks that keep this node a member of its cluster.
+pub(crate) fn start_member(
+    runner: &mut Runner,
+    duty: &Duties,
+    identity: &Identity,
+    address: String,
+) {
+    runner.spawn("follow the map", duty.clone().follow_map());
+    runner.spawn_graceful("keep the map", duty.clone().keep_map());
+    runner.spawn("register", duty.clone().register(identity.clone(), address));
+    let advance = Advance {
+        host: duty.host.clone(),
+        dir: duty.dir.clone(),
+        client: duty.client.clone(),
+        herald: duty.herald.clone(),
+        root: Vec::new(),
+        reached: identity.incarnation,
+    };
+    runner.spawn_graceful("raise the incarnation", advance.run());
+    runner.spawn("leave as an old image", duty.clone().leave_when_outdated());
+}
+
+/// Starts the workers of each role. `leading` is present on metadata nodes.
+pub(crate) fn start_roles(
+    runner: &mut Runner,
+    duty: &Duties,
+    control: &ControlPlane,
+    leading: Option<Leading>,
+    config: &NodeConfig,
+) {
+    control.start_common(runner, duty.data.clone());
+    if let Some(data) = &duty.data {
+        start_data(runner, duty, data);
+    }
+    if let Some(leading) = leading {
+        runner.spawn("place", duty.clone().place(leading.clone()));
+        control.start_meta(runner, &leading, &control_config(config, duty.settings()));
+        let meta = leading.meta.clone();
+        let stalls =
+            report_stalls(duty.host.clock.clone(), duty.readiness.clone(), move || meta.stall());
+        runner.spawn("report metadata stalls", stalls);
+        // A separate condition from "metadata": other nodes take over the ranges, so those still answer.
+        let readiness = duty.readiness.clone();
+        runner.spawn("report metadata failure", async move {
+            let why = leading.meta.until_failed().await;
+            readiness.set("own metadata", false, &why);
+        });
+    } else if config.has(Role::Gateway) {
+        control.start_gateway(runner);
+    }
+}
+
+fn start_data(runner: &mut Runner, duty: &Duties, data: &Arc<DataNode>) {
+    let handles = || (data.clone(), duty.client.clone());
+    let (data, client) = handles();
+    runner.spawn_pausable("scrub", async move { data.scrub(&client).await });
+    runner.spawn("report disks", duty.clone().tell_of_disks());
+    runner.spawn("close removed disks", duty.clone().let_go_of_disks());
+    runner.spawn_graceful("record disk progress", duty.clone().keep_disks_reached());
+    let (data, client) = handles();
+    runner.spawn_pausable("receive slots", async move { data.take_in(&client).await });
+    let (data, client) = handles();
+    runner.spawn("release slots", async move { data.give_up_slots(&client).await });
+}
+
+fn control_config(config: &NodeConfig, placement: Settings) -> ControlConfig {
+    let (meta, seconds) = (&config.meta, Duration::from_secs);
+    let busy = Busy {
+        commands_max: meta.range_commands_max,
+        reads_max: meta.range_reads_max,
+        lasting: seconds(meta.range_busy_after_seconds),
+    };
+    let (objects_max, bytes_max) = (meta.range_objects_max, meta.range_bytes_max);
+    ControlConfig {
+        range_limits: RangeLimits { objects_max, bytes_max, busy },
+        merge_empty_after: seconds(meta.merge_empty_after_seconds),
+        replicas: meta.replicas,
+        node_lost_after: seconds(meta.node_lost_after_seconds),
+        node_busy_after: seconds(meta.node_busy_after_seconds),
+        session_timeout: seconds(config.audit.session_silent_seconds),
+        audit_interval: seconds(config.audit.cycle_seconds),
+        recode_interval: seconds(config.data.recode_cycle_seconds.max(1)),
+        placement,
+        disk_suspect_after: seconds(meta.disk_suspect_after_seconds),
+        disk_dead_after: seconds(meta.disk_dead_after_seconds),
+        lifecycle_day: seconds(config.s3.lifecycle_day_seconds),
+        abort_uploads_after: seconds(meta.abort_uploads_after_seconds),
+    }
+}

@@ -1,0 +1,25 @@
+//! Configures the client for requests that leave the cluster.
+
+use crate::config::{AdminConfig, InternalConfig, NodeConfig};
+use anyhow::{Context, Result};
+use ashlar_host::Host;
+use ashlar_iam::{AddressGuard, Outbound};
+use ashlar_s3::AccessRules;
+
+pub(super) fn client(host: &Host, config: &NodeConfig) -> Result<Outbound> {
+    let allowed = config.s3.outbound_allow.iter().filter_map(|text| AccessRules::parse_proxy(text));
+    let guard = AddressGuard::new(allowed.collect(), cluster_ports(config));
+    let outbound = Outbound::new(host.clone(), guard);
+    let Some(path) = &config.s3.outbound_ca_file else { return Ok(outbound) };
+    let trusting = host.disk.read(path).and_then(|pem| outbound.trusting(&pem));
+    trusting.with_context(|| format!("cannot use s3.outbound_ca_file {}", path.display()))
+}
+
+/// This node's internal and admin ports, and the defaults, which other nodes may use.
+fn cluster_ports(config: &NodeConfig) -> Vec<u16> {
+    let defaults = [InternalConfig::default().listen, AdminConfig::default().listen];
+    let own = [&config.internal.listen, &config.admin.listen]
+        .into_iter()
+        .chain(&config.internal.advertise);
+    own.chain(&defaults).filter_map(|address| address.rsplit_once(':')?.1.parse().ok()).collect()
+}

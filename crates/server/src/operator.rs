@@ -1,0 +1,19 @@
+//! What operators ask of a member, and how a command reaches one.
+//!
+//! Any member answers for the whole cluster: it asks the root and the other nodes. Who may ask proves it by the
+//! certificate of a member, which only those can read who may read that member's directory.
+
+mod client;
+pub mod disk_add;
+pub mod disk_replace;
+pub(crate) mod link;
+pub mod node_removal;
+pub(crate) mod removals;
+pub mod select;
+pub(crate) mod service;
+pub mod stop_check;
+pub mod views;
+
+pub use ashlar_control::ops::split_range::SplitRange;
+pub use ashlar_control::overview::Overview;
+pub use client::{Leaders, Member, door, node_named};

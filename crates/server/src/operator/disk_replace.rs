@@ -1,0 +1,270 @@
+//! Replacing a disk by another one of the same node (`docs/adr/0028`): the new one comes in, the old one goes as it would
+//! without that: emptied where its node serves it, declared dead where not. All of it is judged before anything is changed,
+//! and may be asked again: what has been done is not done twice (C7).
+
+use crate::operator::disk_add::Standing;
+use crate::operator::node_removal::until_over;
+use crate::operator::{Member, Overview};
+use anyhow::{Context, Result, bail};
+use ashlar_control::ops::disk_change::{
+    ChangeDisks, DiskStep, DisksChange, foresee_drain, slots_on,
+};
+use ashlar_host::{DiskUsage, Host};
+use ashlar_types::{Disk, DiskId, DiskState, Node};
+use ashlar_wire::proto::DiskStatus;
+use std::ops::ControlFlow;
+
+/// How a disk goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WayOut {
+    /// Its node serves it: its slots move elsewhere.
+    Emptied,
+    /// Its node does not have it: it is declared dead, and rebuilt elsewhere.
+    Lost,
+    /// That has happened already.
+    Dead,
+    /// It has been struck off already.
+    Removed,
+}
+
+impl WayOut {
+    /// That of a disk, as its node says.
+    fn of(overview: &Overview, disk: &Disk) -> Self {
+        match disk.state {
+            DiskState::Removed => Self::Removed,
+            DiskState::Dead => Self::Dead,
+            DiskState::Healthy | DiskState::Suspect | DiskState::Draining => {
+                let id = disk.id.0.to_be_bytes();
+                let statuses = overview.nodes.iter().flat_map(|node| &node.disks);
+                let mut served = statuses.filter(|status| !status.out);
+                if served.any(|status| status.disk[..] == id) { Self::Emptied } else { Self::Lost }
+            }
+        }
+    }
+
+    /// What is asked of the cluster for that.
+    pub fn step(self) -> Option<DiskStep> {
+        match self {
+            Self::Emptied => Some(DiskStep::Drain),
+            Self::Lost => Some(DiskStep::Lose),
+            Self::Dead | Self::Removed => None,
+        }
+    }
+}
+
+/// What a replacement is, or would be.
+#[derive(Debug, Clone)]
+pub struct Replacement {
+    /// How the old disk goes.
+    pub way_out: WayOut,
+    /// What has been done with it, or may be.
+    pub change: DisksChange,
+    /// The new disk; `None`: it has not come in.
+    pub new: Option<DiskId>,
+}
+
+/// Whether a disk may be replaced by one in a directory of its node, and what that means. Nothing is changed.
+pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Replacement> {
+    let overview = member.overview().await?;
+    let (disk, node) = found(&overview, old)?;
+    let (new, offered) = match Standing::of(&overview, node.id, directory) {
+        Standing::Member(new) if new.id == old => bail!(
+            "{directory} holds disk {old}, which {} is still using: mount the new disk in another directory",
+            node.id
+        ),
+        // it came in when the same was said before, or by the configuration
+        Standing::Member(new) => (Some(new.id), None),
+        Standing::Untold(usage) => (None, Some(usage)),
+        Standing::Free => (None, Some(member.beside(&node.address).offered_disk(directory).await?)),
+    };
+    let way_out = WayOut::of(&overview, disk);
+    let mut change = match way_out {
+        WayOut::Emptied => judged_with(&overview, disk, offered),
+        WayOut::Lost => {
+            let lose = ChangeDisks { disks: vec![old], step: DiskStep::Lose, dry_run: true };
+            member.change_disks(&lose).await?
+        }
+        WayOut::Dead | WayOut::Removed => DisksChange::default(),
+    };
+    change.slots = slots_on(&overview.map, old) as u64;
+    Ok(Replacement { way_out, change, new })
+}
+
+/// Replaces it, if it may be. The old disk is still to be struck off when it has no slots left.
+pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Replacement> {
+    let planned = foresee(member, old, directory).await?;
+    if !planned.change.refusals.is_empty() {
+        return Ok(planned);
+    }
+    let overview = member.overview().await?;
+    let (_, node) = found(&overview, old)?;
+    let new = match planned.new.filter(|new| overview.map.is_read(*new)) {
+        // its node need not be asked, and may be of a release that takes no disk while it runs
+        Some(new) => new,
+        None => member.beside(&node.address).add_disk(directory).await?,
+    };
+    let change = match planned.way_out.step() {
+        Some(step) => {
+            let asked = ChangeDisks { disks: vec![old], step, dry_run: false };
+            let change = member.change_disks(&asked).await;
+            let slots = planned.change.slots;
+            DisksChange { slots, ..change.context("added the new disk")? }
+        }
+        None => DisksChange { done: true, ..planned.change },
+    };
+    Ok(Replacement { change, new: Some(new), ..planned })
+}
+
+/// Strikes off a disk whose slots have left it, for who has waited for that. What is refused as things are is said at once.
+pub async fn strike_off(host: &Host, member: &Member, disk: DiskId) -> Result<DisksChange> {
+    let change = async |dry_run: bool| -> Result<DisksChange> {
+        let (disks, step) = (vec![disk], DiskStep::Remove);
+        member.change_disks(&ChangeDisks { disks, step, dry_run }).await
+    };
+    until_struck_off(host, change).await
+}
+
+/// Tries again where the root has no leader just then, or nobody knows what has become of it. `change` does it, or only says
+/// whether it may be.
+async fn until_struck_off(
+    host: &Host,
+    change: impl AsyncFn(bool) -> Result<DisksChange>,
+) -> Result<DisksChange> {
+    let struck_off = until_over(host, async || -> Result<ControlFlow<DisksChange>> {
+        let judged = change(true).await?;
+        if !judged.refusals.is_empty() {
+            return Ok(ControlFlow::Break(judged));
+        }
+        let changed = change(false).await?;
+        if !changed.done {
+            bail!([changed.refusals, changed.remarks].concat().join("; "));
+        }
+        Ok(ControlFlow::Break(changed))
+    });
+    struck_off.await.context("the old disk is empty but could not be removed: repeat the command")
+}
+
+fn found(overview: &Overview, disk: DiskId) -> Result<(&Disk, &Node)> {
+    let disk = overview
+        .map
+        .disks
+        .get(&disk)
+        .with_context(|| format!("there is no disk {disk}: see `ashlar disk ls`"))?;
+    let node = overview.map.nodes.get(&disk.node);
+    Ok((disk, node.with_context(|| format!("{} is no longer a member of the cluster", disk.node))?))
+}
+
+/// Judges the drain of a disk as if the new one were in its node already: where a cluster is small, nothing else has room.
+fn judged_with(overview: &Overview, old: &Disk, offered: Option<DiskUsage>) -> DisksChange {
+    let (mut map, mut nodes) = (overview.map.clone(), overview.nodes.clone());
+    if let Some(usage) = offered {
+        // ids are random: none is this one
+        let id = DiskId(u128::MAX);
+        let (capacity_bytes, free_bytes) = (usage.total_bytes, usage.free_bytes);
+        let state = DiskState::Healthy;
+        map.disks.insert(id, Disk { id, state, capacity_bytes, ..old.clone() });
+        let status = DiskStatus {
+            disk: id.0.to_be_bytes().to_vec().into(),
+            writable: true,
+            capacity_bytes,
+            free_bytes,
+            ..DiskStatus::default()
+        };
+        let node = nodes.iter_mut().find(|answer| answer.node == old.node.0);
+        if let Some(answer) = node {
+            answer.disks.push(status);
+        }
+    }
+    foresee_drain(&map, nodes, old.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_control::fixture::{Hurried, set, two_disk_nodes};
+    use ashlar_placement::{Settings, extend};
+    use ashlar_wire::proto::PingReply;
+    use std::cell::Cell;
+    use std::sync::Arc;
+
+    fn status(disk: &Disk) -> DiskStatus {
+        DiskStatus {
+            disk: disk.id.0.to_be_bytes().to_vec().into(),
+            writable: true,
+            free_bytes: 1 << 40,
+            capacity_bytes: 1 << 40,
+            ..DiskStatus::default()
+        }
+    }
+
+    /// Three nodes of one disk each, every group on all of them.
+    fn small() -> Overview {
+        let mut map = two_disk_nodes(&["a", "b", "c"]);
+        map.disks.retain(|id, _| id.0 % 10 == 0);
+        let diff = extend(&map, &Settings::default()).expect("there are disks");
+        map.wide = diff.wide;
+        map.groups = diff.added.into_iter().map(|group| (group.id, group)).collect();
+        let disks = |node| map.disks.values().filter(move |disk| disk.node == node);
+        let answer = |node: &Node| {
+            let disks = disks(node.id).map(status).collect();
+            PingReply { node: node.id.0, disks, ..PingReply::default() }
+        };
+        let nodes = map.nodes.values().map(answer).collect();
+        Overview { map, nodes }
+    }
+
+    #[test]
+    fn a_disk_without_which_there_are_too_few_may_be_replaced_and_not_just_drained() {
+        let overview = small();
+        let old = &overview.map.disks[&DiskId(10)];
+        let alone = judged_with(&overview, old, None);
+        assert!(alone.refusals.iter().any(|why| why.contains("add disks first")), "{alone:?}");
+        let offered = DiskUsage { total_bytes: 1 << 40, free_bytes: 1 << 40 };
+        let replaced = judged_with(&overview, old, Some(offered));
+        assert_eq!(replaced.refusals, Vec::<String>::new());
+        assert!(replaced.slots > 0);
+    }
+
+    /// Behind hours of waiting the root may have no leader just then, or the answer may be lost.
+    #[tokio::test]
+    async fn l1_a_replaced_disk_is_struck_off_also_if_that_cannot_be_at_once() {
+        let host = Host { clock: Arc::new(Hurried), ..Host::real() };
+        let (sent, some) = (Cell::new(0), || vec!["no leader".to_owned()]);
+        let change = async |dry_run: bool| -> Result<DisksChange> {
+            sent.set(sent.get() + u32::from(!dry_run));
+            Ok(match (dry_run, sent.get()) {
+                (true, _) => DisksChange::default(),
+                (false, 1) => DisksChange { refusals: some(), ..DisksChange::default() },
+                (false, 2) => DisksChange { unknown: some(), ..DisksChange::default() },
+                (false, _) => DisksChange { done: true, ..DisksChange::default() },
+            })
+        };
+        assert!(until_struck_off(&host, change).await.expect("in the end").done);
+        assert_eq!(sent.get(), 3);
+
+        let asked = Cell::new(0);
+        let in_use = async |_: bool| -> Result<DisksChange> {
+            asked.set(asked.get() + 1);
+            Ok(DisksChange { refusals: some(), ..DisksChange::default() })
+        };
+        let refused = until_struck_off(&host, in_use).await.expect("it is said why");
+        assert_eq!((refused.refusals, asked.get()), (some(), 1));
+    }
+
+    #[test]
+    fn a_disk_goes_as_its_node_has_it() {
+        let mut overview = small();
+        let way_out = |overview: &Overview| WayOut::of(overview, &overview.map.disks[&DiskId(10)]);
+        assert_eq!(way_out(&overview), WayOut::Emptied);
+        overview.nodes[0].disks[0].out = true;
+        assert_eq!(way_out(&overview), WayOut::Lost);
+        overview.nodes[0].disks.clear();
+        assert_eq!(way_out(&overview), WayOut::Lost);
+        for (state, expected) in
+            [(DiskState::Dead, WayOut::Dead), (DiskState::Removed, WayOut::Removed)]
+        {
+            set(&mut overview.map, 10, state);
+            assert_eq!(way_out(&overview), expected);
+        }
+    }
+}

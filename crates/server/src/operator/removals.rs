@@ -1,0 +1,108 @@
+//! Finishes disk replacements and node removals without a client.
+//!
+//! The root stores each scheduled removal. Its leader removes the subject once the drain or rebuild has emptied it. The
+//! root checks every step again, so a repeated or late step cannot remove anything that holds data.
+
+use crate::operator::client::Member;
+use crate::operator::node_removal::{self, InTheWay, may_go_on, strike_off};
+use anyhow::Result;
+use ashlar_api::topology::RemovalInfo;
+use ashlar_client::{Client, Failure};
+use ashlar_control::ops::disk_change::slots_on;
+use ashlar_control::ops::replica_change::ChangeReplicas;
+use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use ashlar_types::{Removal, RootAnswer, RootQuery, SETTINGS_VERSIONS};
+use std::time::Duration;
+
+/// Whether all nodes run a release that has scheduled removals.
+pub(crate) async fn are_supported(client: &Client) -> Result<bool, Failure> {
+    Ok(client.apply_versions().await?.root >= SETTINGS_VERSIONS.root)
+}
+
+async fn scheduled(client: &Client) -> Result<Vec<Removal>, Failure> {
+    if !are_supported(client).await? {
+        return Ok(Vec::new());
+    }
+    match client.root_query(RootQuery::Removals).await? {
+        RootAnswer::Removals(removals) => Ok(removals),
+        _ => Err(Failure::Unavailable { reason: "the root did not list the removals".to_owned() }),
+    }
+}
+
+/// The scheduled removals and their remaining work.
+pub(crate) async fn progress(client: &Client) -> Result<Vec<RemovalInfo>, Failure> {
+    let removals = scheduled(client).await?;
+    if removals.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (map, directory) = (client.map_now().await?, client.replicas_now().await?);
+    let describe = |removal| {
+        Some(match removal {
+            Removal::Disk(disk) => RemovalInfo {
+                node: map.disks.get(&disk)?.node.to_string(),
+                disk: Some(disk.to_string()),
+                slots_left: slots_on(&map, disk),
+                replicas_left: 0,
+            },
+            Removal::Node(node) => {
+                let left = InTheWay::of(&map, &directory, node)?;
+                let slots_left = left.disks.iter().map(|(.., slots)| slots).sum();
+                RemovalInfo {
+                    node: node.to_string(),
+                    disk: None,
+                    slots_left,
+                    replicas_left: left.ranges,
+                }
+            }
+        })
+    };
+    Ok(removals.into_iter().filter_map(describe).collect())
+}
+
+pub(crate) struct Remover {
+    pub(crate) client: Client,
+    pub(crate) member: Member,
+}
+
+impl Worker for Remover {
+    type State = ();
+    const NAME: &'static str = "removals";
+    const SCOPE: Scope = Scope::RootLeader;
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(Duration::from_secs(2))
+    }
+
+    async fn step(&mut self, (): &mut (), _: Step) -> Result<Next> {
+        // One removal that fails must not block the others.
+        let mut result = Ok(());
+        for removal in scheduled(&self.client).await? {
+            result = result.and(Box::pin(self.advance(removal)).await);
+        }
+        result.map(|()| Next::Regular)
+    }
+}
+
+impl Remover {
+    async fn advance(&self, removal: Removal) -> Result<()> {
+        use node_removal::Next::{Refuse, StrikeOffDisks, StrikeOffNode, Wait};
+        let disks = match removal {
+            Removal::Disk(disk) if slots_on(&self.client.map(), disk) > 0 => return Ok(()),
+            Removal::Disk(disk) => vec![disk],
+            Removal::Node(node) => {
+                match node_removal::look(&self.member, node).await?.map(|left| left.next()) {
+                    Some(StrikeOffDisks(disks)) => disks,
+                    Some(StrikeOffNode) => {
+                        return self
+                            .member
+                            .change_replicas(&ChangeReplicas::RemoveNode(node))
+                            .await;
+                    }
+                    Some(Refuse(why)) => anyhow::bail!("cannot remove {node}: {why}"),
+                    Some(Wait) | None => return Ok(()),
+                }
+            }
+        };
+        may_go_on(&strike_off(&self.member, disks).await?)
+    }
+}

@@ -1,0 +1,92 @@
+//! A running member's part: it admits peers, and tracks their addresses without a quorum.
+
+use super::formation;
+use super::protocol::{Admission, Answer, ENROL_PATH, Enrol, HELLO_PATH, Hello, Peers, State};
+use crate::identity::NodeDir;
+use crate::json_rpc::reply;
+use crate::member::address_book::AddressBook;
+use crate::member::membership::MembershipService;
+use crate::member::roster::Roster;
+use anyhow::{Result, anyhow, ensure};
+use ashlar_admin::Readiness;
+use ashlar_types::{ClusterId, NodeId};
+use ashlar_wire::proto::IssueTokenRequest;
+use ashlar_wire::proto::membership_server::Membership;
+use axum::{Json, Router, routing::post};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TOKEN_SECONDS: u64 = 300;
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct PeerService {
+    pub(crate) node: NodeId,
+    pub(crate) dir: Arc<NodeDir>,
+    pub(crate) roster: Roster,
+    pub(crate) membership: MembershipService,
+    pub(crate) claiming: Mutex<()>,
+}
+
+impl PeerService {
+    pub(crate) fn router(self, peers: &Peers) -> Router {
+        let state = State::Member { cluster: self.roster.cluster, node: self.node };
+        let (hello, service) = (Hello { process: peers.process, state }, Arc::new(self));
+        Router::new().route(HELLO_PATH, post(|| async move { Json(hello) })).route(
+            ENROL_PATH,
+            post(|Json(request)| async move { reply(service.enrol(request).await) }),
+        )
+    }
+
+    async fn enrol(self: Arc<Self>, request: Enrol) -> Result<Admission> {
+        let map = self.roster.last_map().await;
+        // Groups exist only after each initial member has started or has been replaced.
+        if map.as_ref().is_none_or(|map| map.groups.is_empty()) {
+            let service = self.clone();
+            let claim = self.roster.host.tasks.run_blocking(move || {
+                let _exclusive = service.claiming.lock();
+                formation::claim(&service.dir, &request)
+            });
+            if let Some(member) = claim.await? {
+                return Ok(Admission::Initial(Box::new(member)));
+            }
+        }
+        ensure!(map.is_some(), "the cluster has no metadata quorum yet");
+        let request = tonic::Request::new(IssueTokenRequest { valid_seconds: TOKEN_SECONDS });
+        let issued = self.membership.issue_token(request).await;
+        Ok(Admission::Token(
+            issued.map_err(|status| anyhow!("{}", status.message()))?.into_inner().token,
+        ))
+    }
+}
+
+/// Keeps in `found` where members answer, while the addresses in `book` may be outdated. Recording a new address in the
+/// cluster map takes a quorum, which cannot form without them.
+pub(crate) async fn discover(
+    peers: Peers,
+    own: ClusterId,
+    book: AddressBook,
+    found: AddressBook,
+    readiness: Readiness,
+) {
+    loop {
+        let is_recorded = found
+            .load()
+            .iter()
+            .all(|(node, at)| book.load().get(node).is_none_or(|known| known == at));
+        let mut members = BTreeMap::new();
+        if !readiness.is_ready() || !is_recorded {
+            for (address, answer) in peers.greet_all().collect::<BTreeMap<_, _>>().await {
+                if let Answer::Hello(Hello { state: State::Member { cluster, node }, .. }) = answer
+                    && cluster == own
+                {
+                    members.insert(node, address);
+                }
+            }
+        }
+        found.store(Arc::new(members));
+        peers.host.clock.sleep(DISCOVERY_INTERVAL).await;
+    }
+}

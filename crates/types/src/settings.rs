@@ -1,0 +1,134 @@
+//! The tables of bucket settings and object attributes.
+//!
+//! Storage, replication and transport are generic over these tables: a new kind is one more entry,
+//! **appended**, because its position is stored. `crates/catalog/README.md` lists the steps.
+
+use crate::access::{Acl, BucketPolicy, Initiator, Ownership, PublicAccessBlock};
+use crate::{SETTINGS_VERSIONS, Versioned};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Tags by key. The S3 layer enforces their limits.
+pub type Tags = BTreeMap<String, String>;
+
+/// Defines an enum of values, the enum of their kinds, and the enum of changes to them. Each entry
+/// gives the first apply version that supports it.
+macro_rules! table {
+    (
+        $(#[$doc:meta])* $value:ident, $kind:ident, $change:ident;
+        $($(#[$entry_doc:meta])* $name:ident($type:ty) since $version:expr,)+
+    ) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub enum $value {
+            $($(#[$entry_doc])* $name($type),)+
+        }
+
+        #[doc = concat!("Identifies a variant of [`", stringify!($value), "`].")]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub enum $kind {
+            $($(#[$entry_doc])* $name,)+
+        }
+
+        #[doc = concat!("A change to one [`", stringify!($value), "`]. Other kinds are unaffected.")]
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum $change {
+            /// Sets or replaces the value.
+            Put($value),
+            /// Removes the value, if there is one.
+            Delete($kind),
+        }
+
+        impl $value {
+            /// The kind of this value.
+            pub fn kind(&self) -> $kind {
+                match self {
+                    $(Self::$name(_) => $kind::$name,)+
+                }
+            }
+        }
+
+        impl $kind {
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$name,)+];
+
+            /// The first apply version that supports this kind.
+            pub fn apply_version(self) -> u32 {
+                match self {
+                    $(Self::$name => $version,)+
+                }
+            }
+        }
+
+        impl $change {
+            /// The kind that is changed.
+            pub fn kind(&self) -> $kind {
+                match self {
+                    Self::Put(value) => value.kind(),
+                    Self::Delete(kind) => *kind,
+                }
+            }
+
+            /// The value after the change.
+            pub fn value(&self) -> Option<&$value> {
+                match self {
+                    Self::Put(value) => Some(value),
+                    Self::Delete(_) => None,
+                }
+            }
+        }
+    };
+}
+
+table! {
+    /// A bucket setting, stored in its own row of the root range.
+    BucketSetting, SettingKind, SettingChange;
+    /// The bucket's tags.
+    Tags(Tags) since SETTINGS_VERSIONS.root,
+    /// The bucket policy.
+    Policy(BucketPolicy) since SETTINGS_VERSIONS.root,
+    /// The bucket's ACL. Without one it is private.
+    Acl(Acl) since SETTINGS_VERSIONS.root,
+    /// The ownership controls. Without this row, ACLs are disabled.
+    Ownership(Ownership) since SETTINGS_VERSIONS.root,
+    /// The public access block.
+    PublicAccessBlock(PublicAccessBlock) since SETTINGS_VERSIONS.root,
+    /// Rules for cross-origin requests.
+    Cors(Vec<crate::CorsRule>) since SETTINGS_VERSIONS.root,
+    /// The static website configuration.
+    Website(Box<crate::Website>) since SETTINGS_VERSIONS.root,
+    /// The default encryption.
+    Encryption(crate::encryption::BucketEncryption) since SETTINGS_VERSIONS.root,
+    /// Object lock is enabled, with this default. The root never removes it.
+    ObjectLock(Option<crate::lock::DefaultRetention>) since SETTINGS_VERSIONS.root,
+    /// Rules for expiry and transitions.
+    Lifecycle(crate::lifecycle::Lifecycle) since SETTINGS_VERSIONS.root,
+}
+
+table! {
+    /// An attribute of an object version or an open upload, stored in its row.
+    Attribute, AttributeKind, AttributeChange;
+    /// The object's tags.
+    Tags(Tags) since SETTINGS_VERSIONS.ranges,
+    /// The object's owner and ACL. Without one it is private to the bucket owner.
+    Acl(Acl) since SETTINGS_VERSIONS.ranges,
+    /// The initiator of an open upload. Completion removes it.
+    Initiator(Initiator) since SETTINGS_VERSIONS.ranges,
+    /// One of [`crate::STORAGE_CLASSES`]. `STANDARD` is not stored.
+    StorageClass(String) since SETTINGS_VERSIONS.ranges,
+    /// The wrapped data key of encrypted content.
+    Encryption(Box<crate::encryption::Encryption>) since SETTINGS_VERSIONS.ranges,
+    /// The retention period.
+    Retention(crate::lock::Retention) since SETTINGS_VERSIONS.ranges,
+    /// Whether a legal hold is on.
+    LegalHold(bool) since SETTINGS_VERSIONS.ranges,
+    /// In a PUT or an open upload. The commit replaces it with a retention period.
+    DefaultRetention(crate::lock::DefaultRetention) since SETTINGS_VERSIONS.ranges,
+}
+
+impl Versioned for BucketSetting {
+    const NAME: &'static str = "bucket setting";
+    const VERSION: u8 = 1;
+}

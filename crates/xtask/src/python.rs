@@ -1,0 +1,60 @@
+//! Python environments below `target/`, and the lint of Python files.
+
+use anyhow::{Context, Result, ensure};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Pinned, so that a new release of a package cannot fail an old commit.
+const CLIENTS: [&str; 6] = [
+    "boto3==1.44.3",
+    "awscli==1.46.3",
+    "pyarrow==26.0.1",
+    "obstore==0.12.1",
+    "playwright==1.66.1",
+    "xxhash==3.6.0",
+];
+const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
+/// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
+const EXEMPT: [&str; 8] =
+    ["boto", "cli", "commands", "lakes", "raw", "recorded", "suite", "versions"];
+
+/// An interpreter with the S3 clients installed.
+pub(crate) fn with_clients() -> Result<PathBuf> {
+    environment(Path::new("target/e2e/venv"), &CLIENTS)
+}
+
+/// Runs ruff on the Python files, and mypy on those outside the client tests.
+pub(crate) fn lint() -> Result<()> {
+    let python = environment(Path::new("target/lint/venv"), &LINTERS)?;
+    let check = |tool: &str, files: &[String]| match files {
+        [] => Ok(()),
+        _ => run(Command::new(&python).arg("-m").args(tool.split(' ')).args(files)),
+    };
+    let exempt = EXEMPT.map(|name| format!("jepsen/clients/{name}.py"));
+    let mut files = crate::tidy::repository_files()?;
+    files.retain(|file| file.ends_with(".py") && !exempt.contains(file));
+    check("ruff check --no-cache", &files)?;
+    files.retain(|file| !file.starts_with("jepsen/clients/"));
+    check("mypy --strict --ignore-missing-imports --cache-dir target/lint/mypy", &files)
+}
+
+/// Creates a virtual environment, unless it has these packages already.
+fn environment(dir: &Path, packages: &[&str]) -> Result<PathBuf> {
+    let python = std::path::absolute(dir.join("bin/python"))?;
+    let (stamp, wanted) = (dir.join("packages.txt"), packages.join("\n"));
+    if python.exists() && std::fs::read_to_string(&stamp).is_ok_and(|found| found == wanted) {
+        return Ok(python);
+    }
+    run(Command::new("python3").args(["-m", "venv"]).arg(dir))
+        .context("the tests need python3 with its venv module")?;
+    let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    run(Command::new(&python).args(pip).args(packages))?;
+    std::fs::write(stamp, wanted)?;
+    Ok(python)
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    println!("$ {command:?}");
+    ensure!(command.status()?.success(), "{command:?} failed");
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! The test tiers. Each includes the one before it; `docs/internals/test-tiers.md` lists their contents.
+
+use crate::counts::{self, Counts};
+use crate::sim::{self, Simulation};
+use crate::stages::{self, Stages, cargo};
+use crate::{chaos, e2e};
+use anyhow::{Result, ensure};
+use cargo_metadata::MetadataCommand;
+use std::collections::BTreeSet;
+use std::num::NonZero;
+
+/// Tests whose path contains one of these run only in the deep tier.
+const DEEP_TESTS: [&str; 2] = ["deep::", "crash_states::"];
+/// Integration tests of this name start whole clusters, and are not built for the quick tier.
+const CLUSTER_TESTS: &str = "cluster";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tier {
+    Quick,
+    Cluster,
+    Deep,
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct TestArgs {
+    /// Add the cluster tests, all S3 clients, kill tests and regression seeds
+    #[arg(long, conflicts_with = "deep")]
+    cluster: bool,
+    /// Run everything, with fresh seeds; needs root
+    #[arg(long)]
+    deep: bool,
+    /// Repeat the fresh seeds of an earlier deep run
+    #[arg(long, requires = "deep")]
+    seed: Option<u64>,
+}
+
+impl TestArgs {
+    pub(crate) const CI: Self = Self { cluster: true, deep: false, seed: None };
+
+    fn tier(self) -> Tier {
+        match (self.deep, self.cluster) {
+            (true, _) => Tier::Deep,
+            (false, true) => Tier::Cluster,
+            (false, false) => Tier::Quick,
+        }
+    }
+}
+
+/// Runs a tier to its end, also after a failed test, and prints the totals.
+pub(crate) fn run(args: TestArgs, stages: &mut Stages) -> Result<()> {
+    let tier = args.tier();
+    let fresh_seed = (tier == Tier::Deep).then(|| args.seed.unwrap_or_else(sim::fresh_base));
+    let targets = targets(tier)?;
+    stages.run("build", || match tier {
+        Tier::Quick => {
+            cargo(&format!("test {targets} --no-run"))?;
+            stages::build("ashlar-sim")
+        }
+        Tier::Cluster | Tier::Deep => cargo("build --workspace --all-targets"),
+    })?;
+    let mut simulation = match (tier, fresh_seed) {
+        (Tier::Quick, _) => Simulation::quick()?,
+        (_, None) => Simulation::regressions()?,
+        (_, Some(base)) => Simulation::regressions()?.with_fresh_seeds(base),
+    };
+    // Real clusters mostly wait, so the simulation runs beside them at idle priority.
+    let mut counts = simulation.behind(|| {
+        let mut counts = stages.run("Rust tests", || rust_tests(tier, &targets, fresh_seed))?;
+        counts.add(stages.run("end to end", || e2e::run(tier))?);
+        Ok(counts)
+    })?;
+    counts.record("simulation", stages.run("simulation", || simulation.finish()));
+    if tier == Tier::Deep {
+        let upgrade = || counts::of_suite(&mut chaos::upgrade_from_release()?);
+        counts.add(stages.run("rolling upgrade", upgrade)?);
+    }
+    if tier == Tier::Quick {
+        println!("not built: the cluster tests and the harnesses (--cluster)");
+    }
+    counts.report()?;
+    ensure!(tier < Tier::Deep || counts.skipped == 0, "the deep tier must not skip any test");
+    Ok(())
+}
+
+/// Selects targets under `--workspace`: `-p` would change the features of dependencies and rebuild them.
+fn targets(tier: Tier) -> Result<String> {
+    if tier > Tier::Quick {
+        return Ok("--workspace".to_owned());
+    }
+    let packages = MetadataCommand::new().no_deps().exec()?.packages;
+    let targets = packages.iter().flat_map(|package| &package.targets);
+    let tests = targets.filter(|target| target.is_test() && target.name != CLUSTER_TESTS);
+    let tests: BTreeSet<String> = tests.map(|test| format!(" --test {}", test.name)).collect();
+    Ok(format!("--workspace --lib --bin ashlar --bin xtask{}", String::from_iter(tests)))
+}
+
+fn rust_tests(tier: Tier, targets: &str, fresh_seed: Option<u64>) -> Result<Counts> {
+    // Many tests wait for timers, so one thread per core would leave the cores idle. Two per core overload a slow
+    // machine, on which the cluster tests then miss their deadlines.
+    let threads = 1 + std::thread::available_parallelism().map_or(1, NonZero::get);
+    let mut command = stages::cargo_command(&format!(
+        "test {targets} --no-fail-fast -- --test-threads {threads}"
+    ));
+    if tier < Tier::Deep {
+        command.args(DEEP_TESTS.iter().flat_map(|path| ["--skip", path]));
+    } else {
+        command.arg("--include-ignored");
+    }
+    // The fixed seed of the other tiers is in `.cargo/config.toml`.
+    command.envs(fresh_seed.map(|seed| ("PROPTEST_RNG_SEED", seed.to_string())));
+    counts::of_cargo_test(&mut command)
+}

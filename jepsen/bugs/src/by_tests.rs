@@ -1,0 +1,40 @@
+//! `--tests`: checks that each test in [`TESTED`] passes without its bug and fails with it.
+
+use anyhow::{Context, Result, ensure};
+use ashlar_bugs::{TESTED, Tested};
+use std::process::{Command, Stdio};
+
+pub(crate) fn run(only: Option<&str>) -> Result<()> {
+    let chosen: Vec<_> = TESTED.iter().filter(|bug| only.is_none_or(|id| id == bug.id)).collect();
+    ensure!(!chosen.is_empty(), "no test is listed for this bug");
+    let mut missed = Vec::new();
+    for bug in chosen {
+        let clean = test_output(bug, "")?;
+        ensure!(
+            clean.contains("ok. 1 passed"),
+            "{} does not pass without the bug:\n{clean}",
+            bug.test
+        );
+        if test_output(bug, bug.id)?.contains("FAILED. 0 passed; 1 failed") {
+            println!("{}: caught by {}", bug.id, bug.test);
+        } else {
+            println!("{}: NOT CAUGHT: {}", bug.id, bug.what);
+            missed.push(bug.id);
+        }
+    }
+    ensure!(missed.is_empty(), "not caught: {}", missed.join(", "));
+    crate::print_totals();
+    Ok(())
+}
+
+fn test_output(bug: &Tested, enabled: &str) -> Result<String> {
+    let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+        .args(["test", "--features", "ashlar-types/seeded-bugs"])
+        .args(bug.target.split(' '))
+        .arg(bug.test)
+        .env("ASHLAR_SEEDED_BUG", enabled)
+        .stderr(Stdio::inherit())
+        .output()
+        .context("cannot run cargo")?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

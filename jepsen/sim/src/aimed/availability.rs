@@ -1,0 +1,191 @@
+//! Measures how long requests stall during one fault, and reports a finding above the limit (L1). No other fault may be enabled.
+
+use super::heir::{ask, leader_of};
+use super::{comes_true, cut_off};
+use crate::client::{Client, Etags, bucket};
+use crate::invariants::standings;
+use crate::record::Recorder;
+use crate::world::World;
+use ashlar::node::RunningNode;
+use ashlar_host::Passage;
+use ashlar_types::{NodeId, RangeId, ReplicaMove, SettingKind};
+use futures::future::{join, join_all};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const STALL_MAX: Duration = Duration::from_millis(1500);
+/// Elections take a random time. If the fault causes one, requests may also wait until this long after it.
+const AFTER_ELECTION: Duration = Duration::from_millis(500);
+/// Longer than a gateway avoids a silent node, and than a connection survives without answers.
+const PARTITION_TIME: Duration = Duration::from_secs(6);
+/// Longer than a call's timeout and an identity lease.
+const OUTAGE_TIME: Duration = Duration::from_secs(14);
+const RECOVERY_TIME: Duration = Duration::from_secs(3);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+const THINK_TIME: Duration = Duration::from_millis(250);
+const FIRST_CLIENT: u64 = 120;
+const INLINE_BYTES: usize = 100;
+const SHARDED_BYTES: usize = 100_000;
+/// The only data range of these runs.
+const DATA: RangeId = RangeId(1);
+
+/// Whether the link from one node to another is cut. The five nodes are numbered from the data range's leader.
+type IsCut = fn(usize, usize) -> bool;
+
+const PARTITIONS: [(&str, Passage, IsCut); 6] = [
+    ("bridge", Passage::Held, |from, to| from.min(to) < 2 && from.max(to) > 2),
+    ("ring", Passage::Held, |from, to| matches!(from.abs_diff(to), 2 | 3)),
+    ("one-way to the leader", Passage::Held, |from, to| from > 2 && to == 0),
+    ("one-way from the leader", Passage::Held, |from, to| from == 0 && to > 2),
+    ("firewall", Passage::Refused, |from, to| from.min(to) == 0 && from.max(to) > 2),
+    ("leader without a quorum", Passage::Held, |from, to| from.min(to) == 0 && from.max(to) > 1),
+];
+
+/// Every gateway writes and reads small objects during each of the [`PARTITIONS`].
+pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
+    let mut users = User::all(world, recorder, world.count(), &[INLINE_BYTES]).await;
+    for (name, passage, is_cut) in PARTITIONS {
+        sleep(RECOVERY_TIME).await;
+        comes_true(SETUP_TIMEOUT, || leader_of(world, DATA).is_some()).await;
+        let Some(leader) = leader_of(world, DATA) else {
+            return recorder.find("L1", format!("{name}: the range has no leader"));
+        };
+        let (strike, at) = (recorder.strike("partial-partitions", name.into()), recorder.now_us());
+        let address = |node: usize| world.addresses()[(leader + node) % world.count()];
+        for from in 0..world.count() {
+            for to in (0..world.count()).filter(|&to| is_cut(from, to)) {
+                world.fabric().set_passage(address(from), address(to), passage);
+            }
+        }
+        let (stall, election) =
+            join(longest_stall(&mut users, PARTITION_TIME), election_time(world, leader)).await;
+        world.fabric().heal();
+        let limit = STALL_MAX.max(election.unwrap_or_default() + AFTER_ELECTION);
+        judge(recorder, name, stall, limit);
+        recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
+    }
+}
+
+/// How long it takes until another node leads the data range, if one does.
+async fn election_time(world: &World, leader: usize) -> Option<Duration> {
+    let began = Instant::now();
+    let is_replaced = || {
+        standings(world).iter().any(|(node, group)| {
+            group.range == DATA && *node != leader + 1 && group.leader == Some(NodeId(*node as u64))
+        })
+    };
+    comes_true(PARTITION_TIME, is_replaced).await.then(|| began.elapsed())
+}
+
+/// The root loses its quorum while the data range keeps its own. Gateways must keep serving, and report that they do.
+pub(crate) async fn root_outage(world: &World, recorder: &Recorder) {
+    if ask(world, SETUP_TIMEOUT, separate_root).await.is_none() {
+        return recorder.find("L1", "the root cannot be moved to the spare nodes".to_owned());
+    }
+    sleep(RECOVERY_TIME).await;
+    let mut users = User::all(world, recorder, 3, &[INLINE_BYTES, SHARDED_BYTES]).await;
+    let (strike, at) = (recorder.strike("root-outage", "nodes 4 and 5".into()), recorder.now_us());
+    cut_off(world, 4);
+    cut_off(world, 5);
+    let stall = longest_stall(&mut users, OUTAGE_TIME).await;
+    judge(recorder, "root outage", stall, STALL_MAX);
+    for User { gateway, .. } in users {
+        let health = |node: &RunningNode| (node.serves(), node.not_ready().is_empty());
+        let health = world.look(gateway, |machine| machine.node().map(health)).flatten();
+        if health != Some((true, false)) {
+            recorder.find("L1", format!("root outage: (serves, ready) is {health:?}"));
+        }
+    }
+    world.fabric().heal();
+    recorder.healed(strike, at, &format!("longest stall {stall:?}"));
+}
+
+/// Moves the root to nodes 3 to 5 and the data range to nodes 1 to 3. `None` until both are there.
+async fn separate_root(client: ashlar_client::Client) -> Option<()> {
+    let nodes: Vec<NodeId> = client.map().nodes.keys().copied().collect();
+    for held in client.replicas_now().await.ok()?.ranges {
+        if held.moving.is_some() {
+            return None;
+        }
+        let (range, voters) = (held.range.id, held.range.voters);
+        let wanted = nodes.get(if range == DATA { 0..3 } else { 2..5 })?;
+        let from: Vec<_> = voters.iter().copied().filter(|node| !wanted.contains(node)).collect();
+        let to = wanted.iter().copied().filter(|node| !voters.contains(node)).collect();
+        if !from.is_empty() {
+            client.begin_replica_move(voters, ReplicaMove { range, from, to }).await.ok()?;
+            return None;
+        }
+    }
+    Some(())
+}
+
+fn judge(recorder: &Recorder, fault: &str, stall: Option<Duration>, limit: Duration) {
+    match stall {
+        Some(stall) if stall <= limit => {}
+        Some(stall) => recorder.find("L1", format!("{fault}: a request took {stall:?}")),
+        None => recorder.find("L1", format!("{fault}: a request failed")),
+    }
+}
+
+/// The duration of the slowest request that starts within `span`. `None` if one fails.
+async fn longest_stall(users: &mut [User], span: Duration) -> Option<Duration> {
+    let began = Instant::now();
+    let stalls = users.iter_mut().map(|user| async move {
+        let mut longest = Duration::ZERO;
+        while began.elapsed() < span {
+            longest = longest.max(user.round().await?);
+            sleep(THINK_TIME).await;
+        }
+        Some(longest)
+    });
+    join_all(stalls).await.into_iter().collect::<Option<Vec<_>>>()?.into_iter().max()
+}
+
+/// A client that stays with one gateway.
+struct User {
+    world: World,
+    client: Client,
+    gateway: usize,
+    lengths: &'static [usize],
+}
+
+impl User {
+    /// One user for each gateway. Each has done a round, so its gateway has a session and knows the bucket.
+    async fn all(
+        world: &World,
+        recorder: &Recorder,
+        gateways: usize,
+        lengths: &'static [usize],
+    ) -> Vec<Self> {
+        let user = |gateway| async move {
+            let number = FIRST_CLIENT + gateway as u64;
+            let client = Client::new(number, world, recorder, &Etags::default(), number);
+            let mut user = Self { world: world.clone(), client, gateway, lengths };
+            judge(recorder, "before the fault", user.round().await, SETUP_TIMEOUT);
+            user
+        };
+        join_all((0..gateways).map(user)).await
+    }
+
+    /// Sends one request of each kind and returns the longest duration. `None` if one fails.
+    async fn round(&mut self) -> Option<Duration> {
+        let (client, gateway) = (&mut self.client, self.gateway);
+        let key = format!("pinned-{gateway}");
+        let mut durations = Vec::new();
+        for &length in self.lengths {
+            durations.push(timed(client.put_of(gateway, &key, length)).await?);
+            durations.push(timed(client.get(gateway, &key)).await?);
+        }
+        durations.push(timed(async { client.list(gateway).await.is_some() }).await?);
+        // The simulation bypasses authorization, which reads the bucket's settings for every request.
+        let door = self.world.door(gateway)?;
+        let read = async move { door.backend.bucket_setting(&bucket(), SettingKind::Tags).await };
+        durations.push(timed(async { matches!(door.life.spawn(read).await, Ok(Ok(_))) }).await?);
+        durations.into_iter().max()
+    }
+}
+
+async fn timed(request: impl Future<Output = bool>) -> Option<Duration> {
+    let began = Instant::now();
+    request.await.then(|| began.elapsed())
+}
