@@ -1,0 +1,3 @@
+{{- define "ashlar.labels" -}}
+{app.kubernetes.io/name: ashlar, app.kubernetes.io/instance: {{ quote .Release.Name }}}
+{{- end }}

@@ -1,0 +1,111 @@
+{{- $disks := until (int .Values.disks.count) }}
+{{- $domain := printf "%s-peers.%s.svc" .Release.Name .Release.Namespace }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{ include "ashlar.labels" . }}
+spec:
+  serviceName: {{ .Release.Name }}-peers
+  replicas: {{ .Values.replicas }}
+  # A new cluster forms only when all of its peers run.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{ include "ashlar.labels" . }}
+  template:
+    metadata:
+      labels: {{ include "ashlar.labels" . }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      {{- if .Values.onePodPerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{ include "ashlar.labels" . }}
+      {{- end }}
+      containers:
+        - name: ashlar
+          image: {{ required "set image to an image built from cluster/docker/Dockerfile" .Values.image | quote }}
+          args:
+            - server
+            {{- range $disks }}
+            - /data/disk{{ add1 . }}
+            {{- end }}
+            - --peers={{ printf "%s-{0...%d}.%s" .Release.Name (sub .Values.replicas 1) $domain }}
+            - --advertise=$(POD_NAME).{{ $domain }}:7400
+            - --secret-file=/secrets/cluster-secret
+            - --listen=0.0.0.0:9000
+            - --admin-listen=0.0.0.0:7401
+            {{- if .Values.tlsSecret }}
+            - --tls-cert=/tls/tls.crt
+            - --tls-key=/tls/tls.key
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ASHLAR_ROOT_ACCESS_KEY_FILE, value: /secrets/root-access-key}
+            - {name: ASHLAR_ROOT_SECRET_KEY_FILE, value: /secrets/root-secret-key}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - {name: s3, containerPort: 9000}
+            - {name: internal, containerPort: 7400}
+            - {name: admin, containerPort: 7401}
+          # Only the internal port is open while a node waits for its peers.
+          startupProbe: {tcpSocket: {port: internal}, failureThreshold: 180}
+          livenessProbe: {tcpSocket: {port: internal}, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /health/serves, port: admin}, periodSeconds: 5}
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: secrets, mountPath: /secrets, readOnly: true}
+            {{- if .Values.tlsSecret }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
+            {{- range $disks }}
+            - {name: disk{{ add1 . }}, mountPath: /data/disk{{ add1 . }}}
+            {{- end }}
+      volumes:
+        - name: secrets
+          secret:
+            secretName: {{ required "set existingSecret: there are no default credentials" .Values.existingSecret | quote }}
+        {{- with .Values.tlsSecret }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+        {{- end }}
+  volumeClaimTemplates:
+    {{- range $disks }}
+    - metadata:
+        name: disk{{ add1 . }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.disks.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ $.Values.disks.size }}
+    {{- end }}

@@ -1,0 +1,26 @@
+# Required: an image built from cluster/docker/Dockerfile, with its tag.
+image: ""
+imagePullSecrets: []
+# Required: a Secret with the keys cluster-secret, root-access-key and root-secret-key.
+existingSecret: ""
+# Optional: a kubernetes.io/tls Secret for the S3 port.
+tlsSecret: ""
+
+# Before lowering this, remove the last nodes with `ashlar node remove`.
+replicas: 4
+# Disks per node. Kubernetes cannot change these after installation.
+disks:
+  count: 1
+  size: 100Gi
+  storageClass: ""
+
+# Each pod is a failure domain. Turn this off only for tests on fewer machines.
+onePodPerMachine: true
+serviceType: ClusterIP
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+extraArgs: []
+extraEnv: []

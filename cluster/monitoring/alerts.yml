@@ -1,0 +1,82 @@
+# Prometheus rules for a scrape job named "ashlar" on the admin port of every node.
+groups:
+  - name: ashlar
+    rules:
+      - alert: AshlarNodeDown
+        expr: up{job="ashlar"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start it before its disks are declared dead."
+      - alert: AshlarObjectsLost
+        expr: ashlar_durability_lost_objects > 0
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} objects are lost. List them with `ashlar cluster durability --worst 100`."
+      - alert: AshlarNoRedundancy
+        expr: ashlar_durability_objects{domain="disk", margin="0"} > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} objects would not survive a disk failure. Run `ashlar status`."
+      - alert: AshlarDiskFailed
+        expr: ashlar_data_disks{condition=~"out|suspect"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a failed disk. Find it with `ashlar disk ls` and replace it."
+      - alert: AshlarMetadataDiskFull
+        expr: ashlar_raft_short_of_room > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The metadata disk of {{ $labels.instance }} is almost full. Free space or add a metadata node."
+      - alert: AshlarReplicaDamaged
+        expr: ashlar_raft_damaged > 0 or ashlar_raft_state_disputed > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "A metadata replica on {{ $labels.instance }} is not recovering. Run `ashlar meta verify`."
+      - alert: AshlarNodeCloned
+        expr: ashlar_raft_outdated_node > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs from a clone or an old disk image. Stop the copy."
+      - alert: AshlarRepairStalled
+        expr: ashlar_repair_waiting_extents > 0 or ashlar_scrub_damaged_shards > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "Repairs on {{ $labels.instance }} are not finishing. Run `ashlar job ls`."
+      - alert: AshlarScrubOverdue
+        expr: ashlar_scrub_verified_age_seconds > 28 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} has not been verified for two default scrub cycles. Run `ashlar job ls`."
+      - alert: AshlarServerErrors
+        expr: sum by (job) (rate(ashlar_s3_requests_total{status=~"50[0347]"}[5m])) / sum by (job) (rate(ashlar_s3_requests_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Over 5% of S3 requests fail or are throttled. Run `ashlar status` and `ashlar account usage`."
+      - alert: AshlarGatewayOverloaded
+        expr: rate(ashlar_s3_shed_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejects requests for lack of memory. Raise s3.memory_bytes or add a gateway."
+      - alert: AshlarJobPaused
+        expr: max by (job, kind) (ashlar_work_paused) > 0
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} job has been paused for a day. Resume it with `ashlar job resume`."
+      - alert: AshlarAuditEventsDropped
+        expr: increase(ashlar_audit_log_dropped_total[10m]) > 0
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log. Check permissions and free space."
