@@ -198,6 +198,27 @@ def ten_thousand_keys_are_listed_in_byte_order_and_a_thousand_deleted_at_once(cl
 
 
 @check
+def signature_version_2_works_by_header_and_by_query(cluster):
+    bucket(cluster)
+    s3 = cluster.client(config={"signature_version": "s3"})
+    place = {"Bucket": BUCKET, "Key": "version 2/ü+"}
+    s3.put_object(**place, Body=b"data", ContentType="text/plain", Metadata={"a": "b  c"})
+    equal(s3.list_objects(Bucket=BUCKET, Prefix="version 2/")["Contents"][0]["Key"], place["Key"])
+    url = s3.generate_presigned_url("get_object", Params=place)
+    equal(fetch(url), (200, b"data"))
+    equal(fetch(url + "&tagging")[0], 403, "with an unsigned subresource")
+
+
+@check
+def any_region_works_unless_one_is_configured(cluster):
+    bucket(cluster)
+    status = 200 if cluster.region == "us-east-1" else 400
+    for region in ["auto", "aws-global", "RegionOne"]:
+        equal(raw.send(cluster, "HEAD", f"/{BUCKET}", region=region).status, status, region)
+        equal(raw.send(cluster, "GET", f"/{BUCKET}?location", region=region).status, 200, region)
+
+
+@check
 def presigned_get_and_put(cluster):
     s3 = bucket(cluster)
     data = content("presigned", 70_000)
@@ -405,16 +426,15 @@ def bad_requests_get_their_error_and_store_nothing(cluster):
         ("anonymous", put(sign=False), 403, "AccessDenied"),
         ("signed 20 minutes ago", put(at=-1200), 403, "RequestTimeTooSkewed"),
         ("signed 20 minutes ahead", put(at=1200), 403, "RequestTimeTooSkewed"),
-        ("another region", put(region="eu-north-9"), 400, "AuthorizationHeaderMalformed"),
         ("a body that lies about its hash", put(lie={"x-amz-content-sha256": hashlib.sha256(b"other").hexdigest()}), 403, "SignatureDoesNotMatch"),
-        ("an unknown header of meaning", put(headers={"x-amz-server-side-encryption": "aws:kms"}), 501, "NotImplemented"),
-        ("an unknown parameter", raw.send(cluster, "PUT", path + "?unheard-of", body=b"data"), 501, "NotImplemented"),
+        ("an unknown header of meaning", put(headers={"x-amz-server-side-encryption": "aws:kms:dsse"}), 501, "NotImplemented"),
+        ("a missing operation", raw.send(cluster, "PUT", path + "?annotation", body=b"data"), 501, "NotImplemented"),
         ("no length", raw.send(cluster, "PUT", path, lie={"content-length": None}), 411, "MissingContentLength"),
         ("no bucket", raw.send(cluster, "PUT", "/no-such-bucket-here/k", body=b"data"), 404, "NoSuchBucket"),
         ("a long key", raw.send(cluster, "PUT", f"/{BUCKET}/" + "k" * 1025, body=b"data"), 400, "KeyTooLongError"),
         ("a bad bucket name", raw.send(cluster, "PUT", "/Bad_Name"), 400, "InvalidBucketName"),
         ("bad XML", raw.send(cluster, "POST", f"/{BUCKET}?delete", {"content-md5": base64.b64encode(hashlib.md5(b"<Delete>").digest()).decode()}, b"<Delete>"), 400, "MalformedXML"),
-        ("public-read", put(headers={"x-amz-acl": "public-read"}), 501, "NotImplemented"),
+        ("public-read", put(headers={"x-amz-acl": "public-read"}), 400, "AccessControlListNotSupported"),
     ]
     wrong = []
     for name, answer, status, code in cases:
@@ -423,7 +443,6 @@ def bad_requests_get_their_error_and_store_nothing(cluster):
         if "x-amz-request-id" not in answer.headers or "x-amz-id-2" not in answer.headers:
             wrong.append(f"{name}: no request id")
     assert not wrong, "; ".join(wrong)
-    assert b"<Region>" + cluster.region.encode() in put(region="eu-north-9").body, "the right region is named"
     refused(404, "404", s3.head_object, Bucket=BUCKET, Key="refused")
 
 
@@ -464,6 +483,15 @@ def what_holds_anyway_is_accepted_and_answered_truthfully(cluster):
     equal(rules, [{"ObjectOwnership": "BucketOwnerEnforced"}], "ownership")
     versions = s3.list_object_versions(Bucket=BUCKET, Prefix="plain")["Versions"]
     equal([(v["Key"], v["VersionId"], v["IsLatest"]) for v in versions], [("plain", "null", True)], "versions")
+
+
+@check
+def listings_report_the_same_time_as_head(cluster):
+    s3 = bucket(cluster)
+    s3.put_object(Bucket=BUCKET, Key="timed", Body=b"x")
+    modified = s3.head_object(Bucket=BUCKET, Key="timed")["LastModified"]
+    for listing, field in [(s3.list_objects, "Contents"), (s3.list_objects_v2, "Contents"), (s3.list_object_versions, "Versions")]:
+        equal(listing(Bucket=BUCKET, Prefix="timed")[field][0]["LastModified"], modified, "LastModified")
 
 
 @check

@@ -12,9 +12,8 @@ MIB = 1024 * 1024
 AWS = os.path.join(os.path.dirname(sys.executable), "aws")
 
 
-# The CLI would sign addresses by the older version 2, which ashlar does not speak.
 CONFIG = tempfile.NamedTemporaryFile("w", suffix=".cfg")  # pylint: disable=consider-using-with
-CONFIG.write("[default]\ns3 =\n    signature_version = s3v4\n    addressing_style = path\n")
+CONFIG.write("[default]\ns3 =\n    addressing_style = path\n")
 CONFIG.flush()
 
 
@@ -28,6 +27,7 @@ def aws(cluster, *words, gateway=0, fails=False, attempts=1):
         "AWS_DEFAULT_REGION": cluster.region,
         "AWS_MAX_ATTEMPTS": str(attempts),
         "AWS_CONFIG_FILE": CONFIG.name,
+        "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
     }
     command = [sys.executable, AWS, "--endpoint-url", cluster.endpoints[gateway], *words]

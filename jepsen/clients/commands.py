@@ -97,7 +97,7 @@ def what_is_no_new_disk_replaces_none(cluster):
     complaint = ashlar(cluster, "disk", "replace", old["disk"], "/nowhere", fails=True)
     assert "/nowhere does not exist" in complaint, complaint
     complaint = ashlar(cluster, "disk", "replace", old["disk"], old["directory"], fails=True)
-    assert "mount the new disk elsewhere" in complaint, complaint
+    assert "mount the new disk in another directory" in complaint, complaint
     equal(state_of(cluster, old["disk"]), "healthy", "state of a disk that was not replaced")
 
 
@@ -124,7 +124,7 @@ def work_is_paused_for_a_time_and_resumed(cluster):
     for kind in ("scrub", "rebuild"):
         ashlar(cluster, "job", "resume", kind)
     equal(paused(cluster), {}, "what is paused")
-    assert "no kind of work" in ashlar(cluster, "job", "pause", "everything", fails=True)
+    assert "unknown job type" in ashlar(cluster, "job", "pause", "everything", fails=True)
 
 
 @check
@@ -133,7 +133,7 @@ def what_it_means_to_empty_a_node_is_said_and_not_done(cluster):
     planned = told(cluster, "node", "drain", node, "--dry-run")
     assert planned["slots"] > 0 and not planned["done"], planned
     complaint = ashlar(cluster, "node", "remove", node, "--dry-run", fails=True)
-    assert "cannot be struck off" in complaint and "ashlar node drain" in complaint, complaint
+    assert "cannot be removed" in complaint and "ashlar node drain" in complaint, complaint
     equal({disk["state"] for disk in told(cluster, "disk", "ls")}, {"healthy"}, "states behind dry runs")
 
 
@@ -218,7 +218,7 @@ def what_survives_what_is_counted_and_any_node_can_be_stopped(cluster):
     equal(durability["lost"]["objects"], 0, "lost objects")
     equal(sorted(durability["by_margin"]), ["disk", "node", "zone"], "what may fail")
     table = ashlar(cluster, "cluster", "durability", "--worst", "3")
-    for part in ("SURVIVES", "counted 00:00:", "verified", "Those that survive least"):
+    for part in ("SURVIVES", "counted 00:00:", "verified", "lowest fault tolerance"):
         assert part in table, table
     for node in cluster.nodes:
         patiently(cluster, "node", "can-stop", node["name"], *now)

@@ -54,6 +54,19 @@ class Cluster:
         return boto3.client("s3", config=Config(**config), **settings)
 
 
+def new_bucket(cluster, name):
+    """Clients of two gateways, and the address of an object in the new bucket."""
+    s3 = cluster.client()
+    s3.create_bucket(Bucket=name)
+    return s3, cluster.client(1), {"Bucket": name, "Key": "k"}
+
+
+def allow_everyone(s3, bucket, action, keys="*"):
+    """Sets a bucket policy that makes one action public."""
+    statement = {"Effect": "Allow", "Principal": "*", "Action": action, "Resource": f"arn:aws:s3:::{bucket}/{keys}"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+
+
 def content(name, size):
     """Bytes that belong to a name, the same in each run."""
     return random.Random(name).randbytes(size)

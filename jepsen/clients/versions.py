@@ -35,7 +35,7 @@ def set_versioning(s3, name, status):
 
 def put(s3, name, key, body):
     """The id of the version that it became."""
-    return s3.put_object(Bucket=name, Key=key, Body=body)["VersionId"]
+    return s3.put_object(Bucket=name, Key=key, Body=body).get("VersionId")
 
 
 def read(s3, name, key, version=None):
@@ -146,8 +146,8 @@ def a_key_has_one_null_version(cluster):
     kept = put(s3, name, "k", b"kept")
     equal(read(cluster.client(1), name, "k", "null"), (b"before", "null"), "under a newer one")
     set_versioning(s3, name, "Suspended")
-    equal(put(s3, name, "k", b"after"), "null", "written while suspended")
-    equal(put(s3, name, "k", b"after all"), "null", "written again")
+    equal(put(s3, name, "k", b"after"), None, "written while suspended")
+    equal(put(s3, name, "k", b"after all"), None, "written again")
     equal([entry[1] for entry in listed(s3, name)], ["null", kept], "versions")
     deleted = s3.delete_object(Bucket=name, Key="k")
     equal((deleted["DeleteMarker"], deleted["VersionId"]), (True, "null"), "deleted while suspended")

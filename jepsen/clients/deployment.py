@@ -1,0 +1,96 @@
+"""What the tests that start their own servers share."""
+
+import secrets
+import subprocess
+import sys
+import time
+import traceback
+from http.client import HTTPConnection, HTTPException
+
+import boto3
+from botocore.client import Config
+from suite import CHECKS, content
+
+KEYS = {
+    "ASHLAR_ROOT_ACCESS_KEY": "admin",
+    "ASHLAR_ROOT_SECRET_KEY": secrets.token_hex(20),
+    "ASHLAR_CLUSTER_SECRET": secrets.token_hex(32),
+}
+BUCKET = "deployment"
+# Inline, replicated and erasure-coded.
+SIZES = [100, 20_000, 300_000]
+TIMEOUT_SECONDS = 300
+
+
+def run(*command, **options):
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False, **options
+    )
+    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def wait(what, condition):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.5)
+
+
+def is_ready(admin):
+    connection = HTTPConnection(admin, timeout=10)
+    try:
+        connection.request("GET", "/health/ready")
+        return connection.getresponse().status == 200
+    except (OSError, HTTPException):
+        return False
+    finally:
+        connection.close()
+
+
+def client(address):
+    """An S3 client that never retries."""
+    return boto3.client(
+        "s3",
+        endpoint_url=f"http://{address}",
+        aws_access_key_id=KEYS["ASHLAR_ROOT_ACCESS_KEY"],
+        aws_secret_access_key=KEYS["ASHLAR_ROOT_SECRET_KEY"],
+        region_name="us-east-1",
+        config=Config(retries={"total_max_attempts": 1}, proxies={}),
+    )
+
+
+class Objects:
+    """A bucket and the writes to it that were acknowledged."""
+
+    def __init__(self, s3):
+        s3.create_bucket(Bucket=BUCKET)
+        self.written = []
+        self.add(s3)
+
+    def add(self, s3, sizes=SIZES):
+        for size in sizes:
+            key = f"object-{len(self.written)}"
+            s3.put_object(Bucket=BUCKET, Key=key, Body=content(key, size))
+            self.written.append((key, size))
+
+    def verify(self, s3, which=None):
+        for key, size in which or self.written:
+            assert s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == content(key, size), key
+
+
+def main(site):
+    """Runs the checks whose names contain the second argument, each in a new `site()`."""
+    chosen = [check for check in CHECKS if "".join(sys.argv[2:3]) in check.__name__]
+    failed = 0
+    for check in chosen:
+        name, began = check.__name__.replace("_", " "), time.monotonic()
+        try:
+            with site() as place:
+                check(place)
+            print(f"PASS {name} in {time.monotonic() - began:.1f} s")
+        except Exception:  # noqa: BLE001
+            failed += 1
+            print(f"FAIL {name}: {traceback.format_exc()}")
+    print(f"{len(chosen) - failed} passed, {failed} failed")
+    sys.exit(1 if failed else 0)
