@@ -1,0 +1,111 @@
+"""Runs ashlar-load against a server."""
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import machine
+from results import Sample
+from servers import ACCESS_KEY, SECRET_KEY, START_SECONDS, Minio, Server
+from workloads import MIB, OBJECTS, Row
+
+FREE_GIB_MIN = 8
+
+
+@dataclass
+class Bench:
+    program: Path
+    seconds: float
+    topology: str
+    server: Server
+    prepared_sizes: set[int] = field(default_factory=set)
+
+    def samples(self, rows: list[Row]) -> Iterator[Sample]:
+        """Measure each row once on the server, which has just started."""
+        if isinstance(self.server, Minio):
+            self.wait_for_drives(self.server)
+        warm = set()
+        for row in rows:
+            if (row.mode, row.size) not in warm:
+                warm.add((row.mode, row.size))
+                self.warm_up(row)
+            yield self.sample(row)
+
+    def wait_for_drives(self, server: Minio) -> None:
+        """MinIO reports itself healthy before each node has connected to every drive, so test that with writes."""
+        count, deadline = 4 * server.nodes, time.monotonic() + START_SECONDS
+        while time.monotonic() < deadline:
+            prefix = f"probe-{time.monotonic_ns()}"
+            self.execute(["put", f"--count={count}", f"--concurrency={count}", f"--prefix={prefix}"])
+            if server.shards(prefix) == count * server.nodes:
+                return
+            time.sleep(1)
+        raise server.failure(0, "some drives stay offline")
+
+    def warm_up(self, row: Row) -> None:
+        """Open internal connections and fill the caches. The first round also writes the objects to be read."""
+        if row.mode == "put":
+            self.load([*replace(row, size=min(row.size, MIB)).arguments(), f"--count={row.clients}"])
+            return
+        count = 1 if row.mode == "list" else OBJECTS[row.size]
+        prepared = ["--prepared"] if row.size in self.prepared_sizes else []
+        self.load([*replace(row, range_size=None).arguments(), f"--count={count}", *prepared])
+        self.prepared_sizes.add(row.size)
+
+    def sample(self, row: Row) -> Sample:
+        server = self.server
+        # No sample should pay for writes that an earlier one left in the page cache.
+        machine.flush(server.directory)
+        if row.cold:
+            machine.evict(server.directory)
+        arguments = [*row.arguments(), f"--count={OBJECTS[row.size]}" if row.cold else f"--seconds={self.seconds}"]
+        if row.mode != "put":
+            arguments.append("--prepared")
+        machine.reset_peak_memory(server.pids)
+        read = machine.disk_read_mib(server.pids)
+        report = self.load(arguments)
+        return Sample(
+            topology=self.topology,
+            row=row.name,
+            server=server.name,
+            seconds=round(report["seconds"], 4),
+            operations=report["operations"],
+            errors=report["errors"],
+            p99_ms=report["p99_ms"],
+            cpu_seconds=round(report["server_cpu_seconds"], 2),
+            memory_mib=round(machine.peak_memory_mib(server.pids)),
+            disk_read_mib=round(machine.disk_read_mib(server.pids) - read),
+        )
+
+    def execute(self, arguments: list[str]) -> subprocess.CompletedProcess[str]:
+        server = self.server
+        if shutil.disk_usage(server.directory).free < FREE_GIB_MIN * 2**30:
+            raise RuntimeError(f"less than {FREE_GIB_MIN} GiB of disk space is left; reduce --seconds or change --dir")
+        if "--prepared" not in arguments:
+            server.wait_until_writable()
+        endpoints = [f"--endpoint=http://{machine.ADDRESS}:{port}" for port in server.s3_ports]
+        pids = [f"--pids={pid}" for pid in server.pids]
+        done = subprocess.run(
+            [self.program, *arguments, *endpoints, *pids, "--verify", "--json"],
+            env={"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        server.check_running()
+        return done
+
+    def load(self, arguments: list[str]) -> dict[str, Any]:
+        server, done = self.server, self.execute(arguments)
+        report: dict[str, Any] = json.loads(done.stdout or "{}")
+        if not report.get("operations"):
+            raise server.failure(0, f"ashlar-load {' '.join(arguments)} failed: {done.stderr}")
+        if report["errors"]:
+            print(f"{server.name}: {done.stderr}", file=sys.stderr)
+        return report
