@@ -11,6 +11,7 @@
 
 use futures::future::BoxFuture;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Wake, Waker};
 use std::thread::Thread;
@@ -85,7 +86,7 @@ impl dyn Tasks {
     ) -> T {
         let (work, made) = telling(work);
         self.blocking(work);
-        made.await.expect("blocking work sends its result unless it panicked")
+        made.await
     }
 
     /// The same for work that waits for a disk: see [`Tasks::at_disk`].
@@ -95,17 +96,25 @@ impl dyn Tasks {
     ) -> T {
         let (work, made) = telling(work);
         self.at_disk(work);
-        made.await.expect("work at a disk sends its result unless it panicked")
+        made.await
     }
 }
 
-/// Work that tells what it has made.
+/// Splits `work` into a job and its result. A panic of the job continues in the task that awaits the result.
+///
+/// A runtime that shuts down drops jobs unstarted while it may still poll their callers. The result then stays pending
+/// until the caller is dropped too.
 fn telling<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> (Box<dyn FnOnce() + Send>, oneshot::Receiver<T>) {
+) -> (Box<dyn FnOnce() + Send>, impl Future<Output = T>) {
     let (done, made) = oneshot::channel();
     // the receiver is gone only where the caller was dropped, who then wants nothing
-    (Box::new(move || drop(done.send(work()))), made)
+    let job = Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
+    let result = async move {
+        let Ok(outcome) = made.await else { return std::future::pending().await };
+        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    };
+    (job, result)
 }
 
 /// The threads of [`Tasks::at_disk`]: as many as that needs, and those that have nothing to do end. Nothing else of this runtime is
@@ -201,5 +210,25 @@ impl Shutdown {
     /// Waits until it is requested.
     pub fn requested(&self) -> impl Future<Output = ()> + Send + 'static {
         self.0.clone().cancelled_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn a_job_dropped_at_shutdown_does_not_panic_its_caller() {
+        let (job, result) = telling(|| 1);
+        drop(job);
+        assert_eq!(result.now_or_never(), None);
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "from the job")]
+    async fn a_panic_of_a_job_reaches_its_caller() {
+        let tasks: &dyn Tasks = &RealTasks;
+        tasks.run_blocking(|| panic!("from the job")).await
     }
 }
