@@ -175,10 +175,10 @@ async fn a_day_of_splits_kills_moves_and_a_power_cut_loses_nothing_and_all_repli
     ledger.join(writer.end().await);
     judge("one is replaced", &longest_ms);
 
-    // all power fails while the lost one comes back, and others are emptied
+    // All power fails while the lost node returns and another is drained. Exactly three nodes remain: with a fourth, the
+    // balancer would go on moving replicas, and a range cannot be verified while its voters change.
     cluster.start_all().await.unwrap();
     let load = small_objects(&cluster, "moves");
-    drain(&cluster, first[1], false).await;
     drain(&cluster, first[2], true).await;
     let begun = async {
         while !replicas(&cluster).await.iter().any(|one| one.moving.is_some()) {
@@ -200,6 +200,6 @@ async fn a_day_of_splits_kills_moves_and_a_power_cut_loses_nothing_and_all_repli
             said.as_ref().map(|said: &ashlar_types::ReplicaReport| said.agreement).ok()
         };
         let found: Vec<_> = report.replicas.iter().map(agreement).collect();
-        assert_eq!(found, [Some(Agreement::All); 3], "{range}");
+        assert_eq!(found, [Some(Agreement::All); 3], "{report:#?}");
     }
 }
