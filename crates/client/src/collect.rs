@@ -7,12 +7,14 @@ use crate::open_reads::{OpenRead, OpenReadNumbers};
 use crate::{Client, Failure};
 use ashlar_types::{
     ClusterMap, CollectOutcome, CollectShards, Extent, ExtentId, Generation, KeyPoint, NodeId,
-    RangeAnswer, RangeDescriptor, RangeOp, RangeQuery, ShardName, ShardsCollected, decode, encode,
+    RangeAnswer, RangeDescriptor, RangeOp, RangeQuery, SessionId, ShardName, ShardsCollected,
+    decode, encode,
 };
 use ashlar_wire::Class;
 use ashlar_wire::proto::data_client::DataClient;
+use ashlar_wire::proto::downloads_client::DownloadsClient;
 use ashlar_wire::proto::gateway_client::GatewayClient;
-use ashlar_wire::proto::{CollectRequest, OpenReadsRequest};
+use ashlar_wire::proto::{CollectRequest, OpenReadsReply, OpenReadsRequest};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +43,13 @@ pub struct GatewayReads {
     pub numbers: OpenReadNumbers,
 }
 
+impl GatewayReads {
+    fn of(reply: OpenReadsReply) -> Self {
+        let numbers = OpenReadNumbers { oldest: reply.oldest, next: reply.next };
+        Self { incarnation: reply.incarnation, numbers }
+    }
+}
+
 impl Client {
     /// Begins a read: before the range is asked where its bytes lie.
     pub fn open_read(&self) -> OpenRead {
@@ -50,6 +59,11 @@ impl Client {
     /// The reads that are open at this client.
     pub fn open_reads(&self) -> OpenReadNumbers {
         self.0.reads.which()
+    }
+
+    /// The open reads that have not pinned their extents, and the extents pinned by the others.
+    pub fn pins(&self) -> (OpenReadNumbers, Vec<ExtentId>) {
+        self.0.reads.pins()
     }
 
     /// The cluster map as the root has it now, not as it is remembered here.
@@ -107,9 +121,26 @@ impl Client {
         let answer = self.0.host.clock.timeout(OPEN_READS_PATIENCE, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
-        let reply = reply.into_inner();
-        let numbers = OpenReadNumbers { oldest: reply.oldest, next: reply.next };
-        Ok(GatewayReads { incarnation: reply.incarnation, numbers })
+        Ok(GatewayReads::of(reply.into_inner()))
+    }
+
+    /// [`Self::pins`] of a gateway. One of release 0.1.0 pins nothing and reports all its reads.
+    pub async fn pins_of(&self, address: &str) -> Result<(GatewayReads, Vec<ExtentId>), String> {
+        let mut gateway = DownloadsClient::new(self.0.dialer.channel(address, Class::Metadata));
+        let asked = gateway.pins(OpenReadsRequest {});
+        let answer = self.0.host.clock.timeout(OPEN_READS_PATIENCE, asked).await;
+        let reply = match answer.map_err(|late| late.to_string())? {
+            Ok(reply) => reply.into_inner(),
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                return Ok((self.reads_of(address).await?, Vec::new()));
+            }
+            Err(status) => return Err(status.to_string()),
+        };
+        let reads = reply.reads.ok_or("the gateway did not report its open reads")?;
+        let pinned = reply.pinned.iter();
+        let pinned =
+            pinned.map(|id| ExtentId { session: SessionId(id.session), counter: id.counter });
+        Ok((GatewayReads::of(reads), pinned.collect()))
     }
 
     /// Asks a data node to delete shards of extents that are in the gc queue of the range that holds `at`. The error

@@ -3,16 +3,22 @@
 //! Reads are numbered as they begin, before they ask their range. A collector that has read a gc queue asks each
 //! gateway for the number that its next read will have, and waits until none below it is open: what begins later sees
 //! a range that names the freed extents no more. No clock is compared, and no read waits for anybody.
+//!
+//! A read that knows its extents pins them. The collector skips pinned extents and does not wait for that read.
 
 use crate::Failure;
 use ashlar_host::Monotonic;
+use ashlar_types::ExtentId;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A read that is open longer is cut, so that a collector need not wait for one for ever.
 pub(crate) const READ_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The most pins in one report, which keeps it below the RPC size limit. Further reads are reported as unpinned.
+const PINS_MAX: usize = 100_000;
 
 /// The numbers of the open reads of a client.
 #[derive(Debug, Default)]
@@ -21,7 +27,8 @@ pub(crate) struct OpenReads(Mutex<Numbers>);
 #[derive(Debug, Default)]
 struct Numbers {
     next: u64,
-    open: BTreeSet<u64>,
+    /// Each read's pins; `None` while it looks up its extents.
+    open: BTreeMap<u64, Option<Vec<ExtentId>>>,
 }
 
 /// Which reads are open: all have numbers from `oldest` on, and below `next`.
@@ -52,18 +59,36 @@ impl OpenReads {
         let mut numbers = self.numbers();
         let number = numbers.next;
         numbers.next += 1;
-        numbers.open.insert(number);
+        numbers.open.insert(number, None);
         OpenRead { reads: self.clone(), number, began: now }
     }
 
     pub(crate) fn which(&self) -> OpenReadNumbers {
         let numbers = self.numbers();
-        let oldest = numbers.open.first().copied().unwrap_or(numbers.next);
+        let oldest = numbers.open.keys().next().copied().unwrap_or(numbers.next);
         OpenReadNumbers { oldest, next: numbers.next }
+    }
+
+    /// Every open read either has its extents listed, or has a number from `oldest` on.
+    pub(crate) fn pins(&self) -> (OpenReadNumbers, Vec<ExtentId>) {
+        let numbers = self.numbers();
+        let (mut oldest, mut pinned) = (numbers.next, Vec::new());
+        for (&number, pins) in &numbers.open {
+            match pins {
+                Some(pins) if pinned.len() + pins.len() <= PINS_MAX => pinned.extend(pins),
+                Some(_) | None => oldest = oldest.min(number),
+            }
+        }
+        (OpenReadNumbers { oldest, next: numbers.next }, pinned)
     }
 }
 
 impl OpenRead {
+    /// From now on this read protects only `extents`.
+    pub(crate) fn pin(&self, extents: Vec<ExtentId>) {
+        self.reads.numbers().open.insert(self.number, Some(extents));
+    }
+
     /// Refuses to go on with a read that is so old that its extents may be gone (C5: it is cut, never mixed).
     pub(crate) fn check_age(&self, now: Monotonic) -> Result<(), Failure> {
         if now - self.began < READ_AGE_MAX {
@@ -103,6 +128,26 @@ mod tests {
         assert_eq!(which(), (2, 3));
         drop(third);
         assert_eq!(which(), (3, 3));
+    }
+
+    #[test]
+    fn a_read_is_either_pinned_or_waited_for() {
+        let reads = Arc::new(OpenReads::default());
+        let extent = |counter| ExtentId { session: ashlar_types::SessionId(1), counter };
+        let report = || {
+            let (numbers, pinned) = reads.pins();
+            (numbers.oldest, pinned)
+        };
+        let (first, second) = (reads.open(Monotonic::default()), reads.open(Monotonic::default()));
+        second.pin(vec![extent(2)]);
+        assert_eq!(report(), (0, vec![extent(2)]));
+        first.pin(vec![extent(1)]);
+        assert_eq!(report(), (2, vec![extent(1), extent(2)]));
+        assert_eq!(reads.which().oldest, 0, "a collector of release 0.1.0 waits for both");
+        second.pin(vec![extent(2); PINS_MAX]);
+        assert_eq!(report(), (1, vec![extent(1)]), "the second no longer fits");
+        drop((first, second));
+        assert_eq!(report(), (2, vec![]));
     }
 
     #[test]

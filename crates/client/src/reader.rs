@@ -100,9 +100,11 @@ impl Client {
         from: u64,
         to: u64,
     ) -> ObjectReader {
+        let (inner, pieces) = (self.0.clone(), pieces.into());
+        let plan = Plan { inner, read, content, pieces, next: from, to };
+        plan.pin();
         ObjectReader {
-            read,
-            plan: Plan { inner: self.0.clone(), content, pieces: pieces.into(), next: from, to },
+            plan,
             position: from,
             fetches: VecDeque::new(),
             current: Part::default(),
@@ -115,7 +117,6 @@ impl Client {
 
 /// Reads a range of an object with adjustable read-ahead.
 pub struct ObjectReader {
-    read: OpenRead,
     plan: Plan,
     /// The offset of the next byte to return.
     position: u64,
@@ -189,7 +190,7 @@ impl ObjectReader {
         }
         let part = self.fetches.front_mut().expect("unreturned bytes are being fetched").await;
         self.fetches.pop_front();
-        self.read.check_age(inner.host.clock.now())?;
+        self.plan.read.check_age(inner.host.clock.now())?;
         let mut part = part?;
         self.checked.check(&part)?;
         if ahead != ReadAhead::Full {
@@ -231,6 +232,7 @@ fn fetch_aside(
 /// Which windows follow.
 struct Plan {
     inner: Arc<Inner>,
+    read: OpenRead,
     content: ContentName,
     pieces: VecDeque<Piece>,
     next: u64,
@@ -238,6 +240,14 @@ struct Plan {
 }
 
 impl Plan {
+    fn pin(&self) {
+        let extents = self.pieces.iter().filter_map(|piece| match piece {
+            Piece::Extent { extent, .. } => Some(extent.id),
+            Piece::Inline { .. } => None,
+        });
+        self.read.pin(extents.collect());
+    }
+
     fn forget_before(&mut self, position: u64) {
         while self.pieces.front().is_some_and(|piece| piece_end(piece) <= position) {
             self.pieces.pop_front();
@@ -279,10 +289,13 @@ impl Plan {
     async fn ask_for_more(&mut self) -> Result<(), Failure> {
         let (from, to) = (self.next, self.to);
         let query = self.content.pieces(from, to);
+        // Protects the extents of the answer until they are pinned.
+        let _lookup = self.inner.reads.open(self.inner.host.clock.now());
         let (answer, _) = self.inner.query(&self.content.at, query).await?;
         match answer {
             RangeAnswer::Pieces(pieces) if pieces.iter().any(|piece| piece_end(piece) > from) => {
                 self.pieces.extend(pieces);
+                self.pin();
                 Ok(())
             }
             RangeAnswer::Pieces(_) => {

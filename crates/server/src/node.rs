@@ -50,6 +50,7 @@ use ashlar_meta::{Addresses, Beginning, Formation, Herald, MetaConfig, MetaNode}
 use ashlar_node::{DataConfig, DataNode};
 use ashlar_s3::Backend;
 use ashlar_types::{ClusterId, Node, NodeId, Role};
+use ashlar_wire::proto::downloads_server::DownloadsServer;
 use ashlar_wire::proto::gateway_server::GatewayServer;
 use ashlar_wire::proto::membership_server::MembershipServer;
 use ashlar_wire::proto::operator_server::OperatorServer;
@@ -935,6 +936,7 @@ fn internal_router(
     let judge = Arc::new(membership.client.clone());
     let mut routes = tonic::service::Routes::new(MembershipServer::new(membership))
         .add_service(RosterServer::new(roster))
+        .add_service(DownloadsServer::new(reads.clone()))
         .add_service(GatewayServer::new(reads))
         .add_service(release.into_server())
         .add_service(OperatorServer::new(operator));

@@ -2,9 +2,9 @@
 //!
 //! The node that leads a range works off the range's gc queue, in rounds:
 //! 1. read the head of the queue, and with it the range's generation;
-//! 2. ask every gateway which number its next read will have, and wait until no read below it is open: whatever begins
-//!    later sees a range that names these extents no more;
-//! 3. ask the homes of each extent that was freed up to that generation to delete its shards; each data node asks the
+//! 2. ask every gateway which number its next read will have, and wait until each read below it has ended or pinned
+//!    its extents: later reads cannot see the queued extents;
+//! 3. ask the homes of each unpinned extent that was freed up to that generation to delete its shards; each data node asks the
 //!    range itself whether it may (D2);
 //! 4. once every home has answered, tell the range to forget the extent.
 //!
@@ -51,6 +51,8 @@ pub(crate) struct Collector {
     silent: Silences,
     /// Until when data nodes are passed over in this round.
     away: BTreeMap<NodeId, Monotonic>,
+    /// The extents that open reads need in this round.
+    pinned: BTreeSet<ExtentId>,
 }
 
 /// Since when gateways have not answered, and when they were last asked.
@@ -119,7 +121,7 @@ impl Collector {
     pub(crate) fn new(host: &Host, client: &Client, leading: &Leading, work: &Work) -> Self {
         let (host, client, leading) = (host.clone(), client.clone(), leading.clone());
         let (silent, away) = (Silences::default(), BTreeMap::new());
-        Self { host, client, leading, work: work.clone(), silent, away }
+        Self { host, client, leading, work: work.clone(), silent, away, pinned: BTreeSet::new() }
     }
 
     /// One round over all ranges that this node leads. `false`: something is left that has to wait.
@@ -203,8 +205,9 @@ impl Collector {
         self.client.garbage(at, after, limit).await.map_err(|failure| failure.to_string())
     }
 
-    /// Waits until no read is open that has begun before this call.
+    /// Waits until every read that began before this call has ended, or has its extents in `self.pinned`.
     async fn wait_for_reads(&mut self, map: &ClusterMap) {
+        self.pinned.clear();
         let gateways = map.nodes.values().filter(|node| node.roles.contains(&Role::Gateway));
         let mut awaited: Vec<Awaited> = gateways
             .map(|node| Awaited { node: node.id, address: node.address.clone(), mark: None })
@@ -213,15 +216,19 @@ impl Collector {
             awaited.truncate(1);
         }
         loop {
-            let asked = awaited.iter().map(|gateway| self.client.reads_of(&gateway.address));
+            let asked = awaited.iter().map(|gateway| self.client.pins_of(&gateway.address));
             let answers = join_all(asked).await;
             let now = self.host.clock.now();
-            let silent = &mut self.silent;
+            let (silent, pinned) = (&mut self.silent, &mut self.pinned);
             let mut answers = answers.into_iter();
             awaited.retain_mut(|gateway| match answers.next() {
-                Some(Ok(reads)) => {
+                Some(Ok((reads, pins))) => {
                     silent.has_answered(gateway.node);
-                    !gateway.is_over(reads)
+                    let is_over = gateway.is_over(reads);
+                    if is_over {
+                        pinned.extend(pins);
+                    }
+                    !is_over
                 }
                 Some(Err(_)) | None => !silent.is_over(gateway.node, now),
             });
@@ -255,7 +262,9 @@ impl Collector {
                 .extents
                 .iter()
                 .filter(|(_, freed)| *freed <= queue.upto || bug!("garbage-of-behind-the-grace"));
-            let freed: Vec<&Extent> = freed.map(|(extent, _)| extent).collect();
+            let (pinned, freed): (Vec<&Extent>, Vec<&Extent>) = freed
+                .map(|(extent, _)| extent)
+                .partition(|extent| self.pinned.contains(&extent.id));
             let gone = self.delete(queue, map, &freed).await;
             let gone = self.of_same_groups(map, &freed, gone).await?;
             all &= gone.len() == freed.len();
@@ -267,6 +276,8 @@ impl Collector {
             } else if queue.keeps {
                 job.held_up =
                     Some("retained for a backup (ashlar cluster snapshot release)".to_owned());
+            } else if !pinned.is_empty() {
+                job.held_up = Some("a download is still reading a deleted object".to_owned());
             }
             if !gone.is_empty() {
                 let count = gone.len() as u64;

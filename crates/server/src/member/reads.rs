@@ -1,14 +1,29 @@
 //! Says to collectors of garbage which reads are open at this gateway, and to audits which sessions it uses.
 
-use ashlar_client::Client;
+use ashlar_client::{Client, OpenReadNumbers};
+use ashlar_wire::proto::downloads_server::Downloads;
 use ashlar_wire::proto::gateway_server::Gateway;
-use ashlar_wire::proto::{OpenReadsReply, OpenReadsRequest, SessionsReply, SessionsRequest};
+use ashlar_wire::proto::{
+    OpenReadsReply, OpenReadsRequest, PinnedExtent, PinsReply, SessionsReply, SessionsRequest,
+};
 use tonic::{Request, Response, Status};
 
 /// Answers for the client through which this node's gateway reads.
+#[derive(Clone)]
 pub(crate) struct ReadsService {
     pub(crate) client: Client,
     pub(crate) incarnation: u64,
+}
+
+#[tonic::async_trait]
+impl Downloads for ReadsService {
+    async fn pins(&self, _: Request<OpenReadsRequest>) -> Result<Response<PinsReply>, Status> {
+        let (OpenReadNumbers { oldest, next }, pinned) = self.client.pins();
+        let reads = Some(OpenReadsReply { incarnation: self.incarnation, oldest, next });
+        let pinned =
+            pinned.iter().map(|id| PinnedExtent { session: id.session.0, counter: id.counter });
+        Ok(Response::new(PinsReply { reads, pinned: pinned.collect() }))
+    }
 }
 
 #[tonic::async_trait]

@@ -183,6 +183,10 @@ async fn what_an_open_read_needs_is_kept_until_it_ends() {
     let first = stream.next().await.unwrap();
 
     ledger.delete(&client, 0, "read").await;
+    // The open read does not delay the collection of other objects.
+    ledger.put(&client, 0, "unread", Content::of_key("unread", 0, 300 << 10)).await;
+    ledger.delete(&client, 0, "unread").await;
+    wait_for_shards(&cluster, 6).await;
     tokio::time::sleep(SEVERAL_ROUNDS).await;
     assert_eq!(shards(&cluster), 6, "the read is still open");
     let rest: Vec<Bytes> = stream.collect().await;

@@ -3,8 +3,8 @@
 //! A collector reads its queue and the cluster map, waits for the reads that are open then, and deletes. Mostly nothing happens
 //! in between. Here a read takes long, and later the moves of slots do:
 //!
-//! 1. Some objects become a range of their own. One of another range is opened, and then those are deleted: what they had has to
-//!    wait for that read.
+//! 1. Some objects become a range of their own. A read stalls before it knows its extents, and then they are deleted: their
+//!    extents must wait for that read. A download of another object stays open until step 6, and delays nothing.
 //! 2. Slots of some of it move. The collector does not know where they are now, so that it may not forget what was in them.
 //! 3. One more object is opened, and deleted. That is no garbage of before the wait, and has to stay.
 //! 4. The range has no objects any more, and still may not end: what waits in it would be forgotten.
@@ -34,6 +34,8 @@ use tokio::time::Instant;
 const OWNER: u64 = 80;
 /// It uses this gateway, and so do the reads.
 const GATEWAY: usize = 0;
+/// The stalled read uses another gateway, so that the collector gets the pins of [`GATEWAY`] before step 3.
+const STALLED_GATEWAY: usize = 1;
 const KEYS: usize = 8;
 /// All but the two that are read.
 const GARBAGE: usize = KEYS - 2;
@@ -85,7 +87,8 @@ async fn wait_for_a_read(
     write(owner, &keys).await?;
     let parted = part(world, &garbage[0]).await;
     let Sides { child, .. } = parted.ok_or("the keys did not become a range")?;
-    let awaited = open(world, outside).await?;
+    let download = open(world, outside).await?;
+    let awaited = world.client(STALLED_GATEWAY).ok_or("the gateway has died")?.open_read();
     delete(owner, garbage).await?;
     tokio::time::sleep(COLLECTOR_COMES).await;
     let groups = waiting(world, child, |extents| extents >= GARBAGE).await;
@@ -97,11 +100,12 @@ async fn wait_for_a_read(
     let ending =
         move |client: ashlar_client::Client| async move { client.begin_merge(child).await.ok() };
     ask(world, ASKED_TO_END, ending).await;
-    read(world, recorder, options, awaited).await;
+    drop(awaited);
     // what has not moved goes now, so that fewer are left
     let left = waiting(world, child, |extents| extents <= GARBAGE).await;
     left.ok_or("the collector has not come behind the read")?;
     read(world, recorder, options, beside).await;
+    read(world, recorder, options, download).await;
     Ok(child)
 }
 
