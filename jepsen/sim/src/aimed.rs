@@ -23,7 +23,7 @@
 //! | `lone-leader` (`alone`) | commands of which it is said too early that they were not done |
 //! | `late-leader` (`alone`) | commands that are answered, or applied, before they are committed |
 //! | `revoke` (`revoke`) | keys and settings that a node still uses after their removal was acknowledged |
-//! | `partial-partitions`, `root-outage` (`availability`) | requests that stall although their range has a quorum |
+//! | `partial-partitions`, `root-outage`, `node-failures` (`availability`) | requests that stall although their range has a quorum |
 //! | `tear-tails` (`torn_tails`) | replicas that never vote again |
 //! | `give-up-move` (`given_up`) | replicas that leave although they are needed |
 
@@ -45,7 +45,7 @@ mod torn_tails;
 mod twice;
 
 pub(crate) use alone::{late_leader, lone_leader};
-pub(crate) use availability::{partial_partitions, root_outage};
+pub(crate) use availability::{node_failures, partial_partitions, root_outage};
 pub(crate) use builder::kill_builder;
 pub(crate) use filled::end_filled;
 pub(crate) use garbage::keep_garbage_waiting;

@@ -89,6 +89,7 @@ fn field(fault: Fault) -> Field {
         | Fault::Revoke
         | Fault::PartialPartitions
         | Fault::RootOutage
+        | Fault::NodeFailures
         | Fault::PartitionLeader
         | Fault::WriteErrors
         | Fault::HangingDisk => Field::Surroundings,
@@ -261,6 +262,7 @@ impl Nemesis {
                 aimed::partial_partitions(&self.world, &self.recorder).await;
             }
             Fault::RootOutage => aimed::root_outage(&self.world, &self.recorder).await,
+            Fault::NodeFailures => aimed::node_failures(&self.world, &self.recorder).await,
             Fault::GiveUpMove => aimed::give_up_move(&self.world, &self.recorder).await,
             Fault::KillHeir => aimed::kill_heir(&self.world, &self.recorder, &self.options).await,
             Fault::LoneDisk => {

@@ -139,6 +139,8 @@ pub(crate) enum Fault {
     PartialPartitions,
     /// Only the root range loses its quorum, with a limit on stalls. No seed draws it.
     RootOutage,
+    /// Each kind of node failure in turn, on a leader and on a follower, with a limit on stalls. No seed draws it.
+    NodeFailures,
 }
 
 impl Fault {
@@ -193,6 +195,7 @@ impl Fault {
             | Self::Revoke
             | Self::PartialPartitions
             | Self::RootOutage
+            | Self::NodeFailures
             | Self::GiveUpMove
             | Self::KillHeir
             | Self::LoneDisk
@@ -524,7 +527,7 @@ impl Options {
             // two of three replicas move at once, to nodes that have none
             (self.voters, self.spares) = (3, 2);
         }
-        if faults.contains(&Fault::PartialPartitions) {
+        if faults.contains(&Fault::PartialPartitions) || faults.contains(&Fault::NodeFailures) {
             (self.nodes, self.voters, self.gateways) = (5, 5, 5);
             self.measure_stalls();
         }

@@ -7,9 +7,9 @@ use crate::invariants::standings;
 use crate::record::Recorder;
 use crate::world::World;
 use ashlar::node::RunningNode;
-use ashlar_host::Passage;
+use ashlar_host::{CutStyle, DiskPace, Passage};
 use ashlar_types::{NodeId, RangeId, ReplicaMove, SettingKind};
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, join3};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -45,11 +45,7 @@ const PARTITIONS: [(&str, Passage, IsCut); 6] = [
 pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
     let mut users = User::all(world, recorder, world.count(), &[INLINE_BYTES]).await;
     for (name, passage, is_cut) in PARTITIONS {
-        sleep(RECOVERY_TIME).await;
-        comes_true(SETUP_TIMEOUT, || leader_of(world, DATA).is_some()).await;
-        let Some(leader) = leader_of(world, DATA) else {
-            return recorder.find("L1", format!("{name}: the range has no leader"));
-        };
+        let Some(leader) = recovered_leader(world, recorder, name).await else { return };
         let (strike, at) = (recorder.strike("partial-partitions", name.into()), recorder.now_us());
         let address = |node: usize| world.addresses()[(leader + node) % world.count()];
         for from in 0..world.count() {
@@ -60,10 +56,83 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
         let (stall, election) =
             join(longest_stall(&mut users, PARTITION_TIME), election_time(world, leader)).await;
         world.fabric().heal();
-        let limit = STALL_MAX.max(election.unwrap_or_default() + AFTER_ELECTION);
-        judge(recorder, name, stall, limit);
+        judge(recorder, name, stall, stall_limit(election));
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
     }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum NodeFailure {
+    Stop,
+    Kill,
+    PowerCut,
+    Pause,
+    Isolation,
+    HungSync,
+}
+
+impl NodeFailure {
+    const ALL: [Self; 6] =
+        [Self::Stop, Self::Kill, Self::PowerCut, Self::Pause, Self::Isolation, Self::HungSync];
+
+    /// Applies the failure to a node for [`PARTITION_TIME`], and repairs it.
+    async fn inject(self, world: &World, node: usize) {
+        let life = world.look(node, |machine| machine.life().cloned()).flatten();
+        let (life, disk) = (life.expect("all nodes run"), &world.hardware(node).conduct);
+        match self {
+            Self::Stop => world.stop(node).await,
+            Self::Kill => assert!(world.kill(node).await),
+            Self::PowerCut => assert!(world.cut(node, CutStyle::DropAll).await),
+            Self::Pause => life.pause(),
+            Self::Isolation => cut_off(world, node + 1),
+            Self::HungSync => {
+                disk.set_pace(DiskPace { sync: PARTITION_TIME, ..DiskPace::default() });
+            }
+        }
+        sleep(PARTITION_TIME).await;
+        match self {
+            Self::Stop | Self::Kill | Self::PowerCut => world.start(node).await,
+            Self::Pause => life.resume(),
+            Self::Isolation => world.fabric().heal(),
+            Self::HungSync => disk.set_pace(DiskPace::default()),
+        }
+    }
+}
+
+/// The other gateways write and read inline and sharded objects while one node fails.
+pub(crate) async fn node_failures(world: &World, recorder: &Recorder) {
+    let mut users = User::all(world, recorder, world.count(), &[INLINE_BYTES, SHARDED_BYTES]).await;
+    for failure in NodeFailure::ALL {
+        for (role, distance) in [("follower", 1), ("leader", 0)] {
+            let name = format!("{failure:?} of the {role}");
+            let Some(leader) = recovered_leader(world, recorder, &name).await else { return };
+            let node = (leader + distance) % world.count();
+            let (strike, at) = (recorder.strike("node-failures", name.clone()), recorder.now_us());
+            let idle = users.remove(node);
+            let requests = longest_stall(&mut users, PARTITION_TIME);
+            let ((), stall, election) =
+                join3(failure.inject(world, node), requests, election_time(world, leader)).await;
+            users.insert(node, idle);
+            judge(recorder, &name, stall, stall_limit(election));
+            recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
+            // A restarted gateway opens its session outside the measurement.
+            comes_true(SETUP_TIMEOUT, || world.door(node).is_some()).await;
+            judge(recorder, "after the fault", users[node].round().await, SETUP_TIMEOUT);
+        }
+    }
+}
+
+/// The data range's leader, after the cluster has recovered from the previous fault.
+async fn recovered_leader(world: &World, recorder: &Recorder, fault: &str) -> Option<usize> {
+    sleep(RECOVERY_TIME).await;
+    if !comes_true(SETUP_TIMEOUT, || leader_of(world, DATA).is_some()).await {
+        recorder.find("L1", format!("{fault}: the range has no leader"));
+    }
+    leader_of(world, DATA)
+}
+
+fn stall_limit(election: Option<Duration>) -> Duration {
+    STALL_MAX.max(election.unwrap_or_default() + AFTER_ELECTION)
 }
 
 /// How long it takes until another node leads the data range, if one does.
