@@ -2,7 +2,7 @@
 //! when the cluster was smaller, and what was written before its bucket got the
 //! profile that it has. The profile of an object's storage class takes precedence over that of its bucket.
 //!
-//! The node that leads a range walks over what the range names, and writes what has another code again, one extent at a
+//! The node that leads a range walks over what the range names, and writes what has another code again, a few extents at a
 //! time: readers go on reading the old one, and the range takes the copy only where nothing has changed meanwhile. A
 //! walk that is cut off loses nothing but its place. Where anything is to be done, a walk that only counts comes first.
 
@@ -15,6 +15,7 @@ use ashlar_types::{
     BucketId, Cause, Extent, ExtentOwner, HeldContent, InventoryEntry, Job, Profile,
     RangeDescriptor, WorkKind,
 };
+use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ const PAGE_EXTENTS: u32 = 500;
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
 /// So many copies in a row that cannot be made now end a walk: their homes are away, and the next walk comes.
 const FAILURES_MAX: u32 = 3;
+/// Extents that one node re-encodes concurrently. The move rate of each target disk limits them too.
+const RECODES_AT_ONCE: usize = 4;
 /// What this duty is called where its work is shown.
 const NAME: &str = "recode";
 
@@ -46,6 +49,13 @@ struct Walk {
     recodes: bool,
     failures: u32,
     meter: Meter,
+}
+
+/// An extent with another profile than its bucket or storage class has.
+struct Outdated {
+    owner: ExtentOwner,
+    extent: Extent,
+    profile_id: BucketId,
 }
 
 impl Worker for Recoder {
@@ -109,8 +119,11 @@ impl Recoder {
             let at = &range.interval.start;
             let page = self.client.inventory(at, after, PAGE_EXTENTS).await?;
             let at_garbage = matches!(page.entries.last(), Some(InventoryEntry::Garbage(_)));
-            for (content, profile_id) in self.client.with_profile_ids(page.entries).await? {
-                self.look_at(content, profile_id, walk).await;
+            let outdated = self.outdated(self.client.with_profile_ids(page.entries).await?);
+            if walk.recodes {
+                self.recode_all(outdated, walk).await;
+            } else {
+                outdated.iter().for_each(|one| walk.job.add_left(one.extent.length, None));
             }
             after = page.next;
             if at_garbage || after.is_none() {
@@ -119,39 +132,62 @@ impl Recoder {
         }
     }
 
-    async fn look_at(&self, content: HeldContent, profile_id: BucketId, walk: &mut Walk) {
-        for extent in content.extents {
-            let wanted = self.client.wanted_profile(profile_id, extent.length);
-            let Some(wanted) = wanted.filter(|wanted| *wanted != extent.profile) else { continue };
-            if !walk.recodes {
-                walk.job.add_left(extent.length, None);
-            } else if walk.failures < FAILURES_MAX && !self.work.is_paused(WorkKind::Recode, None) {
-                self.recode(content.owner.clone(), extent, wanted, walk).await;
-                self.show(walk);
+    /// The profile that an extent should have, if it has another one.
+    fn new_profile(&self, extent: &Extent, profile_id: BucketId) -> Option<Profile> {
+        self.client.wanted_profile(profile_id, extent.length).filter(|new| *new != extent.profile)
+    }
+
+    fn outdated(&self, contents: Vec<(HeldContent, BucketId)>) -> Vec<Outdated> {
+        let mut outdated = Vec::new();
+        for (content, profile_id) in contents {
+            for extent in content.extents {
+                if self.new_profile(&extent, profile_id).is_some() {
+                    outdated.push(Outdated { owner: content.owner.clone(), extent, profile_id });
+                }
             }
+        }
+        outdated
+    }
+
+    async fn recode_all(&self, outdated: Vec<Outdated>, walk: &mut Walk) {
+        let (mut waiting, mut running) = (outdated.into_iter(), FuturesUnordered::new());
+        loop {
+            if walk.failures < FAILURES_MAX && !self.work.is_paused(WorkKind::Recode, None) {
+                let started = waiting.by_ref().take(RECODES_AT_ONCE - running.len());
+                running.extend(started.map(|one| self.recode(one)));
+            }
+            match running.next().await {
+                None => return,
+                Some(Ok(bytes)) => {
+                    walk.job.note_done(bytes);
+                    walk.meter.add(self.host.clock.now(), bytes);
+                    walk.failures = 0;
+                }
+                Some(Err(failure)) => {
+                    walk.failures += u32::from(!is_its_own(&failure));
+                    walk.job.held_up = Some(failure.to_string());
+                }
+            }
+            self.show(walk);
         }
     }
 
-    async fn recode(&self, owner: ExtentOwner, extent: Extent, wanted: Profile, walk: &mut Walk) {
+    /// Returns the extent's length.
+    async fn recode(&self, outdated: Outdated) -> Result<u64, Failure> {
+        let Outdated { owner, extent, profile_id } = outdated;
         let (id, bytes) = (extent.id, extent.length);
-        match self.client.recode(owner, extent, wanted).await {
-            Ok(changed) => {
-                walk.job.note_done(bytes);
-                walk.meter.add(self.host.clock.now(), bytes);
-                walk.failures = 0;
-                if changed {
-                    metrics::counter!("ashlar_recode_extents_total").increment(1);
-                    metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
-                    tracing::info!(extent = %id, profile = %wanted, "re-encoded an extent with the current profile");
-                }
-            }
-            Err(failure) => {
-                walk.failures += u32::from(!is_its_own(&failure));
-                walk.job.held_up = Some(failure.to_string());
-                metrics::counter!("ashlar_recode_failed_total").increment(1);
-                tracing::debug!(extent = %id, %failure, "cannot re-encode extent");
-            }
+        // The profile may have changed again since the page was read.
+        let Some(wanted) = self.new_profile(&extent, profile_id) else { return Ok(bytes) };
+        let changed = self.client.recode(owner, extent, wanted).await.inspect_err(|failure| {
+            metrics::counter!("ashlar_recode_failed_total").increment(1);
+            tracing::debug!(extent = %id, %failure, "cannot re-encode extent");
+        })?;
+        if changed {
+            metrics::counter!("ashlar_recode_extents_total").increment(1);
+            metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
+            tracing::info!(extent = %id, profile = %wanted, "re-encoded an extent with the current profile");
         }
+        Ok(bytes)
     }
 }
 
