@@ -11,11 +11,11 @@ use std::process::Command;
 const HISTORY: &str = "benches/history.jsonl";
 const PAGE: &str = "docs/internals/component-benchmarks.md";
 
-/// Runs the comparison with other servers.
-pub(crate) fn compare(args: &[String]) -> Result<()> {
-    let status =
-        Command::new("python3").args(["-B", "benches/compare/compare.py"]).args(args).status();
-    ensure!(status.context("starting python3")?.success(), "the comparison failed");
+/// Runs a Python benchmark of `benches/compare`.
+pub(crate) fn script(name: &str, args: &[String]) -> Result<()> {
+    let path = format!("benches/compare/{name}.py");
+    let status = Command::new("python3").args(["-B", &path]).args(args).status();
+    ensure!(status.context("starting python3")?.success(), "{path} failed");
     Ok(())
 }
 

@@ -1,0 +1,110 @@
+"""Measure how restart time, memory and throughput depend on the number of objects."""
+
+import argparse
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import machine
+import pages
+from compare import find_program, log
+from measure import Bench
+from results import figure
+from servers import START_SECONDS, Ashlar, Server
+from workloads import TOPOLOGIES
+
+Round = dict[str, float]
+REQUESTS = [("GET per second", "get", 32), ("LIST of 1,000 keys per second", "list", 1), ("PUT per second", "put", 32)]
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="cargo xtask bench scale", description=__doc__)
+    add = parser.add_argument
+    add("--objects", type=int, nargs=2, default=[10**6, 10**7], metavar="N", help="two counts (default: %(default)s)")
+    add("--size", default="100", help="bytes per object (default: %(default)s)")
+    add("--topology", choices=list(TOPOLOGIES), default="one", help="number of nodes (default: %(default)s)")
+    add("--rounds", type=int, default=3, help="samples per figure (default: %(default)s)")
+    add("--seconds", type=float, default=2, help="length of a sample (default: %(default)s)")
+    for program in ["ashlar", "ashlar-load"]:
+        add(f"--{program}", dest=program, metavar="PATH", help="prebuilt program (default: build a release)")
+    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    arguments = parser.parse_args()
+    if min(*arguments.objects, arguments.rounds, arguments.seconds) <= 0:
+        parser.error("--objects, --rounds and --seconds must be positive")
+    return arguments
+
+
+def restart(server: Server, stop_signal: signal.Signals) -> float:
+    """Stop all nodes, and return the time from their start until they are ready."""
+    for process in server.processes:
+        process.send_signal(stop_signal)
+    for process in server.processes:
+        process.wait(START_SECONDS)
+    server.stop()
+    started = time.monotonic()
+    server.start()
+    server.wait_until_ready()
+    return time.monotonic() - started
+
+
+def measure_round(bench: Bench, dataset: list[str]) -> Round:
+    server = bench.server
+    figures = {"Restart after a stop, s": restart(server, signal.SIGTERM)}
+    for title, mode, clients in REQUESTS:
+        report = bench.load([mode, *dataset, "--prepared", f"--concurrency={clients}", f"--seconds={bench.seconds}"])
+        if report["errors"]:
+            raise server.failure(0, f"{report['errors']} requests failed")
+        figures[title] = report["operations_per_second"]
+    figures["Peak memory, MiB"] = machine.peak_memory_mib(server.pids)
+    figures["Restart after SIGKILL, s"] = restart(server, signal.SIGKILL)
+    return figures
+
+
+def measure(arguments: argparse.Namespace, ashlar: Path, load: Path, objects: int) -> list[Round]:
+    dataset = [f"--objects={objects}", f"--size={arguments.size}", "--prefix=scale"]
+    with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+        server = Ashlar(ashlar, TOPOLOGIES[arguments.topology], Path(data))
+        bench = Bench(load, arguments.seconds, arguments.topology, server)
+        try:
+            server.start()
+            server.wait_until_ready()
+            log(f"writing {objects:,} objects")
+            bench.load(["get", *dataset, "--count=1"])
+            rounds = [measure_round(bench, dataset) for _ in range(arguments.rounds)]
+        finally:
+            server.stop()
+        disk_mib = sum(path.stat().st_blocks for path in server.directory.rglob("*")) * 512 / 2**20
+        return [figures | {"Disk space, MiB": disk_mib} for figures in rounds]
+
+
+def cell(values: list[float]) -> str:
+    spread = f" ({figure(min(values))} to {figure(max(values))})" if min(values) < max(values) else ""
+    return figure(statistics.median(values)) + spread
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    ashlar, load = (find_program(name, getattr(arguments, name)) for name in ["ashlar", "ashlar-load"])
+    arguments.dir.mkdir(parents=True, exist_ok=True)
+    machine.isolate_network()
+    results = [measure(arguments, ashlar, load, objects) for objects in arguments.objects]
+    print(f"{machine.describe(arguments.dir)}\n")
+    print(f"| | {arguments.objects[0]:,} objects | {arguments.objects[1]:,} objects | Ratio |\n|---|---|---|---|")
+    for title in results[0][0]:
+        small, large = ([figures[title] for figures in rounds] for rounds in results)
+        ratio = statistics.median(large) / statistics.median(small)
+        print(f"| {title} | {cell(small)} | {cell(large)} | {ratio:.2f} |")
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (OSError, RuntimeError, subprocess.SubprocessError) as error:
+        sys.exit(f"scale: {error}")
+    except KeyboardInterrupt:
+        sys.exit("scale: interrupted")
