@@ -1,8 +1,8 @@
 //! What a page of 1,000 keys costs in a small bucket, in a large one, and in one whose keys lie far apart: with deleted
 //! keys, delete markers or older versions between them (C4). Right behind the writes of each bucket, while the engine has
 //! still much of them in memory; and of all buckets again when nobody has written for a minute, and the maps were tidied as a
-//! node does it. The small and the large bucket lie in one map, and each of the others in one of its own: together they would be
-//! more than is ever compacted whole (`docs/adr/0034`).
+//! node does it. The small and the large bucket lie in one map, and each of the others in one of its own, so that each gets
+//! its own full compaction (`docs/adr/0034`).
 
 use anyhow::{Result, ensure};
 use ashlar_catalog_bench::{Sender, Table, Timings};

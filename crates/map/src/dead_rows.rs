@@ -11,11 +11,10 @@
 //! A row that was replaced is in the way only until it is flushed. That comes with further writes, so it is done too where none
 //! come and much lies in memory.
 //!
-//! While all is compacted, fjall's one worker may have to wait, and then writes must flush for it. So it should be over before the
-//! memory for new rows is full: not of a map above [`BYTES_MAX`], and not while too much is written. Such a map is left to
-//! fjall's own compactions, which follow the writes.
+//! A full compaction is cancelled if too many writes queue up behind it, so it starts only when the recent write rate would let it
+//! finish. Large maps also pause between full compactions to limit disk wear, except after a mass deletion.
 
-use crate::on_fjall::MEMTABLE_BYTES;
+use crate::on_fjall::seal_bytes;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,18 +23,22 @@ use std::time::Duration;
 pub const TIDY_PERIOD: Duration = Duration::from_secs(5);
 /// So many cost a page nothing that anybody would see.
 const DEAD_MIN: u64 = 1000;
-/// The largest map that is compacted whole: some seconds, also where the cores have much else to do.
-pub(crate) const BYTES_MAX: u64 = 512 << 20;
+/// A map up to this size needs no pause between full compactions.
+const SMALL_BYTES: u64 = 512 << 20;
+/// The pause of a larger map limits full compactions to about this average rate: 180 GB a day.
+const WEAR_BYTES_PER_SECOND: u64 = 2 << 20;
+/// There is no pause if one row in this many is dead. The cost is then proportional to the deletions.
+const MASS_DELETION_RATIO: u64 = 10;
 /// What is surely compacted in a second.
 const BYTES_PER_SECOND: u64 = 64 << 20;
-/// A write has to flush once three memtables are full.
-const ROOM_BYTES: u64 = 3 * MEMTABLE_BYTES;
+/// The most memtables that are expected to fill during a full compaction. It is cancelled at eight.
+const BACKLOG_MEMTABLES: u64 = 6;
 /// A map rests when no more than this is written between two looks: nodes always have something to say.
 const REST_BYTES: u64 = 64 << 10;
 /// It is flushed when it has rested for so many looks.
 const REST_LOOKS: u32 = 6;
-/// Less than that is left in memory: so there are never more than twice as many flushes as without it.
-const REST_FLUSH_BYTES: u64 = MEMTABLE_BYTES / 2;
+/// Less than this is left in memory, where it costs a scan little.
+const REST_FLUSH_BYTES: u64 = 4 << 20;
 
 /// The dead rows of a map.
 #[derive(Debug, Default)]
@@ -44,6 +47,7 @@ pub(crate) struct DeadRows {
     count: AtomicU64,
     /// Written since the last look.
     written_bytes: AtomicU64,
+    memtable_bytes: u64,
     looks: Mutex<Looks>,
 }
 
@@ -55,6 +59,19 @@ struct Looks {
     flushed: Option<u64>,
     /// How many looks in a row have found that nearly nothing was written.
     rested: u32,
+    /// Time since the last full compaction, attempt or start.
+    paused_seconds: u64,
+    /// Bytes written, decaying over the duration of a full compaction.
+    recent_bytes: u64,
+}
+
+impl Looks {
+    /// Records one period's writes, and estimates the writes during a full compaction of `map_bytes`.
+    fn forecast(&mut self, written_bytes: u64, map_bytes: u64) -> u64 {
+        let periods = 1 + map_bytes / (BYTES_PER_SECOND * TIDY_PERIOD.as_secs());
+        self.recent_bytes = self.recent_bytes - self.recent_bytes / periods + written_bytes;
+        self.recent_bytes.max(written_bytes.saturating_mul(periods))
+    }
 }
 
 /// A map as a look finds it.
@@ -81,8 +98,8 @@ pub(crate) enum Due {
 
 impl DeadRows {
     /// Of a map in which so many lie already.
-    pub(crate) fn new(count: u64) -> Self {
-        Self { count: AtomicU64::new(count), ..Self::default() }
+    pub(crate) fn new(count: u64, memtable_bytes: u64) -> Self {
+        Self { count: AtomicU64::new(count), memtable_bytes, ..Self::default() }
     }
 
     /// So many rows were removed, and so much was written.
@@ -99,7 +116,13 @@ impl DeadRows {
         looks.borne = looks.borne.saturating_add(count);
         looks.rested = if written_bytes <= REST_BYTES { looks.rested.saturating_add(1) } else { 0 };
         let is_worth = count >= DEAD_MIN && looks.borne > size.rows / 2;
-        if !is_worth || !is_over_in_time(written_bytes, size.bytes) {
+        looks.paused_seconds += TIDY_PERIOD.as_secs();
+        let pause_seconds = size.bytes.saturating_sub(SMALL_BYTES) / WEAR_BYTES_PER_SECOND;
+        let may_start =
+            looks.paused_seconds >= pause_seconds || count >= size.rows / MASS_DELETION_RATIO;
+        let can_finish = looks.forecast(written_bytes, size.bytes)
+            <= BACKLOG_MEMTABLES * seal_bytes(self.memtable_bytes, size.bytes);
+        if !(is_worth && may_start && can_finish) {
             looks.flushed = None;
             let rests = looks.rested >= REST_LOOKS && size.unflushed_bytes >= REST_FLUSH_BYTES;
             return if rests { Due::Flush } else { Due::Nothing };
@@ -128,19 +151,37 @@ impl DeadRows {
     }
 }
 
-/// Whether all is compacted before the memory for new rows is full, if as much is written as since the last look.
-fn is_over_in_time(written_bytes: u64, bytes: u64) -> bool {
-    let seconds = 1 + bytes / BYTES_PER_SECOND;
-    let expected = written_bytes.saturating_mul(seconds) / TIDY_PERIOD.as_secs();
-    bytes <= BYTES_MAX && expected <= ROOM_BYTES
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const ROWS: u64 = 1_000_000;
     const SIZE: Size = Size { rows: ROWS, bytes: 200 << 20, unflushed_bytes: 0 };
+
+    const LARGE: Size = Size { rows: 1000 * ROWS, bytes: 300 << 30, unflushed_bytes: 0 };
+
+    /// Seconds until a large map is due, at a steady write rate. `None`: not within a week.
+    fn seconds_until_due(dead: &DeadRows, bytes_per_second: u64) -> Option<u64> {
+        let period = TIDY_PERIOD.as_secs();
+        (1..7 * 86_400 / period).map(|look| look * period).find(|_| {
+            dead.note(0, bytes_per_second * period);
+            dead.look(LARGE) != Due::Nothing
+        })
+    }
+
+    #[test]
+    fn c4_a_large_map_is_compacted_soon_after_a_mass_deletion_and_otherwise_rarely() {
+        let due = |count| seconds_until_due(&DeadRows::new(count, 64 << 20), 50_000).unwrap();
+        assert!(due(LARGE.rows / 10) <= 30);
+        assert!((86_400..2 * 86_400).contains(&due(ROWS)));
+    }
+
+    #[test]
+    fn a_large_map_waits_for_a_lasting_drop_in_writes() {
+        let dead = DeadRows::new(LARGE.rows, 64 << 20);
+        assert_eq!(seconds_until_due(&dead, 200_000), None);
+        assert!((3600..7200).contains(&seconds_until_due(&dead, 0).unwrap()));
+    }
 
     /// Looks until something is due: how often.
     fn looks_until_due(dead: &DeadRows) -> u64 {
@@ -155,16 +196,16 @@ mod tests {
     #[test]
     fn many_dead_rows_go_within_a_minute_and_few_when_they_have_lain_for_long() {
         let minute = 60 / TIDY_PERIOD.as_secs();
-        assert!(looks_until_due(&DeadRows::new(200_000)) < minute);
-        let few = looks_until_due(&DeadRows::new(2_000));
+        assert!(looks_until_due(&DeadRows::new(200_000, 8 << 20)) < minute);
+        let few = looks_until_due(&DeadRows::new(2_000, 8 << 20));
         assert!((10 * minute..60 * minute).contains(&few), "{few}");
-        let dead = DeadRows::new(DEAD_MIN - 1);
+        let dead = DeadRows::new(DEAD_MIN - 1, 8 << 20);
         assert!((0..10_000).all(|_| dead.look(SIZE) == Due::Nothing));
     }
 
     #[test]
     fn what_lies_in_memory_is_flushed_first_and_what_died_since_counts_on() {
-        let dead = DeadRows::new(ROWS);
+        let dead = DeadRows::new(ROWS, 8 << 20);
         assert_eq!(two_looks(&dead), [Due::Flush, Due::Compaction]);
         dead.note(300_000, 0);
         dead.compacted(0);
@@ -176,10 +217,9 @@ mod tests {
 
     #[test]
     fn nothing_is_compacted_whole_while_writes_would_have_to_wait_for_it() {
-        let dead = DeadRows::new(ROWS);
+        let dead = DeadRows::new(ROWS, 8 << 20);
         dead.note(0, 1 << 30);
         assert_eq!(dead.look(SIZE), Due::Nothing);
-        assert_eq!(dead.look(Size { bytes: BYTES_MAX + 1, ..SIZE }), Due::Nothing);
         assert_eq!(dead.look(SIZE), Due::Flush);
     }
 

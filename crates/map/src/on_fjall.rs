@@ -1,13 +1,14 @@
 //! fjall as an ordered map: its batches are atomic, its snapshots are views, one fdatasync makes all of it durable.
 //!
-//! Sizes are set small: a node holds one map beside everything else, and the log, not the map, is the truth.
-//!
 //! A snapshot is only consistent if it is taken between batches: a flush or compaction raises fjall's visible sequence number, even
 //! past a batch that is still being inserted. Views opened during a batch therefore share a snapshot taken just before it.
 //!
-//! [`flushing`], [`FjallMap::tidy`] and the count of dead rows use undocumented parts of fjall. Check them when upgrading it.
+//! The submodules, [`FjallMap::tidy`] and the count of dead rows use undocumented parts of fjall. Check them when upgrading it.
 
+mod compactors;
 mod flushing;
+mod full_compaction;
+mod sizing;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod slow_disk;
@@ -15,26 +16,27 @@ mod slow_disk;
 #[cfg(target_os = "linux")]
 mod slow_disk_tests;
 
-use crate::dead_rows::{BYTES_MAX, DeadRows, Due, Size};
+pub(crate) use sizing::seal_bytes;
+
+use crate::dead_rows::{DeadRows, Due, Size};
 use crate::is_loss;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes, is_scanned, unscanned_rows};
-use ashlar_host::{Disk, Network, RealDisk, RealNetwork, memory_limit};
-use fjall::{
-    AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot,
-    UserKey,
-};
-use flushing::Flusher;
+use ashlar_host::{Disk, Network, RealDisk, RealNetwork};
+use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable, Snapshot, UserKey};
+use flushing::{Flusher, is_backlogged};
+use full_compaction::{Filters, Outcome};
 use parking_lot::{Mutex, RwLock};
+use sizing::Sizing;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Rows in memory before they are written as a table.
-pub(crate) const MEMTABLE_BYTES: u64 = 8 << 20;
-/// What a row takes there beside its key and its value.
+/// The memory that a row takes in a memtable, in addition to its key and value.
 const ROW_BYTES: usize = 64;
 /// The least that fjall allows.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
-/// Flushes and compactions take turns: the cores are the requests'.
+/// See [`flushing`] and [`compactors`] for why fjall gets no more.
 const WORKERS: usize = 1;
 /// What is to be free beside a second copy of all tables.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -44,6 +46,8 @@ pub(crate) struct FjallMap {
     db: Database,
     dir: PathBuf,
     dead: DeadRows,
+    /// Whether `dead` includes the tables from before this start. Counting reads them, so it is left to the first tidy.
+    has_counted_tables: AtomicBool,
     /// Held for the whole of a write. Readers never take it.
     writer: Mutex<Flusher>,
     /// The state before the batch in progress. `None` between batches, so that an idle map pins no old rows.
@@ -55,9 +59,8 @@ struct FjallView {
     snapshot: Snapshot,
 }
 
-/// The size of the block cache. It is a small share of the memory, because the page cache holds the tables too.
-fn cache_bytes(memory: Option<u64>) -> u64 {
-    (memory.unwrap_or(0) / 256).clamp(32 << 20, 4 << 30)
+fn has_free_space(dir: &Path, bytes: u64) -> bool {
+    RealDisk.usage(dir).is_ok_and(|usage| usage.free_bytes >= FREE_BYTES_MIN + bytes)
 }
 
 /// How many table files stay open: an eighth of the process's limit, and at most fjall's default.
@@ -115,25 +118,28 @@ fn dead_in_memory(rows: &Keyspace) -> u64 {
 
 impl FjallMap {
     pub(crate) fn open(dir: &Path) -> Result<Self, MapError> {
+        Self::open_sized(dir, Sizing::of_this_machine())
+    }
+
+    fn open_sized(dir: &Path, sizing: Sizing) -> Result<Self, MapError> {
         let open = || -> Result<Self, fjall::Error> {
             let db = Database::builder(dir)
-                .cache_size(cache_bytes(memory_limit()))
+                .cache_size(sizing.cache_bytes)
+                .with_compaction_filter_factories(Arc::new(|_| Some(Arc::new(Filters))))
                 .max_cached_files(Some(cached_files()))
                 .max_journaling_size(JOURNAL_BYTES_MAX)
                 .worker_threads(WORKERS)
                 .manual_journal_persist(true)
                 .open()?;
-            let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
-            let rows = db.keyspace("rows", options)?;
-            // a larger one is not compacted whole, and its start shall not wait for a number that nobody needs
-            let in_tables = if rows.disk_space() > BYTES_MAX { 0 } else { dead_in_tables(&rows)? };
-            let dead = DeadRows::new(in_tables + dead_in_memory(&rows));
-            let writer = Mutex::new(Flusher { rows: rows.clone(), db: db.clone() });
+            let (rows, memtable_bytes) = sizing.open_keyspace(&db, dir)?;
+            let dead = DeadRows::new(dead_in_memory(&rows), memtable_bytes);
+            let writer = Mutex::new(Flusher::new(&db, &rows, memtable_bytes, sizing.compactors)?);
             Ok(Self {
                 rows,
                 db,
                 dir: dir.to_owned(),
                 dead,
+                has_counted_tables: AtomicBool::new(false),
                 writer,
                 before_batch: RwLock::default(),
             })
@@ -154,16 +160,32 @@ impl FjallMap {
         writer.seal_if_full()
     }
 
+    fn count_tables_once(&self) -> Result<(), MapError> {
+        if !self.has_counted_tables.load(Ordering::Relaxed) {
+            self.dead.note(dead_in_tables(&self.rows).map_err(|error| failed(&error))?, 0);
+            self.has_counted_tables.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// Writes all tables anew as one run, without what was removed. Views that are held keep what they see.
     fn compact(&self, bytes: u64) -> Result<(), MapError> {
-        let room = RealDisk.usage(&self.dir);
-        let has_room = room.is_ok_and(|room| room.free_bytes >= FREE_BYTES_MIN + bytes);
-        if !has_room {
+        if !has_free_space(&self.dir, bytes) {
             self.dead.put_off();
             return Ok(());
         }
-        let left = self.rows.major_compact().and_then(|()| dead_in_tables(&self.rows));
-        let left = left.inspect_err(|_| self.dead.put_off()).map_err(|error| failed(&error))?;
+        let (db, dir) = (self.db.clone(), self.dir.clone());
+        let must_cancel = move || is_backlogged(&db) || !has_free_space(&dir, 0);
+        let put_off = |error| {
+            self.dead.put_off();
+            failed(&error)
+        };
+        if full_compaction::run(&self.rows, must_cancel).map_err(put_off)? == Outcome::Cancelled {
+            tracing::info!(bytes, "full compaction cancelled by write load or low disk space");
+            self.dead.put_off();
+            return Ok(());
+        }
+        let left = dead_in_tables(&self.rows).map_err(put_off)?;
         tracing::debug!(bytes, left, "metadata store fully compacted");
         self.dead.compacted(left);
         Ok(())
@@ -200,6 +222,7 @@ impl OrderedMap for FjallMap {
     }
 
     fn tidy(&self) -> Result<(), MapError> {
+        self.count_tables_once()?;
         let size = Size {
             rows: self.rows.approximate_len() as u64,
             bytes: self.rows.disk_space(),
@@ -315,7 +338,9 @@ mod tests {
         map.sync().expect("syncs");
         drop(map);
         let size = Size { rows: 1, bytes: 1, unflushed_bytes: 0 };
-        FjallMap::open(dir.path()).expect("opens again").dead.look(size)
+        let map = FjallMap::open(dir.path()).expect("opens again");
+        map.count_tables_once().expect("counts");
+        map.dead.look(size)
     }
 
     #[test]
@@ -325,15 +350,5 @@ mod tests {
             assert_eq!(first_look(objects, is_flushed), Due::Flush, "{is_flushed}");
             assert_eq!(first_look(results, is_flushed), Due::Nothing, "{is_flushed}");
         }
-    }
-
-    #[test]
-    fn the_block_cache_grows_with_the_machine() {
-        let mib = |gib: u64| cache_bytes(Some(gib << 30)) >> 20;
-        assert_eq!([1, 8, 64, 4096].map(mib), [32, 32, 256, 4096]);
-        assert_eq!(cache_bytes(None), 32 << 20);
-        let dir = tempfile::tempdir().expect("a directory");
-        let map = FjallMap::open(dir.path()).expect("opens");
-        assert_eq!(map.db.cache_capacity(), cache_bytes(memory_limit()));
     }
 }

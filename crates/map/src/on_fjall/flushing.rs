@@ -8,27 +8,53 @@
 //! compact), and [`QUEUED_FLUSHES_MAX`] keeps the queue far from full. A second worker is no alternative: both can block in the same
 //! way, and one spins on compaction requests while the other is busy.
 
-use super::MEMTABLE_BYTES;
+use super::compactors::Compactors;
+use super::seal_bytes;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
+use std::cell::Cell;
 use std::time::Duration;
 
 /// A write flushes first when this many memtables are sealed. At four, fjall would wait in a loop that never notices a dead worker.
 const SEALED_MAX: usize = 3;
 /// A write waits when the worker is this many flush requests behind. Each adds at most one run to level 0; fjall halts at 30 runs.
 const QUEUED_FLUSHES_MAX: usize = 16;
+/// While one of the [`Compactors`] has level 0, the worker keeps flushing into it. A write then waits at this many runs, because
+/// fjall's own wait at 30 would neither request a compaction nor notice a failed one.
+const LEVEL_0_RUNS_MAX: usize = 24;
 /// fjall does not signal the worker's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Seals and flushes memtables. The map's write lock owns it, so no batch is in progress during a call.
 pub(super) struct Flusher {
-    pub(super) rows: Keyspace,
-    pub(super) db: Database,
+    compactors: Compactors,
+    rows: Keyspace,
+    db: Database,
+    memtable_bytes: u64,
+    /// Recomputed at each seal, because that visits every table.
+    seal_bytes: Cell<u64>,
+}
+
+/// Whether the worker is halfway to the backlog at which writes block.
+pub(super) fn is_backlogged(db: &Database) -> bool {
+    db.outstanding_flushes() >= QUEUED_FLUSHES_MAX / 2
 }
 
 impl Flusher {
+    pub(super) fn new(
+        db: &Database,
+        rows: &Keyspace,
+        memtable_bytes: u64,
+        compactors: usize,
+    ) -> fjall::Result<Self> {
+        let compactors = Compactors::start(compactors, db, rows)?;
+        let seal_bytes = Cell::new(seal_bytes(memtable_bytes, rows.disk_space()));
+        Ok(Self { compactors, rows: rows.clone(), db: db.clone(), memtable_bytes, seal_bytes })
+    }
+
     /// Blocks until one more memtable may be sealed.
     pub(super) fn wait_for_capacity(&self) -> fjall::Result<()> {
-        while self.db.outstanding_flushes() >= QUEUED_FLUSHES_MAX {
+        while self.db.outstanding_flushes() >= QUEUED_FLUSHES_MAX || self.is_level_0_full() {
+            self.compactors.request()?;
             // Fails once the worker has died.
             self.db.persist(PersistMode::Buffer)?;
             #[expect(clippy::disallowed_methods, reason = "fjall never runs on simulated time")]
@@ -49,14 +75,24 @@ impl Flusher {
     }
 
     pub(super) fn seal_if_full(&self) -> fjall::Result<()> {
-        if self.rows.tree.active_memtable().size() > MEMTABLE_BYTES { self.seal() } else { Ok(()) }
+        if self.rows.tree.active_memtable().size() > self.seal_bytes.get() {
+            self.seal()
+        } else {
+            Ok(())
+        }
     }
 
     /// Seals the active memtable and requests its flush.
     pub(super) fn seal(&self) -> fjall::Result<()> {
         // A flush that has already synced the journal may still pick up this memtable.
         self.sync_journal()?;
-        self.rows.rotate_memtable().map(drop)
+        self.rows.rotate_memtable()?;
+        self.seal_bytes.set(seal_bytes(self.memtable_bytes, self.rows.disk_space()));
+        self.compactors.request()
+    }
+
+    fn is_level_0_full(&self) -> bool {
+        !self.compactors.is_empty() && self.rows.tree.l0_run_count() >= LEVEL_0_RUNS_MAX
     }
 
     /// fjall's recovery expects that no table is ahead of the journal.

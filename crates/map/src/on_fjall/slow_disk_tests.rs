@@ -2,6 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "fjall runs on real threads, outside of any host")]
 
+use super::sizing::MEMTABLE_BYTES_MIN as MEMTABLE_BYTES;
 use super::slow_disk::{Call, Suspension, TIMEOUT};
 use super::tests::{count, row};
 use super::*;
@@ -18,7 +19,7 @@ const VALUE_BYTES: u32 = 4096;
 
 fn open() -> (TempDir, Arc<FjallMap>) {
     let dir = tempfile::tempdir().unwrap();
-    let map = Arc::new(FjallMap::open(dir.path()).unwrap());
+    let map = Arc::new(FjallMap::open_sized(dir.path(), Sizing::of(0, 1)).unwrap());
     (dir, map)
 }
 
