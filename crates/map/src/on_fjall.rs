@@ -352,3 +352,28 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod deep {
+    use super::tests::{count, row};
+    use super::*;
+
+    #[test]
+    fn c4_a_store_of_two_million_rows_keeps_no_tombstones_after_a_mass_deletion() {
+        let dir = tempfile::tempdir().unwrap();
+        let map = FjallMap::open(dir.path()).unwrap();
+        for first in (0..2_000_000).step_by(1000) {
+            let rows = (first..first + 1000).map(|number| (row(number), Some(vec![7; 400])));
+            map.write(Writes(rows.collect())).unwrap();
+        }
+        for first in (0..400_000).step_by(200) {
+            let rows = (first + 1..first + 200).map(|number| (row(number), None));
+            map.write(Writes(rows.collect())).unwrap();
+        }
+        map.rows.rotate_memtable_and_wait().unwrap();
+        // Two minutes of a node's schedule.
+        (0..24).for_each(|_| map.tidy().unwrap());
+        assert!(map.rows.disk_space() > 512 << 20);
+        assert_eq!((map.rows.approximate_len(), count(&*map.view())), (1_602_000, 1_602_000));
+    }
+}
