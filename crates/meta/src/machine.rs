@@ -215,12 +215,26 @@ impl State {
         versions: Versions,
     ) -> Result<Self, SnapshotError> {
         snapshots.remove_leftovers()?;
-        let newest = snapshots.newest()?.map(Arc::new);
-        let spoilt = AtomicBool::new(newest.as_ref().is_some_and(|file| !file.is_right));
-        let newest = Mutex::new(newest);
+        let newest = snapshots.newest()?;
+        Ok(Self::new(host, map, first, snapshots, wal, versions, newest))
+    }
+
+    /// As `open`, with a snapshot that is already open and may be unverified.
+    pub(crate) fn new(
+        host: &Host,
+        map: Arc<dyn OrderedMap>,
+        first: RangeDescriptor,
+        snapshots: Snapshots,
+        wal: Wal,
+        versions: Versions,
+        newest: Option<SnapshotFile>,
+    ) -> Self {
+        let is_wrong = |file: &SnapshotFile| file.is_verified && !file.is_right;
+        let spoilt = AtomicBool::new(newest.as_ref().is_some_and(is_wrong));
+        let newest = Mutex::new(newest.map(Arc::new));
         let log_bytes = wal.live_bytes(first.id);
         let is_copy = snapshots.is_copy();
-        Ok(Self {
+        Self {
             host: host.clone(),
             map,
             snapshots,
@@ -249,7 +263,7 @@ impl State {
             goes_on_spoilt: AtomicBool::new(false),
             doubt: Mutex::default(),
             apply_seconds: metrics::histogram!("ashlar_raft_apply_seconds"),
-        })
+        }
     }
 
     /// Epoch, interval and replicas of the range, as far as it is applied here.
@@ -316,9 +330,29 @@ impl State {
         }
     }
 
-    /// The newest verified snapshot.
+    /// The newest snapshot. It was verified when it was written, but perhaps not since this start.
     pub(crate) fn newest(&self) -> Option<Arc<SnapshotFile>> {
         self.newest.lock().clone()
+    }
+
+    /// Reads the whole snapshot unless this process has already verified it. Blocking.
+    pub(crate) fn verify_snapshot(&self) -> Result<(), SnapshotError> {
+        let Some(pending) = self.newest().filter(|file| !file.is_verified) else { return Ok(()) };
+        let verified = SnapshotFile::open(&*self.host.disk, &pending.path, self.range.0);
+        let _one = self.publishing.lock();
+        if self.newest().is_some_and(|replacement| replacement.is_verified) {
+            return Ok(());
+        }
+        let verified =
+            verified.inspect_err(|_| pending.has_failed.store(true, Ordering::Relaxed))?;
+        self.note_spoilt(&verified);
+        *self.newest.lock() = Some(Arc::new(verified));
+        Ok(())
+    }
+
+    /// Whether the snapshot has failed verification and must be replaced.
+    pub(crate) fn has_failed_snapshot(&self) -> bool {
+        self.newest().is_some_and(|file| file.has_failed.load(Ordering::Relaxed))
     }
 
     /// Where the first snapshot of a part of another range would end, which need not be there: until it is, the other's snapshot
@@ -410,10 +444,11 @@ impl State {
         }
     }
 
-    /// Makes a verified file the newest snapshot; `None`: the newest one holds as much, and stays.
+    /// Makes a verified file the newest snapshot; `None`: the newest one holds more, or as much and is verified.
     fn publish(&self, file: &SnapshotFile) -> io::Result<Option<Arc<SnapshotFile>>> {
         let _one = self.publishing.lock();
-        if self.newest().is_some_and(|newest| newest.contents.last >= file.contents.last) {
+        let rank = |file: &SnapshotFile| (file.contents.last, file.is_verified);
+        if self.newest().is_some_and(|newest| rank(&newest) >= rank(file)) {
             return Ok(None);
         }
         let published = Arc::new(self.snapshots.publish(file)?);
@@ -492,7 +527,7 @@ impl State {
 
     /// Whether the state could be made anew from the newest snapshot, or from the whole log, and be right.
     pub(crate) fn has_right_snapshot(&self) -> bool {
-        self.newest().is_none_or(|file| file.is_right)
+        self.verify_snapshot().is_ok() && self.newest().is_none_or(|file| file.is_right)
     }
 
     /// Its rows are wrong, and nobody has better ones: from now on its snapshots count as they are.
@@ -762,9 +797,13 @@ impl State {
         }
     }
 
-    /// Whether the newest snapshot is of before a split: it is of no use to a replica that begins behind that.
+    /// Whether the newest snapshot is of before a split: it is of no use to a replica that begins behind that. The epoch of an
+    /// unverified one is unknown.
     pub(crate) fn needs_snapshot(&self) -> bool {
         let newest = self.newest();
+        if newest.as_ref().is_some_and(|file| !file.is_verified) {
+            return true;
+        }
         let epoch = newest.and_then(|file| Some(file.descriptor.as_ref()?.epoch));
         epoch.is_some_and(|epoch| epoch < self.descriptor().epoch)
     }
@@ -772,6 +811,9 @@ impl State {
     /// Replaces the range's rows by those of a verified snapshot. Until the last batch the map says that nothing was
     /// applied, so that a crash in between repeats it from the file.
     fn install(&self, file: &SnapshotFile) -> io::Result<()> {
+        if !file.is_verified {
+            return Err(io::Error::other("the snapshot has not been verified"));
+        }
         if let Some(refusal) = self.refusal_of(file) {
             return Err(io::Error::other(refusal));
         }
@@ -1454,6 +1496,46 @@ mod tests {
         assert!(other.newest().is_none());
         state.wal.close().await;
         other.wal.close().await;
+    }
+
+    /// A state after a restart, with a large snapshot whose rows do not match the state hash.
+    fn with_unverified_snapshot(directory: &Path) -> State {
+        let state = state(directory);
+        put_head(&state, &descriptor(3, 1, 0, 9));
+        state.map.write(Writes([(object(1), Some(vec![7; 2 << 20]))].into())).expect("written");
+        put_applied(&state, 7);
+        state.build(&*state.map.view()).expect("built");
+        let State { host, map, first, snapshots, wal, versions, .. } = state;
+        let newest = snapshots.newest_at_start(Some(log_id(1, 7))).expect("a header");
+        State::new(&host, map, first, snapshots, wal, versions, newest)
+    }
+
+    #[tokio::test]
+    async fn r4_an_unverified_snapshot_is_not_used_and_its_verification_finds_wrong_rows() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let state = with_unverified_snapshot(directory.path());
+        state.install(&state.newest().expect("there")).expect_err("it is unverified");
+        assert!(state.needs_snapshot() && !state.is_spoilt());
+        assert!(!state.has_right_snapshot());
+        assert!(!state.needs_snapshot() && state.is_spoilt() && !state.has_failed_snapshot());
+        state.wal.close().await;
+    }
+
+    #[tokio::test]
+    async fn r8_a_failed_snapshot_is_replaced_even_if_nothing_was_applied_since() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let state = with_unverified_snapshot(directory.path());
+        let pending = state.newest().expect("there");
+        let file = state.host.disk.open(&pending.path, ashlar_host::OpenMode::ReadWrite);
+        file.expect("there").write_at(b"rot", 1 << 20).expect("written");
+        assert!(
+            matches!(state.take_in(sent(&state, &pending)), Err(NotTaken::Damaged(why)) if why.contains("checksum"))
+        );
+        assert!(matches!(state.verify_snapshot(), Err(SnapshotError::Damaged(..))));
+        assert!(state.has_failed_snapshot());
+        state.build(&*state.map.view()).expect("built");
+        assert!(!state.has_failed_snapshot() && state.snapshots.newest().is_ok());
+        state.wal.close().await;
     }
 
     /// The file as another replica sends it.

@@ -17,6 +17,7 @@ mod serve;
 mod service;
 mod shutdown;
 mod turnover;
+mod verification;
 
 pub use incarnation::Herald;
 pub use merging::DueMerge;
@@ -189,6 +190,7 @@ impl MetaNode {
             inner.host.shutdown.clone(),
         ));
         let _leaving = tasks.spawn(TaskKind::Background("leave when unfit"), leaving);
+        verification::start(&inner);
         inner.elect_first_leaders();
         if let Beginning::Founder(formation) = beginning {
             let bootstrap = Box::pin(inner.clone().bootstrap(formation));

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -38,6 +38,8 @@ pub(crate) const INSTALLED_AT_ONCE: usize = 4;
 const LEFT_BYTES_MAX: u64 = 128 << 20;
 /// One that has taken less is in nobody's way.
 const CHECKED_FROM_BYTES: u64 = 1 << 20;
+/// A start verifies files up to this size at once, which costs little more than opening them.
+const VERIFIED_AT_START_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a file is no snapshot to be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -89,12 +91,16 @@ impl Sums {
 /// What the consensus library carries of a snapshot: its file; nothing where it only has to know where one would end.
 pub(crate) type Carried = Option<Arc<SnapshotFile>>;
 
-/// A verified file, open.
+/// An open file with a valid header.
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
     pub(crate) file: Box<dyn File>,
     pub(crate) length: u64,
     pub(crate) contents: Contents,
+    /// Whether this process has read all of it. If not, `sums`, `descriptor`, `has_joined` and `is_right` are placeholders.
+    pub(crate) is_verified: bool,
+    /// Set when the verification of an unverified file fails.
+    pub(crate) has_failed: AtomicBool,
     pub(crate) sums: Sums,
     /// The range as it is in it; `None`: the root's.
     pub(crate) descriptor: Option<RangeDescriptor>,
@@ -164,6 +170,10 @@ impl SnapshotFile {
 
     /// Opens a file and reads all of it: only what is whole is given back.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, range: u64) -> Result<Self, SnapshotError> {
+        Self::open_header(disk, path, range)?.verify()
+    }
+
+    fn open_header(disk: &dyn Disk, path: &Path, range: u64) -> Result<Self, SnapshotError> {
         let at = |error| SnapshotError::Disk(path.to_owned(), error);
         let file = disk.open(path, OpenMode::Read).map_err(at)?;
         let length = file.len().map_err(at)?;
@@ -171,23 +181,28 @@ impl SnapshotFile {
         if contents.range != range {
             return Err(SnapshotError::Foreign(path.to_owned(), contents.range));
         }
-        let (mut sums, mut described, mut joined) = (Sums::default(), None, None);
-        let path = path.to_owned();
-        let mut rows = RowSum::of(RangeId(range));
-        let mut opened = Self {
-            path,
+        Ok(Self {
+            path: path.to_owned(),
             file,
             length,
             contents,
-            sums,
+            is_verified: false,
+            has_failed: AtomicBool::new(false),
+            sums: Sums::default(),
             descriptor: None,
             has_joined: false,
-            is_right: true,
+            is_right: false,
             body,
             received: None,
-        };
+        })
+    }
+
+    fn verify(mut self) -> Result<Self, SnapshotError> {
+        let range = self.contents.range;
+        let (mut sums, mut described, mut joined) = (Sums::default(), None, None);
+        let mut rows = RowSum::of(RangeId(range));
         let mut unread = None;
-        opened.chunks(&mut |chunk| {
+        self.chunks(&mut |chunk| {
             rows_of(&chunk, &mut |key, value| {
                 sums.add(&key, &value);
                 unread = unread.take().or_else(|| rows.take(&key, &value).err());
@@ -197,14 +212,15 @@ impl SnapshotFile {
                 joined = says.or_else(|| joined.take());
             })
         })?;
-        opened.check_trailer(sums)?;
-        opened.sums = sums;
-        let described = described.transpose().map_err(|error| opened.damaged(error.to_string()))?;
-        opened.descriptor = described;
-        let joined = joined.transpose().map_err(|error| opened.damaged(error.to_string()))?;
-        opened.has_joined = joined.unwrap_or(false);
-        opened.is_right = unread.is_none() && rows.is_right();
-        Ok(opened)
+        self.check_trailer(sums)?;
+        self.sums = sums;
+        let described = described.transpose().map_err(|error| self.damaged(error.to_string()))?;
+        self.descriptor = described;
+        let joined = joined.transpose().map_err(|error| self.damaged(error.to_string()))?;
+        self.has_joined = joined.unwrap_or(false);
+        self.is_right = unread.is_none() && rows.is_right();
+        self.is_verified = true;
+        Ok(self)
     }
 
     /// Whether another replica has sent it.
@@ -566,6 +582,24 @@ fn remove_useless(disk: &dyn Disk, path: &Path) {
     }
 }
 
+/// Removes the partly received and partly built files whose names start with `prefix`.
+pub(crate) fn remove_unfinished(
+    disk: &dyn Disk,
+    directory: &Path,
+    prefix: &str,
+) -> Result<(), SnapshotError> {
+    let is_unfinished = |name: &str| {
+        name.starts_with(prefix) && (name.contains(".incoming") || name.contains(".building"))
+    };
+    let at = |error| SnapshotError::Disk(directory.to_owned(), error);
+    for path in disk.list(directory).map_err(at)? {
+        if path.file_name().and_then(|name| name.to_str()).is_some_and(is_unfinished) {
+            remove_useless(disk, &path);
+        }
+    }
+    Ok(())
+}
+
 /// The snapshots of one range in one directory.
 pub(crate) struct Snapshots {
     disk: Arc<dyn Disk>,
@@ -623,17 +657,23 @@ impl Snapshots {
         }
     }
 
+    /// As `newest`, but a large file stays unverified if `applied` shows that it need not be installed.
+    pub(crate) fn newest_at_start(
+        &self,
+        applied: Option<LogId>,
+    ) -> Result<Option<SnapshotFile>, SnapshotError> {
+        let path = self.path("snapshot");
+        if !self.disk.exists(&path) {
+            return Ok(None);
+        }
+        let file = SnapshotFile::open_header(&*self.disk, &path, self.range)?;
+        let can_wait = file.length > VERIFIED_AT_START_BYTES_MAX && applied >= file.contents.last;
+        if can_wait { Ok(Some(file)) } else { file.verify().map(Some) }
+    }
+
     /// Removes what a crash left half received, or half built.
     pub(crate) fn remove_leftovers(&self) -> Result<(), SnapshotError> {
-        let at = |error| SnapshotError::Disk(self.directory.clone(), error);
-        let half = ["incoming", "building"].map(|kind| format!("range-{}.{kind}", self.range));
-        for path in self.disk.list(&self.directory).map_err(at)? {
-            let name = path.file_name().and_then(|name| name.to_str());
-            if name.is_some_and(|name| half.iter().any(|kind| name.starts_with(kind))) {
-                remove_useless(&*self.disk, &path);
-            }
-        }
-        Ok(())
+        remove_unfinished(&*self.disk, &self.directory, &format!("range-{}.", self.range))
     }
 
     /// Removes all files of the range: its replica here begins anew.
@@ -713,6 +753,8 @@ impl Snapshots {
             file,
             length,
             contents,
+            is_verified: verified.is_verified,
+            has_failed: AtomicBool::new(false),
             sums,
             descriptor,
             has_joined,

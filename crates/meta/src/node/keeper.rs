@@ -112,6 +112,7 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
     let grown = group.state.log_bytes.load(Ordering::Relaxed);
     let is_due = is_early
         || grown > size.max(log_bytes)
+        || group.state.has_failed_snapshot()
         || members::waits_for_newer(inner.node, group)
         || inner.wants_proof(&group.state)
         || inner.host.random.rarely("snapshot-early");

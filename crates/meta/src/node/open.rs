@@ -22,7 +22,7 @@ use crate::raft::{LogId, Raft, library_config};
 use crate::refill::{Damaged, Removal};
 use crate::replicas::{Replicas, Waiting};
 use crate::room::Room;
-use crate::snapshot::{SnapshotError, Snapshots, Turns};
+use crate::snapshot::{SnapshotError, Snapshots, Turns, remove_unfinished};
 use ashlar_catalog::{MapError, OrderedMap};
 use ashlar_host::{Host, Shutdown, TaskKind};
 use ashlar_map::StallTimer;
@@ -172,6 +172,12 @@ impl Opening {
             heartbeats: Arc::default(),
             patience: config.timing.election_min,
         };
+        // One listing serves all ranges.
+        if let Err(error) =
+            remove_unfinished(&*self.host.disk, &config.dir.join("snapshots"), "range-")
+        {
+            tracing::warn!(%error, "cannot remove unfinished snapshots; the next start retries");
+        }
         let mut here = Opened::default();
         for descriptor in lost {
             let lost =
@@ -248,7 +254,7 @@ impl Opening {
         created: &Created,
         here: &mut Opened,
     ) -> Result<(), MetaError> {
-        let state = Arc::new(self.open_state(map, created.descriptor())?);
+        let state = Arc::new(self.open_state_at_start(map, created.descriptor())?);
         let parent = created.origin().map(|origin| origin.parent);
         let runs = |id: RangeId| here.groups.get(&id).map(|group| group.state.clone());
         let waits = |id: RangeId| here.waiting.get(&id).map(|parent| parent.state.clone());
@@ -267,6 +273,7 @@ impl Opening {
             Err(
                 error @ (MetaError::Settings(_)
                 | MetaError::NoBeginning(_)
+                | MetaError::DamagedSnapshot(_)
                 | MetaError::OldRelease(..)),
             ) => return Err(error),
             // a full disk, or one that fails for a moment: it is tried again
@@ -327,6 +334,12 @@ impl Opening {
             state.forget_applied().map_err(|error| refused(error.to_string()))?;
         }
         let applied = state.applied().map_err(|error| refused(error.to_string()))?;
+        if state.newest().is_some_and(|file| !file.is_verified && applied < file.contents.last) {
+            // It is about to be installed.
+            let state = state.clone();
+            let verified = self.host.tasks.run_blocking(move || state.verify_snapshot()).await;
+            verified.map_err(|error| unusable(&error))?;
+        }
         if applied.is_none() {
             self.forget_descendants(&*state.map, created, runs)?;
         }
@@ -413,14 +426,20 @@ impl Opening {
             self.wal.clone(),
             self.config.versions,
         );
-        opened.map_err(|error| match error {
-            SnapshotError::Damaged(..) | SnapshotError::Foreign(..) => {
-                MetaError::DamagedSnapshot(error.to_string())
-            }
-            SnapshotError::Newer(..) | SnapshotError::Disk(..) => {
-                MetaError::Snapshot(error.to_string())
-            }
-        })
+        opened.map_err(|error| unusable(&error))
+    }
+
+    /// As `open_state`, but leaves a large snapshot to `verification` if the store already has its rows.
+    fn open_state_at_start(
+        &self,
+        map: &Arc<dyn OrderedMap>,
+        descriptor: &RangeDescriptor,
+    ) -> Result<State, MetaError> {
+        let snapshots = self.snapshots(descriptor.id);
+        let applied = read_applied(&*map.view(), descriptor.id).ok().and_then(|(last, _)| last);
+        let newest = snapshots.newest_at_start(applied).map_err(|error| unusable(&error))?;
+        let (map, first, wal) = (map.clone(), descriptor.clone(), self.wal.clone());
+        Ok(State::new(&self.host, map, first, snapshots, wal, self.config.versions, newest))
     }
 
     /// Says, in the directory of the role, that a replica is not to be trusted, and why: also after a crash it takes no part
@@ -589,6 +608,17 @@ pub fn founded_mark(dir: &std::path::Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(".founded");
     dir.with_file_name(name)
+}
+
+fn unusable(error: &SnapshotError) -> MetaError {
+    match error {
+        SnapshotError::Damaged(..) | SnapshotError::Foreign(..) => {
+            MetaError::DamagedSnapshot(error.to_string())
+        }
+        SnapshotError::Newer(..) | SnapshotError::Disk(..) => {
+            MetaError::Snapshot(error.to_string())
+        }
+    }
 }
 
 /// Why a group does not open: its state may have been raised beyond what this binary knows.

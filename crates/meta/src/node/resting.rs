@@ -138,6 +138,10 @@ impl Inner {
     /// Has the next start make the map anew, because rows of a range are wrong that nobody else holds. `false`: the map stays.
     pub(crate) fn rebuild_map(&self, state: &State, why: &str) -> bool {
         let range = state.range;
+        if let Err(error) = state.verify_snapshot() {
+            tracing::error!(%range, %error, "cannot rebuild the metadata store from this snapshot");
+            return false;
+        }
         self.opening.breakage.doubt(range, Headway::of(state), &format!("{range}: {why}"))
     }
 

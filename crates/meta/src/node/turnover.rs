@@ -552,7 +552,7 @@ impl Inner {
                     Ok(()) => self.elect_after_split(group, created.origin()),
                     Err(error) => tracing::debug!(%range, %error, "the node is stopping"),
                 },
-                Err(error @ MetaError::NoBeginning(_)) => {
+                Err(error @ (MetaError::NoBeginning(_) | MetaError::DamagedSnapshot(_))) => {
                     let lacking = Damaged::stored(&created, error.to_string());
                     self.replicas.set_damaged(lacking);
                 }

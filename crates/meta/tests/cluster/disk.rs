@@ -26,7 +26,7 @@ async fn start(host: Host, count: u64) -> Cluster {
 }
 
 /// With as much content as rides in the metadata.
-fn put_much(key: &str, number: u64) -> RangeOp {
+pub(super) fn put_much(key: &str, number: u64) -> RangeOp {
     let RangeOp::Put(op) = put(key, number) else { panic!("it is a put") };
     let content = Content { extents: Vec::new(), tail: Bytes::from(vec![7; INLINE_BYTES_MAX]) };
     RangeOp::Put(Box::new(Put { content, ..*op }))

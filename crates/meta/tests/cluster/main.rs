@@ -4,6 +4,7 @@ mod agreement;
 mod disk;
 mod merge;
 mod replicas;
+mod restart;
 mod silence;
 mod split;
 

@@ -1,0 +1,32 @@
+//! Verifies, in the background, the snapshots of which a start has read only the header.
+
+use super::Inner;
+use crate::machine::State;
+use ashlar_host::TaskKind;
+use std::sync::{Arc, Weak};
+
+pub(super) fn start(inner: &Arc<Inner>) {
+    let states = inner.wal.groups().into_iter().filter_map(|range| inner.replicas.state_of(range));
+    let pending = states.filter(|state| state.newest().is_some_and(|file| !file.is_verified));
+    let pending: Vec<_> = pending.map(|state| Arc::downgrade(&state)).collect();
+    if !pending.is_empty() {
+        let verifying = Box::pin(run(Arc::downgrade(inner), pending));
+        let _verifying =
+            inner.host.tasks.spawn(TaskKind::Background("verify snapshots"), verifying);
+    }
+}
+
+/// Reads one file at a time and then pauses for as long, because the log shares the disk.
+async fn run(node: Weak<Inner>, states: Vec<Weak<State>>) {
+    for state in states {
+        let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
+        let Some(state) = state.upgrade() else { continue };
+        let (host, range) = (inner.host.clone(), state.range);
+        drop(inner);
+        let began = host.clock.now();
+        if let Err(error) = host.tasks.run_blocking(move || state.verify_snapshot()).await {
+            tracing::error!(%range, %error, "snapshot verification failed; writing a replacement");
+        }
+        host.clock.sleep(host.clock.now() - began).await;
+    }
+}

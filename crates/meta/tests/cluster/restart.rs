@@ -1,0 +1,148 @@
+//! A start does not read large snapshots, and still notices damage in them.
+
+use super::disk::put_much;
+use super::*;
+use ashlar_host::{Disk, DiskUsage, File, RealDisk};
+use std::io::{self, IoSlice};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const ONLY: NodeId = NodeId(1);
+
+/// A disk or file that counts the bytes read from the snapshot of [`RANGE`].
+struct Counted<T>(T, Arc<AtomicU64>);
+
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&self, $($argument: $kind),*) -> $result { self.0.$name($($argument),*) })*
+    };
+}
+
+impl Disk for Counted<RealDisk> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
+        let count =
+            if path.ends_with("range-1.snapshot") { self.1.clone() } else { Arc::default() };
+        Ok(Box::new(Counted(self.0.open(path, mode)?, count)))
+    }
+
+    forward! {
+        create_dir_all(path: &Path) -> io::Result<()>;
+        list(path: &Path) -> io::Result<Vec<PathBuf>>;
+        rename(from: &Path, to: &Path) -> io::Result<()>;
+        remove_file(path: &Path) -> io::Result<()>;
+        remove_dir_all(path: &Path) -> io::Result<()>;
+        sync_dir(path: &Path) -> io::Result<()>;
+        exists(path: &Path) -> bool;
+        usage(path: &Path) -> io::Result<DiskUsage>;
+        lock(path: &Path) -> io::Result<Box<dyn Send + Sync>>;
+    }
+}
+
+impl File for Counted<Box<dyn File>> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let count = self.0.read_at(buffer, offset)?;
+        self.1.fetch_add(count as u64, Ordering::Relaxed);
+        Ok(count)
+    }
+
+    forward! {
+        write_vectored_at(slices: &[IoSlice<'_>], offset: u64) -> io::Result<()>;
+        sync_data() -> io::Result<()>;
+        len() -> io::Result<u64>;
+        set_len(length: u64) -> io::Result<()>;
+        allocate(offset: u64, length: u64) -> io::Result<()>;
+        punch_hole(offset: u64, length: u64) -> io::Result<()>;
+        forget_cached() -> io::Result<()>;
+    }
+}
+
+fn snapshot_path(cluster: &Cluster) -> PathBuf {
+    cluster.dir(ONLY).join("snapshots").join("range-1.snapshot")
+}
+
+fn snapshot_bytes(cluster: &Cluster) -> u64 {
+    RealDisk.open(&snapshot_path(cluster), OpenMode::Read).and_then(|file| file.len()).unwrap_or(0)
+}
+
+/// One node whose snapshot is larger than `bytes`, and its number of objects. After a restart, log growth causes no more snapshots.
+async fn with_snapshot(host: Host, bytes: u64) -> (Cluster, u64) {
+    let cluster = Cluster { snapshot_log_bytes: bytes + bytes / 8, ..Cluster::on(host, 1) };
+    let mut cluster = cluster.booted().await;
+    cluster.open_bucket().await;
+    let objects = cluster.snapshot_log_bytes / INLINE_BYTES_MAX as u64 + 1;
+    for number in 0..objects {
+        cluster.execute(put_much(&format!("k-{number}"), number)).await.expect("written");
+    }
+    cluster.wait("a snapshot", |cluster| snapshot_bytes(cluster) > bytes).await;
+    cluster.snapshot_log_bytes = 64 << 20;
+    (cluster, objects)
+}
+
+const DAMAGE: [u8; 6] = *b"rotten";
+const DAMAGE_AT: u64 = 600_000;
+
+async fn stopped_with_damaged_snapshot() -> (Cluster, u64) {
+    let (mut cluster, objects) = with_snapshot(Host::real(), 1 << 20).await;
+    cluster.stop(ONLY).await;
+    let file = RealDisk.open(&snapshot_path(&cluster), OpenMode::ReadWrite).expect("a snapshot");
+    file.write_at(&DAMAGE, DAMAGE_AT).expect("written");
+    (cluster, objects)
+}
+
+/// The runtime has one thread, so the background verification cannot begin before the count is taken.
+#[tokio::test]
+async fn a_start_reads_only_the_header_of_a_large_snapshot() {
+    for bytes in [1 << 20, 3 << 20] {
+        let read = Arc::<AtomicU64>::default();
+        let host = Host::real().with_disk(Arc::new(Counted(RealDisk, read.clone())));
+        let (mut cluster, _) = with_snapshot(host, bytes).await;
+        for is_clean in [false, true] {
+            if is_clean {
+                cluster.stop(ONLY).await;
+            } else {
+                cluster.kill(ONLY).await;
+            }
+            read.store(0, Ordering::Relaxed);
+            cluster.boot(ONLY).await;
+            let at_start = read.swap(0, Ordering::Relaxed);
+            assert!((1..256).contains(&at_start), "{at_start} of {bytes} bytes");
+            assert_eq!(cluster.get("k-7").await, Some(7));
+            let is_read =
+                |cluster: &Cluster| read.load(Ordering::Relaxed) >= snapshot_bytes(cluster);
+            cluster.wait("the background verification", is_read).await;
+        }
+        cluster.stop_all().await;
+    }
+}
+
+#[tokio::test]
+async fn r8_a_snapshot_found_damaged_after_the_start_is_replaced_from_the_store() {
+    let (mut cluster, objects) = stopped_with_damaged_snapshot().await;
+    cluster.boot(ONLY).await;
+    let is_replaced = |cluster: &Cluster| {
+        let file = RealDisk.open(&snapshot_path(cluster), OpenMode::Read).expect("a snapshot");
+        let mut found = DAMAGE;
+        file.read_exact_at(&mut found, DAMAGE_AT).expect("read");
+        found != DAMAGE
+    };
+    cluster.wait("a new snapshot", is_replaced).await;
+    cluster.stop(ONLY).await;
+    RealDisk.remove_dir_all(&cluster.dir(ONLY).join("map")).expect("removed");
+    cluster.boot(ONLY).await;
+    for number in 0..objects {
+        assert_eq!(cluster.get(&format!("k-{number}")).await, Some(number));
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn r8_a_large_damaged_snapshot_is_not_installed_when_the_store_is_lost() {
+    let (mut cluster, _) = stopped_with_damaged_snapshot().await;
+    RealDisk.remove_dir_all(&cluster.dir(ONLY).join("map")).expect("removed");
+    cluster.boot(ONLY).await;
+    let damaged = cluster.damaged(ONLY);
+    assert!(
+        matches!(&damaged[..], [one] if one.range == RANGE && one.why.contains("checksum")),
+        "{damaged:?}"
+    );
+    cluster.stop_all().await;
+}
