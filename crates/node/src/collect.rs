@@ -57,7 +57,8 @@ impl LetGo {
 
     /// To be called before they are deleted.
     fn note(&self, store: &Store, keys: &[ShardKey]) {
-        let here: Vec<ShardKey> = keys.iter().copied().filter(|key| store.contains(*key)).collect();
+        let may_be_here = |key: &ShardKey| store.lookup_cached(*key) != Some(None);
+        let here: Vec<ShardKey> = keys.iter().copied().filter(may_be_here).collect();
         self.disks().entry(store.disk_id()).or_default().extend(here);
     }
 

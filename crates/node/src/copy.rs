@@ -165,6 +165,8 @@ pub(crate) enum CopyError {
     NotDropped(#[from] StoreError),
     #[error("cannot confirm that this slot's stale shards are safe to delete: {0}")]
     NotTold(String),
+    #[error("cannot list this slot on the target disk: {0}")]
+    Index(StoreError),
     #[error("the target disk is not responding")]
     Silent,
 }
@@ -174,7 +176,10 @@ impl CopyError {
     fn is_refusal(&self) -> bool {
         matches!(
             self,
-            Self::NotCopied { is_refused: true, .. } | Self::NotDropped(_) | Self::Silent
+            Self::NotCopied { is_refused: true, .. }
+                | Self::NotDropped(_)
+                | Self::Index(_)
+                | Self::Silent
         )
     }
 }
@@ -295,14 +300,15 @@ impl IncomingMoves {
     }
 
     /// To be called before the shards are deleted. A deletion does not say of which group its extent is: that is known
-    /// of what is here, and what is not here is noted by every move of its slot.
+    /// of shards whose index entry is in memory; any other is noted by every move of its slot.
     pub(crate) fn deleted(&self, store: &Store, keys: &[ShardKey]) {
         for (step, incoming) in &*self.moves() {
             if step.to != store.disk_id() {
                 continue;
             }
             let is_its = |key: &&ShardKey| {
-                step.slot == key.slot && store.meta(**key).is_none_or(|meta| meta.pg == step.group)
+                step.slot == key.slot
+                    && store.lookup_cached(**key).flatten().is_none_or(|meta| meta.pg == step.group)
             };
             incoming.deleted().extend(keys.iter().filter(is_its).map(|key| key.extent));
         }
@@ -526,7 +532,7 @@ impl DataNode {
         if moving.home.is_none() && (moving.others.is_empty() || lost.iter().any(is_missed)) {
             Box::pin(self.bring_left_behind(&map, &moving, &lost)).await?;
         }
-        let here = moving.here(&self.host).await;
+        let here = moving.here(&self.host).await?;
         moving.recount(&wanted, &here, &lost)?;
         source.switch(step).await?;
         self.incoming.tries.forget(step.to);
@@ -617,7 +623,7 @@ impl DataNode {
         wanted: &BTreeMap<ExtentId, Wanted>,
     ) -> Result<BTreeSet<ExtentId>, CopyError> {
         self.incoming.delay(moving.step, None);
-        let here = moving.here(&self.host).await;
+        let here = moving.here(&self.host).await?;
         let incoming = &moving.incoming;
         let bytes = |some: &[Wanted]| some.iter().map(|wanted| wanted.shard.length).sum::<u64>();
         let (done, absent): (Vec<Wanted>, Vec<Wanted>) =
@@ -751,35 +757,43 @@ impl BringError {
     }
 }
 
-/// The shards that a disk has of a slot, also those that are damaged. Looks at the whole index, so that it is to be run where
-/// it may block.
-pub(crate) fn shards_of(store: &Store, group: PgId, slot: Slot) -> BTreeMap<ExtentId, ListedShard> {
+/// The shards that a disk has of a slot, also those that are damaged. Blocks.
+pub(crate) fn shards_of(
+    store: &Store,
+    group: PgId,
+    slot: Slot,
+) -> Result<BTreeMap<ExtentId, ListedShard>, StoreError> {
     let page = usize::try_from(LISTED_SHARDS_MAX).unwrap_or(1);
     let (mut found, mut after) = (BTreeMap::new(), None);
     loop {
-        let (shards, next) = store.list_slot(group, slot, after, page);
+        let (shards, next) = store.try_list_slot(group, slot, after, page)?;
         found.extend(shards.iter().map(listed).map(|shard| (shard.extent, shard)));
         match next {
-            None => return found,
+            None => return Ok(found),
             Some(next) => after = Some(next),
         }
     }
 }
 
 /// The good ones. What is known to be damaged is not one: putting it again replaces it.
-fn good_shards(store: &Store, group: PgId, slot: Slot) -> BTreeMap<ExtentId, ListedShard> {
-    let mut good = shards_of(store, group, slot);
+fn good_shards(
+    store: &Store,
+    group: PgId,
+    slot: Slot,
+) -> Result<BTreeMap<ExtentId, ListedShard>, StoreError> {
+    let mut good = shards_of(store, group, slot)?;
     for (key, _) in store.damaged_shards().into_iter().filter(|(key, _)| key.slot == slot) {
         good.remove(&key.extent);
     }
-    good
+    Ok(good)
 }
 
 impl Moving<'_> {
     /// What this disk has of the slot.
-    async fn here(&self, host: &Host) -> BTreeMap<ExtentId, ListedShard> {
+    async fn here(&self, host: &Host) -> Result<BTreeMap<ExtentId, ListedShard>, CopyError> {
         let (store, group, slot) = (self.store.clone(), self.step.group, self.step.slot);
-        host.tasks.run_blocking(move || good_shards(&store, group, slot)).await
+        let listed = host.tasks.run_at_disk(move || good_shards(&store, group, slot)).await;
+        listed.map_err(CopyError::Index)
     }
 
     /// The same, from a disk that had the slot before its home did, or another one whose shards are copies of these.

@@ -161,7 +161,8 @@ impl DataNode {
     ) -> Result<(), String> {
         let (looked, group, slot) = (store.clone(), step.group, step.slot);
         let look = move || shards_of(&looked, group, slot);
-        let mut left = self.host.tasks.run_blocking(look).await;
+        let mut left =
+            self.host.tasks.run_at_disk(look).await.map_err(|error| error.to_string())?;
         left.retain(|extent, _| !handed.contains(extent));
         let hand = |shard| self.hand(store, step, to, shard, is_urgent, source);
         let handing = left.into_values().map(hand);
@@ -192,10 +193,13 @@ impl DataNode {
         let is_lost = AtomicBool::new(false);
         let home = self.home_of(step);
         let content = pieces(self, store, source, (column, home), length, &is_lost);
-        match source.hand_shard(path, facts, crc, is_urgent, content).await {
+        let handed = source.hand_shard(path, facts, crc, is_urgent, content).await;
+        let is_deleted = handed.is_err()
+            && (self.let_go.has(step.to, key) || store.lookup(key).await == Ok(None));
+        match handed {
             Ok(()) => Ok(extent),
             // it was deleted while it was read, or would have been if this disk could
-            Err(_) if !store.contains(key) || self.let_go.has(step.to, key) => Ok(extent),
+            Err(_) if is_deleted => Ok(extent),
             // A disk to which the slot moves looks for it at all others, as for what a lost disk had. At home nobody would.
             Err(_) if is_lost.load(Ordering::Relaxed) && !self.is_home(step, to) => {
                 tracing::warn!(%extent, slot = step.slot.0, disk = %step.to,

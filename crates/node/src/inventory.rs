@@ -1,16 +1,16 @@
 //! What a disk holds, told to an audit: sums of cells, the shards in some of them, and whether certain ones are there.
 //!
-//! All of it comes from the index in memory. `false` is certain: what was acknowledged is in the index (D9). Nothing
+//! All of it comes from the index. `false` is certain: what was acknowledged is in the index (D9). Nothing
 //! here changes anything.
 
 use crate::DataNode;
-use ashlar_store::{ShardKey, ShardMeta, Store};
+use ashlar_store::{ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
     CellSum, DiskAnswer, DiskQuery, Epoch, ExtentId, HeldShard, PgId, ShardCell, Slot,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Shards that are listed under one lock of the index.
+/// Shards that are listed at once.
 const PAGE_SHARDS: usize = 4096;
 
 impl DataNode {
@@ -19,15 +19,20 @@ impl DataNode {
         let Some(store) = &self.store(query.disk()) else {
             return DiskAnswer::UnknownDisk;
         };
-        match query {
-            DiskQuery::Cells { shift, .. } => DiskAnswer::Cells(cells(store, *shift)),
+        let answer = match query {
+            DiskQuery::Cells { shift, .. } => cells(store, *shift).map(DiskAnswer::Cells),
             DiskQuery::Shards { shift, cells, .. } => {
-                DiskAnswer::Shards(shards_in(store, *shift, cells))
+                shards_in(store, *shift, cells).map(DiskAnswer::Shards)
             }
             DiskQuery::Holds { pg, pg_epoch, shards, .. } => {
                 self.holds(store, *pg, *pg_epoch, shards)
             }
-        }
+        };
+        // As for a disk that is out, the audit draws no conclusion from this answer.
+        answer.unwrap_or_else(|error| {
+tracing::warn!(disk = %store.disk_id(), %error, "cannot read the shard index for an audit");
+DiskAnswer::UnknownDisk
+})
     }
 
     fn holds(
@@ -36,28 +41,29 @@ impl DataNode {
         pg: PgId,
         pg_epoch: Epoch,
         shards: &[(ExtentId, Slot)],
-    ) -> DiskAnswer {
+    ) -> Result<DiskAnswer, StoreError> {
         if self.pg_epoch(pg) != Some(pg_epoch) {
-            return DiskAnswer::OtherEpoch;
+            return Ok(DiskAnswer::OtherEpoch);
         }
-        let is_there =
-            |&(extent, slot): &(ExtentId, Slot)| store.contains(ShardKey { extent, slot });
-        DiskAnswer::Holds(shards.iter().map(is_there).collect())
+        let is_there = |&(extent, slot): &(ExtentId, Slot)| {
+            store.try_meta(ShardKey { extent, slot }).map(|meta| meta.is_some())
+        };
+        shards.iter().map(is_there).collect::<Result<_, _>>().map(DiskAnswer::Holds)
     }
 }
 
-fn cells(store: &Store, shift: u8) -> Vec<(ShardCell, CellSum)> {
+fn cells(store: &Store, shift: u8) -> Result<Vec<(ShardCell, CellSum)>, StoreError> {
     let damaged = damaged(store);
     let mut sums: BTreeMap<ShardCell, CellSum> = BTreeMap::new();
     for_each(store, |shard| {
         if !damaged.contains(&shard.key) {
             sums.entry(cell(shard, shift)).or_default().add(shard.key.extent);
         }
-    });
-    sums.into_iter().collect()
+    })?;
+    Ok(sums.into_iter().collect())
 }
 
-fn shards_in(store: &Store, shift: u8, cells: &[ShardCell]) -> Vec<HeldShard> {
+fn shards_in(store: &Store, shift: u8, cells: &[ShardCell]) -> Result<Vec<HeldShard>, StoreError> {
     let (wanted, damaged) = (cells.iter().collect::<BTreeSet<_>>(), damaged(store));
     let mut found = Vec::new();
     for_each(store, |shard| {
@@ -67,8 +73,8 @@ fn shards_in(store: &Store, shift: u8, cells: &[ShardCell]) -> Vec<HeldShard> {
             let damaged = damaged.contains(&key);
             found.push(HeldShard { extent, slot, pg, profile, bucket, damaged });
         }
-    });
-    found
+    })?;
+    Ok(found)
 }
 
 fn cell(shard: &ShardMeta, shift: u8) -> ShardCell {
@@ -79,14 +85,14 @@ fn damaged(store: &Store) -> BTreeSet<ShardKey> {
     store.damaged_shards().into_iter().map(|(key, _)| key).collect()
 }
 
-fn for_each(store: &Store, mut visit: impl FnMut(&ShardMeta)) {
+fn for_each(store: &Store, mut visit: impl FnMut(&ShardMeta)) -> Result<(), StoreError> {
     let mut after = None;
     loop {
-        let page = store.list(after, PAGE_SHARDS);
+        let page = store.try_list(after, PAGE_SHARDS)?;
         page.iter().for_each(&mut visit);
         match page.last() {
             Some(last) => after = Some(last.key),
-            None => return,
+            None => return Ok(()),
         }
     }
 }

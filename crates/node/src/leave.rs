@@ -183,7 +183,7 @@ impl DataNode {
                 (known, after) = (epoch, None);
             }
             let Some(_closed) = self.gate.close(at, epoch) else { return Ok(false) };
-            let (older, next) = self.older(&store, at, epoch, after).await;
+            let (older, next) = self.older(&store, at, epoch, after).await?;
             drop_all(&store, &older).await?;
             after = next;
             if after.is_none() {
@@ -210,7 +210,7 @@ impl DataNode {
         };
         let mut after = None;
         loop {
-            let (older, next) = self.older(store, at, epoch, after).await;
+            let (older, next) = self.older(store, at, epoch, after).await?;
             let (kept, surplus): (Vec<_>, Vec<_>) = older.into_iter().partition(stays);
             drop_all(store, &surplus).await?;
             for (meta, _) in kept {
@@ -231,9 +231,9 @@ impl DataNode {
         at: SlotPlace,
         epoch: Epoch,
         after: Option<ExtentId>,
-    ) -> Page {
+    ) -> Result<Page, StoreError> {
         let looked = store.clone();
-        self.host.tasks.run_blocking(move || older(&looked, at, epoch, after)).await
+        self.host.tasks.run_at_disk(move || older(&looked, at, epoch, after)).await
     }
 
     /// Reads all of a shard, so that its disk knows whether it is damaged: then it is brought again.
@@ -299,12 +299,17 @@ fn gone_since(map: &ClusterMap, at: SlotPlace) -> Option<Epoch> {
 }
 
 /// A page of the shards that are older than an epoch, but for those that are known to be damaged.
-fn older(store: &Store, at: SlotPlace, epoch: Epoch, after: Option<ExtentId>) -> Page {
-    let (mut shards, next) = store.list_slot(at.group, at.slot, after, DROPPED_AT_ONCE);
+fn older(
+    store: &Store,
+    at: SlotPlace,
+    epoch: Epoch,
+    after: Option<ExtentId>,
+) -> Result<Page, StoreError> {
+    let (mut shards, next) = store.try_list_slot(at.group, at.slot, after, DROPPED_AT_ONCE)?;
     let damaged = store.damaged_shards().into_iter().map(|(key, _)| key);
     let damaged: BTreeSet<ShardKey> = damaged.collect();
     shards.retain(|(meta, _)| meta.pg_epoch < epoch && !damaged.contains(&meta.key));
-    (shards, next)
+    Ok((shards, next))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ impl DataNode {
             // it has started anew since the first page
             return ShardsListed::NotYet;
         }
-        self.page(&store, ask)
+        self.page(&store, ask).await
     }
 
     async fn acknowledge(&self, ask: &ListShards) {
@@ -44,9 +44,16 @@ impl DataNode {
         }
     }
 
-    fn page(&self, store: &Store, ask: &ListShards) -> ShardsListed {
+    async fn page(&self, store: &Store, ask: &ListShards) -> ShardsListed {
         let limit = usize::try_from(ask.limit.clamp(1, LISTED_SHARDS_MAX)).unwrap_or(1);
-        let (mut shards, next) = store.list_slot(ask.group, ask.slot, ask.after, limit);
+        let (mut shards, next) = match store.slot_page(ask.group, ask.slot, ask.after, limit).await
+        {
+            Ok(page) => page,
+            Err(error) => {
+                tracing::warn!(disk = %ask.disk, %error, "cannot list a slot");
+                return ShardsListed::UnknownDisk;
+            }
+        };
         // Nobody needs what its range has let go. Most others have deleted theirs, so that a move would wait for it until this disk
         // can be read, or deletes it. Who asks whether a group is empty hears of it.
         if self.map().groups.get(&ask.group).is_some_and(|group| group.moving.is_some()) {

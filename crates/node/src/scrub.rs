@@ -157,7 +157,7 @@ impl DataNode {
             return;
         }
         for key in self.next_to_heal(store) {
-            let Some(meta) = store.meta(key) else { continue };
+            let Ok(Some(meta)) = store.lookup(key).await else { continue };
             let missed = self.healing(store, |healing| healing.in_vain.get(&key).copied());
             match heal(store, meta, missed, source).await {
                 Ok(()) => {

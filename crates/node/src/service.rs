@@ -97,7 +97,7 @@ impl Data for DataService {
         let query: DiskQuery = decode(&request.into_inner().body)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let (node, tasks) = (self.node.clone(), self.node.host.tasks.clone());
-        let body = tasks.run_blocking(move || encode(&node.inventory(&query))).await;
+        let body = tasks.run_at_disk(move || encode(&node.inventory(&query))).await;
         Ok(Response::new(InventoryReply { body: body.into() }))
     }
 

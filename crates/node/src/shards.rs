@@ -332,7 +332,7 @@ async fn get(
     let path: ShardPath = request.uri().path().parse()?;
     let store = store(&node, &path)?;
     let key = ShardKey { extent: path.extent, slot: path.slot };
-    let length = store.meta(key).ok_or(StoreError::NotFound)?.length;
+    let length = store.lookup(key).await?.ok_or(StoreError::NotFound)?.length;
     let range = match request.headers().get(RANGE) {
         Some(range) => Some(parse_range(range, length)?),
         None => None,

@@ -1,6 +1,6 @@
 //! Addenda: what has become durable since a checkpoint, in small files, so that recovery reads these and not the segments.
 //!
-//! A checkpoint has all of the index and so is dear; an addendum has only the records that came since the last one. A scan
+//! A checkpoint flushes the index and lists all dead records; an addendum has only the records that came since the last one. A scan
 //! then begins where the last addendum ends, however long ago the checkpoint was. An addendum is a shortcut and no truth:
 //! all that it says stands in the segments too, nothing is given up because of it, and whoever does not know of it reads
 //! the segments from where the checkpoint ends.
@@ -13,11 +13,11 @@
 
 use crate::StoreError;
 use crate::checkpoint::{
-    CHECKPOINT_DIR, Checkpoint, Covered, ENTRY_BYTES, Row, covered, decode_row, encode_row,
+    CHECKPOINT_DIR, Covered, ENTRY_BYTES, Row, covered, decode_row, encode_row,
 };
 use crate::format::{Class, FORMAT, Kind, Superblock, get, get_u32, get_u64, put};
 use crate::graves::Graves;
-use crate::snapshot::Snapshot;
+use crate::index::{Manifest, Snapshot};
 use crate::store::Core;
 use ashlar_host::Disk;
 use ashlar_types::DiskId;
@@ -37,9 +37,7 @@ const RECORDS_MAX: usize = 32 * 1024;
 const SCAN_BYTES_MAX: u64 = 1 << 30;
 /// For a large shard a scan reads its header and its trailer: as dear as so many bytes in a row.
 const SEEK_BYTES: u64 = 1 << 20;
-/// A checkpoint is taken after so many records, or half of the index: each shard is then saved about three times.
-const CHECKPOINT_RECORDS: usize = 128 * 1024;
-/// Where nothing follows the last checkpoint, also after so much that a scan would have to read.
+/// If the chain has ended, a checkpoint is due when a scan would have to read this much.
 const CHECKPOINT_SCAN_BYTES: u64 = 2 << 30;
 
 /// A checkpoint that the superblock names, and how many addenda it has.
@@ -107,8 +105,11 @@ pub(crate) struct Unsaved {
 
 /// A checkpoint on its way to the disk, and its first addendum.
 pub(crate) struct Capture {
-    pub(crate) outline: Checkpoint,
+    pub(crate) sequence: u64,
+    pub(crate) segments: BTreeMap<u64, Covered>,
+    pub(crate) graves: Graves,
     pub(crate) index: Snapshot,
+    pub(crate) totals: Manifest,
     pub(crate) first: Unsaved,
 }
 
@@ -135,10 +136,11 @@ impl Changes {
         self.all_scan_bytes += span.min(SEEK_BYTES);
     }
 
-    /// Whether a checkpoint is worth its cost now.
-    pub(crate) fn need_checkpoint(&self, core: &Core, shards: usize) -> bool {
+    /// Whether a checkpoint is worth its cost now. Each one rewrites all dead records, so many of them make it less frequent.
+    pub(crate) fn need_checkpoint(&self, core: &Core, graves: &Graves) -> bool {
         let is_followed = core.chain.lock().is_some();
-        self.all_records >= CHECKPOINT_RECORDS.max(shards / 2)
+        self.all_records >= core.buffer_records().max(graves.records_max() / 8)
+            || core.wants_checkpoint.load(Ordering::Relaxed)
             || (!is_followed && self.all_scan_bytes >= CHECKPOINT_SCAN_BYTES)
     }
 
@@ -150,9 +152,16 @@ impl Changes {
 
     /// A checkpoint of now, which has all of this.
     pub(crate) fn capture(&mut self, core: &Core, graves: &Graves, index: Snapshot) -> Capture {
-        let outline = Checkpoint::outline(core.acked(), covered(core), graves);
+        let (sequence, segments, graves) = (core.acked(), covered(core), graves.snapshot());
         *self = Self::behind(self.capture + 1, 1);
-        Capture { outline, index, first: self.take(core) }
+        Capture {
+            sequence,
+            segments,
+            graves,
+            index,
+            totals: Manifest::totals(core),
+            first: self.take(core),
+        }
     }
 
     /// The next addendum. Only the committer may take one, between two batches.

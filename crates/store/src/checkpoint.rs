@@ -1,9 +1,10 @@
 //! Checkpoints: the index and the ends of all segments at one moment, so that recovery reads only what came later.
 
 use crate::addenda::{self, Capture, Chain};
+use crate::entry::Entry;
 use crate::format::{Class, get, get_u32, get_u64, put};
 use crate::graves::{DeadCopy, Graves, Tombstone};
-use crate::index::Entry;
+use crate::index::{Flushed, Manifest};
 use crate::segment::Segment;
 use crate::store::Core;
 use crate::{ShardKey, ShardMeta, StoreError};
@@ -18,6 +19,8 @@ use std::sync::atomic::Ordering;
 pub(crate) const CHECKPOINT_DIR: &str = "idx";
 
 const MAGIC: &[u8; 8] = b"ASHCKPT2";
+/// With a manifest instead of rows. A release that does not know it rebuilds the index from the segments.
+const MANIFEST_MAGIC: &[u8; 8] = b"ASHCKPT3";
 const HEAD_BYTES: usize = 64;
 const SEGMENT_BYTES: usize = 24;
 /// The length of an entry's row.
@@ -25,8 +28,6 @@ pub(crate) const ENTRY_BYTES: usize = 112;
 const DEAD_BYTES: usize = 48;
 const DEAD_COPY: u8 = 1;
 const DEAD_TOMBSTONE: u8 = 2;
-/// A commit waits for at most this many rows to be copied.
-const ROWS_PER_LOCK: usize = 1024;
 
 /// How far a segment is covered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub(crate) struct Checkpoint {
     pub(crate) sequence: u64,
     pub(crate) segments: BTreeMap<u64, Covered>,
     pub(crate) rows: Vec<Row>,
+    /// Present if the rows are in runs.
+    pub(crate) manifest: Option<Manifest>,
     /// Records that lie on the disk and count no more.
     pub(crate) copies: Vec<DeadCopy>,
     /// The tombstones over these.
@@ -84,7 +87,7 @@ impl From<&Entry> for Row {
 }
 
 impl Checkpoint {
-    /// Everything except the rows, which are too many to copy between two batches.
+    /// Everything except the index.
     pub(crate) fn outline(
         sequence: u64,
         segments: BTreeMap<u64, Covered>,
@@ -95,6 +98,7 @@ impl Checkpoint {
             sequence,
             segments,
             rows: Vec::new(),
+            manifest: None,
             copies,
             tombstones: graves.tombstones().collect(),
         }
@@ -117,16 +121,13 @@ pub(crate) fn covered(core: &Core) -> BTreeMap<u64, Covered> {
     covered.collect()
 }
 
-fn encode(
-    disk: DiskId,
-    outline: Checkpoint,
-    count: usize,
-    rows: impl Iterator<Item = Row>,
-) -> Vec<u8> {
-    let Checkpoint { sequence, segments, copies, tombstones, .. } = outline;
+fn encode(disk: DiskId, outline: Checkpoint, rows: &[Row]) -> Vec<u8> {
+    let Checkpoint { sequence, segments, copies, tombstones, manifest, .. } = outline;
+    let magic = if manifest.is_some() { MANIFEST_MAGIC } else { MAGIC };
+    let (count, manifest) = (rows.len(), manifest.as_ref().map_or_else(Vec::new, Manifest::encode));
     let dead = copies.len() + tombstones.len();
-    let mut bytes = vec![0; image_bytes(segments.len(), count, dead)];
-    put(&mut bytes, 0, *MAGIC);
+    let mut bytes = vec![0; image_bytes(segments.len(), count, dead) + manifest.len()];
+    put(&mut bytes, 0, *magic);
     put(&mut bytes, 8, crate::format::FORMAT.to_le_bytes());
     put(&mut bytes, 16, disk.0.to_le_bytes());
     put(&mut bytes, 32, sequence.to_le_bytes());
@@ -141,7 +142,7 @@ fn encode(
         at += SEGMENT_BYTES;
     }
     for row in rows {
-        encode_row(&mut bytes[at..at + ENTRY_BYTES], &row);
+        encode_row(&mut bytes[at..at + ENTRY_BYTES], row);
         at += ENTRY_BYTES;
     }
     let copies = copies.iter().map(|c| (c.key, DEAD_COPY, c.generation, c.offset, c.span));
@@ -155,7 +156,8 @@ fn encode(
         put(&mut bytes, at + 40, span.to_le_bytes());
         at += DEAD_BYTES;
     }
-    assert_eq!(at + 4, bytes.len(), "a snapshot has the number of rows that it states");
+    bytes[at..at + manifest.len()].copy_from_slice(&manifest);
+    at += manifest.len();
     let crc = crc32c::crc32c(&bytes[..at]);
     put(&mut bytes, at, crc.to_le_bytes());
     bytes
@@ -205,7 +207,8 @@ pub(crate) fn decode_row(bytes: &[u8]) -> Row {
 pub(crate) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
     let body = bytes.len().checked_sub(4).filter(|&body| body >= HEAD_BYTES)?;
     let is_whole = get_u32(bytes, body) == crc32c::crc32c(&bytes[..body]);
-    let is_ours = bytes[..8] == *MAGIC
+    let has_manifest = bytes[..8] == *MANIFEST_MAGIC;
+    let is_ours = (has_manifest || bytes[..8] == *MAGIC)
         && get_u32(bytes, 8) == crate::format::FORMAT
         && u128::from_le_bytes(get(bytes, 16)) == disk.0;
     let length = |at, each| usize::try_from(get_u64(bytes, at)).ok()?.checked_mul(each);
@@ -213,10 +216,11 @@ pub(crate) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
     let rows = length(48, ENTRY_BYTES)?;
     let dead = length(56, DEAD_BYTES)?;
     let all = segments.checked_add(rows)?.checked_add(dead)?.checked_add(HEAD_BYTES)?;
-    if !is_whole || !is_ours || all != body {
+    if !is_whole || !is_ours || (!has_manifest && all != body) {
         return None;
     }
-    let (segments, rest) = bytes[HEAD_BYTES..body].split_at(segments);
+    let manifest = if has_manifest { Some(Manifest::decode(bytes.get(all..body)?)?) } else { None };
+    let (segments, rest) = bytes[HEAD_BYTES..all].split_at(segments);
     let (rows, dead) = rest.split_at(rows);
     let covered = segments.chunks_exact(SEGMENT_BYTES).map(|bytes| {
         (get_u64(bytes, 0), Covered { scan_from: get_u64(bytes, 8), end: get_u64(bytes, 16) })
@@ -225,6 +229,7 @@ pub(crate) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
         sequence: get_u64(bytes, 32),
         segments: covered.collect(),
         rows: rows.chunks_exact(ENTRY_BYTES).map(decode_row).collect(),
+        manifest,
         ..Checkpoint::default()
     };
     for bytes in dead.chunks_exact(DEAD_BYTES) {
@@ -248,10 +253,17 @@ fn path(dir: &Path, number: u64) -> PathBuf {
 
 /// Makes a checkpoint durable, then the superblock name it, then forgets the one before. Blocks.
 pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), StoreError> {
-    let Capture { outline, index, first } = capture;
-    let sequence = outline.sequence;
-    let image = encode(core.disk, outline, index.count, index.rows(&core.index, ROWS_PER_LOCK));
-    let stored = store_image(core, image, clean);
+    let Capture { sequence, segments, graves, index, totals, first } = capture;
+    let outline = Checkpoint::outline(sequence, segments, &graves);
+    drop(graves);
+    let image = core.flush_index(&index, totals).map(|flushed| match flushed {
+        Flushed::Table(table) => encode(core.disk, outline, table.rows()),
+        Flushed::Runs(manifest) => {
+            encode(core.disk, Checkpoint { manifest: Some(manifest), ..outline }, &[])
+        }
+    });
+    drop(index);
+    let stored = image.and_then(|image| store_image(core, image, clean));
     let chain = stored.as_ref().ok().map(|&checkpoint| {
         let capture = first.capture();
         Chain { capture, checkpoint, sequence, next: 1 }
@@ -284,9 +296,10 @@ fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreErr
     updated
         .inspect_err(|error| core.poison("change the superblock of", &core.config.dir, error))?;
     core.checkpointed.fetch_max(sequence, Ordering::Release);
+    let runs = core.run_paths();
     // what stays of the one before, and of its addenda, is garbage, and no more
     for old in disk.list(&core.config.dir.join(CHECKPOINT_DIR)).unwrap_or_default() {
-        if old != next {
+        if old != next && !runs.contains(&old) {
             drop(disk.remove_file(&old));
         }
     }
@@ -296,11 +309,12 @@ fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreErr
 /// After a cut. A checkpoint that was being written, or that the superblock did not name yet, is garbage; on a full disk there is
 /// no room for the next one beside it, and nobody else would ever remove it.
 pub(crate) fn remove_others(core: &Core) {
+    let runs = core.run_paths();
     let superblock = core.superblock.lock();
     let dir = &core.config.dir;
     let (own, addenda) = (path(dir, superblock.now().checkpoint), superblock.now().checkpoint);
     for found in core.host.disk.list(&dir.join(CHECKPOINT_DIR)).unwrap_or_default() {
-        if found != own && !addenda::is_of(&found, addenda) {
+        if found != own && !runs.contains(&found) && !addenda::is_of(&found, addenda) {
             drop(core.host.disk.remove_file(&found));
         }
     }
@@ -314,7 +328,8 @@ impl Core {
     /// What shards leave free.
     pub(crate) fn kept_bytes(&self) -> u64 {
         let reserve = self.config.reserve_bytes;
-        let next = self.checkpoint_bytes.load(Ordering::Relaxed);
+        let next = self.checkpoint_bytes.load(Ordering::Relaxed)
+            + self.merge_bytes.load(Ordering::Relaxed);
         // a sixteenth more than the index needs: shards are written in whole pages
         reserve.max((self.left_by_index() + reserve / 16).saturating_add(next))
     }
@@ -336,9 +351,12 @@ impl Core {
 
     /// Takes note of how long a checkpoint of now would be.
     pub(crate) fn measure_checkpoint(&self, graves: &Graves) {
-        let shards = self.index.read().len();
+        let (index_bytes, merge_bytes) = self.index_space();
+        self.merge_bytes.store(merge_bytes, Ordering::Relaxed);
         let segments = self.segments.lock().len();
-        let bytes = image_bytes(segments, shards, graves.records_max()) as u64;
+        // A manifest lists the segments again.
+        let segments = if merge_bytes > 0 { 2 * segments } else { segments };
+        let bytes = image_bytes(segments, 0, graves.records_max()) as u64 + index_bytes;
         self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
     }
 }
@@ -384,11 +402,12 @@ mod tests {
         graves.mark(key(2), tombstone);
         let covered = BTreeMap::from([(7, Covered { scan_from: 4096, end: 16_384 })]);
         let outline = Checkpoint::outline(13, covered.clone(), &graves);
-        let bytes = encode(DiskId(3), outline, 1, [row].into_iter());
+        let bytes = encode(DiskId(3), outline, &[row]);
         let expected = Checkpoint {
             sequence: 13,
             segments: covered,
             rows: vec![row],
+            manifest: None,
             copies: vec![copy],
             tombstones: vec![(key(2), tombstone)],
         };

@@ -6,15 +6,14 @@
 use crate::addenda::{self, Capture, Changes};
 use crate::checkpoint::{self, ENTRY_BYTES, Row};
 use crate::compaction::{Compactor, Room};
+use crate::entry::Entry;
 use crate::format::{
     HEADER_BYTES, Kind, PAGE, RecordHeader, Trailer, round_up, size, small_span, trailer_offset,
 };
-use crate::index::Entry;
 use crate::large::Reservation;
 use crate::reclaim::{Reclaimer, is_needed};
 use crate::segment::Segment;
 use crate::small::{Chore, SmallWriter};
-use crate::snapshot::Snapshots;
 use crate::store::Core;
 use crate::whole::{self, WHOLE_RECORDS_MAX, WholeRecord};
 use crate::write_behind::Chunk;
@@ -105,13 +104,6 @@ pub(crate) enum Act {
     },
 }
 
-/// What an item does to the index when it is durable.
-enum Effect {
-    Show(Entry),
-    Hide(ShardKey),
-    None,
-}
-
 /// A record, and its place in the order.
 struct Item {
     act: Act,
@@ -119,6 +111,8 @@ struct Item {
     /// Of its record header.
     offset: u64,
     segment: Option<Arc<Segment>>,
+    /// The entry that it replaces or deletes.
+    before: Option<Entry>,
 }
 
 /// Who is answered when the items of a batch are durable, and what.
@@ -157,7 +151,6 @@ pub(crate) struct Committer {
     waiting: VecDeque<Job>,
     /// What a scan would have to read.
     changes: Changes,
-    snapshots: Snapshots,
     /// Keys of torn records that no tombstone marks yet.
     torn: Vec<ShardKey>,
     /// The least that was refused for want of room since the last news of it.
@@ -279,7 +272,6 @@ impl Committer {
             held: None,
             waiting: VecDeque::new(),
             changes,
-            snapshots: Snapshots::default(),
             torn: Vec::new(),
             refused: None,
             measures,
@@ -291,7 +283,7 @@ impl Committer {
     pub(crate) async fn settle_recovery(&mut self, torn: &[ShardKey]) -> Result<(), StoreError> {
         self.torn = torn.to_vec();
         let mut batch = Batch::default();
-        self.bury_torn(&mut batch);
+        self.prepare(&mut batch)?;
         let buried =
             if batch.items.is_empty() { Ok(()) } else { self.write(&mut batch.items).await };
         let stored = buried.and_then(|()| {
@@ -311,30 +303,42 @@ impl Committer {
         }
     }
 
+    /// Does all index lookups for a batch before it is written, because publishing it must not fail.
+    fn prepare(&self, batch: &mut Batch) -> Result<(), StoreError> {
+        for item in &mut batch.items {
+            if !matches!(item.act, Act::Keep { .. }) {
+                item.before = self.core.find(item.act.key())?;
+            }
+        }
+        self.bury_torn(batch)
+    }
+
     /// Adds a tombstone for each torn record that has none yet, and whose key is neither there nor written anew by the batch: a
     /// tombstone that is moved is older than the torn record.
-    fn bury_torn(&self, batch: &mut Batch) {
+    fn bury_torn(&self, batch: &mut Batch) -> Result<(), StoreError> {
         if self.torn.is_empty() {
-            return;
+            return Ok(());
         }
         let anew = batch.items.iter().filter(|item| item.act.kept_sequence().is_none());
         let taken: BTreeSet<ShardKey> = anew.map(|item| item.act.key()).collect();
-        let index = self.core.index.read();
-        let absent: BTreeSet<ShardKey> = self
-            .torn
-            .iter()
-            .filter(|key| !index.contains_key(key) && !taken.contains(key))
-            .copied()
-            .collect();
-        drop(index);
+        let mut absent = BTreeSet::new();
+        for &key in &self.torn {
+            if !taken.contains(&key) && self.core.row(key)?.is_none() {
+                absent.insert(key);
+            }
+        }
         let acts = absent.into_iter().map(|key| Act::Bury(ShardMeta::unknown(key))).collect();
         batch.add(acts, &self.core);
+        Ok(())
     }
 
     /// Runs until the store is closed, or forgotten.
     pub(crate) async fn run(mut self) {
         loop {
             self.reclaim();
+            if self.core.wants_checkpoint.load(Ordering::Relaxed) && self.core.is_writable() {
+                self.save_index_if_due();
+            }
             self.tell_refused();
             let waited = self.take_waiting();
             if !waited.is_empty() {
@@ -517,11 +521,11 @@ impl Committer {
 
     /// Writes a batch; when it is durable it is seen, and answered.
     async fn carry_out(&mut self, mut batch: Batch) {
-        self.bury_torn(&mut batch);
+        let prepared = self.prepare(&mut batch);
         // both: also who writes into the one hears that the disk has failed beside the other
         let prefilled = self.small.poll_prefill(&self.core);
         let moved = self.moved.poll_prefill(&self.core);
-        let written = match prefilled.and(moved) {
+        let written = match prepared.and(prefilled).and(moved) {
             Ok(()) => self.write(&mut batch.items).await,
             Err(error) => Err(error),
         };
@@ -595,7 +599,7 @@ impl Committer {
             _ if !self.core.is_writable() => Err(StoreError::NotWritable),
             Work::Put { meta, crc, replaces, .. } => self.judge_shard(meta, *crc, *replaces),
             Work::Commit(filled) => match &filled.moves {
-                Some(entry) => Ok(self.is_shown(entry)),
+                Some(entry) => self.is_shown(entry),
                 None => self.judge_shard(&filled.meta, filled.crc, filled.replaces),
             },
             Work::Delete(_) | Work::Room(_) => Ok(true),
@@ -606,7 +610,7 @@ impl Committer {
                 Ok((vec![Act::Put { meta, bytes, crc }], Vec::new()))
             }
             (Ok(true), Work::Commit(filled)) => Ok((vec![Act::Commit(filled)], Vec::new())),
-            (Ok(_), Work::Delete(keys)) => Ok(self.judge_delete(&keys)),
+            (Ok(_), Work::Delete(keys)) => self.judge_delete(&keys),
             // a reservation that is dropped here gives its room up
             (verdict, _) => verdict.map(|_| (Vec::new(), Vec::new())),
         }
@@ -619,8 +623,7 @@ impl Committer {
         crc: u32,
         replaces: Option<u64>,
     ) -> Result<bool, StoreError> {
-        let index = self.core.index.read();
-        match index.get(&meta.key) {
+        match self.core.row(meta.key)? {
             Some(known) if replaces != Some(known.sequence) => {
                 let is_same = known.meta.length == meta.length && known.crc == crc;
                 if is_same { Ok(false) } else { Err(StoreError::Conflict) }
@@ -632,26 +635,26 @@ impl Committer {
     }
 
     /// Whether a record is the one that the index shows, and where it was.
-    fn is_shown(&self, entry: &Entry) -> bool {
-        let shown = self.core.entry(entry.meta.key);
-        shown
-            .is_some_and(|shown| (shown.sequence, shown.place()) == (entry.sequence, entry.place()))
+    fn is_shown(&self, entry: &Entry) -> Result<bool, StoreError> {
+        let shown = self.core.find(entry.meta.key)?;
+        Ok(shown.is_some_and(|shown| {
+            (shown.sequence, shown.place()) == (entry.sequence, entry.place())
+        }))
     }
 
     /// A tombstone for each key that is there, once. One that is not there needs none: what a scan may still find of it
     /// lies under a tombstone that stays as long as that. (So does a torn record: recovery puts one over it. What no open
     /// could read does not: if a later one can, it is an orphan, for the audit.)
-    fn judge_delete(&self, keys: &[ShardKey]) -> (Vec<Act>, Vec<bool>) {
-        let index = self.core.index.read();
+    fn judge_delete(&self, keys: &[ShardKey]) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
         let mut buried = BTreeSet::new();
         let (mut acts, mut existed) = (Vec::new(), Vec::with_capacity(keys.len()));
         for key in keys {
             let is_first = buried.insert(*key);
-            let known = index.get(key).filter(|_| is_first).map(|entry| entry.meta);
+            let known = self.core.row(*key)?.filter(|_| is_first).map(|entry| entry.meta);
             existed.push(known.is_some());
             acts.extend(known.map(Act::Bury));
         }
-        (acts, existed)
+        Ok((acts, existed))
     }
 
     /// What small shards may still take: what is kept for tombstones, compaction and the next checkpoint is not theirs.
@@ -790,29 +793,31 @@ impl Committer {
     }
 
     /// Everything in the batch is durable: from now on it is seen.
-    fn publish(&mut self, batch: Batch) {
+    fn publish(&mut self, mut batch: Batch) {
         for item in &batch.items {
             item.note(&mut self.changes);
         }
         let mut sums = self.core.sums();
         let mut index = self.core.index.write();
         let mut before: Vec<Entry> = Vec::new();
-        for item in &batch.items {
-            self.snapshots.preserve(&index, item.act.key());
-            before.extend(match item.effect() {
-                Effect::Show(entry) => {
-                    entry.segment.gain(entry.span());
-                    sums.gain(&entry);
-                    index.insert(entry.meta.key, entry)
+        for item in &mut batch.items {
+            if let Some(entry) = item.before.take() {
+                index.remove(Row::from(&entry));
+                sums.lose(&entry.meta, entry.span());
+                // A moved shard keeps its damage.
+                if item.act.kept_sequence().is_none() {
+                    self.core.forget_damage(entry.meta.key);
                 }
-                Effect::Hide(key) => index.remove(&key),
-                Effect::None => None,
-            });
+                before.push(entry);
+            }
+            if let Some(entry) = item.entry() {
+                entry.segment.gain(entry.span());
+                sums.gain(&entry);
+                index.insert(&entry);
+            }
         }
         drop(index);
-        before.iter().for_each(|entry| sums.lose(entry));
         drop(sums);
-        self.core.forget_damage(&before);
         let era = self.core.readers.end_era();
         for entry in before {
             entry.segment.lose(entry.span());
@@ -830,7 +835,7 @@ impl Committer {
 
     /// What is left to do for an item that is seen.
     fn settle(&mut self, item: Item, era: u64) {
-        if let Effect::Show(entry) = item.effect() {
+        if let Some(entry) = item.entry() {
             entry.unfilled(era).into_iter().for_each(|range| self.reclaimer.condemn(range));
         }
         let segment = item.segment.expect("what was written is in a segment");
@@ -856,18 +861,22 @@ impl Committer {
 
     /// Starts a checkpoint of the state between two batches.
     fn capture(&mut self) -> Capture {
-        let index = self.snapshots.take(&self.core.index.read());
+        self.core.wants_checkpoint.store(false, Ordering::Relaxed);
+        let index = self.core.index.write().freeze();
         self.changes.capture(&self.core, &self.reclaimer.graves, index)
     }
 
     /// Keeps short what a scan after a crash would have to read. Where the helper is behind, the next batch tries again.
     fn save_index_if_due(&mut self) {
-        let shards = self.core.index.read().len();
-        let is_due = self.changes.need_checkpoint(&self.core, shards)
+        let is_due = self.changes.need_checkpoint(&self.core, &self.reclaimer.graves)
             || self.core.host.random.rarely("checkpoint-early");
         // where there is no room for it now, one of the next batches finds some
         let next = self.core.checkpoint_bytes.load(Ordering::Relaxed);
         let is_checkpoint = is_due && self.core.leave_reserve(next).is_ok();
+        if is_due && !is_checkpoint && self.core.index.read().is_on_disk() {
+            // Buffered deletions keep space reserved, so there may be no next batch.
+            self.core.wants_checkpoint.store(true, Ordering::Relaxed);
+        }
         if !is_checkpoint && !self.changes.need_addendum(&self.core) {
             return;
         }
@@ -875,7 +884,11 @@ impl Committer {
         let core = self.core.clone();
         let save: Box<dyn FnOnce() -> Result<(), StoreError> + Send> = if is_checkpoint {
             let capture = self.capture();
-            Box::new(move || checkpoint::store(&core, capture, false))
+            Box::new(move || {
+                let stored = checkpoint::store(&core, capture, false);
+                core.after_checkpoint();
+                stored
+            })
         } else {
             let unsaved = self.changes.take(&self.core);
             Box::new(move || addenda::store(&core, &unsaved))
@@ -901,7 +914,7 @@ impl Committer {
         let graves = &self.reclaimer.graves;
         self.core.measure_checkpoint(graves);
         let mut figures = self.core.figures();
-        figures.dead_records = graves.copies().len() as u64;
+        figures.dead_records = graves.copy_count() as u64;
         figures.tombstones = graves.needed();
         figures.waiting_bytes = self.reclaimer.waiting_bytes();
     }
@@ -925,6 +938,7 @@ impl Committer {
         self.tell(true);
         let settled = self.small.await_prefill(&self.core).await;
         let settled = settled.and(self.moved.await_prefill(&self.core).await);
+        self.core.stop_index_maintenance();
         self.await_helper().await;
         self.core.end_reservations();
         // a disk that has failed is not clean: the next open shall look at everything
@@ -948,7 +962,7 @@ impl Batch {
     fn add(&mut self, acts: Vec<Act>, core: &Core) {
         self.items.extend(acts.into_iter().map(|act| {
             let sequence = act.kept_sequence().unwrap_or_else(|| core.next_number());
-            Item { act, sequence, offset: 0, segment: None }
+            Item { act, sequence, offset: 0, segment: None, before: None }
         }));
     }
 
@@ -987,17 +1001,17 @@ impl Item {
         changes.note(kind, &row, span);
     }
 
-    fn effect(&self) -> Effect {
+    /// The entry that it adds to the index.
+    fn entry(&self) -> Option<Entry> {
         let (meta, crc, reserved) = match &self.act {
             Act::Put { meta, crc, .. } => (*meta, *crc, meta.length),
             Act::Move { entry, .. } => (entry.meta, entry.crc, entry.reserved),
             Act::Commit(filled) => (filled.meta, filled.crc, filled.reservation.header.meta.length),
-            Act::Bury(meta) => return Effect::Hide(meta.key),
-            Act::Keep { .. } => return Effect::None,
+            Act::Bury(_) | Act::Keep { .. } => return None,
         };
         let segment = self.segment.clone().expect("what was written is in a segment");
         let (offset, sequence) = (self.offset, self.sequence);
-        Effect::Show(Entry { meta, segment, offset, reserved, sequence, crc })
+        Some(Entry { meta, segment, offset, reserved, sequence, crc })
     }
 }
 

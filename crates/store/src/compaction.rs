@@ -41,13 +41,13 @@ use crate::buffer::FRAME_BYTES;
 use crate::committer::Act;
 use crate::format::{Class, PAGE, SMALL_SHARD_BYTES_END, round_up, size, small_span};
 use crate::graves::Graves;
+use crate::index::SortKey;
 use crate::segment::Segment;
 use crate::small::Chore;
 use crate::store::{Core, StoreConfig};
-use crate::{ShardKey, StoreError};
+use crate::{Damage, ShardKey, StoreError, crc};
 use ashlar_types::bug;
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -57,7 +57,7 @@ const GARBAGE_PERCENT: u64 = 77;
 const _: () = assert!((100 - GARBAGE_PERCENT) * 10 <= 3 * GARBAGE_PERCENT);
 /// Garbage from which it is moved where there is nothing to spare: it gives back a ninth of what it costs.
 const GARBAGE_PERCENT_MIN: u64 = 10;
-/// The segments of a round: one survey of the index serves them all.
+/// The segments of a round: one survey of the tombstones serves them all.
 pub(crate) const VICTIMS_MAX: usize = 8;
 /// The same where most of them are short.
 const SHORT_VICTIMS_MAX: usize = 64;
@@ -93,8 +93,8 @@ pub(crate) struct Resident {
 
 #[derive(Debug)]
 enum Stage {
-    /// The shards behind this key are still to be looked at.
-    Shards(Option<ShardKey>),
+    /// The shards from this generation and offset on are still to be looked at.
+    Shards((u64, u64)),
     /// Then the tombstones.
     Tombstones(Option<ShardKey>),
     /// Then all that was found is moved.
@@ -415,7 +415,7 @@ impl Compactor {
             }
         }
         let Some(mut round) = self.round.take() else { return Vec::new() };
-        if !round.survey(core, graves) {
+        if !round.survey(core, graves, &mut self.unreadable) {
             self.round = Some(round);
             return Vec::new();
         }
@@ -488,14 +488,11 @@ impl Compactor {
 
 impl Round {
     /// Looks at some more entries. `true`: all that lives in the victims is known.
-    fn survey(&mut self, core: &Core, graves: &Graves) -> bool {
+    fn survey(&mut self, core: &Core, graves: &Graves, unreadable: &mut BTreeSet<u64>) -> bool {
         match self.stage {
-            Stage::Shards(after) => {
-                let next = self.survey_shards(core, after);
-                self.stage = match next {
-                    Some(last) => Stage::Shards(Some(last)),
-                    None => Stage::Tombstones(None),
-                };
+            Stage::Shards(from) => {
+                let next = self.survey_shards(core, from, unreadable);
+                self.stage = next.map_or(Stage::Tombstones(None), Stage::Shards);
                 false
             }
             Stage::Tombstones(after) => {
@@ -514,20 +511,27 @@ impl Round {
         }
     }
 
-    /// The last key that it looked at; `None`: there are no more.
-    fn survey_shards(&mut self, core: &Core, after: Option<ShardKey>) -> Option<ShardKey> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let index = core.index.read();
-        let mut last = None;
-        let entries = index.range((from, Bound::Unbounded)).take(SURVEY_ENTRIES).enumerate();
-        for (count, (&key, entry)) in entries {
-            last = (count + 1 == SURVEY_ENTRIES).then_some(key);
-            let generation = entry.segment.header.generation;
-            if self.victims.contains(&generation) {
-                self.residents.push(Resident { generation, offset: Some(entry.offset), key });
+    /// Returns the position at which to continue, if there may be more shards.
+    fn survey_shards(
+        &mut self,
+        core: &Core,
+        from: (u64, u64),
+        unreadable: &mut BTreeSet<u64>,
+    ) -> Option<(u64, u64)> {
+        let mut left = SURVEY_ENTRIES;
+        for &generation in self.victims.range(from.0..) {
+            let offset = if generation == from.0 { from.1 } else { 0 };
+            let Some(found) = residents(core, generation, offset, left) else {
+                unreadable.insert(generation);
+                continue;
+            };
+            left -= found.len();
+            self.residents.extend(found);
+            if left == 0 {
+                return Some((generation, self.residents.last()?.offset? + 1));
             }
         }
-        last
+        None
     }
 
     fn survey_tombstones(&mut self, graves: &Graves, after: Option<ShardKey>) -> Option<ShardKey> {
@@ -542,6 +546,23 @@ impl Round {
         }
         last
     }
+}
+
+/// Up to `limit` shards of a segment, from an offset on. `None` if the index cannot be read. Blocks.
+pub(crate) fn residents(
+    core: &Core,
+    generation: u64,
+    offset: u64,
+    limit: usize,
+) -> Option<Vec<Resident>> {
+    let rows = core.scan(SortKey::segment_range(generation, offset), limit).inspect_err(|error| {
+        tracing::warn!(%error, "compaction cannot list a segment; keeping it");
+    });
+    let rows = rows.ok()?.into_iter();
+    Some(
+        rows.map(|row| Resident { generation, offset: Some(row.offset), key: row.meta.key })
+            .collect(),
+    )
 }
 
 /// Whether moving what lives in a segment pays where there is room enough.
@@ -597,7 +618,7 @@ fn choose(
         Aim::Room => cheapest(candidates, budget),
     };
     let has_shards = chosen.iter().any(|candidate| candidate.has_shards);
-    let stage = if has_shards { Stage::Shards(None) } else { Stage::Tombstones(None) };
+    let stage = if has_shards { Stage::Shards((0, 0)) } else { Stage::Tombstones(None) };
     let costs = budget.costs(chosen.iter().map(|candidate| candidate.lives).sum());
     let victims: BTreeSet<u64> = chosen.into_iter().map(|candidate| candidate.generation).collect();
     if victims.is_empty() {
@@ -667,14 +688,21 @@ pub(crate) fn judge(
         let kept = graves.needed_tombstone(key).filter(|found| found.generation == generation);
         return Ok(kept.map(|tombstone| Act::Keep { key, sequence: tombstone.sequence }));
     };
-    let entry = core.index.read().get(&key).cloned();
+    let entry = core.find(key)?;
     let place = entry.as_ref().map(|entry| (entry.segment.header.generation, entry.offset));
     match entry.filter(|_| place == Some((generation, offset))) {
         Some(entry) => match entry.read_unverified() {
             Err(StoreError::Io(_)) if bug!("compacted-without-the-unread") => {
                 Ok(Some(Act::Bury(entry.meta)))
             }
-            bytes => Ok(Some(Act::Move { entry, bytes: bytes? })),
+            bytes => {
+                let bytes = bytes?;
+                // The shard may move to a position that the scrub has already passed.
+                if core.scrubs_in_disk_order() && crc::checksum(&bytes) != entry.crc {
+                    core.note_damage(&entry, Damage::Content);
+                }
+                Ok(Some(Act::Move { entry, bytes }))
+            }
         },
         None => Ok(None),
     }

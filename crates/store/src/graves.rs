@@ -3,12 +3,12 @@
 //! A scan without a checkpoint sees every record that still lies somewhere. So a tombstone has to stay as long as an
 //! older record of its key may be found, wherever that is: what a deletion left, what a move left behind, a damaged
 //! record that was replaced, a torn one that was never acknowledged. A checkpoint that was taken before the deletion
-//! shows the shard too. Each such copy is noted here when it comes to be, and forgotten only when it is durably gone. One record of a few dozen bytes a dead copy: as long as
-//! compaction and punching keep up, that is less than the index.
+//! shows the shard too. Each such copy is noted here when it comes to be, and forgotten only when it is durably gone.
+//! Unlike the index, all of this is in memory.
 
 use crate::ShardKey;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use crate::chunked::ChunkedMap;
+use std::collections::BTreeMap;
 
 /// A record that lies on the disk and counts no more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ pub(crate) struct Tombstone {
     pub(crate) generation: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone, Copy)]
 struct Grave {
     copies: usize,
     tombstone: Option<Tombstone>,
@@ -39,20 +39,25 @@ struct Grave {
 /// All of them. A grave without copies is closed: its tombstone is needed no more.
 #[derive(Debug, Default)]
 pub(crate) struct Graves {
-    copies: BTreeSet<DeadCopy>,
+    copies: ChunkedMap<DeadCopy, ()>,
     /// Deletions by sequence that no checkpoint shows yet: the last one still has the shard, which is one more copy.
     unshown: BTreeMap<u64, ShardKey>,
-    by_key: BTreeMap<ShardKey, Grave>,
+    by_key: ChunkedMap<ShardKey, Grave>,
     /// How many tombstones a segment has of which a copy lies in another one: these keep it.
     needed: BTreeMap<u64, u64>,
 }
 
 impl Graves {
+    /// The copies and tombstones, for a checkpoint to read. It shares their memory.
+    pub(crate) fn snapshot(&self) -> Self {
+        Self { copies: self.copies.clone(), by_key: self.by_key.clone(), ..Self::default() }
+    }
+
     /// A record counts no more.
     pub(crate) fn add(&mut self, copy: DeadCopy) {
         self.change(copy.key, |graves| {
-            if graves.copies.insert(copy) {
-                graves.by_key.entry(copy.key).or_default().copies += 1;
+            if graves.copies.insert(copy, ()) {
+                graves.enter(copy.key);
             }
         });
     }
@@ -60,7 +65,7 @@ impl Graves {
     /// The copy is durably gone.
     pub(crate) fn forget(&mut self, copy: &DeadCopy) {
         self.change(copy.key, |graves| {
-            if graves.copies.remove(copy) {
+            if graves.copies.remove(*copy) {
                 graves.leave(copy.key);
             }
         });
@@ -70,7 +75,7 @@ impl Graves {
     pub(crate) fn add_unshown(&mut self, sequence: u64, key: ShardKey) {
         self.change(key, |graves| {
             if graves.unshown.insert(sequence, key).is_none() {
-                graves.by_key.entry(key).or_default().copies += 1;
+                graves.enter(key);
             }
         });
     }
@@ -83,11 +88,17 @@ impl Graves {
         }
     }
 
+    fn enter(&mut self, key: ShardKey) {
+        let grave = self.by_key.get(key).unwrap_or_default();
+        self.by_key.insert(key, Grave { copies: grave.copies + 1, ..grave });
+    }
+
     fn leave(&mut self, key: ShardKey) {
-        let grave = self.by_key.get_mut(&key).expect("a copy lies in a grave");
-        grave.copies -= 1;
-        if grave.copies == 0 {
-            self.by_key.remove(&key);
+        let grave = self.by_key.get(key).expect("a copy lies in a grave");
+        if grave.copies == 1 {
+            self.by_key.remove(key);
+        } else {
+            self.by_key.insert(key, Grave { copies: grave.copies - 1, ..grave });
         }
     }
 
@@ -102,10 +113,10 @@ impl Graves {
     /// A tombstone was written, or moved. Where no copy lies there is nothing for it to mark.
     pub(crate) fn mark(&mut self, key: ShardKey, tombstone: Tombstone) {
         self.change(key, |graves| {
-            if let Some(grave) = graves.by_key.get_mut(&key) {
+            if let Some(grave) = graves.by_key.get(key) {
                 let known = grave.tombstone.map(|known| known.sequence);
                 if known <= Some(tombstone.sequence) {
-                    grave.tombstone = Some(tombstone);
+                    graves.by_key.insert(key, Grave { tombstone: Some(tombstone), ..grave });
                 }
             }
         });
@@ -113,7 +124,7 @@ impl Graves {
 
     /// The tombstone of a key, if one is still needed for copies anywhere.
     pub(crate) fn tombstone(&self, key: ShardKey) -> Option<Tombstone> {
-        self.by_key.get(&key).and_then(|grave| grave.tombstone)
+        self.by_key.get(key).and_then(|grave| grave.tombstone)
     }
 
     /// The tombstone of a key, if it marks a copy outside of its own segment.
@@ -133,12 +144,20 @@ impl Graves {
 
     /// The dead copies in a segment.
     pub(crate) fn of_segment(&self, generation: u64) -> impl Iterator<Item = &DeadCopy> {
-        self.copies.range(first_of(generation)..).take_while(move |c| c.generation == generation)
+        self.copies_from(first_of(generation)).take_while(move |c| c.generation == generation)
     }
 
     /// All dead copies.
-    pub(crate) fn copies(&self) -> impl ExactSizeIterator<Item = &DeadCopy> {
-        self.copies.iter()
+    pub(crate) fn copies(&self) -> impl Iterator<Item = &DeadCopy> {
+        self.copies_from(first_of(0))
+    }
+
+    fn copies_from(&self, first: DeadCopy) -> impl Iterator<Item = &DeadCopy> {
+        self.copies.iter(Some(first)).map(|(copy, ())| copy)
+    }
+
+    pub(crate) fn copy_count(&self) -> usize {
+        self.copies.len()
     }
 
     /// How many dead copies and tombstones there are, at most.
@@ -156,9 +175,8 @@ impl Graves {
         &self,
         after: Option<ShardKey>,
     ) -> impl Iterator<Item = (ShardKey, Tombstone)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let graves = self.by_key.range((from, Bound::Unbounded));
-        graves.filter_map(|(&key, grave)| grave.tombstone.map(|found| (key, found)))
+        let graves = self.by_key.iter(after).filter(move |(key, _)| Some(*key) != after);
+        graves.filter_map(|&(key, grave)| grave.tombstone.map(|found| (key, found)))
     }
 
     /// Changes one grave, and keeps the count of needed tombstones.
@@ -183,9 +201,9 @@ impl Graves {
 
     /// The segment that the tombstone of a key keeps: it marks a copy that lies elsewhere.
     fn keeps(&self, key: ShardKey) -> Option<u64> {
-        let grave = self.by_key.get(&key)?;
+        let grave = self.by_key.get(key)?;
         let Tombstone { generation, .. } = grave.tombstone?;
-        let inside = self.copies.range(DeadCopy { key, ..first_of(generation) }..);
+        let inside = self.copies_from(DeadCopy { key, ..first_of(generation) });
         let inside = inside.take_while(|copy| copy.generation == generation && copy.key == key);
         (grave.copies > inside.count()).then_some(generation)
     }
@@ -236,7 +254,7 @@ mod tests {
         assert_eq!(graves.needed_in(10), 1);
         graves.forget_segment(9);
         graves.forget_segment(10);
-        assert_eq!((graves.copies().len(), graves.tombstones().count()), (0, 0));
+        assert_eq!((graves.copy_count(), graves.tombstones().count()), (0, 0));
     }
 
     #[test]

@@ -1,275 +1,227 @@
-//! Which shards a disk has, and where; and reading one, verified.
+//! The shard index: a log-structured merge tree of the durable shards of one disk.
+//!
+//! Commits go into a write buffer. A checkpoint freezes the buffer, and the helper thread then folds it into a table in memory
+//! or, on a disk with many shards, writes it as a sorted run. For each sort key the newest layer decides. Layers below the
+//! buffer are immutable, so no lock is held while the disk is read.
+//!
+//! A lookup has three results: present, absent or failed. Space is reclaimed by the segments' counts of live shards, which only
+//! commits change, so a failed lookup cannot free anything.
 
-use crate::buffer::{FRAME_BYTES, FramePool};
-use crate::format::{
-    Class, HEADER_BYTES, PAGE, TRAILER_HEAD_BYTES, blocks, get_u32, large_span, round_up, size,
-    small_span, trailer_offset,
-};
-use crate::graves::DeadCopy;
-use crate::recent::BlockRange;
-use crate::reclaim::Condemned;
+mod cache;
+mod flush;
+mod item;
+mod lookup;
+mod maintenance;
+mod manifest;
+mod merge;
+mod page;
+mod run;
+mod run_writer;
+mod sums;
+mod table;
+
+pub(crate) use cache::PageCache;
+pub(crate) use flush::Flushed;
+pub(crate) use item::{Order, SortKey};
+pub(crate) use maintenance::Maintenance;
+pub(crate) use manifest::Manifest;
+pub(crate) use run::RunError;
+pub(crate) use sums::Sums;
+
+use crate::ShardKey;
+use crate::checkpoint::Row;
+use crate::entry::Entry;
 use crate::segment::Segment;
-use crate::{ShardKey, ShardMeta, StoreError, crc};
-use ashlar_types::{BLOCK_BYTES, PgId, Slot, bug};
-use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::sync::Arc;
+use item::Item;
+use merge::{Merged, Source};
+use run::{Run, Uncached};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry::{Occupied, Vacant};
+use std::sync::{Arc, Weak};
+use table::Table;
 
-const BLOCK: u64 = BLOCK_BYTES as u64;
+/// A checkpoint is due after this many records, and an index of this many shards moves to disk.
+pub(crate) const BUFFER_RECORDS: usize = 64 * 1024;
 
-/// Only what is durable is in here.
-pub(crate) type Index = BTreeMap<ShardKey, Entry>;
+/// The net changes since the previous buffer. It does not grow when a shard moves repeatedly, as on a full disk.
+#[derive(Default)]
+pub(crate) struct Buffer(BTreeMap<SortKey, (Arc<Row>, Change)>);
 
-/// What is in the index, in sum: nobody has to look at all shards, or at all segments, to know it.
-#[derive(Debug, Default)]
-pub(crate) struct Sums {
-    /// How many shards there are of each slot of a group.
-    slots: BTreeMap<(PgId, Slot), u64>,
-    /// Their room.
-    bytes: u64,
-}
-
-impl Sums {
-    pub(crate) fn of(index: &Index) -> Self {
-        let mut sums = Self::default();
-        index.values().for_each(|entry| sums.gain(entry));
-        sums
-    }
-
-    pub(crate) fn gain(&mut self, entry: &Entry) {
-        *self.slots.entry(entry.place_of_slot()).or_default() += 1;
-        self.bytes += entry.span();
-    }
-
-    pub(crate) fn lose(&mut self, entry: &Entry) {
-        let slot = entry.place_of_slot();
-        let left = self.slots.get_mut(&slot).expect("only what was counted can leave");
-        *left -= 1;
-        if *left == 0 {
-            self.slots.remove(&slot);
-        }
-        self.bytes -= entry.span();
-    }
-
-    /// The slots of which there are shards.
-    pub(crate) fn slots(&self) -> BTreeSet<(PgId, Slot)> {
-        self.slots.keys().copied().collect()
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-}
-
-/// Where a read may get its bytes.
+/// The state of a sort key relative to the older layers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Disk,
-    /// The page cache only. A miss is [`StoreError::Busy`].
-    Cache,
+enum Change {
+    Added,
+    Replaced,
+    Removed,
 }
 
-/// Where a shard is.
-#[derive(Debug, Clone)]
-pub(crate) struct Entry {
-    pub(crate) meta: ShardMeta,
-    pub(crate) segment: Arc<Segment>,
-    /// Of its record header.
-    pub(crate) offset: u64,
-    /// The length for which its record was laid out.
-    pub(crate) reserved: u64,
-    /// The newest one of a key holds.
-    pub(crate) sequence: u64,
-    /// CRC-32C of the whole content.
-    pub(crate) crc: u32,
+/// The immutable part of the index. Lists have the oldest element first.
+#[derive(Default, Clone)]
+pub(crate) struct Layers {
+    frozen: Vec<Arc<Buffer>>,
+    /// Empty if there are runs.
+    table: Arc<Table>,
+    runs: Vec<Arc<Run>>,
 }
 
-impl Entry {
-    /// All of its room.
-    pub(crate) fn span(&self) -> u64 {
-        match self.segment.header.class {
-            Class::Small => small_span(self.meta.length),
-            Class::Large => large_span(self.reserved),
+pub(crate) struct Index {
+    buffer: Buffer,
+    layers: Arc<Layers>,
+    shards: usize,
+    /// Resolves the generation of a row without the lock of the segment list, which is held for long walks.
+    segments: BTreeMap<u64, Weak<Segment>>,
+}
+
+/// The index at the moment of a checkpoint: this buffer and everything older.
+pub(crate) struct Snapshot {
+    newest: Arc<Buffer>,
+    shards: usize,
+}
+
+impl Index {
+    pub(crate) fn in_memory(
+        entries: BTreeMap<ShardKey, Entry>,
+        segments: &BTreeMap<u64, Arc<Segment>>,
+    ) -> Self {
+        let shards = entries.len();
+        let table = Table::new(entries.into_values().map(|entry| Row::from(&entry)).collect());
+        Self::new(Layers { table: Arc::new(table), ..Layers::default() }, shards, segments)
+    }
+
+    fn new(layers: Layers, shards: usize, segments: &BTreeMap<u64, Arc<Segment>>) -> Self {
+        let segments = segments.iter().map(|(&at, segment)| (at, Arc::downgrade(segment)));
+        let (buffer, layers) = (Buffer::default(), Arc::new(layers));
+        Self { buffer, layers, shards, segments: segments.collect() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.shards
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        !self.layers.runs.is_empty()
+    }
+
+    fn buffered_items(&self) -> usize {
+        self.buffer.0.len() + self.layers.frozen_items()
+    }
+
+    /// Estimates the output of a merge of the runs from `first` on. A merge of all runs keeps only live shards; otherwise a full
+    /// disk could not shrink its index after deletions.
+    fn merged_bytes(&self, first: usize) -> u64 {
+        let runs = &self.layers.runs[first..];
+        let bytes: u64 = runs.iter().map(|run| run.bytes()).sum();
+        let items: u64 = runs.iter().map(|run| run.info.items).sum();
+        // Buffered deletions are still live in the runs.
+        let live = (self.shards * Order::ALL.len() + self.buffered_items()) as u64;
+        // Sparser keys compress less well, hence the extra quarter.
+        if first == 0 && live < items {
+            bytes.min(bytes.div_ceil(items) * live / 4 * 5)
+        } else {
+            bytes
         }
     }
 
-    /// Its segment, and its offset there.
-    pub(crate) fn place(&self) -> (u64, u64) {
-        (self.segment.header.generation, self.offset)
+    /// Adds a shard. Its previous row, if any, must have been removed.
+    pub(crate) fn insert(&mut self, entry: &Entry) {
+        let row = Row::from(entry);
+        self.segments.entry(row.generation).or_insert_with(|| Arc::downgrade(&entry.segment));
+        self.buffer.set(row, true);
+        self.shards += 1;
     }
 
-    fn place_of_slot(&self) -> (PgId, Slot) {
-        (self.meta.pg, self.meta.key.slot)
+    /// Removes the current row of a shard.
+    pub(crate) fn remove(&mut self, row: Row) {
+        self.buffer.set(row, false);
+        self.shards -= 1;
     }
 
-    /// Its record as one that counts no more.
-    pub(crate) fn dead_copy(&self) -> DeadCopy {
-        let generation = self.segment.header.generation;
-        DeadCopy { generation, key: self.meta.key, offset: self.offset, span: self.span() }
+    /// Starts a new buffer, without copying any rows. Snapshots must be flushed in the order in which they are taken.
+    pub(crate) fn freeze(&mut self) -> Snapshot {
+        self.segments.retain(|_, segment| segment.strong_count() > 0);
+        let newest = Arc::new(std::mem::take(&mut self.buffer));
+        Arc::make_mut(&mut self.layers).frozen.push(newest.clone());
+        Snapshot { newest, shards: self.shards }
     }
+}
 
-    /// The room between its content and its trailer: it was reserved and not filled.
-    pub(crate) fn unfilled(&self, era: u64) -> Option<Condemned> {
-        let from = self.offset + PAGE + round_up(self.meta.length, PAGE);
-        let to = trailer_offset(self.offset, self.reserved);
-        let is_short = self.segment.header.class == Class::Large && from < to;
-        let segment = self.segment.clone();
-        is_short.then_some(Condemned { segment, from, to, copy: None, era })
-    }
-
-    /// Reads a part; every block that it touches is verified first (D5). Blocks.
-    pub(crate) fn read(
-        &self,
-        pool: &Arc<FramePool>,
-        offset: u64,
-        length: u64,
-    ) -> Result<Bytes, StoreError> {
-        self.read_from(Source::Disk, pool, offset, length)
-    }
-
-    /// As [`Self::read`], from the page cache. Returns `None` on a miss or any error.
-    pub(crate) fn read_cached(
-        &self,
-        pool: &Arc<FramePool>,
-        offset: u64,
-        length: u64,
-    ) -> Option<Bytes> {
-        self.read_from(Source::Cache, pool, offset, length).ok()
-    }
-
-    /// The blocks that a read touches.
-    pub(crate) fn block_range(&self, offset: u64, length: u64) -> BlockRange {
-        (self.place(), offset / BLOCK, offset.saturating_add(length).div_ceil(BLOCK))
-    }
-
-    fn read_from(
-        &self,
-        source: Source,
-        pool: &Arc<FramePool>,
-        offset: u64,
-        length: u64,
-    ) -> Result<Bytes, StoreError> {
-        let end = offset.checked_add(length).filter(|&end| end <= self.meta.length);
-        let end = end.ok_or(StoreError::BadRange { length: self.meta.length })?;
-        if length == 0 {
-            return Ok(Bytes::new());
-        }
-        match self.segment.header.class {
-            Class::Small => {
-                let whole = self.read_small(source)?;
-                Ok(whole.slice(size(offset)..size(end)))
-            }
-            Class::Large => {
-                let from = offset / BLOCK;
-                let covered = self.read_blocks(source, pool, from, end.div_ceil(BLOCK))?;
-                // The index has the checksum of the whole shard, which saves reading the trailer.
-                let is_whole = covered.len() as u64 == self.meta.length;
-                if !is_whole || crc::checksum(&covered) != self.crc {
-                    self.check(source, &covered, from)?;
+impl Buffer {
+    fn set(&mut self, row: Row, is_live: bool) {
+        let row = Arc::new(row);
+        for order in Order::ALL {
+            match self.0.entry(order.key(&row)) {
+                Vacant(entry) => {
+                    entry.insert((
+                        row.clone(),
+                        if is_live { Change::Added } else { Change::Removed },
+                    ));
                 }
-                let skip = size(offset - from * BLOCK);
-                Ok(covered.slice(skip..skip + size(length)))
+                Occupied(entry) if !is_live && entry.get().1 == Change::Added => {
+                    entry.remove();
+                }
+                Occupied(mut entry) => {
+                    entry.insert((
+                        row.clone(),
+                        if is_live { Change::Replaced } else { Change::Removed },
+                    ));
+                }
             }
         }
     }
 
-    /// Verifies all of it. Blocks.
-    pub(crate) fn verify(&self, pool: &Arc<FramePool>) -> Result<(), StoreError> {
-        if self.segment.header.class == Class::Small {
-            return self.read_small(Source::Disk).map(drop);
-        }
-        let step = FRAME_BYTES as u64 / BLOCK;
-        let (mut from, count) = (0, blocks(self.meta.length));
-        while from < count {
-            let to = (from + step).min(count);
-            self.verify_blocks(pool, from, to)?;
-            from = to;
-        }
-        Ok(())
+    fn get(&self, key: SortKey) -> Option<Item> {
+        self.0.get_key_value(&key).map(Self::item)
     }
 
-    /// Verifies the blocks `from..to` of a large shard. Blocks.
-    pub(crate) fn verify_blocks(
+    fn items(&self, from: SortKey) -> impl Iterator<Item = Item> {
+        self.0.range(from..).map(Self::item)
+    }
+
+    fn item((&key, (row, change)): (&SortKey, &(Arc<Row>, Change))) -> Item {
+        Item { key, row: **row, is_live: *change != Change::Removed }
+    }
+}
+
+impl Layers {
+    fn frozen_items(&self) -> usize {
+        self.frozen.iter().map(|buffer| buffer.0.len()).sum()
+    }
+
+    /// Blocks.
+    fn get(&self, key: SortKey, cache: &PageCache) -> Result<Option<Row>, RunError> {
+        self.search(key, |run| run.get(key, cache))
+    }
+
+    fn get_cached(&self, key: SortKey, cache: &PageCache) -> Result<Option<Row>, Uncached> {
+        self.search(key, |run| run.get_cached(key, cache))
+    }
+
+    fn search<E>(
         &self,
-        pool: &Arc<FramePool>,
-        from: u64,
-        to: u64,
-    ) -> Result<(), StoreError> {
-        self.check(Source::Disk, &self.read_blocks(Source::Disk, pool, from, to)?, from)
-    }
-
-    /// The content of a small shard as it lies there: a damaged one is moved as it is, and stays damaged. Blocks.
-    pub(crate) fn read_unverified(&self) -> Result<Vec<u8>, StoreError> {
-        self.small_content(Source::Disk)
-    }
-
-    fn small_content(&self, source: Source) -> Result<Vec<u8>, StoreError> {
-        let mut bytes = vec![0; size(self.meta.length)];
-        self.fill(source, &mut bytes, self.offset + HEADER_BYTES as u64)?;
-        Ok(bytes)
-    }
-
-    fn read_small(&self, source: Source) -> Result<Bytes, StoreError> {
-        let bytes = self.small_content(source)?;
-        if crc::checksum(&bytes) != self.crc && !bug!("served-unchecked") {
-            return Err(self.corrupt(0));
+        key: SortKey,
+        get: impl Fn(&Run) -> Result<Option<Item>, E>,
+    ) -> Result<Option<Row>, E> {
+        if let Some(item) = self.frozen.iter().rev().find_map(|buffer| buffer.get(key)) {
+            return Ok(item.live());
         }
-        Ok(Bytes::from(bytes))
-    }
-
-    /// The blocks `from..to` of a large shard, not yet verified.
-    fn read_blocks(
-        &self,
-        source: Source,
-        pool: &Arc<FramePool>,
-        from: u64,
-        to: u64,
-    ) -> Result<Bytes, StoreError> {
-        let start = from * BLOCK;
-        let length = size((to * BLOCK).min(self.meta.length) - start);
-        let at = self.offset + PAGE + start;
-        // A single block would waste most of a frame.
-        if length > size(BLOCK) {
-            let mut frame = pool.take_at_least(length);
-            self.fill(source, &mut frame[..length], at)?;
-            return Ok(frame.into_bytes(length));
-        }
-        let mut bytes = vec![0; length];
-        self.fill(source, &mut bytes, at)?;
-        Ok(Bytes::from(bytes))
-    }
-
-    /// Compares blocks with the CRC array of the trailer.
-    fn check(&self, source: Source, bytes: &[u8], from: u64) -> Result<(), StoreError> {
-        let count = bytes.len().div_ceil(size(BLOCK));
-        let mut array = vec![0; 4 * count];
-        let head = trailer_offset(self.offset, self.reserved) + TRAILER_HEAD_BYTES as u64;
-        self.fill(source, &mut array, head + 4 * from)?;
-        for (index, block) in bytes.chunks(size(BLOCK)).enumerate() {
-            let stored = self.segment.seed.mask(get_u32(&array, 4 * index));
-            if crc::checksum(block) != stored {
-                return Err(self.corrupt(from + index as u64));
+        for run in self.runs.iter().rev() {
+            if let Some(item) = get(run)? {
+                return Ok(item.live());
             }
         }
-        Ok(())
+        Ok(self.table.get(key))
     }
 
-    fn fill(&self, source: Source, bytes: &mut [u8], at: u64) -> Result<(), StoreError> {
-        if source == Source::Cache {
-            return self.segment.file.read_cached(bytes, at).then_some(()).ok_or(StoreError::Busy);
+    /// All items from a key on, with `newest` as a further layer on top. The iterator blocks.
+    fn items(&self, from: SortKey, newest: Vec<Item>) -> Merged<'_> {
+        let mut sources: Vec<Source<'_>> = vec![Box::new(self.table.items(from).map(Ok))];
+        for run in &self.runs {
+            sources.push(run.items(from));
         }
-        match self.segment.file.read_exact_at(bytes, at) {
-            Ok(()) => Ok(()),
-            // the file has become shorter than what it held
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.corrupt(0)),
-            Err(error) => Err(StoreError::io("read", &self.segment.path, &error)),
+        for buffer in &self.frozen {
+            sources.push(Box::new(buffer.items(from).map(Ok)));
         }
-    }
-
-    fn corrupt(&self, block: u64) -> StoreError {
-        let ShardKey { extent, slot } = self.meta.key;
-        tracing::warn!(%extent, %slot, block, segment = ?self.segment, "a stored block is damaged");
-        StoreError::Corrupt
+        sources.push(Box::new(newest.into_iter().map(Ok)));
+        Merged::new(sources)
     }
 }

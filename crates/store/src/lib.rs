@@ -3,7 +3,7 @@
 //! A disk is a directory. Shards shorter than 64 KiB are appended in batches to prefilled *small segments*; longer ones
 //! stream into space reserved in *large segments*. One committer a disk writes what has come in since its last round,
 //! syncs each touched segment once, and only then answers and publishes (D1). All bytes are under CRC-32C and are
-//! verified before a reader sees them (D5). The index is in memory; after a crash it is rebuilt from a checkpoint and
+//! verified before a reader sees them (D5). A large index is on disk. After a crash it is restored from a checkpoint and
 //! the segments (D9). The byte tables are in `docs/formats/store.md`.
 //!
 //! The store knows shards, not objects.
@@ -12,15 +12,18 @@ mod addenda;
 mod bad_reads;
 mod buffer;
 mod checkpoint;
+mod chunked;
 mod committer;
 mod compaction;
 mod crc;
+mod entry;
 mod error;
 mod files;
 mod format;
 mod graves;
 mod index;
 mod large;
+mod listing;
 mod pass_times;
 mod readers;
 mod recent;
@@ -29,7 +32,6 @@ mod recovery;
 mod scrub;
 mod segment;
 mod small;
-mod snapshot;
 mod sparse;
 mod store;
 mod superblock;
@@ -40,6 +42,7 @@ mod writer;
 
 pub use error::StoreError;
 pub use format::SMALL_SHARD_BYTES_END;
+pub use listing::SlotPage;
 pub use recovery::Recovered;
 pub use scrub::{Damage, ScrubProgress, ScrubStep};
 pub use store::{

@@ -6,9 +6,9 @@
 //! A cut between any two of these leaves garbage, which the next open condemns again. The committer decides; the helper
 //! thread does it, one batch at a time.
 
+use crate::entry::Entry;
 use crate::format::Class;
 use crate::graves::{DeadCopy, Graves, Tombstone};
-use crate::index::Entry;
 use crate::segment::{FREE_DIR, SEGMENT_DIR, Segment};
 use crate::small::Chore;
 use crate::store::Core;
@@ -171,7 +171,10 @@ impl Reclaimer {
         }
         let (order, core) = (Order { gone, punches }, core.clone());
         let helper = core.clone();
-        let chore = Chore::Other(Box::new(move || helper.carry_out(order)));
+        let chore = Chore::Other(Box::new(move || {
+            helper.carry_out(order);
+            helper.after_reclaim();
+        }));
         // only a helper that has died takes nothing: then all of this is found again by the next open
         self.is_running = core.chores.try_send(chore).is_ok();
     }

@@ -11,13 +11,14 @@
 use crate::addenda::{self, Addendum, Chain, Known};
 use crate::buffer::FramePool;
 use crate::checkpoint::{self, Checkpoint, Covered, Row};
+use crate::entry::Entry;
 use crate::files::Files;
 use crate::format::{
     Class, HEADER_BYTES, Kind, PAGE, RECORD_ALIGN, RecordHeader, SegmentHeader, Superblock,
     Trailer, large_span, round_up, size, trailer_bytes, trailer_offset,
 };
 use crate::graves::{Graves, Tombstone};
-use crate::index::{Entry, Index};
+use crate::index::{Index, Layers, RunError, Sums};
 use crate::reclaim::Condemned;
 use crate::segment::{self, SEGMENT_DIR, Segment};
 use crate::store::StoreConfig;
@@ -53,6 +54,7 @@ pub struct Recovered {
 /// The state of a disk after recovery.
 pub(crate) struct State {
     pub(crate) index: Index,
+    pub(crate) sums: Sums,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
     pub(crate) graves: Graves,
     /// What a cut kept from being punched.
@@ -90,6 +92,18 @@ struct Scan<'a> {
     bad_pages_left: u64,
 }
 
+/// Why an attempt at recovery failed.
+enum Failure {
+    Segment(StoreError),
+    Run(RunError),
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        Self::Segment(error)
+    }
+}
+
 /// Reads a disk, without up to so many pages that cannot be read.
 pub(crate) fn recover(
     disk: &(dyn Disk + 'static),
@@ -97,8 +111,30 @@ pub(crate) fn recover(
     config: &StoreConfig,
     superblock: &Superblock,
     pool: &Arc<FramePool>,
-    mut bad_pages_left: u64,
+    bad_pages_max: u64,
 ) -> Result<State, StoreError> {
+    match attempt(disk, files, config, superblock, pool, bad_pages_max) {
+        Ok(state) => Ok(state),
+        Err(Failure::Segment(error)) => Err(error),
+        Err(Failure::Run(RunError { path, cause, is_permanent, .. })) => {
+            if !is_permanent && bad_pages_max == 0 {
+                return Err(StoreError::unreadable(&path, &cause));
+            }
+            tracing::warn!(path = %path.display(), %cause, "cannot read an index file; rebuilding the index from all segments");
+            let without_index = Superblock { checkpoint: 0, ..*superblock };
+            recover(disk, files, config, &without_index, pool, bad_pages_max)
+        }
+    }
+}
+
+fn attempt(
+    disk: &(dyn Disk + 'static),
+    files: &Arc<Files>,
+    config: &StoreConfig,
+    superblock: &Superblock,
+    pool: &Arc<FramePool>,
+    mut bad_pages_left: u64,
+) -> Result<State, Failure> {
     let checkpoint = (superblock.checkpoint > 0)
         .then(|| checkpoint::load(disk, &config.dir, superblock.checkpoint, superblock.disk))
         .flatten();
@@ -143,7 +179,14 @@ pub(crate) fn recover(
         }
     }
     end_older(&segments);
-    let state = build(&checkpoint, segments, scan, is_clean);
+    let mut layers = Layers::default();
+    if let Some(manifest) = &checkpoint.manifest {
+        layers = manifest.open(disk, &config.dir, owner).map_err(Failure::Run)?;
+        checkpoint.rows =
+            manifest.affected_rows(&layers, scan.keys(), &segments).map_err(Failure::Run)?;
+        scan.highest = scan.highest.max(manifest.highest_number());
+    }
+    let state = build(checkpoint, layers, segments, scan, is_clean);
     // what it does not show is in the next checkpoint, before anything can follow
     let chain = chain.filter(|_| state.found.records == 0);
     Ok(State { chain, ..state })
@@ -226,7 +269,8 @@ fn end_older(segments: &BTreeMap<u64, Arc<Segment>>) {
 /// What becomes of the records of a disk, taken in their order.
 struct Builder<'a> {
     segments: &'a BTreeMap<u64, Arc<Segment>>,
-    index: Index,
+    /// For an index on disk, only the shards that recovery may change.
+    index: BTreeMap<ShardKey, Entry>,
     graves: Graves,
     condemned: Vec<Condemned>,
     /// Entries of the checkpoint whose segment is gone, by key: they must have been moved or deleted since.
@@ -349,14 +393,15 @@ impl<'a> Builder<'a> {
 
 /// The newest record of each key, without what was deleted.
 fn build(
-    checkpoint: &Checkpoint,
+    checkpoint: Checkpoint,
+    layers: Layers,
     segments: BTreeMap<u64, Arc<Segment>>,
     mut scan: Scan<'_>,
     is_clean: bool,
 ) -> State {
     let scanned_bytes = scan.scanned_bytes;
     let mut found = Recovered { clean: is_clean, scanned_bytes, ..Recovered::default() };
-    let mut builder = Builder::new(&segments, checkpoint);
+    let mut builder = Builder::new(&segments, &checkpoint);
     // a shard comes before its moves, also where these have filled an older segment
     let order = |record: &Found| (record.entry.sequence, record.kind == Kind::Move, record.place());
     scan.records.sort_by_key(order);
@@ -398,8 +443,16 @@ fn build(
             "disk recovery found damaged or incomplete records"
         );
     }
+    let (index, sums) = match checkpoint.manifest {
+        Some(manifest) => manifest.restore(layers, &checkpoint.rows, &index, &segments),
+        None => {
+            drop(checkpoint.rows);
+            let sums = Sums::of(&index);
+            (Index::in_memory(index, &segments), sums)
+        }
+    };
     let chain = None;
-    State { index, segments, graves, condemned, torn, acked, highest, damaged, found, chain }
+    State { index, sums, segments, graves, condemned, torn, acked, highest, damaged, found, chain }
 }
 
 impl Found {
@@ -409,6 +462,12 @@ impl Found {
 }
 
 impl Scan<'_> {
+    /// The keys of all records and abandoned reservations that were found.
+    fn keys(&self) -> BTreeSet<ShardKey> {
+        let records = self.records.iter().map(|record| record.entry.meta.key);
+        records.chain(self.abandoned.iter().map(|(key, _)| *key)).collect()
+    }
+
     /// Takes the records of an addendum as if they had been met: they were durable when it was written. What lay in a
     /// segment that has gone since would not be met either.
     fn addendum(&mut self, segments: &BTreeMap<u64, Arc<Segment>>, addendum: Addendum) {

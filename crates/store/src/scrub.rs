@@ -1,5 +1,5 @@
-//! The scrub: every block of every shard is read and compared with its CRC, in the order of the keys, at the pace of the
-//! caller.
+//! The scrub: every block of every shard is read and compared with its CRC, at the pace of the caller. A pass that starts
+//! with the index on disk goes in disk order, and ends by verifying the index. Other passes go in key order.
 //!
 //! What it has found, and how far it has come, is kept in a small file, which is written when something is found, every
 //! now and then, and when the disk is closed: after a crash at most [`SAVE_BYTES`] are read twice. A damaged shard stays
@@ -13,11 +13,12 @@
 //! When a pass began is kept beside that (`pass_times.rs`): what lay on the disk then has been verified when the pass ends.
 
 use crate::buffer::{FRAME_BYTES, FramePool};
+use crate::entry::Entry;
 use crate::format::{
     Class, FORMAT, HEADER_BYTES, Kind, RecordHeader, Trailer, blocks, get, get_u32, get_u64, put,
     size, trailer_bytes, trailer_offset,
 };
-use crate::index::Entry;
+use crate::index::{Order, SortKey};
 use crate::pass_times::{self, PassTimes};
 use crate::readers::Reading;
 use crate::store::Core;
@@ -26,8 +27,7 @@ use crate::{ShardKey, StoreError};
 use ashlar_host::Disk;
 use ashlar_types::{BLOCK_BYTES, DiskId, ExtentId, Slot};
 use parking_lot::MutexGuard;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +36,8 @@ const FILE_NAME: &str = "ashlar.scrub";
 const MAGIC: &[u8; 8] = b"ASHSCRUB";
 const HEAD_BYTES: usize = 80;
 const DAMAGED_BYTES: usize = 32;
+/// Shards that are taken from the index at once.
+const BATCH_SHARDS: usize = 256;
 /// So much is verified again after a crash, at most.
 const SAVE_BYTES: u64 = 256 << 20;
 /// A visit of the disk that reads on for longer ends, and the next one goes on: hundreds of small shards take a busy disk longer
@@ -74,7 +76,7 @@ pub struct ScrubStep {
 pub struct ScrubProgress {
     /// Passes over all shards that were finished, ever.
     pub passes: u64,
-    /// The shard that this pass looked at last; `None`: it is at its beginning.
+    /// The shard that this pass looked at last; `None`: it is at its beginning, or has yet to resume after a restart.
     pub position: Option<ShardKey>,
     /// Bytes that this pass has verified.
     pub pass_bytes: u64,
@@ -85,10 +87,18 @@ pub struct ScrubProgress {
     pub verified_age_ms: Option<u64>,
 }
 
+/// A shard, identified in the order of the current pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Key(ShardKey),
+    /// Generation and offset.
+    Place(u64, u64),
+}
+
 /// Where the next step goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
-    key: ShardKey,
+    at: Position,
     /// The next block of this shard; `None`: behind it.
     block: Option<u64>,
 }
@@ -106,6 +116,8 @@ pub(crate) struct Scrub {
     passes: u64,
     pass_bytes: u64,
     cursor: Option<Cursor>,
+    /// The shard that was verified last, since the disk was opened.
+    latest: Option<ShardKey>,
     damaged: BTreeMap<ShardKey, Damaged>,
     unsaved_bytes: u64,
     /// In a file of its own.
@@ -169,10 +181,19 @@ impl Scrub {
         put(&mut bytes, 16, disk.0.to_le_bytes());
         put(&mut bytes, 32, self.passes.to_le_bytes());
         put(&mut bytes, 40, self.pass_bytes.to_le_bytes());
-        if let Some(Cursor { key, block }) = self.cursor {
-            put(&mut bytes, 12, [1]);
-            put(&mut bytes, 48, key.extent.to_bytes());
-            put(&mut bytes, 13, [key.slot.0, u8::from(block.is_some())]);
+        if let Some(Cursor { at, block }) = self.cursor {
+            match at {
+                Position::Key(key) => {
+                    put(&mut bytes, 12, [1, key.slot.0]);
+                    put(&mut bytes, 48, key.extent.to_bytes());
+                }
+                Position::Place(generation, offset) => {
+                    put(&mut bytes, 12, [2]);
+                    put(&mut bytes, 48, generation.to_le_bytes());
+                    put(&mut bytes, 56, offset.to_le_bytes());
+                }
+            }
+            put(&mut bytes, 14, [u8::from(block.is_some())]);
             put(&mut bytes, 64, block.unwrap_or_default().to_le_bytes());
         }
         put(&mut bytes, 72, (self.damaged.len() as u64).to_le_bytes());
@@ -203,7 +224,12 @@ impl Scrub {
             slot: Slot(bytes[slot]),
         };
         let block = (bytes[14] == 1).then(|| get_u64(bytes, 64));
-        let cursor = (bytes[12] == 1).then(|| Cursor { key: key(48, 13), block });
+        let at = match bytes[12] {
+            1 => Some(Position::Key(key(48, 13))),
+            2 => Some(Position::Place(get_u64(bytes, 48), get_u64(bytes, 56))),
+            _ => None,
+        };
+        let cursor = at.map(|at| Cursor { at, block });
         let mut damaged = BTreeMap::new();
         for at in (HEAD_BYTES..body).step_by(DAMAGED_BYTES) {
             let damage = Damage::from_code(bytes[at + 17])?;
@@ -251,22 +277,30 @@ impl Core {
 
     /// Verifies about `budget_bytes`, or less if that takes long, and at least one piece. Blocks. Two steps at once verify the
     /// same, and no harm is done.
-    pub(crate) fn scrub_visit(self: &Arc<Self>, budget_bytes: u64) -> ScrubStep {
+    pub(crate) fn scrub_visit(
+        self: &Arc<Self>,
+        budget_bytes: u64,
+    ) -> Result<ScrubStep, StoreError> {
         let clock = &self.host.clock;
-        let (mut step, mut begins, began) = (ScrubStep::default(), false, clock.now());
+        let (mut step, began) = (ScrubStep::default(), clock.now());
+        let (reading, mut batch) = (Reading::enter(self), VecDeque::new());
+        let (pass, mut cursor) = self.scrub().go_on(clock.wall_ms());
+        let begins = cursor.is_none();
         while step.verified_bytes < budget_bytes.max(1) && clock.now() - began < VISIT_MAX {
-            let reading = Reading::enter(self);
-            let (pass, cursor) = self.scrub().go_on(clock.wall_ms());
-            begins |= cursor.is_none();
-            let Some((entry, block)) = self.next_entry(cursor) else {
+            if batch.is_empty() {
+                batch = self.next_batch(cursor)?;
+            }
+            let Some((at, entry)) = batch.pop_front() else {
                 self.scrub().end(pass, clock.wall_ms());
                 step.is_pass_end = true;
                 break;
             };
+            // the shard may have gone since, or have become another one
+            let block = cursor.filter(|cursor| cursor.at == at).and_then(|cursor| cursor.block);
+            let block = block.filter(|block| *block < blocks(entry.meta.length)).unwrap_or(0);
             self.look_at_the_disk(&entry);
             let before = step.verified_bytes;
             let verdict = verify_piece(&entry, &self.pool, block, &mut step.verified_bytes);
-            drop(reading);
             let next = match verdict {
                 Ok(next) => {
                     step.verified_shards += u64::from(next.is_none());
@@ -280,8 +314,17 @@ impl Core {
                     None
                 }
             };
-            let reached = Cursor { key: entry.meta.key, block: next };
-            self.scrub().advance(pass, reached, step.verified_bytes - before);
+            let reached = *cursor.insert(Cursor { at, block: next });
+            let mut scrub = self.scrub();
+            scrub.advance(pass, reached, step.verified_bytes - before);
+            scrub.latest = Some(entry.meta.key);
+            if next.is_some() {
+                batch.push_front((at, entry));
+            }
+        }
+        drop((batch, reading));
+        if step.is_pass_end {
+            self.verify_index();
         }
         let disk = self.disk.to_string();
         metrics::counter!("ashlar_store_scrubbed_bytes_total", "disk" => disk.clone())
@@ -295,7 +338,7 @@ impl Core {
         if begins && !step.is_pass_end {
             self.save_pass_times();
         }
-        step
+        Ok(step)
     }
 
     /// Has the system forget what it has in memory of a segment, once a pass: else that would be verified, and not the disk.
@@ -307,31 +350,49 @@ impl Core {
         }
     }
 
-    /// The entry at which a step goes on, and its next block.
-    fn next_entry(&self, cursor: Option<Cursor>) -> Option<(Entry, u64)> {
-        let index = self.index.read();
-        let (from, block) = match cursor {
-            None => (Bound::Unbounded, None),
-            Some(Cursor { key, block: None }) => (Bound::Excluded(key), None),
-            Some(Cursor { key, block }) => (Bound::Included(key), block.map(|block| (key, block))),
+    /// Whether the current pass, or the next one, goes in disk order.
+    pub(crate) fn scrubs_in_disk_order(&self) -> bool {
+        let at = self.scrub().cursor.map(|cursor| cursor.at);
+        matches!(at, Some(Position::Place(..))) || self.index.read().is_on_disk()
+    }
+
+    /// The shards with which a pass continues. Blocks.
+    fn next_batch(
+        &self,
+        cursor: Option<Cursor>,
+    ) -> Result<VecDeque<(Position, Entry)>, StoreError> {
+        let (order, at) = match cursor.map(|cursor| cursor.at) {
+            Some(Position::Key(key)) => (Order::Key, SortKey::shard(key)),
+            Some(Position::Place(generation, offset)) => {
+                (Order::Place, SortKey::place(generation, offset))
+            }
+            None if self.scrubs_in_disk_order() => (Order::Place, Order::Place.range().start),
+            None => (Order::Key, Order::Key.range().start),
         };
-        let (key, entry) = index.range((from, Bound::Unbounded)).next()?;
-        // the shard may have gone since, or have become another one
-        let block = block.filter(|(at, block)| at == key && *block < blocks(entry.meta.length));
-        Some((entry.clone(), block.map_or(0, |(_, block)| block)))
+        let is_finished = cursor.is_some_and(|cursor| cursor.block.is_none());
+        let start = if is_finished { at.successor() } else { at };
+        let mut batch = VecDeque::new();
+        for row in self.scan(start..order.range().end, BATCH_SHARDS)? {
+            let at = if order == Order::Key {
+                Position::Key(row.meta.key)
+            } else {
+                Position::Place(row.generation, row.offset)
+            };
+            batch.push_back((at, self.resolve(&row)?));
+        }
+        Ok(batch)
     }
 
     /// Lists a record as damaged, if it is still the one that the index shows. What is new of it.
     pub(crate) fn note_damage(&self, entry: &Entry, damage: Damage) -> Option<(ShardKey, Damage)> {
         let (key, sequence) = (entry.meta.key, entry.sequence);
-        // until it is listed: whoever takes it out of the index then strikes it off here
-        let index = self.index.read();
-        if index.get(&key).is_none_or(|shown| shown.sequence != sequence) {
-            return None;
-        }
         let damaged = Damaged { sequence, damage };
-        let before = self.scrub().damaged.insert(key, damaged);
-        drop(index);
+        // Under the index lock, so that a commit that removes the shard also removes this finding.
+        let listed = self.with_row(key, |row| {
+            row.filter(|row| row.sequence == sequence)?;
+            Some(self.scrub().damaged.insert(key, damaged))
+        });
+        let before = listed.ok()??;
         (before != Some(damaged)).then(|| {
             let (extent, slot) = (key.extent, key.slot);
             tracing::warn!(%extent, %slot, ?damage, segment = ?entry.segment, "a shard is damaged");
@@ -339,16 +400,18 @@ impl Core {
         })
     }
 
-    /// These have left the index, or their place there. What is shown no more is listed no more; what was moved is the same.
-    pub(crate) fn forget_damage(&self, left: &[Entry]) {
-        let index = self.index.read();
-        let mut scrub = self.scrub();
-        for key in left.iter().map(|entry| entry.meta.key) {
-            let listed = scrub.damaged.get(&key).map(|listed| listed.sequence);
-            if listed.is_some() && index.get(&key).map(|shown| shown.sequence) != listed {
-                scrub.damaged.remove(&key);
-            }
-        }
+    /// The shard was deleted or replaced.
+    pub(crate) fn forget_damage(&self, key: ShardKey) {
+        self.scrub().damaged.remove(&key);
+    }
+
+    /// Removes findings for records that are no longer in the index. Called before the committer starts. Blocks.
+    pub(crate) fn prune_damage(&self) {
+        let mut damaged = std::mem::take(&mut self.scrub().damaged);
+        damaged.retain(|&key, listed| {
+            !self.row(key).is_ok_and(|row| row.is_none_or(|row| row.sequence != listed.sequence))
+        });
+        self.scrub().damaged = damaged;
     }
 
     /// The disk has read a shard to its end.
@@ -369,13 +432,7 @@ impl Core {
 
     /// The shards that are listed as damaged, and still there.
     pub(crate) fn damaged(&self) -> Vec<(ShardKey, Damage)> {
-        let index = self.index.read();
-        let mut scrub = self.scrub();
-        let is_shown = |key: &ShardKey, damaged: &mut Damaged| {
-            index.get(key).is_some_and(|entry| entry.sequence == damaged.sequence)
-        };
-        scrub.damaged.retain(is_shown);
-        scrub.damaged.iter().map(|(&key, damaged)| (key, damaged.damage)).collect()
+        self.scrub().damaged.iter().map(|(&key, damaged)| (key, damaged.damage)).collect()
     }
 
     /// Looks at none of them: each ping asks for it, and a disk that has died lists all that it has.
@@ -384,7 +441,10 @@ impl Core {
         let scrub = self.scrub();
         ScrubProgress {
             passes: scrub.passes,
-            position: scrub.cursor.map(|cursor| cursor.key),
+            position: scrub.cursor.and_then(|cursor| match cursor.at {
+                Position::Key(key) => Some(key),
+                Position::Place(..) => scrub.latest,
+            }),
             pass_bytes: scrub.pass_bytes,
             damaged: scrub.damaged.len() as u64,
             verified_age_ms: scrub.times.verified_age_ms(now_ms),
@@ -482,7 +542,7 @@ mod tests {
         let scrub = Scrub {
             passes: 3,
             pass_bytes: 4,
-            cursor: Some(Cursor { key: key(5), block: Some(77) }),
+            cursor: Some(Cursor { at: Position::Key(key(5)), block: Some(77) }),
             damaged: BTreeMap::from([(key(6), damaged)]),
             ..Scrub::default()
         };
@@ -507,9 +567,10 @@ mod tests {
         let damaged = Damaged { sequence: 9, damage: Damage::Header };
         for cursor in [
             None,
-            Some(Cursor { key: key(5), block: None }),
-            Some(Cursor { key: key(5), block: Some(0) }),
-            Some(Cursor { key: key(5), block: Some(77) }),
+            Some(Cursor { at: Position::Place(8, 4096), block: Some(3) }),
+            Some(Cursor { at: Position::Key(key(5)), block: None }),
+            Some(Cursor { at: Position::Key(key(5)), block: Some(0) }),
+            Some(Cursor { at: Position::Key(key(5)), block: Some(77) }),
         ] {
             let scrub = Scrub {
                 passes: 3,
@@ -535,7 +596,7 @@ mod tests {
     #[test]
     fn a_step_that_is_late_has_the_next_pass_leave_out_nothing() {
         let extent = ExtentId { session: SessionId(1), counter: 9 };
-        let last = Cursor { key: ShardKey { extent, slot: Slot(2) }, block: None };
+        let last = Cursor { at: Position::Key(ShardKey { extent, slot: Slot(2) }), block: None };
         let mut scrub = Scrub::default();
         let (pass, _) = scrub.go_on(10);
         scrub.advance(pass, last, 5);

@@ -172,7 +172,11 @@ impl Segment {
 
     /// A shard in it is shown by the index. Only the committer calls this, and [`Segment::lose`].
     pub(crate) fn gain(&self, bytes: u64) {
-        self.live_records.fetch_add(1, Ordering::Relaxed);
+        self.gain_many(1, bytes);
+    }
+
+    pub(crate) fn gain_many(&self, records: u64, bytes: u64) {
+        self.live_records.fetch_add(records, Ordering::Relaxed);
         self.live_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 

@@ -13,15 +13,14 @@
 //! committer judges the move like a put: a shard that was deleted, replaced or moved since is left alone, and the room of
 //! the copy is given up. What is listed as damaged stays where it is, until it is healed.
 
+use crate::StoreError;
 use crate::committer::{Filled, Work};
-use crate::compaction::{Resident, VICTIMS_MAX, is_mostly_garbage};
+use crate::compaction::{Resident, VICTIMS_MAX, is_mostly_garbage, residents};
 use crate::format::{Class, Kind, PAGE};
-use crate::index::Entry;
 use crate::large::HeaderWrite;
 use crate::readers::Reading;
-use crate::store::{Core, LOOKED_AT_ONCE, Store};
+use crate::store::{Core, Store};
 use crate::writer::{BEGIN_PATIENCE, ShardWriter, Target};
-use crate::{ShardKey, StoreError};
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -80,7 +79,8 @@ impl Store {
         drop(self.core.place_of_frame(BEGIN_PATIENCE).await?);
         let reading = Reading::enter(&self.core);
         let place = resident.offset.map(|offset| (resident.generation, offset));
-        let entry = self.core.entry(resident.key).filter(|entry| Some(entry.place()) == place);
+        let entry =
+            self.core.fetch(resident.key).await?.filter(|entry| Some(entry.place()) == place);
         let Some(entry) = entry else { return Ok(0) };
         if self.core.is_listed(&entry) {
             return Err(StoreError::Corrupt);
@@ -138,19 +138,8 @@ impl Core {
 
     /// What lives in the large segments that are worth it. Blocks.
     fn survey_sparse(&self) -> VecDeque<Resident> {
-        let victims = self.choose_sparse();
-        let mut residents = Vec::new();
-        if victims.is_empty() {
-            return VecDeque::new();
-        }
-        self.look_at_all(LOOKED_AT_ONCE, |key: ShardKey, entry: &Entry| {
-            let (generation, offset) = entry.place();
-            if victims.contains(&generation) {
-                residents.push(Resident { generation, offset: Some(offset), key });
-            }
-        });
-        residents.sort_unstable();
-        residents.into()
+        let list = |generation| residents(self, generation, 0, usize::MAX);
+        self.choose_sparse().into_iter().filter_map(list).flatten().collect()
     }
 
     /// Those in which the least lives.

@@ -5,9 +5,10 @@ use crate::buffer::{FRAME_BYTES, FramePool};
 use crate::committer::{
     Answer, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committer, DELETE_KEYS_MAX, Job, Message, Work,
 };
+use crate::entry::Entry;
 use crate::files::{Files, OPEN_MAX};
 use crate::format::{Class, Kind, PAGE, SMALL_SHARD_BYTES_END, Superblock, large_span, small_span};
-use crate::index::{Entry, Index, Sums};
+use crate::index::{BUFFER_RECORDS, Index, Maintenance, PageCache, Sums};
 use crate::large::{HeaderWrite, LargeAllocator, Reservation};
 use crate::readers::{Readers, Reading};
 use crate::recent::RecentReads;
@@ -24,13 +25,12 @@ use crate::{StoreError, checkpoint, crc};
 use ashlar_host::{Disk, DiskUsage, Host, Monotonic, OpenMode};
 use ashlar_types::{BucketId, ClusterId, DiskId, Epoch, ExtentId, NodeId, PgId, Profile, Slot};
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -41,8 +41,8 @@ const LOCK_NAME: &str = "ashlar.lock";
 const NUMBERS_PER_INCARNATION_BITS: u32 = 40;
 /// Chores that may wait for the helper thread.
 const CHORES_MAX: usize = 64;
-/// Shards that are looked at in one go, so that writers do not wait long for the index.
-pub(crate) const LOOKED_AT_ONCE: usize = 65_536;
+/// Concurrent index reads for one deletion.
+const PREFETCHES_MAX: usize = 8;
 /// Who puts a shard waits no longer for room. Whoever asked must hear that there is none before he gives the disk up, which
 /// gateways do after ten seconds; and a new epoch waits for the writes under the older one.
 pub const ROOM_PATIENCE: Duration = Duration::from_secs(3);
@@ -223,6 +223,15 @@ pub(crate) struct Core {
     pub(crate) disk: DiskId,
     pub(crate) incarnation: u64,
     pub(crate) index: RwLock<Index>,
+    pub(crate) index_cache: PageCache,
+    /// Locked before the index.
+    pub(crate) maintenance: Mutex<Maintenance>,
+    /// [`BUFFER_RECORDS`], except in tests.
+    pub(crate) buffer_records: AtomicUsize,
+    /// The space that a merge of all runs needs.
+    pub(crate) merge_bytes: AtomicU64,
+    /// A checkpoint is due regardless of the number of changes.
+    pub(crate) wants_checkpoint: AtomicBool,
     sums: Mutex<Sums>,
     pub(crate) files: Arc<Files>,
     pub(crate) segments: Mutex<BTreeMap<u64, Arc<Segment>>>,
@@ -385,8 +394,9 @@ impl Core {
         self.sums.lock()
     }
 
-    pub(crate) fn entry(&self, key: ShardKey) -> Option<Entry> {
-        self.index.read().get(&key).cloned()
+    pub(crate) fn request_checkpoint(&self) {
+        self.wants_checkpoint.store(true, Ordering::Relaxed);
+        self.wake();
     }
 
     /// Reads a part of a shard, and lists it for repair where it is damaged. Blocks.
@@ -400,23 +410,6 @@ impl Core {
             }
         }
         bytes
-    }
-
-    /// Looks at all entries, in the order of their keys, so many at once: writers do not wait for longer than that.
-    pub(crate) fn look_at_all(&self, at_once: usize, mut look: impl FnMut(ShardKey, &Entry)) {
-        let mut from = Bound::<ShardKey>::Unbounded;
-        loop {
-            let index = self.index.read();
-            let mut last = None;
-            for (key, entry) in index.range((from, Bound::Unbounded)).take(at_once) {
-                look(*key, entry);
-                last = Some(*key);
-            }
-            match last {
-                None => return,
-                Some(last) => from = Bound::Excluded(last),
-            }
-        }
     }
 }
 
@@ -543,14 +536,18 @@ impl Store {
         let reserved_room = active.as_ref().map_or(0, |segment: &Arc<Segment>| segment.room());
         let (chores, waiting) = mpsc::channel(CHORES_MAX);
         let scrub = Scrub::load(disk, &config.dir, before.disk);
-        let sums = Sums::of(&state.index);
         let core = Arc::new(Core {
             host: host.clone(),
             config,
             disk: before.disk,
             incarnation,
             index: RwLock::new(state.index),
-            sums: Mutex::new(sums),
+            index_cache: PageCache::default(),
+            maintenance: Mutex::default(),
+            buffer_records: AtomicUsize::new(BUFFER_RECORDS),
+            merge_bytes: AtomicU64::new(0),
+            wants_checkpoint: AtomicBool::new(false),
+            sums: Mutex::new(state.sums),
             files,
             segments: Mutex::new(state.segments),
             allocator: Mutex::new(LargeAllocator { active, ..LargeAllocator::default() }),
@@ -586,11 +583,13 @@ impl Store {
             lock: Mutex::new(Some(lock)),
             recovered: state.found,
         });
-        for entry in state.damaged.into_iter().filter_map(|key| core.entry(key)) {
-            core.note_damage(&entry, Damage::Content);
+        for key in state.damaged {
+            if let Some(entry) = core.find(key)? {
+                core.note_damage(&entry, Damage::Content);
+            }
         }
         // what was put again or deleted since the list was written is on it no more
-        drop(core.damaged());
+        core.prune_damage();
         let mut reclaimer = Reclaimer::new(state.graves, state.condemned);
         for segment in core.segments.lock().values() {
             reclaimer.look_at(segment.clone(), 0);
@@ -619,6 +618,12 @@ impl Store {
             let settled = committer.settle_recovery(torn).now_or_never();
             settled.expect("nothing runs yet that it could wait for")?;
         }
+        let is_on_disk = core.index.read().is_on_disk();
+        if !is_on_disk && core.index.read().len() >= BUFFER_RECORDS {
+            // An earlier release wrote the checkpoint. The index moves to disk in the background.
+            core.request_checkpoint();
+        }
+        core.maintain_index();
         tasks.worker("store helper", Box::pin(run_chores(host, waiting)));
         tasks.worker("store commit", Box::pin(committer.run()));
         let budget = usize::try_from(BATCH_BYTES_MAX).expect("four MiB fit into memory");
@@ -738,14 +743,14 @@ impl Store {
     /// Stores a shard of the small class: durable when it returns. The same content again is a success.
     pub async fn put_small(&self, meta: ShardMeta, bytes: Bytes) -> Result<(), StoreError> {
         let reading = Reading::enter(&self.core);
-        let known = self.core.entry(meta.key);
+        let known = self.core.fetch(meta.key).await?;
         self.put_over(known, reading, meta, bytes).await
     }
 
     /// Puts a small shard again that is damaged. One that was deleted meanwhile stays deleted.
     pub async fn mend_small(&self, meta: ShardMeta, bytes: Bytes) -> Result<(), StoreError> {
         let reading = Reading::enter(&self.core);
-        match self.core.entry(meta.key) {
+        match self.core.fetch(meta.key).await? {
             None => Ok(()),
             known => self.put_over(known, reading, meta, bytes).await,
         }
@@ -781,7 +786,7 @@ impl Store {
     /// Starts a shard of at most `meta.length` bytes: takes room for it.
     pub async fn begin(&self, meta: ShardMeta) -> Result<ShardWriter, StoreError> {
         let reading = Reading::enter(&self.core);
-        let replaces = match self.core.entry(meta.key) {
+        let replaces = match self.core.fetch(meta.key).await? {
             Some(known) => match self.damaged(known.clone(), reading).await? {
                 None => return Ok(ShardWriter::new(self.clone(), meta, Target::Compare(known))),
                 damaged => damaged,
@@ -800,7 +805,7 @@ impl Store {
     /// As [`Store::begin`], for a sender that already has all of the content. A shard of up to 256 KiB then stays in memory and is
     /// written by the group commit, so only [`ShardWriter::commit`] reports a full disk.
     pub async fn begin_whole(&self, meta: ShardMeta) -> Result<ShardWriter, StoreError> {
-        if meta.length > FRAME_BYTES as u64 || self.contains(meta.key) {
+        if meta.length > FRAME_BYTES as u64 || self.lookup(meta.key).await?.is_some() {
             return self.begin(meta).await;
         }
         self.admit_writer().await?;
@@ -870,7 +875,7 @@ impl Store {
         // A series of cached reads would otherwise never yield.
         tokio::task::coop::consume_budget().await;
         let reading = Reading::enter(&self.core);
-        let entry = self.core.entry(key).ok_or(StoreError::NotFound)?;
+        let entry = self.core.fetch(key).await?.ok_or(StoreError::NotFound)?;
         let Core { host, visits, recent, pool, .. } = self.core.as_ref();
         let (range, now) = (entry.block_range(offset, len), host.clock.now());
         let is_recent = len <= CACHED_READ_BYTES_MAX && recent.lock().contains(range, now);
@@ -895,7 +900,7 @@ impl Store {
 
     /// Deletes a shard, durably. `false`: there was none.
     pub async fn delete(&self, key: ShardKey) -> Result<bool, StoreError> {
-        let existed = self.submit(Work::Delete(vec![key])).await?;
+        let existed = self.submit_deletion(&[key]).await?;
         Ok(existed == [true])
     }
 
@@ -904,7 +909,7 @@ impl Store {
     pub async fn delete_many(&self, keys: &[ShardKey]) -> Vec<Result<bool, StoreError>> {
         let mut answers = Vec::with_capacity(keys.len());
         for some in keys.chunks(DELETE_KEYS_MAX) {
-            match self.submit(Work::Delete(some.to_vec())).await {
+            match self.submit_deletion(some).await {
                 Ok(existed) => answers.extend(existed.into_iter().map(Ok)),
                 Err(error) => answers.extend(some.iter().map(|_| Err(error.clone()))),
             }
@@ -912,7 +917,21 @@ impl Store {
         answers
     }
 
-    /// Verifies the next shards, in the order of their keys: about `budget_bytes` of them, and at least one piece of one.
+    /// Reads the index pages first, so that other commits do not wait for those seeks.
+    async fn submit_deletion(&self, keys: &[ShardKey]) -> Answer {
+        if self.core.index.read().is_on_disk() {
+            let prefetch = |key| async move {
+                if self.core.takes_writes() {
+                    // The committer repeats the lookup and reports any error.
+                    drop(self.core.fetch_row(key).await);
+                }
+            };
+            stream::iter(keys.to_vec()).for_each_concurrent(PREFETCHES_MAX, prefetch).boxed().await;
+        }
+        self.submit(Work::Delete(keys.to_vec())).await
+    }
+
+    /// Verifies the next shards: about `budget_bytes` of them, and at least one piece of one.
     /// Who calls it, how often, decides how long a pass takes. Its position survives a restart.
     pub async fn scrub_step(&self, budget_bytes: u64) -> ScrubStep {
         let mut step = ScrubStep::default();
@@ -920,7 +939,7 @@ impl Store {
             let (core, left) = (self.core.clone(), budget_bytes - step.verified_bytes);
             let visit = self.core.visits.run(&self.core.host, move || core.scrub_visit(left));
             // a disk that does not answer is looked at when it does
-            let Ok(next) = visit.await else { return step };
+            let Ok(Ok(next)) = visit.await else { return step };
             step.add(next);
             if step.is_pass_end || step.verified_bytes >= budget_bytes {
                 return step;
@@ -937,49 +956,6 @@ impl Store {
     /// Putting one again replaces it.
     pub fn damaged_shards(&self) -> Vec<(ShardKey, Damage)> {
         self.core.damaged()
-    }
-
-    /// Whether a shard is here.
-    pub fn contains(&self, key: ShardKey) -> bool {
-        self.core.index.read().contains_key(&key)
-    }
-
-    /// What is known of a shard.
-    pub fn meta(&self, key: ShardKey) -> Option<ShardMeta> {
-        self.core.entry(key).map(|entry| entry.meta)
-    }
-
-    /// The shards behind `after`, in order of their keys, at most `limit`.
-    pub fn list(&self, after: Option<ShardKey>, limit: usize) -> Vec<ShardMeta> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let index = self.core.index.read();
-        index.range((from, Bound::Unbounded)).take(limit).map(|(_, entry)| entry.meta).collect()
-    }
-
-    /// The shards of one slot of a group, behind `after`, in the order of their extents, each with the CRC-32C of its
-    /// content; and where the next page begins. A page may have fewer than `limit`, even none, and not be the last.
-    pub fn list_slot(
-        &self,
-        pg: PgId,
-        slot: Slot,
-        after: Option<ExtentId>,
-        limit: usize,
-    ) -> (Vec<(ShardMeta, u32)>, Option<ExtentId>) {
-        let behind = |extent| ShardKey { extent, slot: Slot(u8::MAX) };
-        let from = after.map_or(Bound::Unbounded, |extent| Bound::Excluded(behind(extent)));
-        let index = self.core.index.read();
-        let (mut found, mut last) = (Vec::new(), None);
-        for (looked, (key, entry)) in index.range((from, Bound::Unbounded)).enumerate() {
-            let is_full = looked >= LOOKED_AT_ONCE || found.len() >= limit;
-            if is_full && last.is_some_and(|last| last != key.extent) {
-                return (found, last);
-            }
-            if entry.meta.pg == pg && key.slot == slot {
-                found.push((entry.meta, entry.crc));
-            }
-            last = Some(key.extent);
-        }
-        (found, None)
     }
 
     /// The slots of groups of which this disk has shards. It looks at none of these: whoever follows the cluster map asks again

@@ -9,6 +9,7 @@ mod model;
 mod old_disks;
 mod power_cut;
 mod restart;
+mod runs;
 mod scrub;
 mod sim;
 mod snapshot;
@@ -31,6 +32,17 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use tokio::sync::OwnedSemaphorePermit;
 
 const OWNER: Owner = Owner { cluster: ClusterId(7), node: NodeId(3) };
+
+impl crate::store::Core {
+    fn set_buffer_records(&self, records: usize) {
+        self.buffer_records.store(records, Ordering::Relaxed);
+    }
+
+    fn entry(self: &Arc<Self>, key: ShardKey) -> Option<crate::entry::Entry> {
+        let _reading = crate::readers::Reading::enter(self);
+        self.find(key).unwrap()
+    }
+}
 
 fn config(dir: &Path) -> StoreConfig {
     StoreConfig {

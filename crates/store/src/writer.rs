@@ -6,7 +6,7 @@
 
 use crate::buffer::FRAME_BYTES;
 use crate::committer::{Filled, Work};
-use crate::index::Entry;
+use crate::entry::Entry;
 use crate::large::{HeaderWrite, Reservation};
 use crate::store::{Committed, Store};
 use crate::visits::ANSWER_MAX;

@@ -24,7 +24,7 @@ async fn fill(store: &Store, counters: impl IntoIterator<Item = u64>) {
 }
 
 fn generation(store: &Store, counter: u64) -> u64 {
-    store.core.index.read()[&key(counter)].segment.header.generation
+    store.core.entry(key(counter)).unwrap().segment.header.generation
 }
 
 /// Waits until no segment but those that are there for a reason has much garbage.
@@ -40,7 +40,7 @@ async fn what_lives_in_a_segment_of_garbage_is_moved_and_its_room_comes_back() {
     let before = store.space();
     assert!(before.small_segments >= 5, "{before:?}");
     let home = generation(&store, 0);
-    let sequence = store.core.index.read()[&key(0)].sequence;
+    let sequence = store.core.entry(key(0)).unwrap().sequence;
     delete(&store, (0..400).filter(|counter| counter % 10 != 0)).await;
     let space = until_compact(&store, 2).await;
     assert!(space.moved_bytes >= 30 * small_span(SMALL as u64), "{space:?}");
@@ -48,7 +48,7 @@ async fn what_lives_in_a_segment_of_garbage_is_moved_and_its_room_comes_back() {
     put(&store, 450, SMALL).await.unwrap();
     assert_ne!(generation(&store, 450), generation(&store, 0), "what comes lies apart");
     delete(&store, [450]).await;
-    assert_eq!(store.core.index.read()[&key(0)].sequence, sequence, "it is the same record");
+    assert_eq!(store.core.entry(key(0)).unwrap().sequence, sequence, "it is the same record");
     // emptied segments are used again, under another generation
     assert!(space.recycled_bytes > 0);
     fill(&store, 500..900).await;
@@ -292,7 +292,7 @@ async fn a_reader_of_a_moved_shard_reads_on_where_it_was() {
     let store = open(&disk).await;
     fill(&store, 0..300).await;
     let reading = Reading::enter(&store.core);
-    let entry = store.core.index.read()[&key(0)].clone();
+    let entry = store.core.entry(key(0)).unwrap();
     let home = entry.segment.header.generation;
     delete(&store, 1..300).await;
     until(&store, "it is moved", |_| generation(&store, 0) != home).await;
@@ -310,7 +310,7 @@ async fn a_damaged_shard_is_moved_as_damaged_and_can_be_replaced_meanwhile() {
     let disk = new_disk();
     let store = open(&disk).await;
     fill(&store, 0..300).await;
-    let entry = store.core.index.read()[&key(0)].clone();
+    let entry = store.core.entry(key(0)).unwrap();
     disk.flip(&entry.segment.path, entry.offset + 128 + 5).unwrap();
     let large = meta(0, 100_000);
     let mut writer = store.begin(large).await.unwrap();

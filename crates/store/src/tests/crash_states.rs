@@ -7,7 +7,7 @@
 //! Each test has a floor of distinct images, so that a script that shrinks is noticed: together they are more than 100,000
 //! (`docs/guarantees.md`).
 
-use super::sim::{DIR, new_disk, until};
+use super::sim::{DIR, new_disk, runs, until};
 use super::{content, futures_join, key, meta};
 use crate::{Owner, ShardKey, Space, Store, StoreConfig, StoreError};
 use ashlar_host::{Host, LocalTasks, Moment, SeededRandom, SimDisk, sets_of_pieces};
@@ -284,8 +284,8 @@ async fn look_at(image: &SimDisk, contents: &mut Contents, is_opened_again: bool
 
 /// What the index has, and whether it reads; right bytes or none.
 fn read_all(store: &Store, contents: &mut Contents) -> Shown {
-    let index = store.core.index.read();
-    let read = |(key, entry): (&ShardKey, &crate::index::Entry)| {
+    let read = |crate::ShardMeta { key, .. }| {
+        let entry = store.core.entry(key).expect("it is listed");
         let counter = key.extent.counter;
         let length = usize::try_from(entry.meta.length).expect("shards fit into memory");
         let expected = crate::ShardMeta { length: entry.meta.length, ..meta(counter, 0) };
@@ -302,7 +302,7 @@ fn read_all(store: &Store, contents: &mut Contents) -> Shown {
         };
         (counter, seen)
     };
-    index.iter().map(read).collect()
+    store.try_list(None, usize::MAX).unwrap().into_iter().map(read).collect()
 }
 
 #[tokio::test]
@@ -395,6 +395,37 @@ async fn a_cut_while_checkpoints_are_written() {
     script.reopen().await;
     script.put(&[(7, 100)]).await;
     script.judge("checkpoints", 2_048).await.is_at_least(6_500);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_while_the_index_moves_to_disk_and_its_runs_are_merged() {
+    let disk = new_disk();
+    disk.set_capacity(Some(CAPACITY));
+    disk.keep_moments();
+    let store = open(&disk).await.expect("the disk opens");
+    let (since, now) = (vec![(0, Knowledge::new())], Knowledge::new());
+    let mut script = Script { disk, large_segment_bytes: LARGE_SEGMENT_BYTES, store, now, since };
+    script.put(&[(1, 300), (2, 600), (3, LARGE)]).await;
+    script.store.close().await;
+    script.store = open(&script.disk).await.expect("the disk opens again");
+    script.store.core.set_buffer_records(2);
+    script.put(&[(4, 100), (5, 60_000)]).await;
+    script.until("the index is on disk", |_| !runs(&script.disk).is_empty()).await;
+    let first = runs(&script.disk).remove(0);
+    for from in [10, 20, 30] {
+        script.put(&Vec::from_iter((from..from + 5).map(|counter| (counter, 10)))).await;
+    }
+    script.until("the first run is merged", |_| !runs(&script.disk).contains(&first)).await;
+    script.delete(&[1, 3]).await;
+    script.put(&[(1, 400), (6, 60_000), (7, 60_000)]).await;
+    script.put(&[(8, 60_000), (9, 60_000)]).await;
+    script.delete(&[5, 6, 7, 8]).await;
+    script.until("a segment is compacted", |space| space.recycled_bytes > 0).await;
+    script.delete(&[2]).await;
+    script.disk.cut(ashlar_host::CutStyle::KeepAll);
+    script.store = open(&script.disk).await.expect("the disk opens after a cut");
+    script.store.close().await;
+    script.judge("runs", 96).await.is_at_least(1_000);
 }
 
 #[tokio::test]

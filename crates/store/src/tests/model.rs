@@ -3,10 +3,15 @@
 
 use super::sim::*;
 use super::{content, key, meta};
+use crate::index::BUFFER_RECORDS;
 use crate::{ShardKey, ShardWriter, Store, StoreError};
-use ashlar_host::{CutStyle, SimDisk};
+use ashlar_host::{CutStyle, Host, LocalTasks, SimDisk};
 use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -129,7 +134,7 @@ impl World {
 
     async fn reopen(&mut self, is_clean: bool) {
         self.disk.set_capacity(None);
-        self.store = open_with(&self.disk, RESERVE).await;
+        self.store = open_index(&self.disk, self.store.core.buffer_records()).await;
         self.writing = None;
         let recovered = self.store.recovered();
         assert_eq!((recovered.clean, recovered.damaged), (is_clean, 0), "{recovered:?}");
@@ -196,9 +201,30 @@ impl World {
 
 const RESERVE: u64 = 1 << 20;
 
-async fn follow(steps: Vec<Step>) {
+/// A small buffer puts the index on disk. The store's workers then run on the test's runtime.
+async fn open_index(disk: &SimDisk, buffer_records: usize) -> Store {
+    if buffer_records == BUFFER_RECORDS {
+        return open_with(disk, RESERVE).await;
+    }
+    let host = Host { tasks: Arc::new(LocalTasks), ..Host::real() };
+    let store = open_on(&host.with_disk(Arc::new(disk.boot())), RESERVE).await;
+    store.core.scan_bytes_max.store(200_000, Ordering::Relaxed);
+    store.core.set_buffer_records(buffer_records);
+    store
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_is_a_map_with_its_index_in_runs() {
+    let mut runner = TestRunner::deterministic();
+    for case in 0..12 {
+        let steps = prop::collection::vec(step(), 20..60).new_tree(&mut runner).unwrap();
+        follow(steps.current(), [3, 20, 70][case % 3]).await;
+    }
+}
+
+async fn follow(steps: Vec<Step>, buffer_records: usize) {
     let disk = new_disk();
-    let store = open_with(&disk, RESERVE).await;
+    let store = open_index(&disk, buffer_records).await;
     let mut world = World { disk, store, writing: None, model: BTreeMap::new() };
     for step in steps {
         world.take(step).await;
@@ -221,6 +247,6 @@ proptest! {
             .enable_time()
             .build()
             .unwrap();
-        runtime.block_on(follow(steps));
+        runtime.block_on(follow(steps, BUFFER_RECORDS));
     }
 }

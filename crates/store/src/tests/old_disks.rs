@@ -78,3 +78,15 @@ async fn d9_every_release_finds_the_shards_on_disks_of_format_1() {
         store.close().await;
     }
 }
+
+/// The store wrote this disk from `closed`. Its second run adds shard 9, and its third deletes it.
+#[tokio::test]
+async fn d9_every_release_reads_an_index_in_runs() {
+    let store = open(&disk("runs")).await;
+    assert!(store.recovered().clean && store.core.index.read().is_on_disk());
+    assert_shards(&store, "runs").await;
+    let ShardMeta { pg, key, .. } = meta(9, 10);
+    assert_eq!(store.try_meta(key), Ok(None));
+    assert_eq!(store.try_list_slot(pg, key.slot, None, 100).unwrap().0.len(), SHARDS.len());
+    assert_eq!(store.scrub_step(u64::MAX).await.verified_shards, SHARDS.len() as u64);
+}

@@ -303,7 +303,7 @@ async fn l1_a_busy_disk_that_is_verified_is_none_that_does_not_answer() {
         put(&store, counter, 5_000).await.unwrap();
     }
     clock.look_ms.store(300, Ordering::Relaxed);
-    let visit = store.core.scrub_visit(u64::MAX);
+    let visit = store.core.scrub_visit(u64::MAX).unwrap();
     assert!((1..5).contains(&visit.verified_shards) && !visit.is_pass_end, "{visit:?}");
     let step = store.scrub_step(u64::MAX).await;
     assert!(step.is_pass_end, "it goes on all the same");

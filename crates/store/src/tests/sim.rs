@@ -125,6 +125,10 @@ pub(super) fn idx(disk: &SimDisk) -> Vec<PathBuf> {
     disk.list(&Path::new(DIR).join("idx")).unwrap()
 }
 
+pub(super) fn runs(disk: &SimDisk) -> Vec<PathBuf> {
+    idx(disk).into_iter().filter(|path| path.to_str().unwrap().contains("/run-")).collect()
+}
+
 pub(super) fn is_addendum(path: &Path) -> bool {
     path.file_name().unwrap().to_str().unwrap().starts_with("add-")
 }

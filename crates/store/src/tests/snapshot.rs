@@ -1,45 +1,11 @@
 //! Checkpoints that are encoded while the index changes.
 
-use super::sim::{DIR, delete, new_disk, open};
-use super::{key, meta, put};
+use super::sim::{DIR, delete, new_disk};
+use super::{key, put};
 use crate::checkpoint::{self, Row};
-use crate::index::{Entry, Index};
 use crate::small::Chore;
-use crate::snapshot::Snapshots;
 use ashlar_host::{Host, Random, SeededRandom};
-use parking_lot::RwLock;
 use std::sync::Arc;
-
-#[tokio::test]
-async fn a_snapshot_is_unaffected_by_changes_during_its_walk() {
-    let store = open(&new_disk()).await;
-    put(&store, 0, 1).await.unwrap();
-    let template = store.core.entry(key(0)).unwrap();
-    let (index, random) = (RwLock::new(Index::new()), SeededRandom::new(1));
-    let change = |snapshots: &Snapshots| {
-        let (counter, sequence) = (random.next_u64() % 40, random.next_u64());
-        let mut index = index.write();
-        snapshots.preserve(&index, key(counter));
-        let entry = Entry { meta: meta(counter, 1), sequence, ..template.clone() };
-        match sequence % 3 {
-            0 => index.remove(&key(counter)),
-            _ => index.insert(key(counter), entry),
-        };
-    };
-    let mut snapshots = Snapshots::default();
-    for _ in 0..200 {
-        let overlapping = [(); 2].map(|()| {
-            change(&snapshots);
-            let index = index.read();
-            (snapshots.take(&index), Vec::from_iter(index.values().map(Row::from)))
-        });
-        for (snapshot, expected) in overlapping {
-            let mut rows = Vec::from_iter(snapshot.rows(&index, 3).inspect(|_| change(&snapshots)));
-            rows.sort_by_key(|row| row.meta.key);
-            assert_eq!(rows, expected);
-        }
-    }
-}
 
 /// Asks for a checkpoint after every batch.
 struct AlwaysCheckpoint(SeededRandom);

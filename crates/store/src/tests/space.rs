@@ -50,7 +50,7 @@ async fn room_is_given_back_when_the_last_reader_has_left_and_not_before() {
     let store = open(&disk).await;
     put(&store, 1, LARGE).await.unwrap();
     let reading = Reading::enter(&store.core);
-    let entry = store.core.index.read().get(&key(1)).cloned().unwrap();
+    let entry = store.core.entry(key(1)).unwrap();
     delete(&store, [1]).await;
     assert_eq!(store.read(key(1), 0, 1).await, Err(StoreError::NotFound));
     // the committer has had its chance when it has answered again

@@ -1,0 +1,47 @@
+//! Totals of the index.
+
+use crate::entry::Entry;
+use crate::{ShardKey, ShardMeta};
+use ashlar_types::{PgId, Slot};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What is in the index, in sum: nobody has to look at all shards, or at all segments, to know it.
+#[derive(Debug, Default)]
+pub(crate) struct Sums {
+    /// How many shards there are of each slot of a group.
+    pub(super) slots: BTreeMap<(PgId, Slot), u64>,
+    /// Their room.
+    pub(super) bytes: u64,
+}
+
+impl Sums {
+    pub(crate) fn of(index: &BTreeMap<ShardKey, Entry>) -> Self {
+        let mut sums = Self::default();
+        index.values().for_each(|entry| sums.gain(entry));
+        sums
+    }
+
+    pub(crate) fn gain(&mut self, entry: &Entry) {
+        *self.slots.entry((entry.meta.pg, entry.meta.key.slot)).or_default() += 1;
+        self.bytes += entry.span();
+    }
+
+    pub(crate) fn lose(&mut self, meta: &ShardMeta, span: u64) {
+        let slot = (meta.pg, meta.key.slot);
+        let left = self.slots.get_mut(&slot).expect("only what was counted can leave");
+        *left -= 1;
+        if *left == 0 {
+            self.slots.remove(&slot);
+        }
+        self.bytes -= span;
+    }
+
+    /// The slots of which there are shards.
+    pub(crate) fn slots(&self) -> BTreeSet<(PgId, Slot)> {
+        self.slots.keys().copied().collect()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
