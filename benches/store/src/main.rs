@@ -5,6 +5,7 @@
 mod churn;
 mod load;
 mod restart;
+mod scale;
 mod small_disk;
 mod subject;
 
@@ -42,6 +43,18 @@ enum Verb {
         #[arg(long, default_value_t = 2)]
         turns: u64,
     },
+    /// Memory, opening time, reads, listing and writes of one store.
+    Scale {
+        /// How many shards it holds.
+        #[arg(long, default_value_t = 2_000_000)]
+        shards: u64,
+    },
+    /// The first phase of `scale`.
+    #[command(hide = true)]
+    ScaleFill { shards: u64 },
+    /// The second phase of `scale`.
+    #[command(hide = true)]
+    ScaleServe { shards: u64 },
     /// A part of `restart`: puts these shards.
     #[command(hide = true)]
     Fill {
@@ -61,11 +74,15 @@ enum Verb {
 #[tokio::main]
 async fn main() -> Result<()> {
     let Args { verb, dir } = Args::parse();
-    if let Verb::Fill { from, to, crash } = verb {
-        return restart::fill(&dir, from..to, crash).await;
-    }
-    if let Verb::Open = verb {
-        println!("{}", restart::open(&dir).await?);
+    let phase = match verb {
+        Verb::Fill { from, to, crash } => return restart::fill(&dir, from..to, crash).await,
+        Verb::Open => Some(restart::open(&dir).await?),
+        Verb::ScaleFill { shards } => Some(scale::fill(&dir, shards).await?),
+        Verb::ScaleServe { shards } => Some(scale::serve(&dir, shards).await?),
+        _ => None,
+    };
+    if let Some(report) = phase {
+        println!("{report}");
         return Ok(());
     }
     // what a run that was ended has left
@@ -75,7 +92,10 @@ async fn main() -> Result<()> {
         Verb::Load { seconds } => load::measure(&dir, seconds).await?,
         Verb::Restart { shards } => restart::measure(&dir, shards)?,
         Verb::Churn { turns } => churn::measure(&dir, turns).await?,
-        Verb::Fill { .. } | Verb::Open => unreachable!("they have returned"),
+        Verb::Scale { shards } => scale::measure(&dir, shards)?,
+        Verb::Fill { .. } | Verb::Open | Verb::ScaleFill { .. } | Verb::ScaleServe { .. } => {
+            unreachable!("they have returned")
+        }
     };
     subject::clear(&dir)?;
     println!("{report}");

@@ -20,21 +20,21 @@ pub(crate) fn measure(dir: &Path, shards: u64) -> Result<Value> {
     child(dir, &["fill", "--from", "0", "--to", &shards.to_string()])?;
     let clean = opened(dir)?;
     ensure!(clean["clean"] == true, "it was closed: {clean}");
-    // the next checkpoint is taken when half of all came after the last one
-    let more = (shards + shards * 9 / 10).to_string();
+    // the next checkpoint is taken after 65,536 records
+    let more = (shards + 65_000).to_string();
     child(dir, &["fill", "--from", &shards.to_string(), "--to", &more, "--crash"])?;
     let crashed = opened(dir)?;
     ensure!(crashed["clean"] == false, "it was killed: {crashed}");
     Ok(json!({ "shards": shards, "clean": clean, "crashed": crashed }))
 }
 
-fn opened(dir: &Path) -> Result<Value> {
+pub(crate) fn opened(dir: &Path) -> Result<Value> {
     forget_pages(dir)?;
     serde_json::from_str(&child(dir, &["open"])?).context("a report of an open disk")
 }
 
 /// Runs a part in another process; what it said.
-fn child(dir: &Path, args: &[&str]) -> Result<String> {
+pub(crate) fn child(dir: &Path, args: &[&str]) -> Result<String> {
     let output =
         Command::new(std::env::current_exe()?).args(args).arg("--dir").arg(dir).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
