@@ -229,6 +229,6 @@ mod tests {
     #[should_panic(expected = "from the job")]
     async fn a_panic_of_a_job_reaches_its_caller() {
         let tasks: &dyn Tasks = &RealTasks;
-        tasks.run_blocking(|| panic!("from the job")).await
+        tasks.run_blocking(|| panic!("from the job")).await;
     }
 }
