@@ -161,8 +161,7 @@ impl DataNode {
     ) -> Result<(), String> {
         let (looked, group, slot) = (store.clone(), step.group, step.slot);
         let look = move || shards_of(&looked, group, slot);
-        let mut left =
-            self.host.tasks.run_at_disk(look).await.map_err(|error| error.to_string())?;
+        let mut left = self.query_index(store, self.host.tasks.run_at_disk(look)).await?;
         left.retain(|extent, _| !handed.contains(extent));
         let hand = |shard| self.hand(store, step, to, shard, is_urgent, source);
         let handing = left.into_values().map(hand);
@@ -171,6 +170,24 @@ impl DataNode {
             handed.insert(ended?);
         }
         Ok(())
+    }
+
+    /// Gives up on a query if the index is on a disk that hangs. An index in memory answers even then.
+    async fn query_index<T>(
+        &self,
+        store: &Store,
+        query: impl Future<Output = Result<T, ashlar_store::StoreError>>,
+    ) -> Result<T, String> {
+        let hangs = async {
+            while !(store.is_silent() && store.is_index_unavailable()) {
+                self.host.clock.sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = hangs => Err("the disk does not respond, so its index cannot be read".to_owned()),
+            answer = query => answer.map_err(|error| error.to_string()),
+        }
     }
 
     async fn hand(
@@ -195,7 +212,8 @@ impl DataNode {
         let content = pieces(self, store, source, (column, home), length, &is_lost);
         let handed = source.hand_shard(path, facts, crc, is_urgent, content).await;
         let is_deleted = handed.is_err()
-            && (self.let_go.has(step.to, key) || store.lookup(key).await == Ok(None));
+            && (self.let_go.has(step.to, key)
+                || self.query_index(store, store.lookup(key)).await == Ok(None));
         match handed {
             Ok(()) => Ok(extent),
             // it was deleted while it was read, or would have been if this disk could

@@ -16,7 +16,8 @@ const PAGE_SHARDS: usize = 4096;
 impl DataNode {
     /// Answers an audit. Blocks for as long as a walk over the index takes.
     pub(crate) fn inventory(&self, query: &DiskQuery) -> DiskAnswer {
-        let Some(store) = &self.store(query.disk()) else {
+        let store = self.store(query.disk()).filter(|store| !store.is_index_unavailable());
+        let Some(store) = &store else {
             return DiskAnswer::UnknownDisk;
         };
         let answer = match query {
@@ -30,9 +31,9 @@ impl DataNode {
         };
         // As for a disk that is out, the audit draws no conclusion from this answer.
         answer.unwrap_or_else(|error| {
-tracing::warn!(disk = %store.disk_id(), %error, "cannot read the shard index for an audit");
-DiskAnswer::UnknownDisk
-})
+            tracing::warn!(disk = %store.disk_id(), %error, "cannot read the shard index for an audit");
+            DiskAnswer::UnknownDisk
+        })
     }
 
     fn holds(

@@ -89,9 +89,9 @@ impl DataNode {
     /// Goes through all disks once, without a pause, from where each of them is.
     pub async fn scrub_once(&self, source: &dyn ColumnSource) {
         let stores = self.stores();
-        let passes = stores
-            .values()
-            .map(|store| async move { while !self.scrub_step(store, source).await {} });
+        let passes = stores.values().map(|store| async move {
+            while !self.scrub_step(store, source).await && !store.is_index_unavailable() {}
+        });
         join_all(passes).await;
     }
 

@@ -132,6 +132,8 @@ fn status(store: &Store) -> DiskStatus {
         damaged_shards: scrubbed.damaged,
         refuses_small: usage.refuses_small,
         verified_age_ms: scrubbed.verified_age_ms,
+        // It cannot be drained, so it must be declared dead and rebuilt if this lasts.
+        out: store.is_index_unavailable(),
         silent: store.is_silent(),
         fails_reads: store.fails_reads(),
         ..DiskStatus::default()

@@ -4,11 +4,22 @@ use crate::checkpoint::Row;
 use crate::index::{Order, SortKey};
 use crate::{ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{ExtentId, PgId, Slot};
+use std::time::Duration;
+
+/// How long the index counts as unavailable after a failed read. Longer than a move waits between attempts.
+const UNAVAILABLE_FOR: Duration = Duration::from_secs(60);
 
 /// Shards with the CRC-32C of their content, and the extent after which the next page starts, if there is one.
 pub type SlotPage = (Vec<(ShardMeta, u32)>, Option<ExtentId>);
 
 impl Store {
+    /// Whether the index is on disk and cannot be read now. Such a disk cannot list its shards, so it cannot be drained.
+    pub fn is_index_unavailable(&self) -> bool {
+        let failed_at = *self.core.index_failed_at.lock();
+        failed_at.is_some_and(|at| self.core.host.clock.now() - at < UNAVAILABLE_FOR)
+            || (self.is_silent() && self.core.index.read().is_on_disk())
+    }
+
     /// Looks up a shard. `None` is certain; an index that cannot be read is an error.
     pub async fn lookup(&self, key: ShardKey) -> Result<Option<ShardMeta>, StoreError> {
         Ok(self.core.fetch_row(key).await?.map(|row| row.meta))
@@ -21,6 +32,7 @@ impl Store {
 
     /// As [`Store::lookup`], but blocks.
     pub fn try_meta(&self, key: ShardKey) -> Result<Option<ShardMeta>, StoreError> {
+        let _visit = self.core.visits.enter(&self.core.host);
         Ok(self.core.row(key)?.map(|row| row.meta))
     }
 
@@ -30,6 +42,7 @@ impl Store {
         after: Option<ShardKey>,
         limit: usize,
     ) -> Result<Vec<ShardMeta>, StoreError> {
+        let _visit = self.core.visits.enter(&self.core.host);
         let all = Order::Key.range();
         let start = after.map_or(all.start, |key| SortKey::shard(key).successor());
         Ok(self.core.scan(start..all.end, limit)?.iter().map(|row| row.meta).collect())
@@ -57,6 +70,7 @@ impl Store {
         after: Option<ExtentId>,
         limit: usize,
     ) -> Result<SlotPage, StoreError> {
+        let _visit = self.core.visits.enter(&self.core.host);
         let limit = limit.max(1);
         let rows = self.core.scan(SortKey::slot_range(pg, slot, after), limit.saturating_add(1))?;
         let next = (rows.len() > limit).then(|| rows[limit - 1].meta.key.extent);

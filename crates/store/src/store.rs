@@ -232,6 +232,8 @@ pub(crate) struct Core {
     pub(crate) merge_bytes: AtomicU64,
     /// A checkpoint is due regardless of the number of changes.
     pub(crate) wants_checkpoint: AtomicBool,
+    /// When a read of an index run last failed.
+    pub(crate) index_failed_at: Mutex<Option<Monotonic>>,
     sums: Mutex<Sums>,
     pub(crate) files: Arc<Files>,
     pub(crate) segments: Mutex<BTreeMap<u64, Arc<Segment>>>,
@@ -547,6 +549,7 @@ impl Store {
             buffer_records: AtomicUsize::new(BUFFER_RECORDS),
             merge_bytes: AtomicU64::new(0),
             wants_checkpoint: AtomicBool::new(false),
+            index_failed_at: Mutex::default(),
             sums: Mutex::new(state.sums),
             files,
             segments: Mutex::new(state.segments),

@@ -104,6 +104,7 @@ impl Core {
     /// the open file serves its other pages.
     pub(super) fn run_failed(&self, error: &RunError) -> StoreError {
         let RunError { path, offset, cause, is_permanent } = error;
+        *self.index_failed_at.lock() = Some(self.host.clock.now());
         self.files.bad_reads.note(path, *offset, cause);
         if *is_permanent {
             self.poison("read", path, &format!("{cause}; restart the node to rebuild the index"));

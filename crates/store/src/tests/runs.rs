@@ -204,6 +204,26 @@ async fn d9_lost_pages_are_errors_until_the_next_open_rebuilds_the_index() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn l1_the_index_is_unavailable_while_reads_fail_or_the_disk_hangs() {
+    let world = World::with_one_run(3_000).await;
+    let (store, core) = (&world.store, &world.store.core);
+    let hanging = core.visits.enter(&core.host);
+    assert!(!store.is_index_unavailable());
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    assert!(store.is_index_unavailable());
+    drop(hanging);
+    assert!(!store.is_index_unavailable());
+    world.flip([2, 3]);
+    for _ in 0..3 {
+        assert!(store.try_list(None, 10).is_err());
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        assert!(store.is_index_unavailable());
+    }
+    tokio::time::sleep(Duration::from_secs(40)).await;
+    assert!(!store.is_index_unavailable());
+}
+
+#[tokio::test(start_paused = true)]
 async fn d9_recovery_rebuilds_the_index_if_it_needs_a_lost_page() {
     let mut world = World::with_one_run(1_000).await;
     world.delete(0..5).await;
