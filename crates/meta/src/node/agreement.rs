@@ -19,6 +19,7 @@ use crate::machine::State;
 use crate::marks::Witness;
 use crate::members::{is_alone, is_joint, members};
 use crate::network::Peers;
+use crate::snapshot::SnapshotError;
 use ashlar_types::{Agreement, RangeId, ReplicaReport, bug};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +174,7 @@ async fn compare(inner: &Arc<Inner>, group: &Arc<Group>) -> Option<u64> {
         inner.host.tasks.run_blocking(move || state.settle_doubt()).await;
     }
     if is_alone(group, inner.node) {
-        rebuild_alone(inner, &group.state);
+        rebuild_alone(inner, &group.state).await;
     }
     let heard = hear(inner, group).await?;
     if group.state.is_spoilt() && heard.others_agree(inner.node.0) {
@@ -190,12 +191,19 @@ async fn compare(inner: &Arc<Inner>, group: &Arc<Group>) -> Option<u64> {
 
 /// Nobody could fill the only replica of a range. If its rows are wrong, the snapshot of before and the log have the right ones,
 /// and the map is made anew from them; where they have not, it goes on with what it has.
-fn rebuild_alone(inner: &Inner, state: &State) {
+async fn rebuild_alone(inner: &Inner, state: &Arc<State>) {
+    if !state.keeps_older_snapshot() || !state.is_spoilt() {
+        return;
+    }
+    let verifying = state.clone();
+    let verified = inner.host.tasks.run_blocking(move || verifying.verify_snapshot()).await;
+    // A read error may be temporary, and the snapshot may hold the only correct rows.
+    if let Err(error @ SnapshotError::Disk(..)) = &verified {
+        tracing::warn!(range = %state.range, %error, "cannot verify the snapshot; will retry");
+        return;
+    }
     let why = "the replica's rows do not match its state hash";
-    if state.keeps_older_snapshot()
-        && state.is_spoilt()
-        && !(state.has_right_snapshot() && inner.rebuild_map(state, why))
-    {
+    if !(verified.is_ok() && state.has_right_snapshot() && inner.rebuild_map(state, why)) {
         state.go_on_spoilt();
     }
 }
