@@ -129,6 +129,10 @@ pub struct S3Config {
     /// Length of a day in lifecycle rules that are stored from now on. Shorten it only for tests. Object lock always uses real days.
     #[serde(skip_serializing_if = "defaults::is_one_day", deserialize_with = "units::seconds")]
     pub lifecycle_day_seconds: u64,
+    /// For tests: overrides how long a write waits for a stalled disk.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub stall_after_min: Option<std::time::Duration>,
     /// Domains for virtual-hosted-style requests (`BUCKET.DOMAIN`).
     pub domains: Vec<String>,
     /// Domains for static websites (`BUCKET.DOMAIN`, or `DOMAIN` for the bucket of that name).
@@ -362,6 +366,7 @@ impl Default for S3Config {
             acls_in_new_buckets: false,
             identity_grace_seconds: 300,
             lifecycle_day_seconds: 86_400,
+            stall_after_min: None,
             domains: Vec::new(),
             website_domains: Vec::new(),
             tls_cert: None,

@@ -921,7 +921,8 @@ fn client_config(enrolled: &Enrolled, config: &NodeConfig) -> ClientConfig {
     let streams = config.s3.memory_bytes.filter(|_| config.has(Role::Gateway)).unwrap_or_default();
     // a short body takes twice its length here: what the S3 port lets in is not to wait behind it
     let memory_bytes = default.memory_bytes.max(streams.saturating_mul(2));
-    ClientConfig { memory_bytes, ..default }
+    let stall_after_min = config.s3.stall_after_min.unwrap_or(default.stall_after_min);
+    ClientConfig { memory_bytes, stall_after_min, ..default }
 }
 
 fn internal_router(

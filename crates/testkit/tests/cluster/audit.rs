@@ -1,7 +1,7 @@
 //! What was lost unnoticed is noticed and rebuilt (D1, D4); what nothing names goes (D3), and nothing else does (D2);
 //! what is said to survive is what a hand counts.
 
-use crate::common::{self, BUCKET, Begun, Ledger, client_of};
+use crate::common::{self, BUCKET, Begun, Ledger, client_of, wait_for_slow_disks};
 use ashlar::audit::{AuditReport, CanStop, Domain};
 use ashlar::bucket_profile::AskProfile;
 use ashlar::disk_change::{ChangeDisks, DiskStep};
@@ -81,7 +81,7 @@ const FILLED_SHARDS: u64 = 3 + 4 * 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d4_a_shard_that_a_disk_lost_is_noticed_and_rebuilt() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let ledger = fill(&cluster).await;
     let whole = audit(&cluster).await;
     assert_eq!((whole.shards.found, whole.shards.lost), (FILLED_SHARDS, 0), "{whole:?}");
@@ -116,7 +116,7 @@ fn gateway(cluster: &TestCluster) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d3_what_a_killed_gateway_had_written_and_not_committed_goes() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let ledger = fill(&cluster).await;
     let filled = shards(&cluster);
     let dying = gateway(&cluster);
@@ -143,7 +143,7 @@ async fn d3_what_a_killed_gateway_had_written_and_not_committed_goes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d2_a_gateway_that_slept_through_the_fence_commits_nothing() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let ledger = fill(&cluster).await;
     let filled = shards(&cluster);
     let client = cluster.nodes()[gateway(&cluster)].running().unwrap().client().clone();
@@ -197,7 +197,7 @@ fn why_needed(cluster: &TestCluster, report: &AuditReport, node: &TestNode) -> S
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_said_to_survive_is_what_a_hand_counts() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let ledger = fill(&cluster).await;
     let nodes = cluster.nodes();
     let plain = |node: &TestNode| !node.has(Role::Meta) && !node.has(Role::Gateway);
@@ -265,7 +265,7 @@ async fn what_is_said_to_survive_is_what_a_hand_counts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_lost_beyond_repair_is_said_by_name_and_nothing_more_is_called_missing() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut ledger = Ledger::default();
@@ -339,7 +339,7 @@ const ROUNDS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d2_audits_under_load_delete_nothing_that_is_named() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut shares = Vec::new();

@@ -2,7 +2,7 @@
 //! finds every shard that was hit and no other, readers get the right bytes meanwhile, and all of it is made good. What
 //! turns in free room harms nothing, and is counted apart.
 
-use crate::common::{BUCKET, Ledger, client_of};
+use crate::common::{BUCKET, Ledger, client_of, wait_for_slow_disks};
 use ashlar_host::{CutStyle, Disk, OpenMode, Random, SeededRandom};
 use ashlar_load::Content;
 use ashlar_store::{ShardKey, Store};
@@ -230,7 +230,7 @@ fn stores(node: &TestNode) -> Vec<Store> {
 
 /// Rounds until so many bits have turned in shards.
 async fn flip(bits: u64) -> Tally {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut ledger = Ledger::default();

@@ -1,7 +1,7 @@
 //! What was overwritten or deleted gives its room back (D3), and no sooner than the reads that may need it have ended
 //! (C1, C5); what is named stays (D2).
 
-use crate::common::{BUCKET, Ledger, client_of};
+use crate::common::{BUCKET, Ledger, client_of, wait_for_slow_disks};
 use ashlar_client::{Client, ContentName};
 use ashlar_host::CutStyle;
 use ashlar_load::Content;
@@ -39,7 +39,7 @@ async fn wait_for_shards(cluster: &TestCluster, wanted: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_and_overwritten_objects_give_their_room_back() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut ledger = Ledger::default();
@@ -66,7 +66,7 @@ async fn deleted_and_overwritten_objects_give_their_room_back() {
 /// The others have nothing of it any more by then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn c6_d3_what_was_deleted_while_a_node_was_away_goes_when_it_is_back() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    let mut cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut ledger = Ledger::default();
@@ -88,7 +88,10 @@ async fn c6_d3_what_was_deleted_while_a_node_was_away_goes_when_it_is_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d3_an_upload_that_nobody_ends_gives_its_room_back() {
-    let cluster = TestCluster::demo_with(|config| config.meta.abort_uploads_after_seconds = 3);
+    let cluster = TestCluster::demo_with(|config| {
+        wait_for_slow_disks(config);
+        config.meta.abort_uploads_after_seconds = 3;
+    });
     let cluster = cluster.await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
@@ -172,7 +175,7 @@ async fn open(client: &Client, key: &str) -> impl futures::Stream<Item = Bytes> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_open_read_needs_is_kept_until_it_ends() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut ledger = Ledger::default();

@@ -20,7 +20,7 @@ async fn replicas(cluster: &TestCluster) -> Vec<RangeReplicas> {
 }
 
 /// Waits until nothing moves, all ranges are held so, and what a node that has power does not hold is not there either.
-async fn settled(cluster: &TestCluster, holds: impl Fn(&[NodeId]) -> bool) {
+pub(crate) async fn settled(cluster: &TestCluster, holds: impl Fn(&[NodeId]) -> bool) {
     let is_as = |one: &RangeReplicas, node: &TestNode| {
         let running = node.running().map(|running| (running.node(), running.meta()));
         let Some((id, Some(meta))) = running else { return true };

@@ -1,6 +1,6 @@
 //! What rots on a disk is found by the scrub, not by a reader, and is computed anew from the other shards (D5).
 
-use crate::common::{BUCKET, Ledger, client_of};
+use crate::common::{BUCKET, Ledger, client_of, wait_for_slow_disks};
 use ashlar_host::Disk;
 use ashlar_load::Content;
 use ashlar_store::{ShardKey, Store, StoreError};
@@ -28,7 +28,7 @@ fn rot(node: &TestNode, dir: &std::path::Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d5_what_rots_is_found_and_healed() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
     let mut ledger = Ledger::default();

@@ -9,7 +9,7 @@
 //! The upper limit is checked on the median PUT, because leadership transfers, usage reports and the preparation of new
 //! files add syncs at times that the test does not control.
 
-use crate::common::{BUCKET, Ledger, client_of};
+use crate::common::{BUCKET, Ledger, client_of, wait_for_slow_disks};
 use ashlar_load::Content;
 use ashlar_testkit::{Syncs, TestCluster};
 use ashlar_types::Role;
@@ -68,7 +68,7 @@ fn check_log(cluster: &TestCluster, puts: &[Put]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_inline_put_syncs_the_logs_of_the_voters_and_no_shard() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let puts = put_all(&cluster, 4 << 10).await;
     check_log(&cluster, &puts);
     let with_shards = |put: &&Put| put.until_next.iter().any(|node| node.shards > 0);
@@ -77,7 +77,7 @@ async fn an_inline_put_syncs_the_logs_of_the_voters_and_no_shard() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_extent_syncs_each_of_its_shards_once() {
-    let cluster = TestCluster::demo().await.unwrap();
+    let cluster = TestCluster::demo_with(wait_for_slow_disks).await.unwrap();
     let puts = put_all(&cluster, 1 << 20).await;
     check_log(&cluster, &puts);
     check(&puts, 5, |node| node.shards);

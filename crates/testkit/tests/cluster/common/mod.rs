@@ -1,5 +1,6 @@
 //! What a test knows of the objects that it has written, and how it finds a loss.
 
+use ashlar::config::NodeConfig;
 use ashlar::operator::Member;
 use ashlar_host::Host;
 use ashlar_load::{Call, Client, Content, Credentials, Outcome, Payload, Verifier};
@@ -12,6 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(crate) const BUCKET: &str = "objects";
+
+/// For tests that count shards: on a busy machine, writes would otherwise skip a slow disk or move to another group.
+pub(crate) fn wait_for_slow_disks(config: &mut NodeConfig) {
+    config.s3.stall_after_min = Some(Duration::from_secs(3));
+}
 
 /// A new client: its connections die with the gateways.
 pub(crate) fn client_of(cluster: &TestCluster) -> Client {
@@ -345,8 +351,20 @@ pub(crate) fn machine(node: &TestNode) -> Host {
     Host::real().with_disk(Arc::new(node.disk().boot()))
 }
 
+/// Waits for the repair of writes that were acknowledged without all their shards.
+async fn repairs_done(cluster: &TestCluster) {
+    let client = cluster.nodes().iter().find_map(TestNode::running).unwrap().client();
+    for range in client.ranges_now().await.unwrap() {
+        while !client.missing(&range.interval.start, None, 1).await.unwrap().0.is_empty() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
 /// The ranges name exactly what the disks hold, and every session is known to all of them (D2, D3).
 pub(crate) async fn audit_finds_nothing(cluster: &TestCluster) {
+    let repaired = tokio::time::timeout(Duration::from_secs(120), repairs_done(cluster)).await;
+    repaired.expect("all degraded extents are repaired");
     let report = member(cluster).audit(Duration::ZERO).await.unwrap();
     assert_eq!((report.shards.lost, report.shards.missing), (0, 0), "{report:?}");
     assert_eq!(report.durability.lost.objects, 0, "{report:?}");
