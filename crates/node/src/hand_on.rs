@@ -176,7 +176,7 @@ impl DataNode {
     async fn query_index<T>(
         &self,
         store: &Store,
-        query: impl Future<Output = Result<T, ashlar_store::StoreError>>,
+        query: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, String> {
         let hangs = async {
             while !(store.is_silent() && store.is_index_unavailable()) {
