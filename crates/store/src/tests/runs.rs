@@ -209,17 +209,17 @@ async fn l1_the_index_is_unavailable_while_reads_fail_or_the_disk_hangs() {
     let (store, core) = (&world.store, &world.store.core);
     let hanging = core.visits.enter(&core.host);
     assert!(!store.is_index_unavailable());
-    tokio::time::sleep(Duration::from_secs(11)).await;
+    core.host.clock.sleep(Duration::from_secs(11)).await;
     assert!(store.is_index_unavailable());
     drop(hanging);
     assert!(!store.is_index_unavailable());
     world.flip([2, 3]);
     for _ in 0..3 {
         assert!(store.try_list(None, 10).is_err());
-        tokio::time::sleep(Duration::from_secs(40)).await;
+        core.host.clock.sleep(Duration::from_secs(40)).await;
         assert!(store.is_index_unavailable());
     }
-    tokio::time::sleep(Duration::from_secs(40)).await;
+    core.host.clock.sleep(Duration::from_secs(40)).await;
     assert!(!store.is_index_unavailable());
 }
 
