@@ -195,17 +195,24 @@ async fn usage(cluster: &TestCluster) -> BucketUsage {
 
 /// Whether there was room for it: nothing else may be in the way.
 async fn put_if_room(client: &Client, gateway: usize, key: &str, len: u64) -> bool {
-    let call = Call::new(Method::PUT, BUCKET, key)
-        .payload(Payload::Content(Content::of_key(key, 0, len)))
-        .header("content-length", len.to_string())
-        .through(gateway);
-    let answer = client.send(call).await.unwrap();
+    let call = || {
+        Call::new(Method::PUT, BUCKET, key)
+            .payload(Payload::Content(Content::of_key(key, 0, len)))
+            .header("content-length", len.to_string())
+            .through(gateway)
+    };
+    let mut answer = client.send(call()).await.unwrap();
+    // A command that was resent after a leader change and then exceeds the quota has an unknown outcome (C7). The same
+    // PUT settles it, because replacing an object with one of the same size needs no quota.
+    if answer.header("x-ashlar-outcome") == Some("unknown") {
+        answer = client.send(call()).await.unwrap();
+    }
     if answer.status == StatusCode::FORBIDDEN {
         let text = String::from_utf8_lossy(&answer.body);
         assert!(text.contains("<Code>QuotaExceeded</Code>"), "{text}");
         return false;
     }
-    assert_eq!(answer.status, StatusCode::OK, "{key}");
+    assert_eq!(answer.status, StatusCode::OK, "{key}: {:?}", answer.body);
     true
 }
 
