@@ -14,7 +14,6 @@ mod garbage;
 mod images;
 mod jobs;
 mod joining;
-mod long_day;
 mod moves;
 mod power_cut;
 mod profiles;
@@ -27,6 +26,10 @@ mod single;
 mod splits;
 mod syncs;
 mod upgrade;
+
+mod deep {
+    mod long_day;
+}
 
 /// With the system's allocator a tenth of the longest of these tests is spent in it.
 #[global_allocator]
