@@ -15,6 +15,7 @@ use crate::raft::{
     TransferLeaderRequest, Types, WatchReceiver,
 };
 use crate::snapshot::Arriving;
+use crate::submission::Submission;
 use crate::time::EntryTime;
 use crate::weight::Weighed;
 use ashlar_host::{Host, Monotonic, Shutdown, TaskKind};
@@ -85,17 +86,12 @@ pub(crate) fn no_quorum() -> NotDone {
     busy(RETRY_LATER_MS, "cannot reach a quorum of the range's voters")
 }
 
-/// A command's way: whoever gives up first decides whether it was proposed.
-const QUEUED: u8 = 0;
-const PROPOSED: u8 = 1;
-const WITHDRAWN: u8 = 2;
-
 struct Queued {
     /// The epoch of the range that its caller knows.
     epoch: Epoch,
     proposal: Proposal,
     room: Room,
-    way: Arc<AtomicU8>,
+    submission: Submission,
     done: oneshot::Sender<Result<Done, NotDone>>,
 }
 
@@ -219,10 +215,10 @@ impl Group {
             tracing::info!(range = %group.range, "the replica does not vote until it has caught up with a leader");
         }
         raft.runtime_config().elect(may_vote);
-        let batcher = Batcher::new(&group, queued);
+        let batcher = Batcher::new(&group).run(Waiting { queue: queued, next: None });
         let policy = if lease.is_some() { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
         // both end when the group is dropped, which closes their queues
-        let _batcher = host.tasks.spawn(TaskKind::Background("propose"), Box::pin(batcher.run()));
+        let _batcher = host.tasks.spawn(TaskKind::Background("propose"), Box::pin(batcher));
         let _confirmer = host.tasks.spawn(
             TaskKind::Background("confirm reads"),
             Box::pin(confirm_reads(waiting, move || confirm(raft.clone(), policy.clone()))),
@@ -241,10 +237,9 @@ impl Group {
         epoch: Epoch,
         proposal: Proposal,
         bytes: usize,
+        submission: &Submission,
     ) -> Result<Done, NotDone> {
-        if self.stopped().is_some() {
-            return Err(NotDone::Leader(None));
-        }
+        check_leadership(&self.raft)?;
         if let Some(why) = self.disputed() {
             return Err(busy(RETRY_DISPUTED_MS, why));
         }
@@ -252,8 +247,7 @@ impl Group {
             busy(RETRY_LATER_MS, "the range's write queue has reached its size limit")
         })?;
         let (done, end) = oneshot::channel();
-        let way = Arc::new(AtomicU8::new(QUEUED));
-        let queued = Queued { epoch, proposal, room, way: way.clone(), done };
+        let queued = Queued { epoch, proposal, room, submission: submission.clone(), done };
         self.commands
             .try_send(queued)
             .map_err(|_| busy(RETRY_LATER_MS, "the range's write queue is full"))?;
@@ -262,7 +256,7 @@ impl Group {
         let patience = if is_hasty { Duration::from_millis(500) } else { COMMAND_PATIENCE };
         match self.host.clock.timeout(patience, end).await {
             Ok(Ok(result)) => result,
-            _ if withdraw(&way) || bug!("late-is-not-proposed") => {
+            _ if submission.withdraw() || bug!("late-is-not-proposed") => {
                 Err(busy(RETRY_LATER_MS, "the command timed out in the write queue"))
             }
             Ok(Err(_)) => Err(NotDone::Unknown("this node is stopping".to_owned())),
@@ -466,8 +460,25 @@ fn has_followed(state: &State, own: u64) -> bool {
     vote.is_some_and(|vote| vote.committed && vote.leader_id.voted_for != own)
 }
 
-fn withdraw(way: &AtomicU8) -> bool {
-    way.compare_exchange(QUEUED, WITHDRAWN, Ordering::AcqRel, Ordering::Acquire).is_ok()
+/// The library would refuse a command too, but if it stops first, its error does not say whether the command reached the log.
+fn check_leadership(raft: &Raft) -> Result<(), NotDone> {
+    if raft.metrics().borrow_watched().running_state.is_err() {
+        return Err(NotDone::Leader(None));
+    }
+    let leader = raft.server_metrics().borrow_watched().current_leader;
+    match leader {
+        Some(leader) if leader == *raft.node_id() => Ok(()),
+        Some(leader) => Err(NotDone::Leader(Some(NodeId(leader)))),
+        None => Err(no_leader()),
+    }
+}
+
+fn no_leader() -> NotDone {
+    busy(RETRY_LATER_MS, "the range has no leader at the moment")
+}
+
+fn refuse(batch: Vec<Queued>, why: &NotDone) {
+    batch.into_iter().for_each(|queued| drop(queued.done.send(Err(why.clone()))));
 }
 
 struct Batcher {
@@ -475,33 +486,41 @@ struct Batcher {
     node: NodeId,
     time: Arc<EntryTime>,
     load: Arc<Load>,
-    waiting: Waiting,
     proposals: Counter,
     batch_commands: Histogram,
 }
 
 impl Batcher {
-    fn new(group: &Group, queue: mpsc::Receiver<Queued>) -> Self {
+    fn new(group: &Group) -> Self {
         Self {
             raft: group.raft.clone(),
             node: NodeId(*group.raft.node_id()),
             time: group.state.time.clone(),
             load: group.load.clone(),
-            waiting: Waiting { queue, next: None },
             proposals: metrics::counter!("ashlar_raft_proposals_total"),
             batch_commands: metrics::histogram!("ashlar_raft_batch_commands"),
         }
     }
 
-    async fn run(mut self) {
-        while let Some((epoch, batch)) = self.waiting.collect().await {
-            self.propose(epoch, batch).await;
+    /// A merge commits only after a majority has removed the merged range, which can take seconds. Commands that waited behind it
+    /// would time out at their callers, who could not tell that they were never proposed.
+    async fn run(self, mut waiting: Waiting) {
+        while let Some((epoch, batch)) = waiting.collect().await {
+            let is_merge = batch.first().is_some_and(|queued| queued.proposal.is_join());
+            tokio::select! {
+                biased;
+                () = self.propose(epoch, batch) => {}
+                () = waiting.refuse_all("the range is being merged"), if is_merge => {}
+            }
         }
     }
 
     async fn propose(&self, epoch: Epoch, batch: Vec<Queued>) {
         if batch.is_empty() {
             return;
+        }
+        if let Err(why) = check_leadership(&self.raft) {
+            return refuse(batch, &why);
         }
         self.proposals.increment(1);
         self.batch_commands.record(u32::try_from(batch.len()).unwrap_or(u32::MAX));
@@ -552,6 +571,13 @@ struct Waiting {
 }
 
 impl Waiting {
+    /// Answers every command with "busy", until dropped or until the group ends.
+    async fn refuse_all(&mut self, reason: &str) {
+        while let Some((_, batch)) = self.collect().await {
+            refuse(batch, &busy(RETRY_LATER_MS, reason));
+        }
+    }
+
     /// Everything that waits for one epoch, up to the limits; `None`: the group has ended.
     ///
     /// The epoch is the callers', not the one that the range has reached meanwhile: apply refuses a batch of an older
@@ -574,10 +600,7 @@ impl Waiting {
             }
             let is_alone = queued.proposal.is_alone();
             bytes += queued.room.bytes;
-            // from here on its caller can no longer withdraw it
-            let claimed =
-                queued.way.compare_exchange(QUEUED, PROPOSED, Ordering::AcqRel, Ordering::Acquire);
-            if claimed.is_ok() {
+            if queued.submission.claim() {
                 batch.push(queued);
             }
             let is_over = is_alone || batch.len() >= BATCH_COMMANDS_MAX;
@@ -595,7 +618,7 @@ fn forward(node: NodeId, leader: Option<u64>, reason: ForwardReason) -> NotDone 
         }
         (Some(leader), _) if leader == node => busy(RETRY_SOON_MS, "leadership is changing"),
         (Some(leader), _) => NotDone::Leader(Some(leader)),
-        (None, _) => busy(RETRY_LATER_MS, "the range has no leader at the moment"),
+        (None, _) => no_leader(),
     }
 }
 
@@ -659,7 +682,7 @@ pub(crate) mod tests {
             epoch: Epoch(epoch),
             proposal: Proposal::Range(Box::new(command)),
             room: Room::take(&Arc::default(), bytes).expect("nothing else waits"),
-            way: Arc::new(AtomicU8::new(QUEUED)),
+            submission: Submission::default(),
             done: oneshot::channel().0,
         }
     }
@@ -791,7 +814,7 @@ pub(crate) mod tests {
         commands.try_send(raise).expect("there is room");
         commands.try_send(queued(1, 10)).expect("there is room");
         let withdrawn = queued(1, 10);
-        assert!(withdraw(&withdrawn.way));
+        assert!(withdrawn.submission.withdraw());
         commands.try_send(withdrawn).expect("there is room");
         drop(commands);
         let mut batches = Vec::new();
@@ -820,7 +843,7 @@ pub(crate) mod tests {
         drop(batch);
         // who gives up leaves no bytes behind, nor does a group that ends
         let withdrawn = arrives(QUEUE_BYTES_MAX).expect("the batch has left");
-        assert!(withdraw(&withdrawn.way));
+        assert!(withdrawn.submission.withdraw());
         commands.try_send(withdrawn).expect("there is room");
         commands.try_send(queued(2, 1)).expect("there is room");
         let (_, batch) = waiting.collect().await.expect("the group lasts");

@@ -51,6 +51,11 @@ impl Proposal {
         }
     }
 
+    /// Whether it merges another range into this one.
+    pub(crate) fn is_join(&self) -> bool {
+        matches!(self, Self::Range(command) if matches!(command.op, RangeOp::Join(_)))
+    }
+
     /// Whether its entry holds nothing else: who does not know it comes to nothing with all of its entry. A merge is looked
     /// for in entries before they are taken ([`joined_by`]).
     pub(crate) fn is_alone(&self) -> bool {

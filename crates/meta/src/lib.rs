@@ -38,6 +38,7 @@ mod reread;
 mod room;
 mod runtime;
 mod snapshot;
+mod submission;
 #[cfg(test)]
 mod suite_tests;
 mod time;

@@ -36,6 +36,7 @@ use crate::raft::WatchReceiver;
 use crate::refill::{Damaged, DamagedRange, Reason};
 use crate::replicas::Replicas;
 use crate::room::Room;
+use crate::submission::Submission;
 use ashlar_catalog::{CatalogError, OrderedMap, Recount};
 use ashlar_host::{Host, Shutdown, TaskKind};
 use ashlar_types::{
@@ -222,7 +223,7 @@ impl MetaNode {
         command: Command,
     ) -> Result<CommandReply, NotDone> {
         let bytes = encode(&command).len();
-        self.0.execute(range, epoch, command, bytes).await
+        self.0.execute(range, epoch, command, bytes, &Submission::default()).await
     }
 
     /// Reads from a range.
@@ -238,7 +239,7 @@ impl MetaNode {
     /// Sends a command to the root.
     pub async fn root_execute(&self, command: RootCommand) -> Result<RootOutcome, NotDone> {
         let bytes = encode(&command).len();
-        self.0.root_execute(command, bytes).await
+        self.0.root_execute(command, bytes, &Submission::default()).await
     }
 
     /// Reads from the root.

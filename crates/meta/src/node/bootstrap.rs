@@ -6,6 +6,7 @@ use crate::config::Formation;
 use crate::group::Group;
 use crate::members;
 use crate::raft::peer_node;
+use crate::submission::Submission;
 use ashlar_host::TaskKind;
 use ashlar_types::{
     NodeId, RangeId, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal,
@@ -82,7 +83,7 @@ impl Inner {
             Ok(_) => return true,
             Err(_) => return false,
         }
-        match self.root_execute(command.clone(), 0).await {
+        match self.root_execute(command.clone(), 0, &Submission::default()).await {
             Ok(RootOutcome::Refused(RootRefusal::Bootstrapped)) => true,
             Ok(RootOutcome::Refused(why)) => {
                 tracing::error!(%why, "cannot bootstrap the cluster");

@@ -4,6 +4,7 @@
 
 use super::{Inner, resync};
 use crate::group::NotDone;
+use crate::submission::Submission;
 use ashlar_types::RangeId;
 use ashlar_wire::proto::metadata_client::MetadataClient;
 use ashlar_wire::proto::metadata_reply::Result as Reply;
@@ -26,25 +27,30 @@ pub(super) enum Call {
 
 impl Inner {
     /// Runs `work`, but gives up if this node leads `range` without a quorum. Such a leader may never learn of its successor.
+    /// `command` is `None` for a read.
     pub(super) async fn unless_cut_off<T>(
         &self,
         range: RangeId,
-        call: Call,
+        command: Option<&Submission>,
         work: impl Future<Output = Result<T, NotDone>> + Unpin,
     ) -> Result<T, NotDone> {
         let leads = || self.group(range).is_some_and(|group| group.leader() == Some(self.node));
         let is_cut_off = || self.is_isolated(range) && leads();
-        if call == Call::Execute && is_cut_off() {
+        if command.is_some() && is_cut_off() {
             return Err(NotDone::Leader(None));
         }
-        // Commands also wait at a deposed leader, behind a batch whose outcome it cannot learn.
-        match (self.run_until(work, || self.is_isolated(range)).await, call) {
-            (Some(Err(NotDone::Busy { .. })), _) if is_cut_off() => Err(NotDone::Leader(None)),
-            (Some(result), _) => result,
-            (None, Call::Query) => Err(NotDone::Leader(None)),
-            (None, Call::Execute) => {
-                Err(NotDone::Unknown("the range's leader has lost its quorum".to_owned()))
-            }
+        // Commands also wait at a deposed leader. It has received no append while it led, so it looks isolated even during an
+        // orderly transfer, whose new leader is about to commit them.
+        let overdue_at = self.host.clock.now() + 2 * self.sender.patience;
+        let gives_up = || {
+            self.is_isolated(range)
+                && (command.is_none() || leads() || self.host.clock.now() >= overdue_at)
+        };
+        match self.run_until(work, gives_up).await {
+            Some(Err(NotDone::Busy { .. })) if is_cut_off() => Err(NotDone::Leader(None)),
+            Some(result) => result,
+            None if command.is_none_or(Submission::withdraw) => Err(NotDone::Leader(None)),
+            None => Err(NotDone::Unknown("the range's leader has lost its quorum".to_owned())),
         }
     }
 

@@ -6,6 +6,7 @@ use crate::ledger::{CommandResult, Proposal, Reader, Unanswered};
 use crate::machine::State;
 use crate::refill::Reason;
 use crate::room::{added_bucket, added_setting, adds_rows};
+use crate::submission::Submission;
 use ashlar_catalog::{CatalogError, RangeReader};
 use ashlar_types::journal::JournalQuery;
 use ashlar_types::{
@@ -22,6 +23,7 @@ impl Inner {
         epoch: Epoch,
         command: Command,
         bytes: usize,
+        submission: &Submission,
     ) -> Result<CommandReply, NotDone> {
         let group = self.group_at(range, epoch)?;
         check_version(&command.op, group.state.apply_version(), self.known().ranges)?;
@@ -44,7 +46,8 @@ impl Inner {
             made.map_err(|reason| NotDone::Busy { retry_after_ms: 50, reason })?;
         }
         let is_delete = matches!(command.op, RangeOp::Delete(_));
-        let done = group.propose(epoch, Proposal::Range(Box::new(command)), bytes).await;
+        let done =
+            group.propose(epoch, Proposal::Range(Box::new(command)), bytes, submission).await;
         if is_delete
             && matches!(done, Err(NotDone::Unknown(_)))
             && bug!("acknowledged-before-commit")
@@ -66,6 +69,7 @@ impl Inner {
         &self,
         command: RootCommand,
         bytes: usize,
+        submission: &Submission,
     ) -> Result<RootOutcome, NotDone> {
         if let RootOp::RaiseApplyVersions { to, .. } = &command.op
             && !self.known().include(to)
@@ -89,7 +93,8 @@ impl Inner {
         if group.is_full() && self.adds_identity(&command.op).await? {
             return Err(NotDone::NoRoom);
         }
-        let done = group.propose(Epoch(0), Proposal::Root(Box::new(command)), bytes).await?;
+        let done =
+            group.propose(Epoch(0), Proposal::Root(Box::new(command)), bytes, submission).await?;
         group.gate.pass(&*self.host.clock).await;
         match done {
             (_, CommandResult::Root(outcome)) => Ok(*outcome),

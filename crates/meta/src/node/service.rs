@@ -22,6 +22,7 @@ use crate::raft::{
 };
 use crate::room::SHORT_OF_ROOM;
 use crate::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
+use crate::submission::Submission;
 use ashlar_host::{Clock, Monotonic, TaskKind};
 use ashlar_types::{
     Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootQuery, Versioned, bug, decode, encode,
@@ -667,12 +668,18 @@ impl metadata_server::Metadata for MetadataService {
     ) -> Result<Response<MetadataReply>, Status> {
         let MetadataRequest { range, epoch, body, .. } = request.get_ref();
         let (node, range, call) = (&self.0, RangeId(*range), Call::Execute);
+        let submission = &Submission::default();
         let result = if range == RangeId::ROOT {
-            let work = pin!(node.root_execute(read_body(body)?, body.len()));
-            node.unless_cut_off(range, call, work).await.map(|outcome| write_body(&outcome))
+            let work = pin!(node.root_execute(read_body(body)?, body.len(), submission));
+            node.unless_cut_off(range, Some(submission), work)
+                .await
+                .map(|outcome| write_body(&outcome))
         } else {
-            let work = pin!(node.execute(range, Epoch(*epoch), read_body(body)?, body.len()));
-            node.unless_cut_off(range, call, work).await.map(|outcome| write_body(&outcome))
+            let work =
+                pin!(node.execute(range, Epoch(*epoch), read_body(body)?, body.len(), submission));
+            node.unless_cut_off(range, Some(submission), work)
+                .await
+                .map(|outcome| write_body(&outcome))
         };
         Ok(node.relay_if_requested(call, request, self.reply(result)).await)
     }
@@ -688,10 +695,10 @@ impl metadata_server::Metadata for MetadataService {
         let result = if range == RangeId::ROOT {
             let query = with_known(read_body(body)?, known_replicas.as_deref());
             let work = pin!(node.root_query(query));
-            node.unless_cut_off(range, call, work).await.map(|answer| write_body(&answer))
+            node.unless_cut_off(range, None, work).await.map(|answer| write_body(&answer))
         } else {
             let work = pin!(node.query(range, Epoch(*epoch), read_body(body)?));
-            let answer = node.unless_cut_off(range, call, work).await;
+            let answer = node.unless_cut_off(range, None, work).await;
             answer.and_then(|answer| write_answer(&answer, supported))
         };
         Ok(node.relay_if_requested(call, request, self.reply(result)).await)

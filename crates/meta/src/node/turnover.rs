@@ -703,7 +703,7 @@ pub(super) mod tests {
         let asks = async {
             loop {
                 let command = Command { caller: None, op: op.clone() };
-                match inner.execute(range, epoch, command, 0).await {
+                match inner.execute(range, epoch, command, 0, &Default::default()).await {
                     Ok(reply) => break reply.outcome,
                     Err(_) => clock.sleep(Duration::from_millis(5)).await,
                 }

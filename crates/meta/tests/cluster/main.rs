@@ -3,6 +3,7 @@
 mod agreement;
 mod disk;
 mod merge;
+mod outcomes;
 mod replicas;
 mod restart;
 mod silence;

@@ -13,7 +13,7 @@ const SECOND_CHILD: RangeId = RangeId(51);
 
 impl Cluster {
     /// As nodes do by themselves when all know merges.
-    async fn raise(&self) {
+    pub(super) async fn raise(&self) {
         let base = self.until_founded().await;
         let raised = self.root(RootOp::RaiseApplyVersions { base, to: MERGE_VERSIONS });
         assert_eq!(raised.await, RootOutcome::Applied(Applied::Done));
@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     /// Splits off what lies behind `m`, and does all that is due behind the split.
-    async fn part(&self) {
+    pub(super) async fn part(&self) {
         self.split("m").await;
         self.do_what_is_due_behind_the_split().await;
     }
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// The right side ends, and the root says that nobody is to hold it.
-    async fn end_child(&self) -> Estate {
+    pub(super) async fn end_child(&self) -> Estate {
         let ended = self.execute_at(CHILD, LATER, RangeOp::End(CHILD)).await;
         let Outcome::Applied(Applied::Ended(estate)) = ended else { panic!("{ended:?}") };
         let told = self.root(RootOp::EndRange(estate.clone())).await;
@@ -88,7 +88,7 @@ impl Cluster {
         .await;
     }
 
-    async fn get_merged(&self, key: &str) -> Option<u64> {
+    pub(super) async fn get_merged(&self, key: &str) -> Option<u64> {
         let query = RangeQuery::Object { at: at(key), bucket_epoch: Epoch(1), span: Span::Nothing };
         let answer = self.until(|meta| {
             let query = query.clone();

@@ -46,7 +46,7 @@ impl Cluster {
         founded.await.expect("founded")
     }
 
-    async fn replicas(&self) -> Vec<RangeReplicas> {
+    pub(super) async fn replicas(&self) -> Vec<RangeReplicas> {
         let asked = |meta: Arc<MetaNode>| async move { meta.root_query(RootQuery::Replicas).await };
         match self.until(asked).await {
             Ok(RootAnswer::Replicas(replicas)) => replicas.ranges,
