@@ -13,6 +13,7 @@ mod lease;
 mod mirror;
 mod object_keys;
 mod operator;
+mod preload;
 mod resolve;
 mod secrets;
 mod session;

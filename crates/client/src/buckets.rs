@@ -4,6 +4,7 @@
 //! Absence is never remembered, and no more is a deletion that is
 //! under way. That is advice for speed only: each range judges by the epoch of its own row of the bucket.
 
+use crate::deadline::{Deadline, note_progress};
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_host::Monotonic;
@@ -24,12 +25,12 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(1);
 /// The capacity of the cache.
 pub(crate) const REMEMBERED_MAX: usize = 10_000;
 /// Buckets asked for at once.
-const PAGE_BUCKETS: u32 = 1000;
+pub(crate) const PAGE_BUCKETS: u32 = 1000;
 /// Cache misses beyond this many wait up to [`MISS_WAIT`] for an earlier one to fill the cache.
 const MISSES_MAX: usize = 32;
 const MISS_WAIT: Duration = Duration::from_secs(2);
 /// How long the root may take to refresh an expired entry before that entry is used.
-const REFRESH_WAIT: Duration = Duration::from_millis(250);
+pub(crate) const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// Buckets that were seen lately.
 #[derive(Debug)]
@@ -46,7 +47,8 @@ impl Default for BucketCache {
 
 #[derive(Debug, Default)]
 struct Seen {
-    by_name: BTreeMap<BucketName, (Bucket, Monotonic)>,
+    /// With the time of the lookup. A preloaded entry has none, and counts as expired.
+    by_name: BTreeMap<BucketName, (Bucket, Option<Monotonic>)>,
     names: BTreeMap<BucketId, BucketName>,
 }
 
@@ -70,17 +72,17 @@ impl BucketCache {
         let seen = self.seen.lock();
         let (bucket, when) = seen.by_name.get(name)?;
         // a deletion ends within moments, or is taken back, and then somebody may be using the name again
-        (bucket.is_open() && now - *when < REMEMBERED_FOR).then(|| bucket.clone())
+        (bucket.is_open() && now - (*when)? < REMEMBERED_FOR).then(|| bucket.clone())
     }
 
-    fn recall_expired(&self, name: &BucketName) -> Option<Bucket> {
+    pub(crate) fn recall_expired(&self, name: &BucketName) -> Option<Bucket> {
         self.seen.lock().by_name.get(name).map(|(bucket, _)| bucket.clone()).filter(Bucket::is_open)
     }
 
     fn remember(&self, bucket: &Bucket, asked: Monotonic) {
         let mut seen = self.seen.lock();
         seen.make_room_for(bucket.row.bucket);
-        let is_newer = |(known, _): &(Bucket, Monotonic)| {
+        let is_newer = |(known, _): &(Bucket, _)| {
             known.row.bucket == bucket.row.bucket && known.row.epoch > bucket.row.epoch
         };
         // this answer was overtaken by a later one
@@ -88,7 +90,46 @@ impl BucketCache {
             return;
         }
         seen.names.insert(bucket.row.bucket, bucket.name.clone());
-        seen.by_name.insert(bucket.name.clone(), (bucket.clone(), asked));
+        seen.by_name.insert(bucket.name.clone(), (bucket.clone(), Some(asked)));
+    }
+
+    /// Caches a sorted page that lists all buckets after one name and up to another, as far as there is free capacity. Returns its
+    /// open, cached buckets. Entries looked up around or after `asked` may be newer than the page, and stay as they are.
+    pub(crate) fn preload(
+        &self,
+        mut page: Vec<Bucket>,
+        (after, last): (Option<&str>, Option<&str>),
+        asked: Monotonic,
+    ) -> Vec<Bucket> {
+        let Seen { by_name, names } = &mut *self.seen.lock();
+        by_name.retain(|name, (known, when)| {
+            let is_covered =
+                Some(name.as_str()) > after && last.is_none_or(|last| name.as_str() <= last);
+            if !is_covered || when.is_some_and(|when| asked - when < REMEMBERED_FOR) {
+                return true;
+            }
+            let listed = page.binary_search_by(|bucket| bucket.name.as_str().cmp(name.as_str()));
+            let is_current = listed.is_ok_and(|at| {
+                page[at].row.bucket == known.row.bucket && page[at].row.epoch <= known.row.epoch
+            });
+            if !is_current {
+                names.remove(&known.row.bucket);
+            }
+            is_current
+        });
+        if names.len() >= REMEMBERED_MAX && names.len() > by_name.len() {
+            names.retain(|id, name| {
+                by_name.get(name).is_some_and(|(known, _)| known.row.bucket == *id)
+            });
+        }
+        page.retain(|bucket| {
+            if names.len() < REMEMBERED_MAX && !by_name.contains_key(&bucket.name) {
+                names.insert(bucket.row.bucket, bucket.name.clone());
+                by_name.insert(bucket.name.clone(), (bucket.clone(), None));
+            }
+            bucket.is_open() && names.contains_key(&bucket.row.bucket)
+        });
+        page
     }
 
     pub(crate) fn forget(&self, name: &BucketName) {
@@ -123,7 +164,7 @@ impl Inner {
         name: &BucketName,
     ) -> Result<Option<Bucket>, Failure> {
         let (inner, owned) = (self.clone(), name.clone());
-        let mut fetching = Box::pin(async move { inner.fetch_missed_bucket(&owned).await });
+        let fetching = Box::pin(async move { inner.fetch_missed_bucket(&owned).await });
         let expired = self.buckets.recall_expired(name);
         if expired.is_none() || bug!("silent-root-has-no-bucket") {
             return fetching.await;
@@ -131,6 +172,8 @@ impl Inner {
         if self.root_is_down.load(Ordering::Relaxed) {
             return Ok(expired);
         }
+        // The refresh may outlast this call, and must not use up the request's time.
+        let mut fetching = Box::pin(Deadline::new(self.host.clock.clone()).scope(fetching));
         match self.host.clock.timeout(REFRESH_WAIT, &mut fetching).await {
             Ok(Err(Failure::Unavailable { .. })) => {}
             Ok(fetched) => return fetched,
@@ -146,8 +189,12 @@ impl Inner {
         let (clock, misses) = (&self.host.clock, &self.buckets.misses);
         let mut turn = misses.try_acquire().ok();
         if turn.is_none() {
-            let arrived = clock.now();
-            turn = clock.timeout(MISS_WAIT, misses.acquire()).await.ok().and_then(Result::ok);
+            let (arrived, wait) = (clock.now(), self.wait());
+            turn = clock
+                .timeout(MISS_WAIT.min(wait.limit), misses.acquire())
+                .await
+                .ok()
+                .and_then(Result::ok);
             if let Some(bucket) = self.buckets.recall(name, arrived) {
                 return Ok(Some(bucket));
             }
@@ -178,10 +225,13 @@ impl Inner {
         }
     }
 
-    async fn bucket_page(&self, after: Option<String>) -> Result<Vec<Bucket>, Failure> {
+    pub(crate) async fn bucket_page(&self, after: Option<String>) -> Result<Vec<Bucket>, Failure> {
         let query = RootQuery::Buckets { after, limit: PAGE_BUCKETS };
         match self.root_query(query).await? {
-            RootAnswer::Buckets(page) => Ok(page),
+            RootAnswer::Buckets(page) => {
+                note_progress();
+                Ok(page)
+            }
             _ => Err(Failure::other_answer("a page of buckets")),
         }
     }
@@ -516,6 +566,24 @@ mod tests {
     }
 
     #[test]
+    fn a_preloaded_page_replaces_only_older_entries_among_its_names() {
+        let (cache, name) = (BucketCache::default(), bucket(1, 1).name);
+        let at = |seconds| Monotonic(Duration::from_secs(seconds));
+        let cached_after = |page, names, asked| {
+            cache.preload(page, names, at(asked));
+            cache.recall_expired(&name)
+        };
+        cache.remember(&bucket(2, 1), at(5));
+        assert_eq!(cached_after(vec![bucket(1, 1)], (None, None), 4), Some(bucket(2, 1)));
+        assert_eq!(cached_after(vec![bucket(3, 1)], (None, None), 9), Some(bucket(3, 1)));
+        assert_eq!(cache.recall(&name, at(9)), None, "it is only a fallback");
+        assert_eq!(cached_after(vec![bucket(3, 2)], (None, None), 9), Some(bucket(3, 2)));
+        assert!(cached_after(vec![], (Some("letters"), None), 9).is_some());
+        assert!(cached_after(vec![], (None, Some("k")), 9).is_some());
+        assert_eq!(cached_after(vec![], (Some("k"), Some("m")), 9), None);
+    }
+
+    #[test]
     fn a_full_cache_evicts_one_bucket_for_each_new_one() {
         let cache = BucketCache::default();
         let name = |id| BucketName::parse(&format!("bucket-{id}")).expect("a valid name");
@@ -523,6 +591,8 @@ mod tests {
         for id in ids.clone().chain([500]) {
             cache.remember(&Bucket { name: name(id), ..bucket(id, 1) }, Monotonic::default());
         }
+        let unused = vec![bucket(u64::MAX, 1)];
+        assert_eq!(cache.preload(unused, (None, None), Monotonic::default()), []);
         assert!(cache.recall_expired(&name(ids.end - 1)).is_some());
         assert_eq!(ids.filter_map(|id| cache.recall_expired(&name(id))).count(), REMEMBERED_MAX);
     }

@@ -18,6 +18,7 @@
 //! Reads go the same way; for them "may have been received" means nothing.
 
 use crate::Failure;
+use crate::deadline::Wait;
 use crate::inner::Inner;
 use ashlar_host::Monotonic;
 use ashlar_types::{
@@ -41,6 +42,8 @@ const TRY_PATIENCE: Duration = Duration::from_secs(2);
 /// The same of a read as long as the cluster map is not known. A seed that has been started together with this node takes a
 /// question long before it answers: its port is open first. It doubles with each try that was in vain, for all may be slow.
 const SEED_PATIENCE: Duration = Duration::from_millis(100);
+/// No try starts with less time left than this.
+const TRY_MIN: Duration = Duration::from_millis(100);
 /// A wait that ends so late was stopped itself: that nothing was heard meanwhile says nothing of others.
 const OVERSLEPT: Duration = Duration::from_millis(250);
 /// The first wait after a failed try; it doubles up to [`WAIT_MAX`].
@@ -100,6 +103,9 @@ pub(crate) struct Attempt {
     pub(crate) deadline: Monotonic,
     /// Whether a node may have received it and proposed it.
     pub(crate) maybe_received: bool,
+    /// Why the first try with an unknown outcome failed.
+    first_doubt: Option<String>,
+    _charged: Wait,
     /// It was refused because the disks of the metadata have no room for it.
     has_no_room: bool,
     began: Monotonic,
@@ -136,11 +142,13 @@ pub(crate) struct Answered {
 
 impl Attempt {
     pub(crate) fn new(inner: &Inner) -> Self {
-        let began = inner.host.clock.now();
+        let (began, charged) = (inner.host.clock.now(), inner.wait());
         Self {
             began,
             refused: BTreeSet::new(),
-            deadline: began + inner.config.patience,
+            deadline: began + charged.limit,
+            _charged: charged,
+            first_doubt: None,
             maybe_received: false,
             has_no_room: false,
             wait: WAIT_MIN,
@@ -156,7 +164,10 @@ impl Attempt {
     /// What a command comes to when patience has ended.
     pub(crate) fn give_up(&self, reason: String) -> Failure {
         match (self.maybe_received, self.has_no_room) {
-            (true, _) => Failure::unknown(reason),
+            (true, _) => Failure::unknown(match &self.first_doubt {
+                Some(first) if *first != reason => format!("{reason} (resent after: {first})"),
+                _ => reason,
+            }),
             (false, true) => Failure::NoSpace,
             (false, false) => Failure::unavailable(reason),
         }
@@ -200,7 +211,7 @@ impl Inner {
         body: Bytes,
         attempt: &mut Attempt,
     ) -> Result<Answered, Unanswered> {
-        let mut reason = String::from("no metadata node address is known");
+        let mut reason = String::from("timed out waiting for the cluster");
         loop {
             let range = match target {
                 Target::Root => None,
@@ -212,6 +223,10 @@ impl Inner {
                 && range.id != meant
             {
                 return Err(Unanswered::Moved);
+            }
+            // A try without time for an answer would only make the outcome unknown.
+            if attempt.deadline - self.host.clock.now() < TRY_MIN.min(self.config.patience / 10) {
+                return Err(reason.into());
             }
             let slot = match verb {
                 Verb::Query => Some(self.query_slot(range.as_deref(), attempt.deadline).await?),
@@ -227,6 +242,13 @@ impl Inner {
                     return Err(why.into());
                 }
                 Next::Wait(pause, why) => {
+                    if verb == Verb::Execute
+                        && attempt.maybe_received
+                        && attempt.first_doubt.is_none()
+                    {
+                        tracing::debug!(why, "resending a command whose outcome is unknown");
+                        attempt.first_doubt = Some(why.clone());
+                    }
                     reason = why;
                     if range.as_deref().is_some_and(|range| attempt.in_vain > range.voters.len()) {
                         attempt.in_vain = 0;

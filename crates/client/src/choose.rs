@@ -105,7 +105,7 @@ impl Inner {
         tried: &BTreeSet<PgId>,
     ) -> Result<PlacementGroup, Failure> {
         if self.map.load().groups.is_empty() {
-            let there = self.map_where(self.config.patience, |map| !map.groups.is_empty()).await;
+            let there = self.map_where(self.wait().limit, |map| !map.groups.is_empty()).await;
             if !there {
                 return Err(Failure::unavailable("there are no placement groups yet"));
             }

@@ -14,7 +14,7 @@ pub struct ClientConfig {
     pub incarnation: u64,
     /// All that streams of this client may hold in memory; a stream waits for its share.
     pub memory_bytes: u64,
-    /// How long a verb tries before it gives up.
+    /// How long a verb tries before it gives up. Calls under one [`crate::Deadline`] share this time.
     pub patience: Duration,
     /// A shard read is doubled when it takes longer than the 95th percentile of its disk, but not before this.
     pub hedge_after_min: Duration,

@@ -6,6 +6,7 @@
 //! acknowledged object loses its extents nor a lost race leaves them for ever.
 
 use crate::call::{Answered, Attempt, Target, Unanswered, Verb};
+use crate::deadline::note_progress;
 use crate::inner::Inner;
 use crate::session::OpenSeq;
 use crate::{Client, Failure};
@@ -104,6 +105,14 @@ impl Claim {
             }
         };
         let _abandoning = tasks.spawn(TaskKind::Background("abandon"), Box::pin(abandoning));
+    }
+
+    /// Asks the range to refuse every send of the command that it has not applied yet. The next send gets the final result:
+    /// [`Refusal::Abandoned`], or that of an earlier send.
+    async fn cancel(&mut self, attempt: &mut Attempt) -> Result<(), Failure> {
+        let content = Content { extents: self.content.extents.clone(), tail: Bytes::new() };
+        let op = RangeOp::Abandon(Abandon { at: self.at.clone(), seq: self.seq.seq, content });
+        self.inner.send_command(&self.seq, &self.at, op, &mut self.base, attempt).await.map(drop)
     }
 
     /// Until a range has taken it, or has dealt with the command itself. What no range will judge any more is left to
@@ -231,7 +240,10 @@ impl Inner {
             };
             let (reply, interval) = self.read_reply(&answered)?;
             match reply.outcome {
-                Outcome::Applied(applied) => return Ok((applied, interval)),
+                Outcome::Applied(applied) => {
+                    note_progress();
+                    return Ok((applied, interval));
+                }
                 Outcome::Refused(Refusal::OutsideRange) => {
                     self.follow_range(sent, &mut attempt).await?;
                 }
@@ -282,6 +294,7 @@ impl Client {
         // whoever is dropped while the command is under way abandons it: it may or may not have been proposed
         let mut guard = Ticket(Some(claim));
         let reply = self.execute_claimed(&mut guard, at, op).await?;
+        note_progress();
         // apply has judged the command, and so dealt with what it named; unless another one had done the same before
         if reply.index > 0 {
             guard.0 = None;
@@ -302,6 +315,7 @@ impl Client {
         let inner = &*self.0;
         let mut attempt = Attempt::new(inner);
         let (mut agreements, mut had_no_room) = (0, false);
+        let mut cancelled_for = None;
         loop {
             let claim =
                 guard.0.as_mut().expect("the guard keeps its claim until the command has ended");
@@ -370,9 +384,17 @@ impl Client {
                     if !found && !attempt.maybe_received {
                         return Err(Failure::Refused(refusal));
                     }
-                    if !found || !attempt.pause(inner, Duration::ZERO).await {
+                    if !found {
+                        Box::pin(claim.cancel(&mut attempt)).await?;
+                        cancelled_for = Some(refusal.clone());
+                    }
+                    if !attempt.pause(inner, Duration::ZERO).await {
                         return Err(attempt.give_up(refusal.to_string()));
                     }
+                }
+                Refusal::Abandoned => {
+                    let outcome = Outcome::Refused(cancelled_for.unwrap_or(refusal));
+                    return Ok(CommandReply { index: reply.index, outcome });
                 }
                 Refusal::OutsideRange => inner.follow_range(sent, &mut attempt).await?,
                 _ => {

@@ -558,7 +558,9 @@ impl ExtentWriter {
         // after this node has stood still itself, what they have answered meanwhile is read first
         let is_late = |index: usize| self.slots[index].late >= patience;
         let is_hopeless = |&index: &usize| {
-            is_down(index) || (is_late(index) && (others_move || self.idle(index) > very_long))
+            is_down(index)
+                || (is_late(index)
+                    && (others_move || self.idle(index) > very_long || self.inner.is_overdue()))
         };
         let hopeless: Vec<usize> = stalled.iter().copied().filter(is_hopeless).collect();
         hopeless.into_iter().for_each(|index| self.give_up(index));

@@ -2,6 +2,7 @@
 
 use crate::buckets::BucketCache;
 use crate::call::{Attempt, Target, Verb};
+use crate::deadline::note_progress;
 use crate::directory::Directory;
 use crate::health::{Health, Hedges};
 use crate::open_reads::OpenReads;
@@ -185,7 +186,7 @@ impl Inner {
     }
 
     pub(crate) async fn send_root(&self, command: &RootCommand) -> Result<RootOutcome, Failure> {
-        self.command_root(command, Attempt::new(self)).await
+        self.command_root(command, Attempt::new(self)).await.inspect(|_| note_progress())
     }
 
     async fn command_root(
@@ -313,9 +314,10 @@ impl Inner {
 
     /// The session under which new commands go, opened if there is none.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
-        let deadline = self.host.clock.now() + self.config.patience;
+        let wait = self.wait();
+        let deadline = self.host.clock.now() + wait.limit;
         // those who wait behind an opener that gets no answer wait no longer than they would for their own
-        let waited = self.host.clock.timeout(self.config.patience, self.session.lock()).await;
+        let waited = self.host.clock.timeout(wait.limit, self.session.lock()).await;
         let busy = |_| Failure::unavailable("timed out opening a gateway session");
         let mut current = waited.map_err(busy)?;
         let now = self.host.clock.now();
@@ -398,7 +400,8 @@ impl Inner {
         let pages = bytes.div_ceil(MEMORY_PAGE_BYTES).max(1);
         let pages = u32::try_from(pages).unwrap_or(u32::MAX).min(self.memory_pages);
         let waiting = self.memory.clone().acquire_many_owned(pages);
-        let permit = self.host.clock.timeout(self.config.patience, waiting).await;
+        let wait = self.wait();
+        let permit = self.host.clock.timeout(wait.limit, waiting).await;
         let permit = permit.map_err(|_| {
             Failure::unavailable(
                 "all memory for streams is in use; retry later or raise s3.memory_bytes",

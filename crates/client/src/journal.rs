@@ -1,5 +1,6 @@
 //! Reads the root's journal of identity and setting changes, and waits for changes to reach all nodes.
 
+use crate::deadline::note_progress;
 use crate::{Client, Failure};
 use ashlar_types::journal::{IdentityOp, JournalAnswer, JournalQuery, JournalStatus, LEASE};
 use ashlar_types::{
@@ -32,7 +33,14 @@ impl Client {
     /// A linearizable read. Requires [`Client::has_journal`].
     pub async fn journal(&self, query: JournalQuery) -> Result<JournalAnswer, Failure> {
         match self.root_query(RootQuery::Journal(query)).await? {
-            RootAnswer::Journal(answer) => Ok(answer),
+            RootAnswer::Journal(answer) => {
+                // Both are repeated until a long operation ends.
+                if matches!(answer, JournalAnswer::Entities { .. } | JournalAnswer::Acknowledged(_))
+                {
+                    note_progress();
+                }
+                Ok(answer)
+            }
             _ => Err(Failure::other_answer("a journal query")),
         }
     }

@@ -1,6 +1,7 @@
 //! A read of one range: whichever holds the key now.
 
 use crate::call::{Attempt, Target, Verb};
+use crate::deadline::note_progress;
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::{
@@ -44,6 +45,7 @@ impl Inner {
                 RangeAnswer::Refused(refusal) => refusal,
                 answer => {
                     let range = answered.range.ok_or_else(|| Failure::other_answer("a read"))?;
+                    note_progress();
                     return Ok((answer, range));
                 }
             };

@@ -89,7 +89,7 @@ impl Inner {
             Ok(found)
         };
         let late = |_| Failure::unavailable("timed out reserving space in the bucket quota");
-        self.host.clock.timeout(self.config.patience, asking).await.map_err(late)?
+        self.host.clock.timeout(self.wait().limit, asking).await.map_err(late)?
     }
 
     async fn ask_for_room(

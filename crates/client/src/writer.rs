@@ -18,6 +18,7 @@
 //! anew. Nobody looks while a client sends nothing: if that lasts until the homes have broken off, what only they had is
 //! nowhere, and the write fails.
 
+use crate::deadline::note_progress;
 use crate::execute::Ticket;
 use crate::extent::{ExtentFailed, ExtentWriter, Sealed};
 use crate::inner::Inner;
@@ -291,6 +292,7 @@ impl ObjectWriter {
         let Some(run) = self.extent.as_mut() else {
             return Ok(());
         };
+        let _wait = self.inner.wait();
         let offered = bytes.clone();
         let end = run.writer.write(bytes).await;
         let taken = offered.slice(..offered.len() - bytes.len());
@@ -301,6 +303,9 @@ impl ObjectWriter {
             if is_long && end.is_ok() && run.writer.is_held() {
                 run.retained = None;
             }
+        }
+        if end.is_ok() && run.retained.is_none() {
+            note_progress();
         }
         if end.is_ok() && run.writer.left() > 0 {
             return Ok(());
@@ -361,6 +366,7 @@ impl ObjectWriter {
                 Ok(())
             }
             Ok(Sealed::Short(extent, failed)) => {
+                note_progress();
                 self.after_failure(length, failed).await?;
                 self.rewrite(&extent).await
             }
@@ -390,7 +396,7 @@ impl ObjectWriter {
     async fn after_failure(&mut self, length: u64, failed: ExtentFailed) -> Result<(), Failure> {
         self.failed_groups.insert(failed.group);
         self.failures += 1;
-        if self.failures >= FAILURES_MAX {
+        if self.failures >= FAILURES_MAX || self.inner.is_overdue() {
             return Err(self.inner.given_up(length, failed.to_string()));
         }
         metrics::counter!("ashlar_client_rewritten_extents_total").increment(1);
@@ -414,6 +420,7 @@ impl ObjectWriter {
     }
 
     fn name(&mut self, extent: Extent) {
+        note_progress();
         self.unnamed.remove(&extent.id);
         self.content.extents.push(extent);
     }
@@ -483,6 +490,7 @@ async fn copy(
             writer.write(&mut frame).await.map_err(CopyFailed::Target)?;
         }
         writer.drained().await;
+        note_progress();
         from = to;
     }
     let extent = writer.finish().await.map_err(CopyFailed::Target)?;

@@ -35,6 +35,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     ) -> Result<Bucket, Failure>;
     async fn bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
     async fn bucket_now(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
+    async fn existing_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure>;
     async fn delete_bucket(&self, bucket: Bucket) -> Result<(), Failure>;
     async fn set_versioning(
@@ -137,6 +138,10 @@ impl Cluster for Client {
 
     async fn bucket_now(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         Self::bucket_now(self, name).await
+    }
+
+    async fn existing_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
+        Self::existing_bucket(self, name).await
     }
 
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {

@@ -9,6 +9,7 @@
 
 mod admission;
 mod cluster;
+mod deadline_body;
 mod download;
 mod failure;
 mod lingering;

@@ -4,12 +4,14 @@
 //! HTTP/2 is not spoken: `docs/adr/0007`. `Expect: 100-continue` is answered by hyper when the body is first read, which
 //! is after the head was accepted.
 
+use crate::deadline_body::DeadlineBody;
 use crate::lingering::{Lingering, Rest, Unread};
 use crate::metering::{MeteredBody, Rate};
 use crate::observer::Observed;
 use crate::paced_body::PacedBody;
 use crate::small_buffers::{ShortReads, Unqueued};
 use crate::{Gateway, SlowClients};
+use ashlar_client::Deadline;
 use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, serve_http};
 use ashlar_s3::{BodyError, S3Service, Summary};
 use bytes::Bytes;
@@ -215,12 +217,13 @@ async fn answer(
     unread: Unread,
     observed: Observed,
     request: Request<impl Body<Data = Bytes, Error: Into<BodyError>> + Send + Unpin + 'static>,
-) -> Result<Response<MeteredBody<Unqueued>>, Infallible> {
+) -> Result<Response<MeteredBody<DeadlineBody<Unqueued>>>, Infallible> {
     let begun = clock.now();
     unread.set(rest_of(&request));
     let pace = |body| PacedBody::new(body, Arc::clone(&clock), slow.pace, NAME, unread.clone());
     let meter = |body| MeteredBody::new(body, observed.meter.clone(), Rate::Upload);
-    let mut response = service.call(request.map(pace).map(meter)).await;
+    let deadline = Deadline::new(Arc::clone(&clock));
+    let mut response = deadline.scope(service.call(request.map(pace).map(meter))).await;
     if is_last(unread.get(), response.status())
         || place.is_some_and(|place| place.ends_with_answer())
     {
@@ -233,7 +236,8 @@ async fn answer(
         .increment(1);
     metrics::histogram!("ashlar_s3_request_seconds", "operation" => operation).record(seconds);
     let meter = observed.finish(&response);
-    Ok(response.map(|body| MeteredBody::new(Unqueued::new(body), meter, Rate::Download)))
+    let response = response.map(|body| DeadlineBody { body: Unqueued::new(body), deadline });
+    Ok(response.map(|body| MeteredBody::new(body, meter, Rate::Download)))
 }
 
 /// Before any of it is read.

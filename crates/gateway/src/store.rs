@@ -545,10 +545,14 @@ impl<C: Cluster> Backend for Store<C> {
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
+        self.bucket_now(name).await
+    }
+
+    async fn existing_bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
         if bug!("bucket-looked-up-in-memory") {
             return self.bucket_seen(name).await;
         }
-        self.bucket_now(name).await
+        usable(self.granted(self.cluster.existing_bucket(name).await).await?)
     }
 
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {
@@ -933,7 +937,7 @@ impl<C: Cluster> Backend for Store<C> {
         match self.parts_seen(place, upload, (after, limit)).await {
             // ranges answer this by what they have, not by the bucket's epoch: it may have been made anew since it was seen
             Err(Failure::NoSuchUpload) => {
-                self.bucket_now(&place.bucket).await?;
+                self.existing_bucket(&place.bucket).await?;
                 self.parts_seen(place, upload, (after, limit)).await
             }
             other => other,

@@ -1,5 +1,6 @@
 //! The gateway over a cluster in memory: what reaches the cluster, and what does not.
 
+mod outages;
 mod slow_clients;
 pub(crate) mod streams;
 #[path = "../../s3/tests/support/mod.rs"]
@@ -43,6 +44,7 @@ struct State {
     dropped: u32,
     executed: u32,
     asked_now: u32,
+    root_is_down: bool,
     /// Questions and commands that only nodes know which know of versions.
     of_versions: u32,
     majority_clock_ms: u64,
@@ -112,6 +114,13 @@ fn bucket(id: u64) -> Bucket {
 impl Fake {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap()
+    }
+
+    fn look_up(&self) -> Option<Bucket> {
+        let mut state = self.state();
+        state.asked_now += 1;
+        state.remembered = None;
+        state.bucket.clone()
     }
 
     /// What the client does where a range knows a later row of a bucket: it fetches that, and goes on.
@@ -231,10 +240,14 @@ impl Cluster for Fake {
     }
 
     async fn bucket_now(&self, _: &BucketName) -> Result<Option<Bucket>, Failure> {
-        let mut state = self.state();
-        state.asked_now += 1;
-        state.remembered = None;
-        Ok(state.bucket.clone())
+        if self.state().root_is_down {
+            return Err(Failure::Unavailable { reason: "the root has no quorum".into() });
+        }
+        Ok(self.look_up())
+    }
+
+    async fn existing_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
+        Ok(self.look_up())
     }
 
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {

@@ -20,7 +20,7 @@ use http::StatusCode;
 
 impl Handler<'_> {
     pub(crate) async fn bucket_acl(&self) -> S3Result<Answer> {
-        done(self.backend.bucket(self.bucket()?).await)?;
+        done(self.backend.existing_bucket(self.bucket()?).await)?;
         let state = self.state()?;
         let private = Acl::private(state.account());
         Ok(self.render_acl(state.settings.acl().unwrap_or(&private)))

@@ -263,6 +263,10 @@ pub trait Backend: Send + Sync + 'static {
     async fn find_bucket(&self, name: &BucketName, _fresh: bool) -> Result<Bucket, Failure> {
         self.bucket(name).await
     }
+    /// Like [`Backend::bucket`], for callers that only need the bucket to exist: its versioning state may be out of date.
+    async fn existing_bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
+        self.bucket(name).await
+    }
     /// [`Backend::create_bucket`], storing the settings in the same step.
     async fn create_bucket_with(
         &self,

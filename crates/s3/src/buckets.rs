@@ -173,7 +173,7 @@ impl Handler<'_> {
     }
 
     pub(crate) async fn head_bucket(&self) -> S3Result<Answer> {
-        done(self.backend.bucket(self.bucket()?).await)?;
+        done(self.backend.existing_bucket(self.bucket()?).await)?;
         let mut answer = empty(StatusCode::OK);
         set(&mut answer, "x-amz-bucket-region", &self.config.region);
         Ok(answer)
@@ -185,7 +185,7 @@ impl Handler<'_> {
     }
 
     pub(crate) async fn bucket_location(&self) -> S3Result<Answer> {
-        done(self.backend.bucket(self.bucket()?).await)?;
+        done(self.backend.existing_bucket(self.bucket()?).await)?;
         let region = self.config.region.as_str();
         let shown = if region == CLASSIC_REGION { "" } else { region };
         Ok(document("LocationConstraint", |xml| xml.escaped(shown)))

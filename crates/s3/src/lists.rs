@@ -96,7 +96,7 @@ impl Handler<'_> {
 
     async fn page(&self, asked: &Asked, after: &[u8]) -> S3Result<PageWith<ListEntry>> {
         if asked.limit == 0 {
-            done(self.backend.bucket(self.bucket()?).await)?;
+            done(self.backend.existing_bucket(self.bucket()?).await)?;
             return Ok(Page { entries: Vec::new(), more: false });
         }
         done(self.backend.list_with(self.list_behind(asked, after)?, LISTED).await)

@@ -325,7 +325,7 @@ impl Handler<'_> {
         };
         let list = self.list_behind(&asked, key_marker.as_bytes())?;
         let page = if asked.limit == 0 {
-            done(self.backend.bucket(self.bucket()?).await)?;
+            done(self.backend.existing_bucket(self.bucket()?).await)?;
             Page { entries: Vec::new(), more: false }
         } else {
             done(self.backend.list_uploads_with(ListUploads { list, after_upload }, LISTED).await)?

@@ -77,7 +77,7 @@ impl Handler<'_> {
             (_, id) => Some(parse_id("version-id-marker", id)?),
         };
         if asked.limit == 0 {
-            done(self.backend.bucket(self.bucket()?).await)?;
+            done(self.backend.existing_bucket(self.bucket()?).await)?;
             return Ok(Page { entries: Vec::new(), more: false });
         }
         let list = self.list_behind(asked, marker.as_bytes())?;

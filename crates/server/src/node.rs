@@ -369,6 +369,7 @@ impl RunningNode {
             .with_signature_rules(config.s3.signature_rules());
             local_gateway = Some(admin_port::local_gateway(&services, gateway.clone(), &*s3));
             usage.start(&mut runner);
+            runner.spawn("preload buckets", auth.clone().preload());
             backend = Some(Arc::clone(gateway.backend()));
             runner.spawn_graceful(
                 "S3 port",

@@ -762,6 +762,17 @@ impl Metadata for FakeNode {
                     .collect();
                 body(&RangeAnswer::Page(Page { entries, more: found.len() > limit }))
             }
+            RangeQuery::Share { .. } => body(&RangeAnswer::Share(BucketShare {
+                objects: 0,
+                bytes: 0,
+                uploading: 0,
+                slice: Some(0),
+            })),
+            RangeQuery::Object { .. }
+                if shared.bucket.as_ref().is_some_and(|one| !one.is_open()) =>
+            {
+                body(&RangeAnswer::Refused(QueryRefusal::BucketFenced))
+            }
             RangeQuery::Usage { .. } => {
                 body(&RangeAnswer::Usage { objects: shared.counted, bytes: 0 })
             }
@@ -894,6 +905,10 @@ impl FakeNode {
         let Some(caller) = command.caller else {
             return outcome;
         };
-        shared.applied.entry((caller.session, caller.seq)).or_insert(outcome).clone()
+        let (cancels, cancelled) =
+            (matches!(command.op, RangeOp::Abandon(_)), Outcome::Refused(Refusal::Abandoned));
+        let first = if cancels { cancelled.clone() } else { outcome.clone() };
+        let recorded = shared.applied.entry((caller.session, caller.seq)).or_insert(first);
+        if cancels && *recorded == cancelled { outcome } else { recorded.clone() }
     }
 }

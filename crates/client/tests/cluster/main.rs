@@ -4,8 +4,10 @@
 
 mod audit;
 mod buckets;
+mod deadline;
 mod fake;
 mod moves;
+mod quotas;
 mod recode;
 mod replicas;
 mod rerouting;

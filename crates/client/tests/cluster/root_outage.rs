@@ -3,7 +3,8 @@
 use crate::buckets::letters;
 use crate::execute;
 use crate::fake::FakeCluster;
-use ashlar_types::Content;
+use ashlar_client::PreloadCursor;
+use ashlar_types::{BucketState, Content};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -44,4 +45,22 @@ async fn l1_an_aged_session_is_used_until_the_root_can_replace_it() {
     assert_eq!(write_for(30).await, 1);
     cluster.with(|shared| shared.root_delay = None);
     assert_eq!(write_for(6).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn l1_c11_a_preloaded_client_writes_and_confirms_buckets_without_the_root() {
+    let cluster = FakeCluster::start_in_memory().await;
+    let (client, name) = (&cluster.client, letters().name);
+    cluster.with(|shared| shared.bucket = Some(letters()));
+    assert_eq!(client.preload(&mut PreloadCursor::default()).await.unwrap(), [letters()]);
+    cluster.with(|shared| shared.root_delay = Some(3600 * SECOND));
+
+    let began = cluster.host.clock.now();
+    assert_eq!(client.bucket(&name).await.unwrap(), Some(letters()));
+    assert_eq!(client.existing_bucket(&name).await.unwrap(), Some(letters()));
+    execute(&cluster, None, Content::default()).await.unwrap();
+    assert!(cluster.host.clock.now() - began < SECOND / 2);
+
+    cluster.with(|shared| shared.bucket.as_mut().unwrap().row.state = BucketState::Fenced);
+    client.existing_bucket(&name).await.expect_err("the cache alone proves nothing");
 }

@@ -151,7 +151,11 @@ impl Authorizer {
     }
 
     async fn find_bucket(&self, name: &BucketName, fresh: bool) -> Result<BucketState, Failure> {
-        let bucket = self.backend.find_bucket(name, fresh).await?;
+        let bucket = if self.operation == Operation::DeleteObjects {
+            self.backend.existing_bucket(name).await?
+        } else {
+            self.backend.find_bucket(name, fresh).await?
+        };
         if !bucket.is_open() && self.operation == Operation::DeleteBucket {
             // Its settings can no longer be read. The owning account may finish the deletion.
             return Ok(BucketState { bucket, settings: Arc::default() });
