@@ -246,7 +246,7 @@ impl Cluster for Fake {
         Ok(self.look_up())
     }
 
-    async fn existing_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
+    async fn existing_bucket(&self, _: &BucketName) -> Result<Option<Bucket>, Failure> {
         Ok(self.look_up())
     }
 
