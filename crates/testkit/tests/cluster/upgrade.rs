@@ -37,6 +37,21 @@ pub(crate) async fn raised(cluster: &TestCluster, to: ApplyVersions) {
     }
 }
 
+/// Waits until the replicas of a range report these apply versions. Followers apply a raise after their leader.
+async fn replicas_reach(cluster: &TestCluster, range: RangeId, expected: &[u32]) {
+    let began = std::time::Instant::now();
+    loop {
+        let report = member(cluster).verify_range(range).await.unwrap();
+        assert!(report.is_right(), "{report:?}");
+        let used = report.replicas.iter().map(|(_, said)| &said.as_ref().unwrap().apply_version);
+        if used.eq(expected) {
+            return;
+        }
+        assert!(began.elapsed() < PATIENCE, "{range}: {report:?}");
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
 /// What a member says to a node that wants to hold metadata, of a release that knows these.
 async fn join(cluster: &TestCluster, known: ApplyVersions) -> String {
     let config = cluster.nodes()[0].config();
@@ -97,13 +112,8 @@ async fn the_last_node_of_a_rolling_upgrade_raises_the_versions_and_no_request_f
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
     let all = member(&cluster).replicas().await.unwrap().ranges;
     for range in all.into_iter().map(|one| one.range.id) {
-        let report = member(&cluster).verify_range(range).await.unwrap();
-        assert!(report.is_right(), "{report:?}");
-        let by = |replica: &ashlar_types::ReplicaReport| replica.apply_version;
-        let by: Vec<u32> =
-            report.replicas.iter().map(|(_, said)| by(said.as_ref().unwrap())).collect();
         let expected = if range == RangeId::ROOT { LATER.root } else { LATER.ranges };
-        assert_eq!(by, vec![expected; voters.len()], "{range}");
+        replicas_reach(&cluster, range, &vec![expected; voters.len()]).await;
     }
     assert!(member(&cluster).verify_range(RangeId(999)).await.is_err());
 
