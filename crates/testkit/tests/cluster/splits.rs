@@ -244,77 +244,71 @@ async fn come_and_go(client: Client, user: usize, stop: Arc<AtomicBool>) -> Ledg
     ledger
 }
 
-/// These fail occasionally; see "Known intermittent failures" in `docs/internals/test-tiers.md`.
-mod deep {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn d7_racing_writers_fill_a_quota_to_its_last_byte_while_its_ranges_split() {
-        const QUOTA: u64 = 6_000_000;
-        let cluster = TestCluster::demo().await.unwrap();
-        let client = client_of(&cluster);
-        client.create_bucket(BUCKET).await.unwrap();
-        set_quota(&cluster, 100 * QUOTA).await;
-        let users: Vec<_> =
-            (0..6).map(|user| tokio::spawn(fill(client_of(&cluster), user))).collect();
-        // below what is granted by now
-        set_quota(&cluster, QUOTA).await;
-        split_before(&cluster, "30/").await;
-        split_before(&cluster, "60/").await;
-        let mut taken = 0;
-        for user in users {
-            taken += user.await.unwrap();
-        }
-        until_ranges(&cluster, FOUNDED + 2).await;
-        let held = usage(&cluster).await;
-        assert_eq!((held.held.bytes, held.limit), (taken, Some(QUOTA)));
-        assert!(
-            (QUOTA - 900..=QUOTA).contains(&taken),
-            "{taken}: every smallest object that fits was taken"
-        );
-
-        // the last byte, wherever it is idle
-        let rest = QUOTA - taken;
-        assert!(!put_if_room(&client, 0, "00/more", rest + 1).await);
-        assert!(put_if_room(&client, 1, "99/rest", rest).await);
-        assert!(!put_if_room(&client, 0, "45/one", 1).await);
-        let delete = Call::new(Method::DELETE, BUCKET, "99/rest").through(0);
-        client.expect(delete).await.unwrap();
-        assert!(put_if_room(&client, 1, "00/rest", rest).await);
-        assert_eq!(usage(&cluster).await.held.bytes, QUOTA);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn d7_racing_writers_fill_a_quota_to_its_last_byte_while_its_ranges_split() {
+    const QUOTA: u64 = 6_000_000;
+    let cluster = TestCluster::demo().await.unwrap();
+    let client = client_of(&cluster);
+    client.create_bucket(BUCKET).await.unwrap();
+    set_quota(&cluster, 100 * QUOTA).await;
+    let users: Vec<_> = (0..6).map(|user| tokio::spawn(fill(client_of(&cluster), user))).collect();
+    // below what is granted by now
+    set_quota(&cluster, QUOTA).await;
+    split_before(&cluster, "30/").await;
+    split_before(&cluster, "60/").await;
+    let mut taken = 0;
+    for user in users {
+        taken += user.await.unwrap();
     }
+    until_ranges(&cluster, FOUNDED + 2).await;
+    let held = usage(&cluster).await;
+    assert_eq!((held.held.bytes, held.limit), (taken, Some(QUOTA)));
+    assert!(
+        (QUOTA - 900..=QUOTA).contains(&taken),
+        "{taken}: every smallest object that fits was taken"
+    );
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn empty_ranges_are_merged_while_others_are_used_and_no_request_fails() {
-        let cluster = TestCluster::demo_with(|config| {
-            config.meta.range_objects_max = 40;
-            config.meta.merge_empty_after_seconds = 1;
-        });
-        let cluster = cluster.await.unwrap();
-        let client = client_of(&cluster);
-        client.create_bucket(BUCKET).await.unwrap();
-        let mut ledger = Ledger::default();
-        let keys: Vec<String> =
-            (0..160).map(|number| format!("{:02}/first/{number}", number % 100)).collect();
-        for (gateway, key) in keys.iter().enumerate() {
-            ledger.put(&client, gateway, key, Content::of_key(key, 0, 100)).await;
-        }
-        until_ranges(&cluster, FOUNDED + 3).await;
-        for (gateway, key) in keys.iter().enumerate() {
-            ledger.delete(&client, gateway, key).await;
-        }
-        // few objects, which come and go in all of them: now and then one is empty
-        let load = Load::start(3, |number, stop| come_and_go(client_of(&cluster), number, stop));
-        let merging = async {
-            while ranges(&cluster).await.len() > FOUNDED {
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
-        };
-        let merged = tokio::time::timeout(PATIENCE, merging).await;
-        ledger.join(load.end().await);
-        assert!(merged.is_ok(), "they are not merged: {:#?}", ranges(&cluster).await);
-        cover_all(&ranges(&cluster).await);
-        assert_eq!(ledger.losses(&client).await, Vec::<String>::new());
-        audit_finds_nothing(&cluster).await;
+    // the last byte, wherever it is idle
+    let rest = QUOTA - taken;
+    assert!(!put_if_room(&client, 0, "00/more", rest + 1).await);
+    assert!(put_if_room(&client, 1, "99/rest", rest).await);
+    assert!(!put_if_room(&client, 0, "45/one", 1).await);
+    let delete = Call::new(Method::DELETE, BUCKET, "99/rest").through(0);
+    client.expect(delete).await.unwrap();
+    assert!(put_if_room(&client, 1, "00/rest", rest).await);
+    assert_eq!(usage(&cluster).await.held.bytes, QUOTA);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_ranges_are_merged_while_others_are_used_and_no_request_fails() {
+    let cluster = TestCluster::demo_with(|config| {
+        config.meta.range_objects_max = 40;
+        config.meta.merge_empty_after_seconds = 1;
+    });
+    let cluster = cluster.await.unwrap();
+    let client = client_of(&cluster);
+    client.create_bucket(BUCKET).await.unwrap();
+    let mut ledger = Ledger::default();
+    let keys: Vec<String> =
+        (0..160).map(|number| format!("{:02}/first/{number}", number % 100)).collect();
+    for (gateway, key) in keys.iter().enumerate() {
+        ledger.put(&client, gateway, key, Content::of_key(key, 0, 100)).await;
     }
+    until_ranges(&cluster, FOUNDED + 3).await;
+    for (gateway, key) in keys.iter().enumerate() {
+        ledger.delete(&client, gateway, key).await;
+    }
+    // few objects, which come and go in all of them: now and then one is empty
+    let load = Load::start(3, |number, stop| come_and_go(client_of(&cluster), number, stop));
+    let merging = async {
+        while ranges(&cluster).await.len() > FOUNDED {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let merged = tokio::time::timeout(PATIENCE, merging).await;
+    ledger.join(load.end().await);
+    assert!(merged.is_ok(), "they are not merged: {:#?}", ranges(&cluster).await);
+    cover_all(&ranges(&cluster).await);
+    assert_eq!(ledger.losses(&client).await, Vec::<String>::new());
+    audit_finds_nothing(&cluster).await;
 }
