@@ -48,6 +48,8 @@ pub(crate) struct Place {
     pub(crate) seed: u64,
     /// Each disk is a device of its own, which can die alone, and what is lost is rebuilt within seconds.
     pub(crate) for_operators: bool,
+    /// The cluster starts with a single data range.
+    pub(crate) has_one_range: bool,
 }
 
 /// A running cluster.
@@ -259,7 +261,8 @@ fn configs(host: &Host, place: &Place) -> Vec<NodeConfig> {
     });
     let founders: Vec<Founder> = founders.collect();
     let cluster = ClusterId(host.random.next_u128()).to_string();
-    let founding = Founding { cluster, nodes: founders.clone(), ranges: RANGES_DEFAULT };
+    let ranges = if place.has_one_range { 1 } else { RANGES_DEFAULT };
+    let founding = Founding { cluster, nodes: founders.clone(), ranges };
     let config = |(number, founder): (usize, Founder)| {
         let home = place.dir.join(&founder.name);
         NodeConfig {

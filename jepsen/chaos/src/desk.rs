@@ -183,6 +183,20 @@ impl Desk {
             .with_context(|| format!("`ashlar {}` says {said}", words.join(" ")))
     }
 
+    /// The leader of the root or of the first data range. Waits for an election to end.
+    pub(crate) async fn leader(&self, of_root: bool) -> Result<String> {
+        let began = std::time::Instant::now();
+        loop {
+            let ranges: Vec<Value> = self.facts(&["range", "ls"]).await?;
+            let range = ranges.iter().find(|line| (line["range"] == "root") == of_root);
+            if let Some(leader) = range.and_then(|line| line["leader"].as_str()) {
+                return Ok(leader.to_owned());
+            }
+            ensure!(began.elapsed() < Duration::from_secs(60), "a range has no leader: {ranges:?}");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
     /// All disks.
     pub(crate) async fn disks(&self) -> Result<Vec<DiskLine>> {
         self.facts(&["disk", "ls"]).await

@@ -6,6 +6,7 @@
 
 #![expect(clippy::print_stdout, reason = "a command-line tool reports to its terminal")]
 
+mod availability;
 mod cluster;
 mod company;
 mod desk;
@@ -138,6 +139,7 @@ async fn run(args: &Args) -> Result<ExitCode> {
         is_local: args.local,
         seed,
         for_operators: args.schedule == Schedule::Operator,
+        has_one_range: args.schedule == Schedule::Availability,
     };
     let mut end = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let outcome = tokio::select! {

@@ -29,6 +29,14 @@ pub(crate) struct Table {
     pub(crate) rows: Vec<Vec<String>>,
 }
 
+impl std::fmt::Display for Table {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        writeln!(f, "{}", self.title)?;
+        let mut lines = [&self.heads].into_iter().chain(&self.rows);
+        lines.try_for_each(|cells| writeln!(f, "| {} |", cells.join(" | ")))
+    }
+}
+
 /// Which run it is.
 pub(crate) struct Run {
     pub(crate) schedule: String,

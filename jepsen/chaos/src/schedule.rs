@@ -1,5 +1,6 @@
 //! What happens on a bad day, one fault after another, while clients work.
 
+use crate::availability;
 use crate::cluster::{Cluster, Place};
 use crate::company::Company;
 use crate::fault::{Atlas, Kind};
@@ -19,7 +20,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// How long clients work between faults.
-const CALM: Duration = Duration::from_secs(2);
+pub(crate) const CALM: Duration = Duration::from_secs(2);
 /// How long a fault lasts.
 const HOLD: Duration = Duration::from_secs(4);
 /// A minute after a fault all writes succeed (L1): nobody waits for longer than that and the fault together.
@@ -53,6 +54,8 @@ pub(crate) enum Schedule {
     RollingUpgrade,
     /// A long calm day: nothing may grow.
     Soak,
+    /// One fault at a time, with the read and write gap of each.
+    Availability,
 }
 
 /// What a run is asked to do.
@@ -84,6 +87,8 @@ impl Order {
 enum Played {
     /// So many faults.
     Faults(usize),
+    /// So many faults, with probes at each gateway.
+    Probed(usize),
     /// A plan, step by step.
     Steps(Vec<Step>),
     /// A long day with so many faults.
@@ -95,6 +100,11 @@ impl Played {
     fn judge(&self, operations: &[Operation], found: &mut Report) -> Vec<Table> {
         match self {
             Self::Faults(_) => Vec::new(),
+            Self::Probed(_) => {
+                let table = availability::table(operations);
+                println!("{table}");
+                vec![table]
+            }
             Self::Steps(done) => vec![steps::judge(done, operations, found)],
             Self::Soak(_, growth) => {
                 let (table, findings) = growth.judge();
@@ -107,14 +117,16 @@ impl Played {
     /// Counts all that there is, where a plan says that everything has its full margins in the end.
     async fn last_count(&self, cluster: &Cluster) -> Result<String> {
         match self {
-            Self::Faults(_) | Self::Soak(..) => Ok(String::new()),
+            Self::Faults(_) | Self::Probed(_) | Self::Soak(..) => Ok(String::new()),
             Self::Steps(_) => Ok(format!(", {}", operator::last_count(cluster).await?)),
         }
     }
 
     fn facts(&self) -> String {
         match self {
-            Self::Faults(struck) | Self::Soak(struck, _) => format!("{struck} faults"),
+            Self::Faults(struck) | Self::Probed(struck) | Self::Soak(struck, _) => {
+                format!("{struck} faults")
+            }
             Self::Steps(done) => format!("{} steps", done.len()),
         }
     }
@@ -130,6 +142,7 @@ impl fmt::Display for Schedule {
             Self::Operator => "operator",
             Self::RollingUpgrade => "rolling-upgrade",
             Self::Soak => "soak",
+            Self::Availability => "availability",
         })
     }
 }
@@ -139,7 +152,7 @@ impl Schedule {
     fn has_company(self) -> bool {
         match self {
             Self::Smoke | Self::Random | Self::Storm | Self::Zone | Self::RollingUpgrade => true,
-            Self::Operator | Self::Soak => false,
+            Self::Operator | Self::Soak | Self::Availability => false,
         }
     }
 
@@ -150,7 +163,7 @@ impl Schedule {
             Self::Random | Self::Storm => Some(atlas.draw(kinds)),
             Self::Zone => Some([Kind::PowerCutZone, Kind::IsolateZone][turn % 2]),
             // these have plans of their own
-            Self::Operator | Self::RollingUpgrade | Self::Soak => None,
+            Self::Operator | Self::RollingUpgrade | Self::Soak | Self::Availability => None,
         }
     }
 }
@@ -171,7 +184,11 @@ pub(crate) async fn play(order: &Order, place: &Place) -> Result<String> {
     let (versions, ()) = tokio::try_join!(versions(schedule, &recorder), fill(&recorder))?;
     let workload = Workload::start(&recorder);
     // a plan counts what moves, and a long day what grows: there our own clients work alone
-    let stock = if kinds.is_empty() { None } else { StockSdk::start(&cluster, place)? };
+    let stock = if kinds.is_empty() || !schedule.has_company() {
+        None
+    } else {
+        StockSdk::start(&cluster, place)?
+    };
     let mut keys: Vec<String> = bulk_keys().chain(Workload::keys()).collect();
     let company = versions.map(|versions| {
         keys.extend(Company::keys());
@@ -256,6 +273,9 @@ async fn under_load(
         Schedule::RollingUpgrade => {
             let steps = upgrade::play(&place.binary, to, *must_raise, cluster, recorder).await;
             steps.map(Played::Steps)
+        }
+        Schedule::Availability => {
+            availability::play(kinds, cluster, recorder, *seed, *length).await.map(Played::Probed)
         }
         Schedule::Soak => {
             let (struck, growth) = soak::play(cluster, recorder, *seed, *length).await?;
