@@ -142,7 +142,8 @@ impl Client {
         let Some(Door { backend, life }) = self.world.door(gateway) else {
             return Reply::NoGateway;
         };
-        let task = life.spawn(work(backend));
+        let deadline = ashlar_client::Deadline::new(Arc::new(ashlar_host::RealClock::default()));
+        let task = life.spawn(deadline.scope(work(backend)));
         let abort = task.abort_handle();
         match tokio::time::timeout(self.patience(), task).await {
             Ok(Ok(answer)) => Reply::Answer(answer),

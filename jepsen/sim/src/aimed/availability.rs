@@ -14,6 +14,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const STALL_MAX: Duration = Duration::from_millis(1500);
+/// The limit if the fault affects only shards.
+const DATA_STALL_MAX: Duration = Duration::from_millis(500);
+/// Allows for one split vote.
+const ELECTION_MAX: Duration = Duration::from_millis(2500);
 /// Elections take a random time. If the fault causes one, requests may also wait until this long after it.
 const AFTER_ELECTION: Duration = Duration::from_millis(500);
 /// Longer than a gateway avoids a silent node, and than a connection survives without answers.
@@ -21,6 +25,8 @@ const PARTITION_TIME: Duration = Duration::from_secs(6);
 /// Longer than a call's timeout and an identity lease.
 const OUTAGE_TIME: Duration = Duration::from_secs(14);
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
+/// The run's ordinary client has finished after this time.
+const CLIENT_TIME: Duration = Duration::from_secs(5);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const THINK_TIME: Duration = Duration::from_millis(250);
 const FIRST_CLIENT: u64 = 120;
@@ -32,16 +38,17 @@ const DATA: RangeId = RangeId(1);
 /// Whether the link from one node to another is cut. The five nodes are numbered from the data range's leader.
 type IsCut = fn(usize, usize) -> bool;
 
-const PARTITIONS: [(&str, Passage, IsCut); 6] = [
+const PARTITIONS: [(&str, Passage, IsCut); 7] = [
     ("bridge", Passage::Held, |from, to| from.min(to) < 2 && from.max(to) > 2),
     ("ring", Passage::Held, |from, to| matches!(from.abs_diff(to), 2 | 3)),
     ("one-way to the leader", Passage::Held, |from, to| from > 2 && to == 0),
     ("one-way from the leader", Passage::Held, |from, to| from == 0 && to > 2),
     ("firewall", Passage::Refused, |from, to| from.min(to) == 0 && from.max(to) > 2),
     ("leader without a quorum", Passage::Held, |from, to| from.min(to) == 0 && from.max(to) > 1),
+    ("leader that cannot send", Passage::Held, |from, to| from == 0 && to != 0),
 ];
 
-/// Every gateway writes and reads small objects during each of the [`PARTITIONS`].
+/// Every gateway that can reach another node writes and reads small objects during each of the [`PARTITIONS`].
 pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
     let mut users = User::all(world, recorder, world.count(), &[INLINE_BYTES]).await;
     for (name, passage, is_cut) in PARTITIONS {
@@ -53,8 +60,10 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
                 world.fabric().set_passage(address(from), address(to), passage);
             }
         }
-        let (stall, election) =
-            join(longest_stall(&mut users, PARTITION_TIME), election_time(world, leader)).await;
+        let is_alone = (1..world.count()).all(|other| is_cut(0, other) || is_cut(other, 0));
+        let connected = users.iter_mut().filter(|user| !is_alone || user.gateway != leader);
+        let requests = longest_stall(connected.collect(), PARTITION_TIME);
+        let (stall, election) = join(requests, election_time(world, leader)).await;
         world.fabric().heal();
         judge(recorder, name, stall, stall_limit(election));
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
@@ -99,26 +108,48 @@ impl NodeFailure {
     }
 }
 
+/// Which node fails. Every node also stores shards.
+#[derive(Debug, Clone, Copy)]
+enum Role {
+    /// It leads no range.
+    Follower,
+    /// It leads the data range.
+    Leader,
+    RootLeader,
+}
+
 /// The other gateways write and read inline and sharded objects while one node fails.
 pub(crate) async fn node_failures(world: &World, recorder: &Recorder) {
     let mut users = User::all(world, recorder, world.count(), &[INLINE_BYTES, SHARDED_BYTES]).await;
-    for failure in NodeFailure::ALL {
-        for (role, distance) in [("follower", 1), ("leader", 0)] {
-            let name = format!("{failure:?} of the {role}");
-            let Some(leader) = recovered_leader(world, recorder, &name).await else { return };
-            let node = (leader + distance) % world.count();
-            let (strike, at) = (recorder.strike("node-failures", name.clone()), recorder.now_us());
-            let idle = users.remove(node);
-            let requests = longest_stall(&mut users, PARTITION_TIME);
-            let ((), stall, election) =
-                join3(failure.inject(world, node), requests, election_time(world, leader)).await;
-            users.insert(node, idle);
-            judge(recorder, &name, stall, stall_limit(election));
-            recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
-            // A restarted gateway opens its session outside the measurement.
-            comes_true(SETUP_TIMEOUT, || world.door(node).is_some()).await;
-            judge(recorder, "after the fault", users[node].round().await, SETUP_TIMEOUT);
-        }
+    let cases =
+        NodeFailure::ALL.map(|failure| [(failure, Role::Follower), (failure, Role::Leader)]);
+    for &(failure, role) in
+        [(NodeFailure::PowerCut, Role::RootLeader)].iter().chain(cases.as_flattened())
+    {
+        let name = format!("{failure:?} of the {role:?}");
+        let Some(leader) = recovered_leader(world, recorder, &name).await else { return };
+        let root = leader_of(world, RangeId::ROOT);
+        let node = match role {
+            Role::Leader => Some(leader),
+            Role::RootLeader => root,
+            Role::Follower => (0..world.count()).find(|&node| node != leader && Some(node) != root),
+        };
+        let Some(node) = node else { return recorder.find("L1", format!("{name}: no such node")) };
+        let (strike, at) = (recorder.strike("node-failures", name.clone()), recorder.now_us());
+        let others = users.iter_mut().filter(|user| user.gateway != node);
+        let requests = longest_stall(others.collect(), PARTITION_TIME);
+        let ((), stall, election) =
+            join3(failure.inject(world, node), requests, election_time(world, leader)).await;
+        let limit = match (failure, role) {
+            (NodeFailure::HungSync, _) | (_, Role::Follower) => DATA_STALL_MAX,
+            (_, Role::RootLeader) if node != leader => 2 * DATA_STALL_MAX,
+            _ => stall_limit(election),
+        };
+        judge(recorder, &name, stall, limit);
+        recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
+        // A restarted gateway opens its session outside the measurement.
+        comes_true(SETUP_TIMEOUT, || world.door(node).is_some()).await;
+        judge(recorder, "after the fault", users[node].round().await, SETUP_TIMEOUT);
     }
 }
 
@@ -132,7 +163,7 @@ async fn recovered_leader(world: &World, recorder: &Recorder, fault: &str) -> Op
 }
 
 fn stall_limit(election: Option<Duration>) -> Duration {
-    STALL_MAX.max(election.unwrap_or_default() + AFTER_ELECTION)
+    STALL_MAX.max(election.unwrap_or_default().min(ELECTION_MAX) + AFTER_ELECTION)
 }
 
 /// How long it takes until another node leads the data range, if one does.
@@ -151,12 +182,16 @@ pub(crate) async fn root_outage(world: &World, recorder: &Recorder) {
     if ask(world, SETUP_TIMEOUT, separate_root).await.is_none() {
         return recorder.find("L1", "the root cannot be moved to the spare nodes".to_owned());
     }
-    sleep(RECOVERY_TIME).await;
     let mut users = User::all(world, recorder, 3, &[INLINE_BYTES, SHARDED_BYTES]).await;
+    // This gateway then has only what it has preloaded.
+    sleep(CLIENT_TIME).await;
+    world.stop(0).await;
+    world.start(0).await;
+    sleep(RECOVERY_TIME).await;
     let (strike, at) = (recorder.strike("root-outage", "nodes 4 and 5".into()), recorder.now_us());
     cut_off(world, 4);
     cut_off(world, 5);
-    let stall = longest_stall(&mut users, OUTAGE_TIME).await;
+    let stall = longest_stall(users.iter_mut().collect(), OUTAGE_TIME).await;
     judge(recorder, "root outage", stall, STALL_MAX);
     for User { gateway, .. } in users {
         let health = |node: &RunningNode| (node.serves(), node.not_ready().is_empty());
@@ -197,9 +232,9 @@ fn judge(recorder: &Recorder, fault: &str, stall: Option<Duration>, limit: Durat
 }
 
 /// The duration of the slowest request that starts within `span`. `None` if one fails.
-async fn longest_stall(users: &mut [User], span: Duration) -> Option<Duration> {
+async fn longest_stall(users: Vec<&mut User>, span: Duration) -> Option<Duration> {
     let began = Instant::now();
-    let stalls = users.iter_mut().map(|user| async move {
+    let stalls = users.into_iter().map(|user| async move {
         let mut longest = Duration::ZERO;
         while began.elapsed() < span {
             longest = longest.max(user.round().await?);
@@ -248,7 +283,10 @@ impl User {
         durations.push(timed(async { client.list(gateway).await.is_some() }).await?);
         // The simulation bypasses authorization, which reads the bucket's settings for every request.
         let door = self.world.door(gateway)?;
-        let read = async move { door.backend.bucket_setting(&bucket(), SettingKind::Tags).await };
+        let read = async move {
+            door.backend.existing_bucket(&bucket()).await?;
+            door.backend.bucket_setting(&bucket(), SettingKind::Tags).await
+        };
         durations.push(timed(async { matches!(door.life.spawn(read).await, Ok(Ok(_))) }).await?);
         durations.into_iter().max()
     }

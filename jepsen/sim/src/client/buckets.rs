@@ -56,7 +56,7 @@ impl Client {
     async fn look(&self, gateway: usize, name: u64) -> End {
         let named = bucket(name);
         self.step(gateway, name, BucketStep::Look, move |backend| async move {
-            backend.bucket(&named).await.map(drop)
+            backend.existing_bucket(&named).await.map(drop)
         })
         .await
     }
