@@ -1,6 +1,7 @@
 //! Frames: page-aligned buffers, which are reused: touching fresh memory costs more than erasure coding. What
 //! a moment of many slow readers has taken beyond what a busy disk needs is given back.
 
+use crate::huge_pages::{Arena, HUGE_FRAMES};
 use crate::visits::VISITORS_MAX;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,8 +17,17 @@ const ALIGN: usize = 4096;
 const IDLE_BYTES_MAX: usize = 2 * VISITORS_MAX * (FRAME_BYTES + ALIGN);
 
 /// The frames of a store that nobody uses.
-#[derive(Default)]
-pub(crate) struct FramePool(Mutex<Idle>);
+pub(crate) struct FramePool {
+    /// Used before the heap.
+    arena: &'static Arena,
+    idle: Mutex<Idle>,
+}
+
+impl Default for FramePool {
+    fn default() -> Self {
+        Self { arena: &HUGE_FRAMES, idle: Mutex::default() }
+    }
+}
 
 #[derive(Default)]
 struct Idle {
@@ -40,23 +50,33 @@ impl FramePool {
 
     /// A buffer of `length` bytes, rounded up to whole frames.
     pub(crate) fn take_at_least(self: &Arc<Self>, length: usize) -> Frame {
+        if length <= FRAME_BYTES
+            && let Some(frame) = self.arena.take()
+        {
+            return Frame { memory: Memory::Arena(frame), pool: self.clone() };
+        }
         let bytes = length.next_multiple_of(FRAME_BYTES) + ALIGN;
-        let mut idle = self.0.lock();
+        let mut idle = self.idle.lock();
         let found = idle.buffers.iter().rposition(|memory| memory.len() == bytes);
         let found = found.and_then(|index| idle.remove(index));
         drop(idle);
         let memory = found.unwrap_or_else(|| vec![0; bytes]);
         let start = memory.as_ptr().align_offset(ALIGN);
         assert!(start < ALIGN, "bytes can be aligned to a page");
-        Frame { memory, aligned: start..start + bytes - ALIGN, pool: self.clone() }
+        Frame { memory: Memory::Heap(memory, start..start + bytes - ALIGN), pool: self.clone() }
     }
 }
 
 /// A buffer of [`FRAME_BYTES`] or a multiple, aligned for direct I/O. Dropping it gives it back to its pool.
 pub(crate) struct Frame {
-    memory: Vec<u8>,
-    aligned: Range<usize>,
+    memory: Memory,
     pool: Arc<FramePool>,
+}
+
+enum Memory {
+    Arena(&'static mut [u8]),
+    /// An allocation and its aligned part.
+    Heap(Vec<u8>, Range<usize>),
 }
 
 impl Frame {
@@ -75,20 +95,29 @@ impl AsRef<[u8]> for Frame {
 impl Deref for Frame {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
-        &self.memory[self.aligned.clone()]
+        match &self.memory {
+            Memory::Arena(frame) => frame,
+            Memory::Heap(memory, aligned) => &memory[aligned.clone()],
+        }
     }
 }
 
 impl DerefMut for Frame {
     fn deref_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[self.aligned.clone()]
+        match &mut self.memory {
+            Memory::Arena(frame) => frame,
+            Memory::Heap(memory, aligned) => &mut memory[aligned.clone()],
+        }
     }
 }
 
 impl Drop for Frame {
     fn drop(&mut self) {
-        let memory = std::mem::take(&mut self.memory);
-        let mut idle = self.pool.0.lock();
+        let memory = match &mut self.memory {
+            Memory::Arena(frame) => return self.pool.arena.give_back(std::mem::take(frame)),
+            Memory::Heap(memory, _) => std::mem::take(memory),
+        };
+        let mut idle = self.pool.idle.lock();
         idle.bytes += memory.len();
         idle.buffers.push_back(memory);
         while idle.bytes > IDLE_BYTES_MAX {
@@ -101,18 +130,35 @@ impl Drop for Frame {
 mod tests {
     use super::*;
 
+    fn pool_with_arena(frames: usize) -> Arc<FramePool> {
+        let arena = Box::leak(Box::new(Arena::new(frames * FRAME_BYTES)));
+        Arc::new(FramePool { arena, idle: Mutex::default() })
+    }
+
+    #[test]
+    fn the_heap_serves_what_the_arena_cannot() {
+        let pool = pool_with_arena(2);
+        for _ in 0..2 {
+            let frames =
+                [FRAME_BYTES + 1, 1, FRAME_BYTES, 1].map(|bytes| pool.take_at_least(bytes));
+            let in_arena = frames.each_ref().map(|frame| matches!(frame.memory, Memory::Arena(_)));
+            assert_eq!(in_arena, [false, true, true, false]);
+            assert!(frames.iter().all(|frame| frame.as_ptr().align_offset(ALIGN) == 0));
+        }
+    }
+
     #[test]
     fn frames_are_used_again_and_not_all_are_kept() {
-        let pool = Arc::new(FramePool::default());
+        let pool = pool_with_arena(0);
         let first = pool.take();
         let place = first.as_ptr();
         drop(first);
         assert_eq!(pool.take().as_ptr(), place);
         let many: Vec<Frame> = (0..3 * VISITORS_MAX).map(|_| pool.take()).collect();
         drop(many);
-        assert_eq!(pool.0.lock().buffers.len(), 2 * VISITORS_MAX);
+        assert_eq!(pool.idle.lock().buffers.len(), 2 * VISITORS_MAX);
         let place = pool.take_at_least(3 * FRAME_BYTES + 1).as_ptr();
-        assert!(pool.0.lock().bytes <= IDLE_BYTES_MAX);
+        assert!(pool.idle.lock().bytes <= IDLE_BYTES_MAX);
         assert_eq!(pool.take().len(), FRAME_BYTES);
         assert_eq!(pool.take_at_least(4 * FRAME_BYTES).as_ptr(), place);
     }

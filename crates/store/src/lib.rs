@@ -21,6 +21,7 @@ mod error;
 mod files;
 mod format;
 mod graves;
+mod huge_pages;
 mod index;
 mod large;
 mod listing;
