@@ -6,6 +6,7 @@
 use crate::inner::Inner;
 use crate::open_reads::OpenRead;
 use crate::shard::{Frames, joined};
+use crate::window::local_copy;
 use crate::{Client, Failure};
 use ashlar_types::{Extent, KeyPoint, ObjectId, Piece, RangeAnswer, RangeQuery, VersionName};
 use bytes::Bytes;
@@ -177,6 +178,9 @@ impl ObjectReader {
         self.plan.forget_before(self.position);
         while self.fetches.len() < windows && self.plan.next < self.plan.to {
             let is_first = self.fetches.is_empty();
+            if !is_first && self.plan.continues_local_copy() {
+                break;
+            }
             match self.plan.next_window(bytes_max).await {
                 Ok(window) if is_first => {
                     self.fetches.push_back(fetch(inner.clone(), window).boxed());
@@ -252,6 +256,15 @@ impl Plan {
         while self.pieces.front().is_some_and(|piece| piece_end(piece) <= position) {
             self.pieces.pop_front();
         }
+    }
+
+    /// Whether the next window continues an extent that this node stores whole. The kernel reads ahead in it, and concurrent
+    /// windows would make the reads look random.
+    fn continues_local_copy(&self) -> bool {
+        let piece = self.pieces.iter().find(|piece| piece_end(piece) > self.next);
+        let Some(piece @ Piece::Extent { extent, .. }) = piece else { return false };
+        piece.offset() < self.next
+            && local_copy(&self.inner.map.load(), extent, self.inner.config.node).is_some()
     }
 
     async fn next_window(&mut self, bytes_max: u64) -> Result<Window, Failure> {

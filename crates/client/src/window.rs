@@ -71,7 +71,7 @@ pub(crate) fn geometry(extent: &Extent) -> Result<Geometry, Failure> {
 }
 
 /// The slot of a replicated extent that is stored on `node`.
-fn local_copy(map: &ClusterMap, extent: &Extent, node: NodeId) -> Option<Slot> {
+pub(crate) fn local_copy(map: &ClusterMap, extent: &Extent, node: NodeId) -> Option<Slot> {
     let group = map.groups.get(&extent.pg).filter(|_| extent.profile.data == 1)?;
     let is_local = |disk| map.disks.get(&disk).is_some_and(|disk| disk.node == node);
     let mut slots = extent.profile.slots().filter(|&slot| !extent.missing.contains(slot));

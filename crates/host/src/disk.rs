@@ -278,6 +278,8 @@ impl Disk for RealDisk {
 impl RealFile {
     fn open(options: &std::fs::OpenOptions, path: &Path) -> io::Result<Box<dyn File>> {
         let file = open_file(|| options.open(path))?;
+        // This is only a hint.
+        drop(platform::widen_readahead(&file));
         Ok(Box::new(Self { file, skips_atime: OnceLock::new(), _counted: OpenFile::count() }))
     }
 

@@ -28,6 +28,11 @@ mod linux {
         Ok(fadvise(file, 0, None, Advice::DontNeed)?)
     }
 
+    /// Doubles the readahead of sequential reads. Random reads still get none.
+    pub(crate) fn widen_readahead(file: &File) -> io::Result<()> {
+        Ok(fadvise(file, 0, None, Advice::Sequential)?)
+    }
+
     pub(crate) fn disable_atime(file: &File) -> io::Result<()> {
         Ok(fcntl_setfl(file, fcntl_getfl(file)? | OFlags::NOATIME)?)
     }
@@ -69,6 +74,10 @@ mod portable {
     /// The cache cannot be dropped, so it is written out, and recovery stops if that fails.
     pub(crate) fn forget_cached(file: &File) -> io::Result<()> {
         file.sync_all()
+    }
+
+    pub(crate) fn widen_readahead(_: &File) -> io::Result<()> {
+        Err(Unsupported.into())
     }
 
     pub(crate) fn disable_atime(_: &File) -> io::Result<()> {
