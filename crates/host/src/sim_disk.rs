@@ -66,6 +66,7 @@ struct Inner {
     capacity_bytes: Option<u64>,
     syncs: u64,
     bytes_written: u64,
+    bytes_read: u64,
     syncs_until_failure: Option<u64>,
     steps_until_cut: Option<(u64, CutStyle)>,
     /// The file that was changed last.
@@ -173,6 +174,11 @@ impl SimDisk {
     /// Syncs of files that succeeded.
     pub fn syncs(&self) -> u64 {
         self.state().syncs
+    }
+
+    /// Bytes read from files.
+    pub fn bytes_read(&self) -> u64 {
+        self.state().bytes_read
     }
 
     /// Bytes written into files.
@@ -635,7 +641,9 @@ impl File for SimFile {
         self.with(|inner| {
             let content = inner.contents.get(&self.id).ok_or_else(not_found)?;
             let from = usize::try_from(offset).map_err(io::Error::other)?;
-            Ok(content.now.bytes.read(from, buffer))
+            let count = content.now.bytes.read(from, buffer);
+            inner.bytes_read += count as u64;
+            Ok(count)
         })
     }
 

@@ -43,6 +43,7 @@ mod suite_tests;
 mod time;
 mod weight;
 
+pub use ashlar_wal::is_indexed_log_file;
 pub use backup::{
     BackupError, RestoreTo, Saved, SavedRange, file_of, load_backup, read_backup, read_saved_map,
     restore, saved_name,

@@ -174,6 +174,16 @@ const KINDS: [Kind; 14] = [
     Kind::Note,
 ];
 
+impl Kind {
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
+        KINDS.into_iter().find(|kind| *kind as u8 == number)
+    }
+
+    pub(crate) fn is_entry(self) -> bool {
+        matches!(self, Self::Entry | Self::Moved)
+    }
+}
+
 /// What a record begins with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
@@ -215,7 +225,7 @@ impl RecordHeader {
         if crc32c::crc32c_append(seed, &whole[4..]) != u32_at(bytes, 0) {
             return None;
         }
-        let header = KINDS.into_iter().find(|kind| *kind as u8 == bytes[8]).map(|kind| Self {
+        let header = Kind::from_number(bytes[8]).map(|kind| Self {
             kind,
             group: RangeId(u64_at(bytes, 16)),
             lsn: u64_at(bytes, LSN_AT),
@@ -353,10 +363,10 @@ fn take_bytes(bytes: &mut Bytes) -> Option<Option<Bytes>> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    const HEADER: BatchHeader = BatchHeader {
+    pub(crate) const HEADER: BatchHeader = BatchHeader {
         log_id: 0x1122_3344_5566_7788,
         generation: 5,
         lsn: 9,
@@ -441,7 +451,7 @@ mod tests {
         }
     }
 
-    fn hex(bytes: &[u8]) -> String {
+    pub(crate) fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 }

@@ -10,6 +10,8 @@
 //! | `writer` | the thread: batches, file switch, moving of cold entries, freeing |
 //! | `files` | the spare files and their zeroing ahead of the writer |
 //! | `recovery` | from files to table, telling a torn tail from corruption |
+//! | `index` | what a start reads instead of a sealed file |
+//! | `sealed` | background indexing and verification |
 //! | `format` | the bytes |
 //!
 //! It knows nothing of Raft but that entries have an index and a term: votes, log ids, descriptors are opaque.
@@ -17,9 +19,11 @@
 mod error;
 mod files;
 mod format;
+mod index;
 mod limits;
 mod record;
 mod recovery;
+mod sealed;
 mod table;
 mod wal;
 mod writer;
@@ -28,5 +32,6 @@ mod writer;
 mod tests;
 
 pub use error::WalError;
+pub use index::is_indexed_log_file;
 pub use record::{Entry, GroupHealth, GroupState, Note, Record, WalConfig};
 pub use wal::{Done, Wal};

@@ -15,10 +15,18 @@ pub(crate) struct Limits {
     pub(crate) pinned_files: usize,
     /// Bytes moved with one batch: no more than a few milliseconds of its sync.
     pub(crate) move_bytes: u64,
+    /// Sealed files get no indexes while together they hold at most this much, which a start reads in milliseconds.
+    pub(crate) unindexed_bytes: u64,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { queue_bytes: 32 << 20, cache_bytes: 64 << 20, pinned_files: 8, move_bytes: 1 << 20 }
+        Self {
+            queue_bytes: 32 << 20,
+            cache_bytes: 64 << 20,
+            pinned_files: 8,
+            move_bytes: 1 << 20,
+            unindexed_bytes: 16 << 20,
+        }
     }
 }

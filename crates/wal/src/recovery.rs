@@ -12,22 +12,26 @@
 //! that is severed in the end, or has a hole, is corrupt. So damage that an earlier recovery has dealt with, and that still
 //! lies in a pinned file, is not held against entries that were refilled since, nor against groups that have begun since.
 //!
-//! Nothing is written here, so that a cut during recovery changes nothing: the writer begins a new file, whose first batch
+//! A sealed file with a matching index is replayed from that, and its entries are verified later (`sealed`).
+//!
+//! No log file is written here, so that a cut during recovery changes nothing: the writer begins a new file, whose first batch
 //! makes the outcome durable.
 
 use crate::WalError;
 use crate::files::{self, WalFile};
 use crate::format::{
     ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, BodyRecord, FORMAT, Kind, NoHeader, Position,
-    RecordHeader, StateBody, batch_bytes, decode_body, resembles_batch,
+    StateBody, batch_bytes, decode_body, resembles_batch,
 };
+use crate::index::{self, Index, Outline};
 use crate::record::{GroupHealth, Note, WalConfig};
-use crate::table::{Place, Slot, Table};
+use crate::sealed::{Job, Sealed};
+use crate::table::{Place, Stored, Table};
 use crate::writer::End;
 use ashlar_host::{File, Host, OpenMode};
 use ashlar_types::{RangeId, bug};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,6 +42,7 @@ const SCAN_BYTES: u64 = 1 << 20;
 pub(crate) struct Recovered {
     pub(crate) table: Table,
     pub(crate) files: BTreeMap<u64, WalFile>,
+    pub(crate) sealed: BTreeMap<u64, Sealed>,
     pub(crate) spares: Vec<WalFile>,
     /// Removed once the writer's first batch is on stable storage.
     pub(crate) surplus: Vec<WalFile>,
@@ -79,7 +84,7 @@ struct Unused {
 #[derive(Default)]
 struct Replayed {
     state: StateBody,
-    entries: BTreeMap<u64, Slot>,
+    entries: BTreeMap<u64, Stored>,
     /// First and last index that the log says are there.
     claimed: Option<(u64, u64)>,
     /// Something before here was damaged.
@@ -87,6 +92,7 @@ struct Replayed {
 }
 
 /// The reading of the log.
+#[derive(Default)]
 struct Replay {
     log_id: u64,
     groups: BTreeMap<RangeId, Replayed>,
@@ -100,16 +106,80 @@ struct Replay {
 }
 
 /// What was read of one file.
+#[derive(Default)]
 struct Read {
     end: u64,
     last: Option<BatchHeader>,
+    /// The records, unless they were applied.
+    records: Vec<Outline>,
 }
 
-/// What was read, the files it was read from, those that are not part of the log, and where it ends.
-type Chain = (Replay, BTreeMap<u64, WalFile>, Vec<Seen>, Position);
+/// The result of reading the live files.
+#[derive(Default)]
+struct Chain {
+    replay: Replay,
+    files: BTreeMap<u64, WalFile>,
+    sealed: BTreeMap<u64, Sealed>,
+    /// Files that are not part of the log.
+    dead: Vec<Seen>,
+    synced: Position,
+}
 
-/// Reads the whole log.
+/// What the search for the newest file found in it.
+struct Newest {
+    oldest_live: u64,
+    /// Saves a second read. `None`: the file is damaged.
+    index: Option<Index>,
+}
+
+/// Recovers the log, and removes the indexes that it has not used.
 pub(crate) fn recover(host: &Host, config: &WalConfig) -> Result<Recovered, WalError> {
+    let at = |error| failed(&config.dir, &error);
+    let paths = host.disk.list(&config.dir).map_err(at)?;
+    let mut indexed: BTreeSet<u64> =
+        paths.iter().filter_map(|path| index::generation(path)).collect();
+    loop {
+        let recovered = read_log(host, config, &indexed)?;
+        let is_used = |generation: &u64| {
+            recovered.sealed.get(generation).is_some_and(|file| file.due == Some(Job::Verify))
+        };
+        let (used, unused): (BTreeSet<u64>, _) = indexed.into_iter().partition(is_used);
+        if unused.is_empty() {
+            return Ok(recovered);
+        }
+        for generation in unused {
+            index::remove(&*host.disk, &config.dir, generation);
+        }
+        // Their files were not searched for a later use, so the log is read again.
+        indexed = used;
+    }
+}
+
+/// Reads a sealed file. `None`: it is damaged, or `is_cancelled` returned true.
+pub(crate) fn index_of(
+    file: &WalFile,
+    generation: u64,
+    end: u64,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<Option<Index>, WalError> {
+    let Some(first) = first_header(file, &read(file, 0, ALIGNMENT)?)? else { return Ok(None) };
+    let mut replay = Replay { log_id: first.log_id, ..Replay::default() };
+    let (mut at, mut records) = (0, Vec::new());
+    while at < end && !is_cancelled() {
+        let Some((header, batch)) = replay.batch(file, at, end, generation)? else { break };
+        records.extend(batch.iter().map(|record| Outline::of(record, at)));
+        replay.next_lsn = header.lsn + u64::from(header.records);
+        at = header.end(at);
+    }
+    Ok((at == end).then_some(Index { first, end, next_lsn: replay.next_lsn, records }))
+}
+
+/// `indexed`: the generations that have an index.
+fn read_log(
+    host: &Host,
+    config: &WalConfig,
+    indexed: &BTreeSet<u64>,
+) -> Result<Recovered, WalError> {
     let mut found = Vec::new();
     let mut next_file = 1;
     for path in host.disk.list(&config.dir).map_err(|error| failed(&config.dir, &error))? {
@@ -122,10 +192,11 @@ pub(crate) fn recover(host: &Host, config: &WalConfig) -> Result<Recovered, WalE
     }
     // whoever made a spare may have been killed before it had synced the name, and the writer will count on that
     host.disk.sync_dir(&config.dir).map_err(|error| failed(&config.dir, &error))?;
-    let (mut seen, mut unused) = inspect(found)?;
+    let (mut seen, mut unused) = inspect(found, indexed)?;
     seen.sort_by_key(|seen| seen.generation);
     let next_generation = seen.last().map_or(1, |newest| newest.generation + 1);
-    let (mut replay, chain, dead, synced) = read_chain(host, seen)?;
+    let load = |generation| Index::load(&*host.disk, &config.dir, *indexed.get(&generation)?);
+    let Chain { mut replay, files, sealed, dead, synced } = read_chain(host, seen, load)?;
     unused.extend(dead.into_iter().map(|Seen { file, is_rotten, .. }| Unused { file, is_rotten }));
     replay.torn |= unused.iter().any(|unused| unused.is_rotten);
     let (spares, surplus) = part(config, unused);
@@ -136,7 +207,7 @@ pub(crate) fn recover(host: &Host, config: &WalConfig) -> Result<Recovered, WalE
     let end =
         End { log_id: replay.log_id, next_generation, next_lsn: replay.next_lsn.max(1), synced };
     let table = replay.table();
-    Ok(Recovered { table, files: chain, spares, surplus, next_file, end })
+    Ok(Recovered { table, files, sealed, spares, surplus, next_file, end })
 }
 
 fn failed(path: &Path, error: &std::io::Error) -> WalError {
@@ -153,7 +224,10 @@ fn open(host: &Host, config: &WalConfig, path: &Path) -> Result<(WalFile, u64), 
 }
 
 /// Parts files that were used from those of which nothing says that they were.
-fn inspect(found: Vec<(WalFile, u64)>) -> Result<(Vec<Seen>, Vec<Unused>), WalError> {
+fn inspect(
+    found: Vec<(WalFile, u64)>,
+    indexed: &BTreeSet<u64>,
+) -> Result<(Vec<Seen>, Vec<Unused>), WalError> {
     let mut begun = Vec::new();
     for (file, length) in found {
         let sector = read(&file, 0, if length < ALIGNMENT { 0 } else { ALIGNMENT })?;
@@ -168,7 +242,9 @@ fn inspect(found: Vec<(WalFile, u64)>) -> Result<(Vec<Seen>, Vec<Unused>), WalEr
     };
     let (mut seen, mut unused) = (Vec::new(), Vec::new());
     for begun in begun {
-        let later = match log_id {
+        // A file is not reused while it is live, and `recover` checks that each indexed one is.
+        let is_indexed = begun.first.is_some_and(|first| indexed.contains(&first.generation));
+        let later = match log_id.filter(|_| !is_indexed) {
             Some(log_id) => later_use(&begun, log_id)?,
             None => None,
         };
@@ -229,52 +305,58 @@ fn later_use(begun: &Begun, log_id: u64) -> Result<Option<BatchHeader>, WalError
 }
 
 /// Finds the newest file, and from it back all that are live; reads them from the oldest on.
-fn read_chain(host: &Host, mut seen: Vec<Seen>) -> Result<Chain, WalError> {
-    let log_id = seen.last().map(|newest| newest.log_id);
-    let mut replay = Replay {
-        log_id: log_id.unwrap_or_else(|| host.random.next_u64()),
-        groups: BTreeMap::new(),
-        notes: BTreeMap::new(),
-        next_lsn: 0,
-        corrupt: false,
-        severed: false,
-        torn: false,
+fn read_chain(
+    host: &Host,
+    mut seen: Vec<Seen>,
+    load_index: impl Fn(u64) -> Option<Index>,
+) -> Result<Chain, WalError> {
+    let log_id = seen.last().map_or_else(|| host.random.next_u64(), |newest| newest.log_id);
+    let mut replay = Replay { log_id, ..Replay::default() };
+    let mut dead = Vec::new();
+    let Some(mut newest) = newest_live(&mut seen, &mut dead, &mut replay)? else {
+        return Ok(Chain { replay, dead, ..Chain::default() });
     };
-    let mut unused = Vec::new();
-    let Some(oldest) = newest_live(&mut seen, &mut unused, &mut replay)? else {
-        return Ok((replay, BTreeMap::new(), unused, Position::default()));
-    };
-    let chain = link(seen, oldest, &mut unused);
     let mut synced = Position::default();
-    let mut files = BTreeMap::new();
-    for Link { seen, end, broken } in chain {
+    let (mut files, mut sealed) = (BTreeMap::new(), BTreeMap::new());
+    for Link { seen, end, broken } in link(seen, newest.oldest_live, &mut dead) {
         if broken {
             replay.sever();
         }
-        let result = replay.file(&seen, end, true)?;
-        synced = Position { generation: seen.generation, offset: result.end };
-        if end.is_none() {
+        let index = match end {
+            Some(end) => load_index(seen.generation).filter(|index| index.end == end),
+            None => newest.index.take(),
+        };
+        let (offset, job) = match index.filter(|index| replay.accepts(index, &seen)) {
+            Some(index) => (replay.apply_index(index), Job::Verify),
+            None => (replay.file(&seen, end, true)?.end, Job::Index),
+        };
+        synced = Position { generation: seen.generation, offset };
+        if let Some(end) = end {
+            sealed.insert(seen.generation, Sealed { end, due: Some(job) });
+        } else {
             // after a kill without a power cut the tail lies in the page cache only, and others will build on it
             seen.file.file.sync_data().map_err(|error| failed(&seen.file.path, &error))?;
         }
         files.insert(seen.generation, seen.file);
     }
-    Ok((replay, files, unused, synced))
+    Ok(Chain { replay, files, sealed, dead, synced })
 }
 
-/// Drops files above the newest one that holds a sound batch; the oldest live generation, as that one says.
+/// Drops files above the newest one that holds a sound batch.
 fn newest_live(
     seen: &mut Vec<Seen>,
     unused: &mut Vec<Seen>,
     replay: &mut Replay,
-) -> Result<Option<u64>, WalError> {
+) -> Result<Option<Newest>, WalError> {
     while let Some(newest) = seen.last() {
         // what an earlier sync failed to write the system takes for written: the sync below would say so too
         let forgotten = newest.file.file.forget_cached();
         forgotten.map_err(|error| failed(&newest.file.path, &error))?;
         let mut probe = Replay { groups: BTreeMap::new(), notes: BTreeMap::new(), ..*replay };
-        if let Some(last) = probe.file(newest, None, false)?.last {
-            return Ok(Some(last.oldest));
+        if let Read { end, last: Some(last), records } = probe.file(newest, None, false)? {
+            let first = newest.first.filter(|_| !probe.corrupt && !probe.torn);
+            let index = first.map(|first| Index { first, end, next_lsn: probe.next_lsn, records });
+            return Ok(Some(Newest { oldest_live: last.oldest, index }));
         }
         replay.torn = true;
         unused.extend(seen.pop());
@@ -332,19 +414,37 @@ fn part(config: &WalConfig, unused: Vec<Unused>) -> (Vec<WalFile>, Vec<WalFile>)
 }
 
 impl Replay {
+    /// Whether `index` describes this file, and continues the log.
+    fn accepts(&self, index: &Index, seen: &Seen) -> bool {
+        seen.first == Some(index.first)
+            && index.end <= seen.length
+            && index.first.log_id == self.log_id
+            && index.first.lsn >= self.next_lsn
+    }
+
+    /// Returns the end of the file.
+    fn apply_index(&mut self, index: Index) -> u64 {
+        self.apply(index.first.generation, 0, index.records.into_iter());
+        self.next_lsn = index.next_lsn;
+        index.end
+    }
+
     /// Reads one file up to `end`; `None`: up to where it stops being sound. `apply`: takes the records in.
     fn file(&mut self, seen: &Seen, end: Option<u64>, apply: bool) -> Result<Read, WalError> {
         let stop = end.unwrap_or(seen.length).min(seen.length);
-        let mut read = Read { end: 0, last: None };
+        let mut read = Read::default();
         let mut at = 0;
         while at < stop {
             if let Some((header, records)) = self.batch(&seen.file, at, stop, seen.generation)? {
+                let records = records.iter().map(|record| Outline::of(record, at));
                 if apply {
-                    self.apply(&header, at, records);
+                    self.apply(header.generation, at, records);
+                } else {
+                    read.records.extend(records);
                 }
                 self.next_lsn = header.lsn + u64::from(header.records);
                 at = header.end(at);
-                read = Read { end: at, last: Some(header) };
+                (read.end, read.last) = (at, Some(header));
                 continue;
             }
             let next = self.sound_batch_after(&seen.file, at, stop, seen.generation)?;
@@ -423,20 +523,19 @@ impl Replay {
         })
     }
 
-    fn apply(&mut self, header: &BatchHeader, at: u64, records: Vec<BodyRecord>) {
+    fn apply(&mut self, generation: u64, at: u64, records: impl Iterator<Item = Outline>) {
         // the first batch of a file names all groups: one that is not known by then has begun since
         self.severed &= at > 0;
-        for (record, offset, payload) in records {
+        for record in records {
             if record.kind == Kind::Note {
-                self.note(record.index, &payload);
+                self.note(record.index, &record.payload);
                 continue;
             }
-            let offset = at + BATCH_HEADER_BYTES as u64 + offset;
-            let place = Place { generation: header.generation, offset };
+            let place = Place { generation, offset: record.offset };
             let severed = self.severed;
             let unknown = || Replayed { severed, ..Replayed::default() };
             let group = self.groups.entry(record.group).or_insert_with(unknown);
-            group.apply(record, place, &payload);
+            group.apply(&record, place);
         }
     }
 
@@ -460,19 +559,18 @@ impl Replay {
             } else if self.torn && group.state.health == GroupHealth::Sound {
                 group.state.health = GroupHealth::TornTail;
             }
-            table.restore(id, group.state, group.entries.into_iter().collect());
+            table.restore(id, group.state, group.entries);
         }
         table
     }
 }
 
 impl Replayed {
-    fn apply(&mut self, record: RecordHeader, place: Place, payload: &Bytes) {
-        // copied: a vote must not keep the batch that it was read with in memory
-        let own = || Bytes::copy_from_slice(payload);
+    fn apply(&mut self, record: &Outline, place: Place) {
+        let own = || record.payload.clone();
         match record.kind {
-            Kind::Entry => self.append(&record, place, payload),
-            Kind::Moved => self.take_moved(&record, place, payload),
+            Kind::Entry => self.append(record, place),
+            Kind::Moved => self.take_moved(record, place),
             Kind::Vote => self.state.vote = Some(own()),
             Kind::TruncateAfter if bug!("recovery-forgets-truncation") => {}
             Kind::TruncateAfter => self.truncate(record.index + 1),
@@ -492,37 +590,35 @@ impl Replayed {
             Kind::CaughtUp => self.state.health = GroupHealth::Sound,
             // kept by the reading itself
             Kind::Note => {}
-            Kind::State => match StateBody::decode(payload.clone()) {
+            Kind::State => match StateBody::decode(own()) {
                 Some(state) => self.restate(state, record.term),
                 None => self.severed = true,
             },
         }
     }
 
-    fn append(&mut self, record: &RecordHeader, place: Place, payload: &Bytes) {
+    fn append(&mut self, record: &Outline, place: Place) {
         // after damage the log may have begun before this entry
         let after_purge = self.state.purged.as_ref().map_or(0, |(upto, _)| upto + 1);
         let begin = if self.severed { after_purge.min(record.index) } else { record.index };
         let first = self.claimed.map_or(begin, |(first, _)| first);
         self.claimed = Some((first, record.index));
         if !self.severed {
-            self.insert(record, place, payload);
+            self.insert(record, place);
         }
     }
 
-    fn take_moved(&mut self, record: &RecordHeader, place: Place, payload: &Bytes) {
+    fn take_moved(&mut self, record: &Outline, place: Place) {
         let known = self.entries.get(&record.index).is_some_and(|slot| slot.term == record.term);
         let wanted = self.claimed.is_none_or(|(_, last)| record.index <= last);
         if known || (wanted && !self.severed) {
-            self.insert(record, place, payload);
+            self.insert(record, place);
         }
     }
 
-    fn insert(&mut self, record: &RecordHeader, place: Place, payload: &Bytes) {
-        let bytes = u32::try_from(payload.len()).expect("its length came from a u32");
-        let slot =
-            Slot { term: record.term, bytes, sequence: 0, place: Some(place), payload: None };
-        self.entries.insert(record.index, slot);
+    fn insert(&mut self, record: &Outline, place: Place) {
+        let stored = Stored { term: record.term, bytes: record.payload_bytes, place };
+        self.entries.insert(record.index, stored);
     }
 
     fn truncate(&mut self, keep_below: u64) {
@@ -554,7 +650,9 @@ impl Replayed {
         let Some((first, last)) = self.claimed else {
             return self.entries.clear();
         };
-        self.entries.retain(|index, _| (first..=last).contains(index));
+        // This runs for every file, so it must not visit the entries that stay.
+        self.entries.extract_if(..first, |_, _| true).for_each(drop);
+        self.entries.extract_if(last.., |index, _| *index > last).for_each(drop);
         // index and term of the last entry stand for all before it (R2)
         let same = self.entries.get(&last).is_some_and(|slot| slot.term == last_term);
         if severed && !same {
@@ -569,10 +667,9 @@ impl Replayed {
             self.entries.clear();
             return none;
         };
-        let mut expected = first;
-        while expected <= last && self.entries.contains_key(&expected) {
-            expected += 1;
-        }
+        let present = self.entries.range(first..).zip(first..=last);
+        let present = present.take_while(|((index, _), expected)| *index == expected);
+        let expected = first + present.count() as u64;
         self.entries.retain(|index, _| (first..expected).contains(index));
         expected > last
     }

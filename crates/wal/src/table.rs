@@ -32,6 +32,13 @@ pub(crate) struct Slot {
     pub(crate) payload: Option<Bytes>,
 }
 
+/// An entry as recovery finds it. Less than half the size of a [`Slot`].
+pub(crate) struct Stored {
+    pub(crate) term: u64,
+    pub(crate) bytes: u32,
+    pub(crate) place: Place,
+}
+
 /// A group.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
@@ -250,16 +257,21 @@ impl Table {
     }
 
     /// Puts a recovered group in. `entries` follow one another.
-    pub(crate) fn restore(&mut self, id: RangeId, state: StateBody, entries: Vec<(u64, Slot)>) {
-        let mut group = Group { state, ..Group::default() };
-        group.first = entries.first().map_or(0, |(index, _)| *index);
-        for (_, mut slot) in entries {
-            slot.sequence = self.next_sequence;
+    pub(crate) fn restore(
+        &mut self,
+        id: RangeId,
+        state: StateBody,
+        entries: BTreeMap<u64, Stored>,
+    ) {
+        let first = entries.first_key_value().map_or(0, |(index, _)| *index);
+        let slots = VecDeque::with_capacity(entries.len());
+        let mut group = Group { state, first, slots, live_bytes: 0 };
+        for Stored { term, bytes, place } in entries.into_values() {
+            let sequence = self.next_sequence;
+            let slot = Slot { term, bytes, sequence, place: Some(place), payload: None };
             self.next_sequence += 1;
             group.live_bytes += slot.record_bytes();
-            if let Some(place) = slot.place {
-                self.files.count_in(id, place, &slot);
-            }
+            self.files.count_in(id, place, &slot);
             group.slots.push_back(slot);
         }
         self.groups.insert(id, group);
@@ -406,6 +418,9 @@ impl Table {
             group.first += 1;
             group.live_bytes -= slot.record_bytes();
             forget(&mut self.files, &mut self.cached_bytes, id, &slot);
+        }
+        if group.slots.len() < group.slots.capacity() / 4 {
+            group.slots.shrink_to_fit();
         }
         self.trim_cached();
     }

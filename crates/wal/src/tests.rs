@@ -4,6 +4,7 @@ mod crash;
 mod crash_states;
 mod damage;
 mod group_commit;
+mod indexes;
 mod lost_writes;
 
 use crate::limits::Limits;
@@ -34,8 +35,13 @@ pub(crate) fn config(file_bytes: u64) -> WalConfig {
 }
 
 /// Small enough that files switch, payloads leave memory and cold entries move within a few records.
-pub(crate) const SMALL: Limits =
-    Limits { queue_bytes: 64 << 10, cache_bytes: 512, pinned_files: 2, move_bytes: 1024 };
+pub(crate) const SMALL: Limits = Limits {
+    queue_bytes: 64 << 10,
+    cache_bytes: 512,
+    pinned_files: 2,
+    move_bytes: 1024,
+    unindexed_bytes: 0,
+};
 
 pub(crate) fn open(disk: &SimDisk) -> Wal {
     Wal::open_with(&host(disk), config(8192), SMALL).unwrap()

@@ -3,9 +3,11 @@
 use crate::WalError;
 use crate::files::WalFile;
 use crate::format::{BATCH_HEADER_BYTES, RECORD_HEADER_BYTES, RecordHeader, seed};
+use crate::index;
 use crate::limits::Limits;
 use crate::record::{Entry, GroupState, Note, Record, WalConfig};
 use crate::recovery;
+use crate::sealed::{self, Sealed};
 use crate::table::{Found, Place, Table};
 use crate::writer::{self, Writer};
 use ashlar_host::Host;
@@ -44,7 +46,7 @@ pub(crate) struct Shared {
     pub(crate) spare_wanted: Notify,
     /// The log has failed.
     pub(crate) failing: Notify,
-    /// Workers that still run.
+    /// Workers and background jobs that still run.
     pub(crate) running: watch::Sender<u8>,
 }
 
@@ -55,6 +57,8 @@ pub(crate) struct State {
     pub(crate) queue_bytes: u64,
     /// Files that hold something live, and the current one, by generation.
     pub(crate) files: BTreeMap<u64, WalFile>,
+    /// Those of `files` whose end is recorded in a later file.
+    pub(crate) sealed: BTreeMap<u64, Sealed>,
     pub(crate) spares: Vec<WalFile>,
     /// Files to be removed after the next batch.
     pub(crate) surplus: Vec<WalFile>,
@@ -115,6 +119,7 @@ impl Wal {
             queue: VecDeque::new(),
             queue_bytes: 0,
             files: recovered.files,
+            sealed: recovered.sealed,
             spares: recovered.spares,
             surplus: recovered.surplus,
             prepare: false,
@@ -147,12 +152,10 @@ impl Wal {
         state.failed.clone().or_else(|| state.unreadable.clone())
     }
 
-    fn damaged(&self, error: WalError) -> WalError {
-        tracing::error!(%error, "the write-ahead log is damaged");
-        metrics::counter!("ashlar_wal_failures_total").increment(1);
-        self.shared.lock().unreadable.get_or_insert_with(|| error.clone());
-        self.shared.failing.notify_waiters();
-        error
+    /// Indexes or verifies one sealed file, and returns whether there was one. Blocks. Call it regularly: a start reads all of every
+    /// file without an index, and leaves the entries in the others unverified.
+    pub fn maintain(&self) -> bool {
+        sealed::maintain(&self.shared)
     }
 
     /// Waits until the log has failed. Only a new start mends that: whoever runs the node has to end it.
@@ -290,8 +293,14 @@ impl Wal {
     pub(crate) fn locate(&self, group: RangeId, from: u64, to: u64) -> Result<Located, WalError> {
         let state = self.shared.lock();
         let found = state.table.find(group, from, to)?;
-        let on_disk = found.iter().any(|entry| matches!(entry, Found::OnDisk { .. }));
-        let files = if on_disk { state.files.clone() } else { BTreeMap::new() };
+        let mut files = BTreeMap::new();
+        for entry in &found {
+            if let Found::OnDisk { place, .. } = entry
+                && let Some(file) = state.files.get(&place.generation)
+            {
+                files.entry(place.generation).or_insert_with(|| file.clone());
+            }
+        }
         Ok(Located { found, files })
     }
 
@@ -319,7 +328,9 @@ impl Wal {
                 // purged, truncated or moved while this was reading: not damage
                 Err(_) if !self.shared.lock().table.is_at(group, index, place) => return Ok(None),
                 Err(reason) => {
-                    return Err(self.damaged(WalError::Unreadable { group, index, reason }));
+                    let error = WalError::Unreadable { group, index, reason };
+                    self.shared.report_damage(place.generation, &error);
+                    return Err(error);
                 }
             }
         }
@@ -356,6 +367,19 @@ impl Drop for Handle {
 impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Reports an unreadable entry. Without the index of its file, the next start finds the damage and marks the groups.
+    pub(crate) fn report_damage(&self, generation: u64, error: &WalError) {
+        tracing::error!(%error, "the write-ahead log is damaged");
+        metrics::counter!("ashlar_wal_failures_total").increment(1);
+        self.remove_index(generation);
+        self.lock().unreadable.get_or_insert_with(|| error.clone());
+        self.failing.notify_waiters();
+    }
+
+    pub(crate) fn remove_index(&self, generation: u64) {
+        index::remove(&*self.host.disk, &self.config.dir, generation);
     }
 
     /// Whether a submission need not wait, be it because it will be refused.

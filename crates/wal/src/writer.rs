@@ -15,6 +15,7 @@ use crate::format::{
     batch_bytes, seed,
 };
 use crate::record::{Entry, Note, Record};
+use crate::sealed::{Job, Sealed};
 use crate::table::{Place, Slot};
 use crate::wal::{Done, Item, Queued, Shared, State, read_back};
 use ashlar_types::{RangeId, bug};
@@ -265,6 +266,8 @@ impl Writer {
         self.end.synced = Position { generation, offset: header.end(offset) };
         if fresh {
             self.end.next_generation = generation + 1;
+            let previous = Sealed { end: header.synced.offset, due: Some(Job::Index) };
+            self.shared.lock().sealed.insert(header.synced.generation, previous);
         }
         self.tell(&batch.placed, offset, oldest);
         Ok(())
@@ -291,7 +294,11 @@ impl Writer {
         let file = self.shared.lock().files.get(&place.generation).cloned();
         let file =
             file.ok_or_else(|| io::Error::other("the log file of a live entry is missing"))?;
-        read_back(&file, group, index, slot.term, slot.bytes, place).map_err(io::Error::other)
+        read_back(&file, group, index, slot.term, slot.bytes, place).map_err(|reason| {
+            // The next start must find the damage.
+            self.shared.remove_index(place.generation);
+            io::Error::other(reason)
+        })
     }
 
     /// A spare, or a new file that grows.
@@ -323,6 +330,8 @@ impl Writer {
         state.files.insert(generation, current);
         let live = state.files.split_off(&oldest);
         let free = std::mem::replace(&mut state.files, live);
+        let sealed = state.sealed.split_off(&oldest);
+        let unsealed = std::mem::replace(&mut state.sealed, sealed);
         let mut surplus = std::mem::take(&mut state.surplus);
         for file in free.into_values() {
             if file.prepared && state.spares.len() < self.shared.config.spare_files {
@@ -332,6 +341,7 @@ impl Writer {
             }
         }
         drop(state);
+        unsealed.into_keys().for_each(|generation| self.shared.remove_index(generation));
         for file in surplus {
             if let Err(error) = self.shared.host.disk.remove_file(&file.path) {
                 tracing::warn!(path = %file.path.display(), %error, "cannot delete an unused log file");

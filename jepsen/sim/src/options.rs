@@ -325,13 +325,14 @@ const FAULTS: [Fault; 14] = [
 ];
 
 /// What product code takes rarely, by the names that it has there.
-const RARE_TURNS: [&str; 7] = [
+const RARE_TURNS: [&str; 8] = [
     "answer-lost",
     "bucket-forgotten",
     "checkpoint-early",
     "collection-unanswered",
     "directory-read-again",
     "log-file-ends-early",
+    "log-index-early",
     "snapshot-early",
 ];
 

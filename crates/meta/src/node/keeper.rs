@@ -19,7 +19,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 const TORN_TAIL_PATIENCE: Duration = Duration::from_secs(4);
 
 /// So many ranges may each have as much log as is configured, whatever their size. More of them share what these may have: each
-/// start reads the whole log, and each of its entries takes memory.
+/// entry takes memory, and time at a start.
 const RANGES_IN_FULL: u64 = 32;
 
 /// Runs until the node is gone or stops.

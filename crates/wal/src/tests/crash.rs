@@ -74,6 +74,7 @@ enum Step {
     Settle,
     Cut(u8, u64),
     Reopen,
+    Maintain,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -83,6 +84,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Settle),
         2 => (0..3_u8, any::<u64>()).prop_map(|(style, seed)| Step::Cut(style, seed)),
         1 => Just(Step::Reopen),
+        3 => Just(Step::Maintain),
     ]
 }
 
@@ -132,6 +134,10 @@ impl Run {
         match *step {
             Step::Submit { group, what, size } => self.submit(group, what, size),
             Step::Settle => self.settle(),
+            Step::Maintain => {
+                self.wal.maintain();
+                assert_eq!(self.wal.failure(), None);
+            }
             Step::Reopen => {
                 close(&self.wal);
                 self.settle();

@@ -454,6 +454,27 @@ fn a_cut_while_files_are_changed_moved_out_of_and_used_again() {
 }
 
 #[test]
+fn a_cut_while_indexes_are_written_used_and_removed() {
+    let mut tally = Tally::new("indexes", SHORT_FILE_BYTES);
+    futures_block(async {
+        let mut script = Script::play(&[Operation::Append]).await;
+        for _ in 0..3 {
+            // Enough entries for an index of two sectors.
+            script.append(0, &[1; 70]);
+            for operation in OPERATIONS.into_iter().filter(|next| !matches!(next, Operation::Cut)) {
+                script.perform(operation).await;
+                let committed = Record::Committed(script.tag());
+                script.submit(0, vec![committed]);
+                script.perform(Operation::Note).await;
+                while script.wal.maintain() {}
+            }
+        }
+        script.judge_moments(&mut tally, 32).await;
+    });
+    tally.is_at_least(500);
+}
+
+#[test]
 fn a_cut_while_groups_come_and_go() {
     let mut script = Script::new();
     let created = |script: &mut Script| Record::Created { first: script.tag() };
