@@ -3,6 +3,7 @@
 
 mod disk;
 mod marker;
+mod settled;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -13,8 +14,9 @@ use anyhow::{Context, Result, bail};
 use ashlar_admin::Readiness;
 use ashlar_host::{Disk, Host, Shutdown};
 use disk::{Link, MirroredDisk};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use marker::{Marker, Place};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -93,14 +95,12 @@ impl Mirror {
         let succeeds = |dir: &Path, result: io::Result<()>| {
             result.inspect_err(|error| tracing::warn!(dir = %dir.display(), %error, "cannot mirror the metadata here")).is_ok()
         };
-        let target = others.iter().position(|dir| {
-            is_wanted
-                && succeeds(
-                    dir,
-                    tree::synchronise(disk, &self.source, dir)
-                        .and_then(|()| marker.write(disk, dir, true)),
-                )
-        });
+        let mut skipped = BTreeSet::new();
+        let mut copy_to = |dir: &PathBuf| {
+            skipped = tree::synchronise(disk, &self.source, dir, self.previous.contains(dir))?;
+            marker.write(disk, dir, true)
+        };
+        let target = others.iter().position(|dir| is_wanted && succeeds(dir, copy_to(dir)));
         let target = target.map(|at| others.remove(at));
         marker.is_single = target.is_none();
         if is_wanted && marker.is_single {
@@ -120,6 +120,7 @@ impl Mirror {
                     target,
                     witnesses: others,
                     marker,
+                    skipped,
                     failure: OnceLock::new(),
                     is_failure_recorded: false.into(),
                 })
@@ -164,12 +165,20 @@ impl Mirror {
 
     /// Whether the node directory has failed and the mirror can take over. Blocks.
     pub(crate) fn can_take_over(&self) -> bool {
-        self.disk.link.get().is_some() && probe(&*self.disk.inner, &self.source).is_err()
+        let disk = &*self.disk.inner;
+        (self.is_active() && settled::is_suspect(disk, &self.source))
+            || (self.disk.link.get().is_some() && probe(disk, &self.source).is_err())
+    }
+
+    /// Compares the files that the start skipped, and probes both copies until the source is lost.
+    pub(crate) async fn watch(self, host: Host, readiness: Readiness) {
+        let Some(link) = self.disk.link.get() else { return };
+        join(settled::compare_skipped(&host, link), self.probe_copies(&host, link, &readiness))
+            .await;
     }
 
     /// Notices the loss of either copy. Writes to open files would not: they succeed even if the files are deleted.
-    pub(crate) async fn watch(self, host: Host, readiness: Readiness) {
-        let Some(link) = self.disk.link.get() else { return };
+    async fn probe_copies(&self, host: &Host, link: &Arc<Link>, readiness: &Readiness) {
         loop {
             host.clock.sleep(PROBE_INTERVAL).await;
             let (mirror, probed) = (self.clone(), link.clone());
@@ -222,7 +231,7 @@ fn first_healthy(disk: &(dyn Disk + 'static), copies: &[PathBuf]) -> Result<Opti
     }
     let healthy = preferred
         .iter()
-        .find(|dir| probe(disk, dir).and_then(|()| tree::read_all(disk, dir)).is_ok());
+        .find(|dir| probe(disk, dir).and_then(|()| tree::check_readable(disk, dir)).is_ok());
     Ok(Some(healthy.unwrap_or(last).clone()))
 }
 

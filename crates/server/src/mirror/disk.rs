@@ -7,6 +7,7 @@ use super::marker::Marker;
 use super::tree;
 use ashlar_host::{Disk, DiskUsage, File, OpenMode};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -24,6 +25,8 @@ pub(super) struct Link {
     pub(super) target: PathBuf,
     pub(super) witnesses: Vec<PathBuf>,
     pub(super) marker: Marker,
+    /// The files that the start has not compared, relative to either directory.
+    pub(super) skipped: BTreeSet<PathBuf>,
     /// Why the mirroring ended.
     pub(super) failure: OnceLock<String>,
     pub(super) is_failure_recorded: Mutex<bool>,

@@ -1,5 +1,6 @@
 //! Which files of a node directory are mirrored, and how a mirror is brought up to date.
 
+use super::settled;
 use ashlar_host::{Disk, File, OpenMode};
 use std::collections::BTreeSet;
 use std::io;
@@ -25,7 +26,7 @@ const STEMS: [&str; 12] = [
     "tls",
 ];
 const EXTENSIONS: [&str; 6] = ["", "json", "toml", "new", "founded", "key"];
-const BLOCK_BYTES: usize = 1 << 20;
+pub(super) const BLOCK_BYTES: usize = 1 << 20;
 
 /// `path` is relative to the node directory. The key-value store is not mirrored: it is rebuilt from the log and snapshots.
 pub(super) fn is_mirrored(path: &Path) -> bool {
@@ -68,26 +69,44 @@ fn files(disk: &dyn Disk, root: &Path) -> io::Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// Fails if any mirrored byte cannot be read.
-pub(super) fn read_all(disk: &dyn Disk, root: &Path) -> io::Result<()> {
-    for path in files(disk, root)? {
-        each_block(&*disk.open(&root.join(path), OpenMode::Read)?, |_, _| Ok(()))?;
+/// Fails if a mirrored byte cannot be read. Of settled files it reads only the ends, unless the copy is suspect.
+pub(super) fn check_readable(disk: &dyn Disk, root: &Path) -> io::Result<()> {
+    let is_suspect = settled::is_suspect(disk, root);
+    for path in files(disk, root)?.iter().map(|path| root.join(path)) {
+        if is_suspect || settled::fingerprint(disk, &path)?.is_none() {
+            each_block(&*disk.open(&path, OpenMode::Read)?, |_, _| Ok(()))?;
+        }
     }
     Ok(())
 }
 
-/// Makes `to` a durable copy of `from`, writing only the blocks that differ.
-pub(super) fn synchronise(disk: &(dyn Disk + 'static), from: &Path, to: &Path) -> io::Result<()> {
+/// Makes `to` a durable copy of `from`, writing only the blocks that differ. If `to` was current until this start, the settled files
+/// that both have are skipped, and returned.
+pub(super) fn synchronise(
+    disk: &(dyn Disk + 'static),
+    from: &Path,
+    to: &Path,
+    was_current: bool,
+) -> io::Result<BTreeSet<PathBuf>> {
     let mut wanted = files(disk, from)?;
     wanted.remove(Path::new(IDENTITY));
+    let may_skip = was_current && ![from, to].iter().any(|root| settled::is_suspect(disk, root));
+    let mut skipped = wanted.clone();
+    skipped.retain(|path| {
+        may_skip && settled::common(disk, &from.join(path), &to.join(path)).is_some()
+    });
     invalidate(disk, to)?;
     DIRECTORIES.iter().try_for_each(|dir| disk.create_dir_all(&to.join(dir)))?;
     // Left from a time when the node ran from this copy.
     ashlar_map::discard(disk, &to.join("meta/map"))?;
     files(disk, to)?.difference(&wanted).try_for_each(|path| disk.remove_file(&to.join(path)))?;
-    wanted.iter().try_for_each(|path| copy(disk, &from.join(path), &to.join(path)))?;
+    wanted
+        .difference(&skipped)
+        .try_for_each(|path| copy(disk, &from.join(path), &to.join(path)))?;
+    [from, to].iter().try_for_each(|root| settled::clear_suspicion(disk, root))?;
     DIRECTORIES.iter().try_for_each(|dir| disk.sync_dir(&to.join(dir)))?;
-    disk.replace_private(&to.join(IDENTITY), &disk.read(&from.join(IDENTITY))?)
+    disk.replace_private(&to.join(IDENTITY), &disk.read(&from.join(IDENTITY))?)?;
+    Ok(skipped)
 }
 
 /// Ensures that no node starts from this copy.
