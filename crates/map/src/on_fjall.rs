@@ -1,8 +1,5 @@
 //! fjall as an ordered map: its batches are atomic, its snapshots are views, one fdatasync makes all of it durable.
 //!
-//! A snapshot is only consistent if it is taken between batches: a flush or compaction raises fjall's visible sequence number, even
-//! past a batch that is still being inserted. Views opened during a batch therefore share a snapshot taken just before it.
-//!
 //! The submodules, [`FjallMap::tidy`] and the count of dead rows use undocumented parts of fjall. Check them when upgrading it.
 
 mod compactors;
@@ -15,6 +12,11 @@ mod slow_disk;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod slow_disk_tests;
+mod span_cache;
+mod span_finder;
+#[cfg(test)]
+mod span_tests;
+mod views;
 
 pub(crate) use sizing::seal_bytes;
 
@@ -22,15 +24,17 @@ use crate::dead_rows::{DeadRows, Due, Size};
 use crate::is_loss;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes, is_scanned, unscanned_rows};
 use ashlar_host::{Disk, Network, RealDisk, RealNetwork};
-use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable, Snapshot, UserKey};
+use fjall::{AbstractTree, Database, Keyspace, PersistMode, UserKey, UserValue};
 use flushing::{Flusher, is_backlogged};
 use full_compaction::{Filters, Outcome};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use sizing::Sizing;
-use std::ops::{Bound, ControlFlow};
+use span_finder::SpanFinder;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use views::Views;
 
 /// The memory that a row takes in a memtable, in addition to its key and value.
 const ROW_BYTES: usize = 64;
@@ -42,6 +46,9 @@ const WORKERS: usize = 1;
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
 pub(crate) struct FjallMap {
+    /// First, so that its thread ends before the database closes.
+    finder: SpanFinder,
+    views: Arc<Views>,
     rows: Keyspace,
     db: Database,
     dir: PathBuf,
@@ -50,14 +57,10 @@ pub(crate) struct FjallMap {
     has_counted_tables: AtomicBool,
     /// Held for the whole of a write. Readers never take it.
     writer: Mutex<Flusher>,
-    /// The state before the batch in progress. `None` between batches, so that an idle map pins no old rows.
-    before_batch: RwLock<Option<Snapshot>>,
 }
 
-struct FjallView {
-    rows: Keyspace,
-    snapshot: Snapshot,
-}
+/// A row to write, or to remove.
+type Change = (UserKey, Option<UserValue>);
 
 fn has_free_space(dir: &Path, bytes: u64) -> bool {
     RealDisk.usage(dir).is_ok_and(|usage| usage.free_bytes >= FREE_BYTES_MIN + bytes)
@@ -134,29 +137,29 @@ impl FjallMap {
             let (rows, memtable_bytes) = sizing.open_keyspace(&db, dir)?;
             let dead = DeadRows::new(dead_in_memory(&rows), memtable_bytes);
             let writer = Mutex::new(Flusher::new(&db, &rows, memtable_bytes, sizing.compactors)?);
+            let (views, hints) = Views::new(&db, &rows, sizing.cache_bytes / 2);
             Ok(Self {
+                finder: SpanFinder::start(views.clone(), hints)?,
+                views,
                 rows,
                 db,
                 dir: dir.to_owned(),
                 dead,
                 has_counted_tables: AtomicBool::new(false),
                 writer,
-                before_batch: RwLock::default(),
             })
         };
         open().map_err(|error| failed(&error))
     }
 
-    fn commit(&self, batch: fjall::OwnedWriteBatch) -> fjall::Result<()> {
-        if batch.is_empty() {
+    fn commit(&self, changes: &[Change]) -> fjall::Result<()> {
+        if changes.is_empty() {
             return Ok(());
         }
         let writer = self.writer.lock();
         writer.wait_for_capacity()?;
-        *self.before_batch.write() = Some(self.db.snapshot());
-        let committed = batch.commit();
-        *self.before_batch.write() = None;
-        committed?;
+        self.views.commit(changes)?;
+        self.finder.note_removals(changes);
         writer.seal_if_full()
     }
 
@@ -188,33 +191,28 @@ impl FjallMap {
         let left = dead_in_tables(&self.rows).map_err(put_off)?;
         tracing::debug!(bytes, left, "metadata store fully compacted");
         self.dead.compacted(left);
+        if left == 0 {
+            self.views.spans.lock().clear();
+        }
         Ok(())
     }
 }
 
 impl OrderedMap for FjallMap {
     fn view(&self) -> Box<dyn View> {
-        // No batch can start while this guard is held.
-        let before_batch = self.before_batch.read();
-        let snapshot = before_batch.clone().unwrap_or_else(|| self.db.snapshot());
-        Box::new(FjallView { rows: self.rows.clone(), snapshot })
+        Box::new(self.views.open())
     }
 
     fn write(&self, writes: Writes) -> Result<(), MapError> {
-        let mut batch = self.db.batch();
+        let mut changes = Vec::with_capacity(writes.0.len());
         let (mut removed, mut bytes) = (0, 0);
         for (key, value) in writes.0 {
             bytes += ROW_BYTES + key.len() + value.as_ref().map_or(0, Vec::len);
-            match value {
-                Some(value) => batch.insert(&self.rows, key, value),
-                None => {
-                    removed += u64::from(is_scanned(&key));
-                    batch.remove(&self.rows, key);
-                }
-            }
+            removed += u64::from(value.is_none() && is_scanned(&key));
+            changes.push((key.into(), value.map(UserValue::from)));
         }
         self.dead.note(removed, bytes as u64);
-        self.commit(batch).map_err(|error| ended(&error))
+        self.commit(&changes).map_err(|error| ended(&error))
     }
 
     fn sync(&self) -> Result<(), MapError> {
@@ -244,35 +242,10 @@ impl OrderedMap for FjallMap {
     }
 }
 
-impl View for FjallView {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, MapError> {
-        let value = self.snapshot.get(&self.rows, key).map_err(|error| failed(&error))?;
-        Ok(value.map(|value| value.to_vec()))
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        to: Option<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), MapError> {
-        if to.is_some_and(|to| to <= from) {
-            return Ok(());
-        }
-        let stretch = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
-        for row in self.snapshot.range::<&[u8], _>(&self.rows, stretch) {
-            let (key, value) = row.into_inner().map_err(|error| failed(&error))?;
-            if visit(&key, &value).is_break() {
-                return Ok(());
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::ops::ControlFlow;
 
     const KEYS: u32 = 20_000;
     /// Of so many keys one is kept.
