@@ -9,6 +9,11 @@ fn indexes(disk: &SimDisk) -> Vec<u64> {
     disk.list(Path::new(DIR)).unwrap().iter().filter_map(|path| index::generation(path)).collect()
 }
 
+/// Without spares, the choice of files does not depend on the zeroing thread.
+fn open(disk: &SimDisk) -> Wal {
+    Wal::open_with(&host(disk), WalConfig { spare_files: 0, ..config(8192) }, SMALL).unwrap()
+}
+
 /// A closed log with entries 1 to 10 in two indexed files, and 11 and 12 in the newest.
 fn indexed() -> SimDisk {
     let disk = SimDisk::new();
@@ -133,7 +138,7 @@ fn r5_an_outdated_index_does_not_hide_the_reuse_of_its_file() {
 
         // The first file becomes the only spare.
         disk.replace(&path, &[&old_file[..], &[0; 512]].concat()).unwrap();
-        let wal = open(&sim);
+        let wal = super::open(&sim);
         for index in [13, 14] {
             put(&wal, 1, Record::Append(vec![entry(index, 1, 10)])).unwrap();
         }
