@@ -231,7 +231,7 @@ fn first_healthy(disk: &(dyn Disk + 'static), copies: &[PathBuf]) -> Result<Opti
     }
     let healthy = preferred
         .iter()
-        .find(|dir| probe(disk, dir).and_then(|()| tree::check_readable(disk, dir)).is_ok());
+        .find(|dir| probe(disk, dir).and_then(|()| tree::check_readable(disk, dir, last)).is_ok());
     Ok(Some(healthy.unwrap_or(last).clone()))
 }
 

@@ -27,7 +27,7 @@ enum Damage {
 }
 
 /// `None`: the file is not settled, or too short to be worth skipping.
-pub(super) fn fingerprint(disk: &dyn Disk, path: &Path) -> io::Result<Option<Fingerprint>> {
+fn fingerprint(disk: &dyn Disk, path: &Path) -> io::Result<Option<Fingerprint>> {
     let is_snapshot = path.extension().is_some_and(|extension| extension == "snapshot");
     if !is_snapshot && !is_indexed_log_file(disk, path)? {
         return Ok(None);

@@ -69,12 +69,13 @@ fn files(disk: &dyn Disk, root: &Path) -> io::Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// Fails if a mirrored byte cannot be read. Of settled files it reads only the ends, unless the copy is suspect.
-pub(super) fn check_readable(disk: &dyn Disk, root: &Path) -> io::Result<()> {
-    let is_suspect = settled::is_suspect(disk, root);
-    for path in files(disk, root)?.iter().map(|path| root.join(path)) {
-        if is_suspect || settled::fingerprint(disk, &path)?.is_none() {
-            each_block(&*disk.open(&path, OpenMode::Read)?, |_, _| Ok(()))?;
+/// Fails if a mirrored byte cannot be read. It skips only what [`synchronise`] would skip when copying to `other`, because a read
+/// error there discards `other`.
+pub(super) fn check_readable(disk: &dyn Disk, root: &Path, other: &Path) -> io::Result<()> {
+    let is_suspect = settled::is_suspect(disk, root) || settled::is_suspect(disk, other);
+    for path in files(disk, root)? {
+        if is_suspect || settled::common(disk, &root.join(&path), &other.join(&path)).is_none() {
+            each_block(&*disk.open(&root.join(path), OpenMode::Read)?, |_, _| Ok(()))?;
         }
     }
     Ok(())
