@@ -74,14 +74,14 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     let seen = safety(&world, &recorder, &etags, &options).await?;
     let deeds = seen.deeds();
     heal(&world, &options).await;
+    let is_over = Arc::new(AtomicBool::new(false));
+    let supervisor = tokio::spawn(supervise(world.clone(), is_over.clone()));
     if world.had_quota() && !world.lift_quota(RECOVERY_MAX).await {
         recorder.find("L1", format!("a quota cannot be taken back within {RECOVERY_MAX:?}"));
     }
     if let Err(why) = all_join(&world).await {
         recorder.find("L1", format!("a node cannot join: {why:#}"));
     }
-    let is_over = Arc::new(AtomicBool::new(false));
-    let supervisor = tokio::spawn(supervise(world.clone(), is_over.clone()));
     let mut auditor = Client::new(100, &world, &recorder, &etags, options.seed);
     let serves = l1::check(&world, &recorder, &mut auditor, &options).await;
     if serves {

@@ -107,7 +107,11 @@ impl Disk for MirroredDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.change(path, |path| self.inner.remove_file(path))
+        self.change(path, |copy| match self.inner.remove_file(copy) {
+            // A log index may be deleted while another thread is still creating its mirror.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && copy != path => Ok(()),
+            result => result,
+        })
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
