@@ -7,6 +7,7 @@ use super::marker::Marker;
 use super::tree;
 use ashlar_host::{Disk, DiskUsage, File, OpenMode};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -24,6 +25,8 @@ pub(super) struct Link {
     pub(super) target: PathBuf,
     pub(super) witnesses: Vec<PathBuf>,
     pub(super) marker: Marker,
+    /// The files that the start has not compared, relative to either directory.
+    pub(super) skipped: BTreeSet<PathBuf>,
     /// Why the mirroring ended.
     pub(super) failure: OnceLock<String>,
     pub(super) is_failure_recorded: Mutex<bool>,
@@ -104,7 +107,11 @@ impl Disk for MirroredDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.change(path, |path| self.inner.remove_file(path))
+        self.change(path, |copy| match self.inner.remove_file(copy) {
+            // A log index may be deleted while another thread is still creating its mirror.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && copy != path => Ok(()),
+            result => result,
+        })
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
