@@ -108,7 +108,7 @@ fn returns<'r>(
 }
 
 /// What each node holds but for the root.
-fn held_by_each(ranges: &[RangeReplicas]) -> BTreeMap<NodeId, Vec<&RangeReplicas>> {
+pub(crate) fn held_by_each(ranges: &[RangeReplicas]) -> BTreeMap<NodeId, Vec<&RangeReplicas>> {
     let mut held = BTreeMap::<NodeId, Vec<&RangeReplicas>>::new();
     for one in ranges.iter().filter(|one| one.range.id != RangeId::ROOT) {
         for &voter in &one.range.voters {

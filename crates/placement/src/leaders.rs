@@ -2,7 +2,7 @@
 //!
 //! A leader does more than its followers: it answers reads, and sends what is written to all. After a restart, or behind
 //! splits, one node may lead everything. So the node that leads most gives one range to a voter of it that leads at
-//! least two fewer; one at a time.
+//! least two fewer.
 //!
 //! Ranges that have much to do count by that first: a node that is clearly busier than a voter of such a range gives it that one.
 //! Numbers are evened out behind that, and never by a range that would make its heir the busier of the two. So each step makes the
@@ -14,12 +14,14 @@
 
 use ashlar_types::{NodeId, RangeId, RangeReplicas};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 /// So many reads of an object a second are a twentieth of what one leader answers. So much of what a range has to do counts for
 /// nothing; and where it has less than that beyond it, the range is not worth the moment without writes that another leader costs.
 const PACE_MIN: u32 = 3_000;
+/// The most transfers of one batch in which a node takes part. Each is an election.
+const TRANSFERS_PER_NODE: usize = 16;
 
 /// A node of the metadata plane that answers now.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -79,26 +81,89 @@ pub fn plan_leaders(
     nodes: &BTreeMap<NodeId, LeaderNode>,
     ranges: &[RangeReplicas],
 ) -> Option<LeaderStep> {
-    let loads = Loads::of(nodes);
-    let resting = |one: &&RangeReplicas| one.moving.is_none() && one.range.id != RangeId::ROOT;
-    let mut best: Option<(Gain, LeaderStep)> = None;
-    for RangeReplicas { range, .. } in ranges.iter().filter(resting) {
-        let leading = |(_, node): &(&NodeId, &LeaderNode)| node.leads.contains(&range.id);
-        let mut leaders = nodes.iter().filter(leading);
-        // two that both believe it: one of them is being replaced
-        let (Some((&from, leader)), None) = (leaders.next(), leaders.next()) else { continue };
-        let is_fit = |node: &LeaderNode| !node.is_to_rest() && node.may_lead.contains(&range.id);
-        let is_heir = |(id, node): &(&NodeId, &LeaderNode)| {
-            **id != from && range.voters.contains(id) && is_fit(node)
-        };
-        for (&to, heir) in nodes.iter().filter(is_heir) {
-            let Some(gain) = loads.gain(range.id, leader, heir) else { continue };
-            if best.is_none_or(|(most, _)| gain > most) {
-                best = Some((gain, LeaderStep { range: range.id, from, to }));
-            }
+    plan_leader_batch(nodes, ranges).into_iter().next()
+}
+
+/// Successive steps of [`plan_leaders`] that can run at the same time: each range at most once, and a bounded number per node.
+pub fn plan_leader_batch(
+    nodes: &BTreeMap<NodeId, LeaderNode>,
+    ranges: &[RangeReplicas],
+) -> Vec<LeaderStep> {
+    let (loads, candidates) = (Loads::of(nodes), candidates(nodes, ranges));
+    let mut totals: BTreeMap<NodeId, Totals> =
+        nodes.iter().map(|(&id, node)| (id, Totals::of(node, &loads))).collect();
+    let ranked = candidates
+        .iter()
+        .enumerate()
+        .filter_map(|(index, step)| Some((loads.gain(*step, &totals)?, Reverse(index))));
+    let mut queue: BinaryHeap<_> = ranked.collect();
+    let (mut steps, mut moved) = (Vec::new(), BTreeSet::new());
+    while let Some((expected, Reverse(index))) = queue.pop() {
+        let step = candidates[index];
+        let Some(gain) = loads.gain(step, &totals) else { continue };
+        if gain < expected {
+            // Earlier steps have reduced its gain, so another one may be better.
+            queue.push((gain, Reverse(index)));
+        } else if moved.insert(step.range) {
+            let load = loads.of_range(step.range);
+            totals.entry(step.from).and_modify(|node| node.give(load));
+            totals.entry(step.to).and_modify(|node| node.take(load));
+            steps.push(step);
         }
     }
-    best.map(|(_, step)| step)
+    steps
+}
+
+/// Every possible transfer.
+fn candidates(nodes: &BTreeMap<NodeId, LeaderNode>, ranges: &[RangeReplicas]) -> Vec<LeaderStep> {
+    let mut leaders = BTreeMap::<RangeId, Option<NodeId>>::new();
+    for (&id, node) in nodes {
+        for &range in &node.leads {
+            // If two nodes claim a range, one of them is being replaced.
+            leaders.entry(range).and_modify(|leader| *leader = None).or_insert(Some(id));
+        }
+    }
+    let resting = |one: &&RangeReplicas| one.moving.is_none() && one.range.id != RangeId::ROOT;
+    let mut steps = Vec::new();
+    for RangeReplicas { range, .. } in ranges.iter().filter(resting) {
+        let Some(&Some(from)) = leaders.get(&range.id) else { continue };
+        let is_fit = |node: &LeaderNode| !node.is_to_rest() && node.may_lead.contains(&range.id);
+        let heirs =
+            range.voters.iter().filter(|to| **to != from && nodes.get(to).is_some_and(is_fit));
+        steps.extend(heirs.map(|&to| LeaderStep { range: range.id, from, to }));
+    }
+    steps
+}
+
+/// A node as it will be after the steps planned so far.
+struct Totals {
+    ranges: usize,
+    load: u64,
+    transfers: usize,
+    is_to_rest: bool,
+}
+
+impl Totals {
+    fn of(node: &LeaderNode, loads: &Loads) -> Self {
+        Self {
+            ranges: node.leads.len(),
+            load: loads.of_node(node),
+            transfers: 0,
+            is_to_rest: node.is_to_rest(),
+        }
+    }
+
+    fn give(&mut self, load: u64) {
+        self.ranges -= 1;
+        self.load -= load;
+        self.transfers += 1;
+    }
+
+    fn take(&mut self, load: u64) {
+        self.ranges += 1;
+        self.load += load;
+        self.transfers += 1;
+    }
 }
 
 /// How much each range has to do beyond what counts for nothing.
@@ -123,18 +188,22 @@ impl Loads {
         node.leads.iter().map(|&range| self.of_range(range)).sum()
     }
 
-    /// What it brings that `heir` leads a range in place of `leader`; `None`: nothing that is worth it.
-    fn gain(&self, range: RangeId, leader: &LeaderNode, heir: &LeaderNode) -> Option<Gain> {
-        if leader.is_to_rest() {
-            return Some(Gain::Rest(Reverse(heir.leads.len())));
+    /// The benefit of a step. `None` if it is too small, or if one of the nodes has reached its limit.
+    fn gain(&self, step: LeaderStep, totals: &BTreeMap<NodeId, Totals>) -> Option<Gain> {
+        let (leader, heir) = (totals.get(&step.from)?, totals.get(&step.to)?);
+        if leader.transfers.max(heir.transfers) >= TRANSFERS_PER_NODE {
+            return None;
         }
-        let (load, busy) = (self.of_range(range), self.of_node(leader));
-        let busier = busy.saturating_sub(self.of_node(heir));
+        if leader.is_to_rest {
+            return Some(Gain::Rest(Reverse(heir.ranges)));
+        }
+        let (load, busy) = (self.of_range(step.range), leader.load);
+        let busier = busy.saturating_sub(heir.load);
         // by a quarter, and by so much more than the range that the two do not just change places
         if load >= u64::from(PACE_MIN) && busier * 4 >= busy && busier * 3 >= load * 4 {
             return Some(Gain::Pace(busier, load.min(busier - load)));
         }
-        let more = leader.leads.len().saturating_sub(heir.leads.len());
+        let more = leader.ranges.saturating_sub(heir.ranges);
         (more >= 2 && busier >= load).then_some(Gain::Ranges(more, Reverse(load)))
     }
 }
@@ -190,6 +259,19 @@ mod tests {
         assert_eq!(steps, 6, "no more than needed");
         assert!(nodes.values().all(|node| node.leads.len() == 3));
         assert!(nodes[&NodeId(1)].leads.contains(&RangeId::ROOT));
+    }
+
+    #[test]
+    fn a_restarted_node_regains_its_share_in_full_batches_without_overshoot() {
+        let (mut nodes, ranges) = cluster(&[[&[1, 2, 3][..]; 60], [&[2, 1, 3][..]; 60]].concat());
+        for expected in [16, 16, 8, 0] {
+            let batch = plan_leader_batch(&nodes, &ranges);
+            assert_eq!(batch.len(), expected);
+            for step in batch {
+                carry_out(&mut nodes, step);
+            }
+        }
+        assert!(nodes.values().all(|node| node.leads.len() == 40));
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //!
 //! The only crate that names `consistent_hash`. No I/O, no clock, no randomness: the same map gives the same plan.
 
+mod balance;
 mod best;
 mod choose;
 mod domains;
@@ -33,7 +34,7 @@ pub use best::{better_profile, usable_bytes};
 pub use choose::{Chooser, PerMille};
 pub use drain::{DrainForecast, Survival, drain_forecast};
 pub use exchange::plan_exchange;
-pub use leaders::{LeaderNode, LeaderStep, plan_leaders};
+pub use leaders::{LeaderNode, LeaderStep, plan_leader_batch, plan_leaders};
 pub use outage::{is_one_domain, scattered_failures};
 pub use plan::{Settings, extend, groups_for, profiles, rebalance};
 pub use replicas::{ReplicaNode, ReplicaNodeState, ReplicaStep, plan_replicas};

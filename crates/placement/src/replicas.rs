@@ -2,19 +2,20 @@
 //!
 //! In this order: a range that was founded with more voters than the root allows gives some up; what is on a lost or drained
 //! node moves to another one; a range with fewer voters than there are to be gets them; voters that share a zone part where
-//! another one has fewer; a node that holds many ranges gives to one that holds few. The last two go one at a time, and only
+//! another one has fewer; a node that holds many ranges gives to one that holds few. The last two (`balance`) run only
 //! while all voters answer, so that they hold up and endanger nothing.
 //!
 //! What ranges have to write counts here only where one range is as good as another. Behind all that, busy ones change places
 //! with idle ones (`exchange`).
 
+use crate::balance::balance;
 use crate::writes::Writes;
 use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove, VOTERS_MAX};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Moves that are under way at once: each costs its nodes a copy of a range.
-const MOVES_MAX: usize = 4;
+/// Concurrent moves in which a node takes part, as a target or as a voter: any voter may lead, and so send the snapshot.
+const MOVES_PER_NODE: usize = 4;
 
 /// How a node stands that may hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,23 +70,21 @@ pub fn plan_replicas(
     let hopeless = moving.iter().filter(|step| step.to.iter().any(is_left));
     let mut steps: Vec<_> = hopeless.map(|&step| ReplicaStep::Cancel(step.clone())).collect();
     let resting = ranges.iter().filter(|one| one.moving.is_none() && !one.has_ended());
-    let room = MOVES_MAX.saturating_sub(moving.len());
+    let mut is_repairing = false;
     for one in resting {
-        if steps.len() >= room {
-            break;
+        if !plan.has_capacity(&one.range.voters) {
+            continue;
         }
         let (range, voters) = (one.range.id, &one.range.voters);
         let step = plan.shrink(range, voters).or_else(|| plan.replace(range, voters));
         let step = step.or_else(|| plan.grow(range, voters, count));
-        if let Some(step) = step {
-            step.to.iter().for_each(|&to| plan.add(to));
-            steps.push(ReplicaStep::Begin(voters.clone(), step));
+        is_repairing |= step.is_some();
+        if let Some(step) = step.filter(|step| plan.has_capacity(&step.to)) {
+            steps.push(plan.begin(voters, step));
         }
     }
-    if steps.is_empty() && plan.is_at_rest(ranges) {
-        let better = ranges.iter().find_map(|one| plan.spread(one));
-        let way = better.or_else(|| plan.even(ranges, &Writes::of(ranges, writes)));
-        steps.extend(way.map(Way::step));
+    if steps.is_empty() && !is_repairing && plan.all_answer(ranges) {
+        return balance(plan, ranges, &Writes::of(ranges, writes));
     }
     steps
 }
@@ -100,24 +99,59 @@ pub(crate) struct Way<'a> {
 
 impl Way<'_> {
     pub(crate) fn step(self) -> ReplicaStep {
-        let range = &self.one.range;
-        let step = ReplicaMove { range: range.id, from: vec![self.from], to: vec![self.to] };
-        ReplicaStep::Begin(range.voters.clone(), step)
+        ReplicaStep::Begin(self.one.range.voters.clone(), self.change())
+    }
+
+    pub(crate) fn change(self) -> ReplicaMove {
+        ReplicaMove { range: self.one.range.id, from: vec![self.from], to: vec![self.to] }
     }
 }
 
 /// Who is there, and who holds how much.
 pub(crate) struct Plan<'a> {
-    nodes: &'a BTreeMap<NodeId, ReplicaNode>,
+    pub(crate) nodes: &'a BTreeMap<NodeId, ReplicaNode>,
     /// How many ranges each is to hold.
     held: BTreeMap<NodeId, usize>,
+    /// In how many moves each takes part.
+    moves: BTreeMap<NodeId, usize>,
+    /// The nodes that are gaining or losing a replica.
+    pub(crate) changing: BTreeSet<NodeId>,
 }
 
 impl<'a> Plan<'a> {
     pub(crate) fn of(nodes: &'a BTreeMap<NodeId, ReplicaNode>, ranges: &[RangeReplicas]) -> Self {
-        let mut plan = Self { nodes, held: BTreeMap::new() };
+        let mut plan = Self {
+            nodes,
+            held: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            changing: BTreeSet::new(),
+        };
         ranges.iter().flat_map(RangeReplicas::wanted).for_each(|node| plan.add(node));
+        for one in ranges {
+            if let Some(step) = &one.moving {
+                plan.count_move(&one.range.voters, step);
+            }
+        }
         plan
+    }
+
+    fn count_move(&mut self, voters: &[NodeId], step: &ReplicaMove) {
+        for &node in voters.iter().chain(&step.to) {
+            *self.moves.entry(node).or_default() += 1;
+        }
+        self.changing.extend(step.from.iter().chain(&step.to));
+    }
+
+    pub(crate) fn begin(&mut self, voters: &[NodeId], step: ReplicaMove) -> ReplicaStep {
+        self.count_move(voters, &step);
+        step.to.iter().for_each(|&to| self.add(to));
+        ReplicaStep::Begin(voters.to_vec(), step)
+    }
+
+    /// Whether these nodes can take part in one more move. A lost node does no work, so it has no limit.
+    pub(crate) fn has_capacity(&self, nodes: &[NodeId]) -> bool {
+        let is_free = |node| self.moves.get(node).is_none_or(|moves| *moves < MOVES_PER_NODE);
+        nodes.iter().all(|node| is_free(node) || self.is_lost(*node))
     }
 
     fn add(&mut self, node: NodeId) {
@@ -130,8 +164,11 @@ impl<'a> Plan<'a> {
 
     /// Whether nothing moves, and all voters answer: else nothing is moved that could as well stay.
     pub(crate) fn is_at_rest(&self, ranges: &[RangeReplicas]) -> bool {
-        let mut voters = ranges.iter().flat_map(|one| &one.range.voters);
-        ranges.iter().all(|one| one.moving.is_none()) && voters.all(|&voter| self.answers(voter))
+        ranges.iter().all(|one| one.moving.is_none()) && self.all_answer(ranges)
+    }
+
+    fn all_answer(&self, ranges: &[RangeReplicas]) -> bool {
+        ranges.iter().flat_map(|one| &one.range.voters).all(|&voter| self.answers(voter))
     }
 
     fn is_left(&self, node: NodeId) -> bool {
@@ -242,42 +279,6 @@ impl<'a> Plan<'a> {
         }
         (!to.is_empty()).then_some(ReplicaMove { range, from: Vec::new(), to })
     }
-
-    /// One of those in the same zone goes to another zone.
-    fn spread<'r>(&self, one: &'r RangeReplicas) -> Option<Way<'r>> {
-        let voters = &one.range.voters;
-        let now = self.crowding(voters);
-        voters.iter().find_map(|&from| {
-            let stay: Vec<NodeId> = voters.iter().copied().filter(|&voter| voter != from).collect();
-            let to = self.best_beside(&stay, voters)?;
-            let then: Vec<NodeId> = stay.into_iter().chain([to]).collect();
-            let gains = self.answers(from) && self.crowding(&then) < now;
-            gains.then_some(Way { one, from, to })
-        })
-    }
-
-    /// From a node that holds two ranges more than another, first where the difference is the greatest; voters share their zones no
-    /// more for it.
-    ///
-    /// Of the ranges there it is the one that leaves most even what the two have to write: any other might have to change
-    /// places with it later. Never the root: if its leader had to go, the next one would have to watch all nodes anew, and for
-    /// hours what they write.
-    fn even<'r>(&self, ranges: &'r [RangeReplicas], writes: &Writes<'_>) -> Option<Way<'r>> {
-        let mut best: Option<((usize, i128), Way<'r>)> = None;
-        let of_data = ranges.iter().filter(|one| one.range.id != RangeId::ROOT);
-        for way in of_data.flat_map(|one| self.ways(one)) {
-            let Way { one, from, to } = way;
-            let more = self.held(from).saturating_sub(self.held(to));
-            if more < 2 || !self.keeps_zones(way) {
-                continue;
-            }
-            let gain = (more, writes.evened(writes.of_range(one.range.id), from, to));
-            if best.is_none_or(|(most, _)| gain > most) {
-                best = Some((gain, way));
-            }
-        }
-        best.map(|(_, way)| way)
-    }
 }
 
 #[cfg(test)]
@@ -286,7 +287,6 @@ pub(crate) mod tests {
     use ReplicaNodeState::{Drained, Lost, ShortOfRoom, Silent, Well};
     use ashlar_types::RangeDescriptor;
     use proptest::prelude::*;
-    use std::collections::BTreeSet;
 
     pub(crate) fn nodes(zones: &[&str]) -> BTreeMap<NodeId, ReplicaNode> {
         let node = |zone: &&str| ReplicaNode { zone: (*zone).to_owned(), state: Well };
@@ -446,6 +446,54 @@ pub(crate) mod tests {
         assert_eq!(begun(&plan(&nodes, &crowded, 5)), [(1, ids(&[1]), ids(&[5]))], "they part");
     }
 
+    /// The most steps in which a running node takes part.
+    fn busiest(nodes: &BTreeMap<NodeId, ReplicaNode>, steps: &[ReplicaStep]) -> usize {
+        let count = |id| {
+            let involves = |step: &&ReplicaStep| matches!(step, ReplicaStep::Begin(voters, step) if voters.contains(id) || step.to.contains(id));
+            steps.iter().filter(involves).count()
+        };
+        nodes.iter().filter(|(_, node)| node.state != Lost).map(|(id, _)| count(id)).max().unwrap()
+    }
+
+    /// A thousand ranges, spread evenly over nodes 1 to 30 in three zones.
+    fn large_cluster(nodes_per_zone: usize) -> (BTreeMap<NodeId, ReplicaNode>, Vec<RangeReplicas>) {
+        let voters = |id: u64| [id % 10 * 3 + 1, id / 10 % 10 * 3 + 2, id / 100 * 3 + 3];
+        (
+            nodes(&["a", "b", "c"].repeat(nodes_per_zone)),
+            (0..1000).map(|id| range(id, &voters(id))).collect(),
+        )
+    }
+
+    fn start(ranges: &mut [RangeReplicas], steps: Vec<ReplicaStep>) {
+        for step in steps {
+            let ReplicaStep::Begin(_, step) = step else { panic!("{step:?}") };
+            let one = &mut ranges[usize::try_from(step.range.0).unwrap()];
+            assert_eq!(one.moving.replace(step), None);
+        }
+    }
+
+    #[test]
+    fn the_replicas_of_a_lost_node_are_replaced_in_parallel_within_each_nodes_limit() {
+        let (mut nodes, mut ranges) = large_cluster(10);
+        assert_eq!(plan(&nodes, &ranges, 3), []);
+        nodes.get_mut(&NodeId(1)).unwrap().state = Lost;
+        let steps = plan(&nodes, &ranges, 3);
+        assert_eq!((steps.len(), busiest(&nodes, &steps)), (9 * MOVES_PER_NODE, MOVES_PER_NODE));
+        start(&mut ranges, steps);
+        assert_eq!(plan(&nodes, &ranges, 3), [], "running moves count against the limit");
+    }
+
+    #[test]
+    fn new_nodes_fill_in_parallel_and_a_slow_move_delays_no_other_node() {
+        let (nodes, mut ranges) = large_cluster(12);
+        let mut steps = plan(&nodes, &ranges, 3);
+        let targets: BTreeSet<NodeId> = begun(&steps).iter().map(|(.., to)| to[0]).collect();
+        assert_eq!((steps.len(), targets), (6, (31..=36).map(NodeId).collect()));
+        steps.truncate(1);
+        start(&mut ranges, steps);
+        assert_eq!(plan(&nodes, &ranges, 3).len(), 5);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
@@ -479,7 +527,7 @@ pub(crate) mod tests {
                 if steps.is_empty() {
                     break;
                 }
-                prop_assert!(steps.len() <= MOVES_MAX);
+                prop_assert!(busiest(&nodes, &steps) <= MOVES_PER_NODE);
                 for step in steps {
                     let ReplicaStep::Begin(voters, step) = step else { panic!("nothing moves") };
                     let one = ranges.iter_mut().find(|one| one.range.id == step.range);

@@ -12,13 +12,14 @@ use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::{Client, Failure};
 use ashlar_host::Monotonic;
 use ashlar_placement::{
-    LeaderNode, ReplicaNode, ReplicaNodeState, ReplicaStep, plan_exchange, plan_leaders,
+    LeaderNode, ReplicaNode, ReplicaNodeState, ReplicaStep, plan_exchange, plan_leader_batch,
     plan_replicas,
 };
 use ashlar_types::{
     ClusterMap, Node, NodeId, RangeId, RangeReplicas, ReplicaDirectory, ReplicaMove, Role, RootOp,
     bug,
 };
+use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ const PLAN_EVERY: Duration = Duration::from_secs(1);
 /// A move that takes longer is given up, and nothing goes to its target for as long. A range is split at some hundred MiB,
 /// which take a minute on a slow link.
 const MOVE_PATIENCE: Duration = Duration::from_secs(600);
-/// One range gets another leader when none has changed for so long: longer than elections, and the starts of nodes, follow
+/// A batch of ranges gets new leaders when none has changed for so long: longer than elections, and the starts of nodes, follow
 /// each other.
 const LEADERS_CALM: Duration = Duration::from_secs(5);
 /// An answer is late when it takes so many times what is usual, and this much longer: less is not worth another leader.
@@ -155,13 +156,11 @@ impl Replicator {
                 steps = plan_exchange(&nodes, &directory.ranges, &seen.writes.lasting());
             }
         }
-        for step in steps {
-            self.take(step).await;
-        }
+        join_all(steps.into_iter().map(|step| self.take(step))).await;
         Ok(())
     }
 
-    /// One of them, if one leads clearly more than its share. Who is to lead nothing is not waited for. Gives whether all are
+    /// One batch, if a node leads clearly more than its share. Who is to lead nothing is not waited for. Gives whether all are
     /// spread.
     async fn spread_leaders(
         &self,
@@ -175,15 +174,18 @@ impl Replicator {
             .iter_mut()
             .filter(|(id, _)| !is_well(id))
             .for_each(|(_, node)| node.may_lead.clear());
-        let Some(step) = plan_leaders(&leaders, ranges) else { return true };
-        let is_to_rest = leaders.get(&step.from).is_some_and(LeaderNode::is_to_rest);
-        if !is_calm && !is_to_rest {
-            return false;
+        let mut steps = plan_leader_batch(&leaders, ranges);
+        if steps.is_empty() {
+            return true;
         }
-        match self.client.hand_over(step).await {
-            Ok(()) => metrics::counter!("ashlar_leaders_spread_total").increment(1),
-            Err(why) => tracing::debug!(?step, why, "cannot transfer leadership"),
-        }
+        steps.retain(|step| is_calm || leaders.get(&step.from).is_some_and(LeaderNode::is_to_rest));
+        let transfer = |step| async move {
+            match self.client.hand_over(step).await {
+                Ok(()) => metrics::counter!("ashlar_leaders_spread_total").increment(1),
+                Err(why) => tracing::debug!(?step, why, "cannot transfer leadership"),
+            }
+        };
+        join_all(steps.into_iter().map(transfer)).await;
         false
     }
 
