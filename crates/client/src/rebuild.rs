@@ -162,10 +162,11 @@ fn open(
 }
 
 impl Inner {
-    /// Waits until the homes of the missing shards may get them.
+    /// Waits until the homes of the missing shards may get them. An extent without redundancy does not wait.
     async fn wait_for_turn(&self, extent: &Extent, shard_bytes: u64) -> Turn<'_> {
         let map = self.map.load_full();
-        let group = map.groups.get(&extent.pg);
+        let has_redundancy = extent.missing.count() < u32::from(extent.profile.parity);
+        let group = map.groups.get(&extent.pg).filter(|_| has_redundancy);
         let homes =
             group.map(|group| writable_homes(self, &map, group, extent.missing, shard_bytes));
         let disks = homes.into_iter().flatten().map(|(_, home)| home.disk);

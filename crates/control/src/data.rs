@@ -4,6 +4,7 @@ pub mod audit;
 pub(crate) mod collect;
 pub(crate) mod empty_groups;
 pub(crate) mod moves;
+mod per_disk;
 pub(crate) mod recode;
 pub(crate) mod repair;
 pub(crate) mod sessions;

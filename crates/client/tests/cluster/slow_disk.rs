@@ -447,3 +447,20 @@ async fn l1_a_repair_that_cannot_read_its_extent_keeps_no_other_waiting() {
     let took = cluster.host.clock.now() - began;
     assert!(took < Duration::from_secs(5), "{took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_extent_without_redundancy_is_repaired_without_a_rate_limit() {
+    let cluster = FakeCluster::start_in_memory().await;
+    let degraded = [short_extent(&cluster).await, short_extent(&cluster).await];
+    cluster.with(|shared| {
+        shared.faults.clear();
+        shared.move_bytes_per_second = 2_500;
+    });
+    hear(&cluster).await;
+    let began = cluster.host.clock.now();
+    for mut entry in degraded {
+        entry.extent.missing = [2, 4].into_iter().map(Slot).collect();
+        assert_eq!(cluster.client.rebuild(&entry).await.unwrap(), entry.extent.missing);
+    }
+    assert!(cluster.host.clock.now() - began < Duration::from_secs(1));
+}

@@ -5,12 +5,15 @@
 //! leaves the entry in the repair index, and the next leader begins it anew; two that repair the same write the same
 //! bytes, and the range takes one (D4). What cannot be repaired now stays in the index, and is met once a round.
 
+use crate::data::per_disk;
 use crate::worker::leading::{Leading, answered};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use crate::worker::work::Work;
 use ashlar_client::{Client, Failure};
 use ashlar_host::{Host, Meter};
-use ashlar_types::{Cause, Extent, ExtentId, Job, KeyPoint, Margin, MissingExtent, WorkKind, bug};
+use ashlar_types::{
+    Cause, DiskId, Extent, ExtentId, Job, KeyPoint, Margin, MissingExtent, WorkKind, bug,
+};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -21,8 +24,6 @@ const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUND_EVERY_MAX: Duration = Duration::from_secs(16);
 /// Extents of one page.
 const PAGE_EXTENTS: u32 = 200;
-/// Extents that one node rebuilds at once: repair is slower than service on purpose.
-const REBUILDS_AT_ONCE: usize = 2;
 /// What this duty is called where its work is shown.
 const NAME: &str = "repair";
 
@@ -133,8 +134,10 @@ impl Repairer {
                 is_new(&mut met, place(&entry.extent)) && margin(&entry.extent) == wanted
             };
             let due: Vec<MissingExtent> = entries.into_iter().filter(is_due).collect();
-            let repairs = due.into_iter().map(|entry| self.repair(entry));
-            let mut repairs = futures::stream::iter(repairs).buffer_unordered(REBUILDS_AT_ONCE);
+            let repairs = due
+                .into_iter()
+                .map(|entry| (self.target(&entry.extent), Box::pin(self.repair(entry))));
+            let mut repairs = Box::pin(per_disk::run(repairs.collect()));
             let mut gone = BTreeSet::new();
             while let Some((extent, bytes, repair)) = repairs.next().await {
                 if matches!(repair, Repair::Whole | Repair::InPart(_)) {
@@ -155,6 +158,11 @@ impl Repairer {
             }
             after = next_after(&listed, &gone, after);
         }
+    }
+
+    /// The disk that receives the first missing shard.
+    fn target(&self, extent: &Extent) -> Option<DiskId> {
+        self.client.map().groups.get(&extent.pg)?.written(extent.missing.iter().next()?)
     }
 
     /// Which it is, its length, and what became of it.
