@@ -75,6 +75,8 @@ impl Client {
         let (health, map) = (&self.0.health, self.map());
         // shards of any length are among them
         health.is_writable(&map, disk, u64::MAX)
+            // A disk whose index cannot be read is out, but may still accept writes.
+            && health.is_served(disk)
             && health.free_per_mille(disk) >= ROOM_FOR_MOVES_PER_MILLE
     }
 

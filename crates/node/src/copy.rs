@@ -15,6 +15,8 @@
 //! (`hand_on.rs`).
 
 use crate::DataNode;
+use crate::copy_window::{Allowance, DISKS_PER_NODE, READ_AHEAD_BYTES, Window};
+use crate::disk_order;
 use crate::gate::SlotPlace;
 use crate::hand_on::{Refusals, Tries};
 use crate::lists::listed;
@@ -27,8 +29,8 @@ use ashlar_client::{Client, Column, ColumnFailure, Failure, ShardError};
 use ashlar_host::{Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
-    Cause, ClusterMap, DiskId, ExtentId, LISTED_SHARDS_MAX, ListShards, ListedShard, PgId,
-    PlacementGroup, SessionId, ShardsListed, Slot, SlotMove, bug,
+    Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, ExtentId, LISTED_SHARDS_MAX, ListShards,
+    ListedShard, PgId, PlacementGroup, SessionId, ShardsListed, Slot, SlotMove, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath, ShardRefusal};
 use async_trait::async_trait;
@@ -44,9 +46,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Shards of one move that are copied at once, at most.
+/// Shards of one move that are copied at once, until its [`Window`] grows.
 const COPIES_AT_ONCE: usize = 4;
-/// So much of a long shard is read at once: what a data node verifies before it answers.
+/// The size of one read request: what a data node verifies before it answers.
 const BAND_BYTES: u64 = 256 << 10;
 /// What has a checksum of its own: no less of a shard is damaged.
 pub(crate) const BLOCK_BYTES: u64 = ashlar_types::BLOCK_BYTES as u64;
@@ -98,6 +100,11 @@ pub trait MoveSource: Send + Sync + 'static {
 
     /// Whether the cluster goes on from a backup, and what that lacks is still spared. The error says why it is not known.
     async fn spares(&self) -> Result<bool, String>;
+
+    /// Asks a disk where its shards are stored. Without an answer, they are copied in extent order.
+    async fn query_disk(&self, _query: DiskQuery) -> Option<DiskAnswer> {
+        None
+    }
 }
 
 #[async_trait]
@@ -146,6 +153,12 @@ impl MoveSource for Client {
     async fn spares(&self) -> Result<bool, String> {
         let below = self.spared().await.map_err(|failure| failure.to_string())?;
         Ok(below > SessionId(0))
+    }
+
+    async fn query_disk(&self, query: DiskQuery) -> Option<DiskAnswer> {
+        let map = self.map();
+        let disk = map.disks.get(&query.disk()).filter(|disk| self.is_readable(disk.id))?;
+        self.ask_disk(&map, disk.node, &query).await.ok()
     }
 }
 
@@ -289,6 +302,16 @@ impl IncomingMoves {
     /// What a slot takes that moves here; 0: not known yet.
     pub(crate) fn bytes_of(&self, step: SlotMove) -> u64 {
         self.moves().get(&step).map_or(0, |incoming| incoming.bytes.load(Ordering::Relaxed))
+    }
+
+    /// Into how many parts the copy budget of a disk is divided. Blocked moves use none.
+    fn budget_parts(&self, disk: DiskId) -> usize {
+        let (mut on_disk, mut on_node) = (0, 0_usize);
+        for (step, _) in self.moves().iter().filter(|(_, incoming)| !incoming.wait().is_long()) {
+            on_disk += usize::from(step.to == disk);
+            on_node += 1;
+        }
+        on_node.div_ceil(DISKS_PER_NODE).max(on_disk)
     }
 
     pub(crate) fn begin(&self, step: SlotMove) {
@@ -626,19 +649,27 @@ impl DataNode {
         let here = moving.here(&self.host).await?;
         let incoming = &moving.incoming;
         let bytes = |some: &[Wanted]| some.iter().map(|wanted| wanted.shard.length).sum::<u64>();
-        let (done, absent): (Vec<Wanted>, Vec<Wanted>) =
+        let (done, mut absent): (Vec<Wanted>, Vec<Wanted>) =
             wanted.values().partition(|wanted| here.contains_key(&wanted.shard.extent));
         incoming.bytes.store(bytes(&done) + bytes(&absent), Ordering::Relaxed);
         incoming.done_bytes.store(bytes(&done), Ordering::Relaxed);
         let mut left = absent.len();
         let (cause, _) = self.map().cause_of_move(&moving.group, moving.step.slot);
-        let mut absent = absent.into_iter().map(|wanted| self.bring_one(moving, wanted));
-        let mut copies = FuturesUnordered::new();
+        if let Some(at) = moving.main_source().filter(|_| absent.len() > COPIES_AT_ONCE) {
+            disk_order::sort(&mut absent, at, moving.source, &*moving.clock).await;
+        }
+        let mut absent = absent.into_iter().peekable();
+        let (mut copies, mut window) = (FuturesUnordered::new(), Window::default());
         let (mut lost, mut why) = (BTreeSet::new(), String::new());
         loop {
-            let room = self.copies_at_once(moving.priority()).saturating_sub(copies.len());
-            copies.extend(absent.by_ref().take(room));
+            let allowance = self.allowance(moving);
+            while let Some(next) =
+                absent.next_if(|next| window.try_add(next.shard.length, allowance))
+            {
+                copies.push(self.bring_one(moving, next));
+            }
             let Some((wanted, end)) = copies.next().await else { break };
+            window.remove(wanted.shard.length, matches!(end, Brought::Here));
             match end {
                 Brought::Here => {
                     left -= 1;
@@ -661,10 +692,17 @@ impl DataNode {
         if left > 0 { Err(CopyError::NotCopied { left, why, is_refused }) } else { Ok(lost) }
     }
 
+    fn allowance(&self, moving: &Moving<'_>) -> Allowance {
+        let priority = moving.priority();
+        let may_grow = priority != Priority::Yielding || self.courtesy().per_mille().is_none();
+        let parts = self.incoming.budget_parts(moving.step.to);
+        Allowance { shards: self.copies_at_once(priority), may_grow, parts }
+    }
+
     /// Small shards never come to a limit in bytes: so fewer of them are copied at once while clients go first.
     pub(crate) fn copies_at_once(&self, priority: Priority) -> usize {
         match priority {
-            Priority::Urgent => COPIES_AT_ONCE,
+            Priority::Urgent | Priority::Critical => COPIES_AT_ONCE,
             Priority::Yielding => self.courtesy().part_of(COPIES_AT_ONCE),
         }
     }
@@ -732,7 +770,7 @@ async fn list(moving: &Moving<'_>, slot: Slot, disk: DiskId) -> Listing {
                 return Err(format!("disk {disk} does not acknowledge {epoch}"));
             }
             ShardsListed::UnknownDisk => {
-                return Err(format!("disk {disk} is not attached to its node"));
+                return Err(format!("disk {disk} is out of service or not attached to its node"));
             }
         }
     }
@@ -814,6 +852,13 @@ impl Moving<'_> {
         }
     }
 
+    /// The disk whose order the copy follows. The disks of a group receive their shards in about the same order.
+    fn main_source(&self) -> Option<SlotPlace> {
+        let home = self.home.map(|disk| (self.home_slot, disk));
+        let (slot, disk) = home.or_else(|| self.others.first().copied())?;
+        Some(SlotPlace { disk, group: self.step.group, slot })
+    }
+
     /// Uses the current map, because a disk may die during a long move.
     fn priority(&self) -> Priority {
         Priority::of(&self.node.map(), &self.group)
@@ -851,11 +896,15 @@ impl Moving<'_> {
             }
             return Ok(self.store.put_small(meta, bytes).await?);
         }
-        let mut writer = self.store.begin(meta).await?;
+        let mut writer = self.store.begin_whole(meta).await?;
         let mut from = 0;
         while from < meta.length {
-            let to = (from + BAND_BYTES).min(meta.length);
-            writer.write(self.span(&meta, wanted, from..to).await?).await?;
+            let to = (from + READ_AHEAD_BYTES).min(meta.length);
+            let starts = (from / BAND_BYTES..to.div_ceil(BAND_BYTES)).map(|band| band * BAND_BYTES);
+            let reads = starts.map(|at| self.span(&meta, wanted, at..(at + BAND_BYTES).min(to)));
+            for band in join_all(reads).await {
+                writer.write(band?).await?;
+            }
             from = to;
         }
         if differs(writer.finish().await?) {

@@ -118,6 +118,9 @@ impl Place {
             Self::Out(outage) => DiskCondition::Out(outage.why.clone()),
             Self::Open(store) => match store.why_suspect() {
                 Some(why) => DiskCondition::Suspect(why),
+                None if store.is_index_unavailable() => {
+                    DiskCondition::Suspect("the shard index cannot be read".to_owned())
+                }
                 None => DiskCondition::Serving,
             },
         }

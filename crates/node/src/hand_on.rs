@@ -173,7 +173,7 @@ impl DataNode {
     }
 
     /// Gives up on a query if the index is on a disk that hangs. An index in memory answers even then.
-    async fn query_index<T>(
+    pub(crate) async fn query_index<T>(
         &self,
         store: &Store,
         query: impl Future<Output = Result<T, StoreError>>,

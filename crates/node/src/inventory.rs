@@ -28,6 +28,9 @@ impl DataNode {
             DiskQuery::Holds { pg, pg_epoch, shards, .. } => {
                 self.holds(store, *pg, *pg_epoch, shards)
             }
+            DiskQuery::Positions { pg, slot, after, .. } => {
+                store.slot_positions(*pg, *slot, *after, PAGE_SHARDS).map(DiskAnswer::Positions)
+            }
         };
         // As for a disk that is out, the audit draws no conclusion from this answer.
         answer.unwrap_or_else(|error| {

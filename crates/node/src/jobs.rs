@@ -20,7 +20,7 @@ impl DataNode {
         for (cause, rate) in self.incoming.rates(self.host.clock.now()) {
             let job = jobs.entry(cause).or_insert_with(|| Job::new(cause));
             job.bytes_per_second = rate;
-            job.held_up.clone_from(&slowed);
+            job.held_up = slowed.clone().filter(|_| cause.kind != WorkKind::Rebuild);
         }
         let map = self.map();
         for (step, why) in self.incoming.delays() {

@@ -10,8 +10,10 @@
 
 mod collect;
 mod copy;
+mod copy_window;
 mod courtesy;
 mod departures;
+mod disk_order;
 mod disks;
 mod gate;
 mod hand_on;

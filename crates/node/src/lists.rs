@@ -3,7 +3,7 @@
 
 use crate::DataNode;
 use crate::gate::SlotPlace;
-use ashlar_store::{BEGIN_PATIENCE, ROOM_PATIENCE, ShardMeta, Store};
+use ashlar_store::{BEGIN_PATIENCE, ROOM_PATIENCE, ShardMeta, Store, StoreError};
 use ashlar_types::{LISTED_SHARDS_MAX, ListShards, ListedShard, ShardsListed, bug};
 use std::time::Duration;
 
@@ -21,17 +21,30 @@ impl DataNode {
         let Some(store) = self.store(ask.disk) else {
             return ShardsListed::UnknownDisk;
         };
+        // Every move in the group waits for this answer, so a hung index must not withhold it.
+        let listed = self.query_index(&store, Box::pin(self.acknowledged_page(&store, ask))).await;
+        listed.unwrap_or_else(|error| {
+            tracing::warn!(disk = %ask.disk, %error, "cannot list a slot");
+            ShardsListed::UnknownDisk
+        })
+    }
+
+    async fn acknowledged_page(
+        &self,
+        store: &Store,
+        ask: &ListShards,
+    ) -> Result<ShardsListed, StoreError> {
         // behind the first page nothing older can come any more
         if ask.after.is_none() {
             let acknowledged = self.acknowledge(ask);
             if self.host.clock.timeout(ACKNOWLEDGE_PATIENCE, acknowledged).await.is_err() {
-                return ShardsListed::NotYet;
+                return Ok(ShardsListed::NotYet);
             }
         } else if self.pg_epoch(ask.group).is_none_or(|known| known < ask.epoch) {
             // it has started anew since the first page
-            return ShardsListed::NotYet;
+            return Ok(ShardsListed::NotYet);
         }
-        self.page(&store, ask).await
+        self.page(store, ask).await
     }
 
     async fn acknowledge(&self, ask: &ListShards) {
@@ -44,22 +57,15 @@ impl DataNode {
         }
     }
 
-    async fn page(&self, store: &Store, ask: &ListShards) -> ShardsListed {
+    async fn page(&self, store: &Store, ask: &ListShards) -> Result<ShardsListed, StoreError> {
         let limit = usize::try_from(ask.limit.clamp(1, LISTED_SHARDS_MAX)).unwrap_or(1);
-        let (mut shards, next) = match store.slot_page(ask.group, ask.slot, ask.after, limit).await
-        {
-            Ok(page) => page,
-            Err(error) => {
-                tracing::warn!(disk = %ask.disk, %error, "cannot list a slot");
-                return ShardsListed::UnknownDisk;
-            }
-        };
+        let (mut shards, next) = store.slot_page(ask.group, ask.slot, ask.after, limit).await?;
         // Nobody needs what its range has let go. Most others have deleted theirs, so that a move would wait for it until this disk
         // can be read, or deletes it. Who asks whether a group is empty hears of it.
         if self.map().groups.get(&ask.group).is_some_and(|group| group.moving.is_some()) {
             shards.retain(|(meta, _)| !self.let_go.has(ask.disk, meta.key));
         }
-        ShardsListed::Page { shards: shards.iter().map(listed).collect(), next }
+        Ok(ShardsListed::Page { shards: shards.iter().map(listed).collect(), next })
     }
 }
 

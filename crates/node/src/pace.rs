@@ -3,6 +3,10 @@
 use ashlar_host::{Clock, Monotonic, Turns};
 use ashlar_types::{ClusterMap, DiskId, PlacementGroup};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Unused time that moves may make up, such as the gap between two slots.
+const BURST: Duration = Duration::from_millis(500);
 
 /// Whether a move slows down under client load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,13 +14,19 @@ pub(crate) enum Priority {
     Yielding,
     /// It runs at the configured limit.
     Urgent,
+    /// The group has no redundancy left, so no limit applies.
+    Critical,
 }
 
 impl Priority {
     /// Any move in a group with a dead disk is urgent: a group moves one slot at a time, so a drain would delay the rebuild.
     pub(crate) fn of(map: &ClusterMap, group: &PlacementGroup) -> Self {
-        let mut disks = group.profile.slots().flat_map(|slot| group.places(slot));
-        if disks.all(|disk| map.is_read(disk)) { Self::Yielding } else { Self::Urgent }
+        let is_lost = |slot: &_| group.places(*slot).any(|disk| !map.is_read(disk));
+        match group.profile.slots().filter(is_lost).count() {
+            0 => Self::Yielding,
+            lost if lost < usize::from(group.profile.parity) => Self::Urgent,
+            _ => Self::Critical,
+        }
     }
 }
 
@@ -71,12 +81,29 @@ impl Pace {
         priority: Priority,
     ) {
         let now = clock.now();
-        let from = match priority {
-            Priority::Yielding => self.book(disk, bytes, now),
-            Priority::Urgent => self.book_urgent(disk, bytes, now),
-        };
+        let from = self.start_time(disk, bytes, priority, now);
         if from > now {
             clock.sleep(from - now).await;
+        }
+    }
+
+    fn start_time(
+        &self,
+        disk: DiskId,
+        bytes: u64,
+        priority: Priority,
+        now: Monotonic,
+    ) -> Monotonic {
+        let earliest = Monotonic(now.0.saturating_sub(BURST));
+        match priority {
+            // A burst would delay the clients for which the rate was lowered.
+            Priority::Yielding if self.rate() < self.limit => self.book(disk, bytes, now),
+            Priority::Yielding => self.book(disk, bytes, earliest),
+            Priority::Urgent => self.book_urgent(disk, bytes, earliest),
+            Priority::Critical => {
+                self.note_move();
+                now
+            }
         }
     }
 
@@ -97,7 +124,6 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     const DISKS: [DiskId; 2] = [DiskId(1), DiskId(2)];
 
@@ -118,6 +144,20 @@ mod tests {
         pace.set(500_000);
         assert_eq!(book(1, 500_000, 9_000), at(9_000));
         assert_eq!(book(1, 1, 9_000), at(10_000), "half as fast");
+    }
+
+    #[test]
+    fn only_critical_moves_exceed_the_limit_and_throttled_moves_do_not_burst() {
+        let second_start = |priority, rate| {
+            let pace = Pace::new(1_000);
+            pace.set(rate);
+            pace.start_time(DISKS[0], 2_000, priority, at(60_000));
+            pace.start_time(DISKS[0], 2_000, priority, at(60_000))
+        };
+        assert_eq!(second_start(Priority::Critical, 500), at(60_000));
+        assert_eq!(second_start(Priority::Urgent, 500), at(61_500));
+        assert_eq!(second_start(Priority::Yielding, 1_000), at(61_500));
+        assert_eq!(second_start(Priority::Yielding, 500), at(64_000));
     }
 
     #[test]

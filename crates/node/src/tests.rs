@@ -3,6 +3,7 @@
 mod clock;
 mod disks;
 mod fleet;
+mod index_failures;
 mod moves;
 mod moves_model;
 mod scrub;

@@ -255,7 +255,7 @@ pub struct DataSection {
     /// Interval between scans for objects that are not stored with the current erasure coding profile.
     #[serde(deserialize_with = "units::seconds")]
     pub recode_cycle_seconds: u64,
-    /// Rate limit per disk for moves, repairs and recoding. 0 disables the limit.
+    /// Rate limit per disk for moves, repairs and recoding, unless no redundancy is left. 0 disables the limit.
     #[serde(deserialize_with = "units::bytes")]
     pub move_bytes_per_second: u64,
     /// Erasure coding profile for large objects, such as `4+2`. By default it follows the cluster size. Set the same

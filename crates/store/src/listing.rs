@@ -77,6 +77,19 @@ impl Store {
         Ok((rows.iter().take(limit).map(|row: &Row| (row.meta, row.crc)).collect(), next))
     }
 
+    /// The extent, segment and offset of up to `limit` shards of a slot that follow `after`, in extent order. Blocks.
+    pub fn slot_positions(
+        &self,
+        pg: PgId,
+        slot: Slot,
+        after: Option<ExtentId>,
+        limit: usize,
+    ) -> Result<Vec<(ExtentId, u64, u64)>, StoreError> {
+        let _visit = self.core.visits.enter(&self.core.host);
+        let rows = self.core.scan(SortKey::slot_range(pg, slot, after), limit)?;
+        Ok(rows.iter().map(|row| (row.meta.key.extent, row.generation, row.offset)).collect())
+    }
+
     /// Whether a shard is here; also `true` if the index cannot be read. Blocks.
     pub fn contains(&self, key: ShardKey) -> bool {
         self.try_meta(key) != Ok(None)

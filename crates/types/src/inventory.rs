@@ -205,15 +205,27 @@ pub enum DiskQuery {
         /// The shards.
         shards: Vec<(ExtentId, Slot)>,
     },
+    /// Where the shards of a slot are stored. Older nodes reject this query.
+    Positions {
+        /// The disk.
+        disk: DiskId,
+        /// The group.
+        pg: PgId,
+        /// The slot.
+        slot: Slot,
+        /// The page starts after this extent.
+        after: Option<ExtentId>,
+    },
 }
 
 impl DiskQuery {
     /// The disk.
     pub fn disk(&self) -> DiskId {
         match self {
-            Self::Cells { disk, .. } | Self::Shards { disk, .. } | Self::Holds { disk, .. } => {
-                *disk
-            }
+            Self::Cells { disk, .. }
+            | Self::Shards { disk, .. }
+            | Self::Holds { disk, .. }
+            | Self::Positions { disk, .. } => *disk,
         }
     }
 }
@@ -248,6 +260,8 @@ pub enum DiskAnswer {
     UnknownDisk,
     /// The node knows the group by another epoch.
     OtherEpoch,
+    /// A page of shards in extent order, each with its segment and offset. An empty page is the last.
+    Positions(Vec<(ExtentId, u64, u64)>),
 }
 
 macro_rules! versioned {

@@ -26,6 +26,10 @@ pub(crate) struct DrainArgs {
 }
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval while slots keep arriving, so that a short drain is reported as soon as it ends.
+const FAST_POLL: Duration = Duration::from_millis(250);
+/// So many polls after a slot has arrived are fast.
+const FAST_POLLS: u32 = 4;
 /// A member that does not answer so often in a row is asked no more: it may be restarted meanwhile.
 const UNANSWERED_MAX: u32 = 60;
 /// After so many looks at which no slot had moved it is said.
@@ -107,7 +111,7 @@ pub(crate) async fn wait(
                 if left > 0 && disks.iter().any(|disk| is_used_again(&now, *disk)) {
                     bail!("the drain was cancelled with {left} slots remaining");
                 }
-                if unchanged == LOOKS_UNCHANGED {
+                if unchanged == FAST_POLLS + LOOKS_UNCHANGED {
                     let waiting = humantime::format_duration(LOOK_EVERY * LOOKS_UNCHANGED);
                     progress.note(&format!("no slot has moved for {waiting}; see `ashlar job ls`"));
                     unchanged = 0;
@@ -127,7 +131,8 @@ pub(crate) async fn wait(
             }
             Err(_) => unanswered += 1,
         }
-        host.clock.sleep(LOOK_EVERY).await;
+        let is_active = unanswered == 0 && unchanged < FAST_POLLS;
+        host.clock.sleep(if is_active { FAST_POLL } else { LOOK_EVERY }).await;
     };
     drop(progress);
     if !how.json {

@@ -43,6 +43,8 @@ pub(crate) enum Fault {
     HasLittleRoom,
     /// A fifth of it is free, which is plenty; pings say so.
     IsRatherFull,
+    /// Pings report the disk as out, but writable.
+    FailsIndex,
     /// Refuses every PUT because its node does not know the cluster map yet; pings say so.
     IsStarting,
     /// Says that what it read is damaged.
@@ -498,6 +500,7 @@ impl Data for FakeNode {
         let status = DiskStatus {
             disk: disk(self.id).0.to_be_bytes().to_vec().into(),
             writable: true,
+            out: is(Fault::FailsIndex),
             capacity_bytes,
             free_bytes,
             move_bytes_per_second: shared.move_bytes_per_second,

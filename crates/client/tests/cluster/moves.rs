@@ -1,7 +1,7 @@
 //! What the mover of a slot is told by others, what it makes of silence, and how fast it may send.
 
 use crate::content_of;
-use crate::fake::{BUCKET, FakeCluster, disk};
+use crate::fake::{BUCKET, FakeCluster, Fault, disk};
 use ashlar_client::Failure;
 use ashlar_types::{Epoch, ExtentId, PgId, Profile, SessionId, Slot, SlotMove};
 use ashlar_wire::proto::Busy;
@@ -74,4 +74,13 @@ async fn what_is_handed_on_lets_clients_of_a_disk_go_first_unless_it_is_urgent()
         hand(&cluster, 2, is_urgent).await;
         assert_eq!((cluster.host.clock.now() - began).as_secs(), seconds, "{is_urgent}");
     }
+}
+
+/// A rebuild that chose it would wait until it is declared dead.
+#[tokio::test(start_paused = true)]
+async fn l1_a_disk_with_a_failed_index_is_no_target_for_moves() {
+    let cluster = FakeCluster::start_in_memory().await;
+    cluster.fault(2, Fault::FailsIndex);
+    cluster.host.clock.sleep(Duration::from_secs(1)).await;
+    assert_eq!([1, 2].map(|node| cluster.client.takes_moves(disk(node))), [true, false]);
 }

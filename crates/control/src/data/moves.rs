@@ -31,7 +31,7 @@ use std::time::Duration;
 /// Each slot that begins to move, or has arrived, makes another map, which every node reads while clients wait for it. So those
 /// of a round move together, and then there is rest.
 const ROUND_EVERY: Duration = Duration::from_millis(500);
-/// While something lost is rebuilt: each slot that has arrived makes room for another one.
+/// During a rebuild, or while small slots move: each slot that has arrived makes room for another one.
 const URGENT_ROUND_EVERY: Duration = Duration::from_millis(100);
 /// Moves that begin in one round: each is an entry of the root.
 const BEGUN_AT_ONCE: usize = 64;
@@ -39,6 +39,12 @@ const BEGUN_AT_ONCE: usize = 64;
 /// half a second at most. What a small slot costs is its two maps, which no limit in bytes holds back; one that takes
 /// minutes loses nothing by it.
 const REST_AT_A_THOUSANDTH: Duration = Duration::from_secs(64);
+/// A disk moves enough small slots at once to add up to this size, so that it does not idle between rounds.
+const BATCH_BYTES: u64 = 128 << 20;
+/// The most by which that multiplies the limits on concurrent slots.
+const BATCH_FACTOR_MAX: u64 = 4;
+/// How long a round waits for a map that shows which slots have arrived.
+const MAP_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// What nodes have last said of their disks, and what is paused.
 struct Known<'a>(&'a Client, &'a Work);
@@ -197,17 +203,26 @@ impl Mover {
 
     /// Begins what may begin; tells how long to rest then.
     async fn begin_moves(&self, beginnings: &mut Beginnings) -> Duration {
-        let map = self.client.map();
+        let started = self.host.clock.now();
+        let map = self.recent_map().await;
+        let (slot_bytes, share) =
+            (self.average_slot_bytes(&map), self.client.least_move_per_mille());
+        let mut homes = map.groups.values().flat_map(|group| &group.homes);
+        let is_intact = homes.all(|home| map.is_read(*home));
+        let limits = batch_limits(self.limits, slot_bytes, share.filter(|_| is_intact));
         let moving = map.groups.values().filter(|group| group.moving.is_some()).count();
         metrics::gauge!("ashlar_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
         let known = Known(&self.client, &self.work);
-        let Outlook { mut steps, mut jobs } = outlook(&map, self.limits, &known);
+        let Outlook { mut steps, mut jobs } = outlook(&map, limits, &known);
         beginnings.fill(&mut jobs);
-        self.weigh(&map, &mut jobs);
+        for job in &mut jobs {
+            job.done_bytes = job.done.saturating_mul(slot_bytes);
+            job.left_bytes = job.left.saturating_mul(slot_bytes);
+        }
         let is_paused = |job: &Job| known.is_paused(job.cause.kind, job.margin);
-        let rest = rest_behind(&jobs, &is_paused);
-        let left = self.client.least_move_per_mille().filter(|_| !steps.is_empty());
+        let rest = rest_behind(&jobs, &is_paused, slot_bytes);
+        let left = share.filter(|_| !steps.is_empty());
         let yielding = left.and_then(|per_mille| rest_for_clients(&jobs, &is_paused, per_mille));
         self.work.show(MOVES, jobs);
         steps.truncate(BEGUN_AT_ONCE);
@@ -217,11 +232,18 @@ impl Mover {
         };
         if has_begun {
             self.client.map_after(map.epoch, ROUND_EVERY).await;
-            self.client.tell_epoch().await;
-        } else if moving > 0 {
-            self.client.want_map();
+            // A silent node must not delay the next round. The regular pings also carry the epoch.
+            let _late = self.host.clock.timeout(URGENT_ROUND_EVERY, self.client.tell_epoch()).await;
         }
-        yielding.unwrap_or(rest)
+        yielding.map_or(rest, |interval| interval.saturating_sub(self.host.clock.now() - started))
+    }
+
+    async fn recent_map(&self) -> Arc<ClusterMap> {
+        let map = self.client.map();
+        if map.groups.values().any(|group| group.moving.is_some()) {
+            self.client.map_after(map.epoch, MAP_TIMEOUT).await;
+        }
+        self.client.map()
     }
 
     /// Whether any has begun.
@@ -241,16 +263,12 @@ impl Mover {
     }
 
     /// Slots are taken to be as large as they are on average: what is in each, nobody has counted.
-    fn weigh(&self, map: &ClusterMap, jobs: &mut [Job]) {
+    fn average_slot_bytes(&self, map: &ClusterMap) -> u64 {
         let homes = map.groups.values().flat_map(|group| &group.homes);
         let slots = homes.filter(|home| map.is_read(**home)).count() as u64;
         let read = map.disks.keys().filter(|disk| map.is_read(**disk));
         let bytes: u64 = read.map(|disk| self.client.held_bytes(*disk)).sum();
-        let average = bytes / slots.max(1);
-        for job in jobs {
-            job.done_bytes = job.done.saturating_mul(average);
-            job.left_bytes = job.left.saturating_mul(average);
-        }
+        bytes / slots.max(1)
     }
 
     async fn begin(&self, step: SlotMove) -> Result<(), Failure> {
@@ -268,6 +286,14 @@ impl Mover {
     }
 }
 
+/// Raises the limits for small slots, in proportion to the share that clients leave to moves.
+fn batch_limits(base: MoveLimits, slot_bytes: u64, per_mille: Option<u32>) -> MoveLimits {
+    let factor = BATCH_BYTES / slot_bytes.saturating_mul(base.to_a_disk as u64).max(1);
+    let factor = factor.min(BATCH_FACTOR_MAX) * u64::from(per_mille.unwrap_or(1000)) / 1000;
+    let factor = usize::try_from(factor).unwrap_or(1).max(1);
+    MoveLimits { to_a_disk: base.to_a_disk * factor, from_a_disk: base.from_a_disk * factor }
+}
+
 /// The time behind a single move, where clients leave moves so many thousandths. `None`: a rebuild is running, and
 /// rebuilds do not yield.
 fn rest_for_clients(
@@ -275,13 +301,15 @@ fn rest_for_clients(
     is_paused: &dyn Fn(&Job) -> bool,
     per_mille: u32,
 ) -> Option<Duration> {
-    let rest = (REST_AT_A_THOUSANDTH / per_mille.max(1)).clamp(URGENT_ROUND_EVERY, ROUND_EVERY);
+    let rest = (REST_AT_A_THOUSANDTH / per_mille.max(1)).min(ROUND_EVERY);
     (!is_rebuilding(jobs, is_paused)).then_some(rest)
 }
 
 /// The time between a round that has these jobs and the next one.
-fn rest_behind(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool) -> Duration {
-    if is_rebuilding(jobs, is_paused) { URGENT_ROUND_EVERY } else { ROUND_EVERY }
+fn rest_behind(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool, slot_bytes: u64) -> Duration {
+    let is_running = |job: &Job| job.held_up.is_none() && !is_paused(job);
+    let arrive_soon = slot_bytes < BATCH_BYTES && jobs.iter().any(is_running);
+    if arrive_soon || is_rebuilding(jobs, is_paused) { URGENT_ROUND_EVERY } else { ROUND_EVERY }
 }
 
 fn is_rebuilding(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool) -> bool {
@@ -422,19 +450,33 @@ mod tests {
     fn l1_lost_slots_follow_each_other_at_once_and_others_leave_clients_time() {
         let job = |kind| Job::new(Cause::of(kind));
         let mut jobs = vec![job(WorkKind::Drain), job(WorkKind::Rebalance)];
-        assert_eq!(rest_behind(&jobs, &|_| false), ROUND_EVERY);
+        assert_eq!(rest_behind(&jobs, &|_| false, BATCH_BYTES), ROUND_EVERY);
         jobs.push(job(WorkKind::Rebuild));
-        assert_eq!(rest_behind(&jobs, &|_| false), URGENT_ROUND_EVERY);
-        assert_eq!(rest_behind(&jobs, &|job| job.cause.kind == WorkKind::Rebuild), ROUND_EVERY);
+        assert_eq!(rest_behind(&jobs, &|_| false, BATCH_BYTES), URGENT_ROUND_EVERY);
+        assert_eq!(
+            rest_behind(&jobs, &|job| job.cause.kind == WorkKind::Rebuild, BATCH_BYTES),
+            ROUND_EVERY
+        );
         jobs[2].held_up = Some("a disk that is needed does not answer".to_owned());
-        assert_eq!(rest_behind(&jobs, &|_| false), ROUND_EVERY);
+        assert_eq!(rest_behind(&jobs, &|_| false, BATCH_BYTES), ROUND_EVERY);
+    }
+
+    #[test]
+    fn small_slots_move_in_larger_and_more_frequent_batches() {
+        let limit =
+            |mib: u64, share| batch_limits(MoveLimits::default(), mib << 20, share).to_a_disk;
+        assert_eq!([0, 8, 32, 300_000].map(|mib| limit(mib, None)), [8, 8, 4, 2]);
+        assert_eq!([125, 500, 1000].map(|share| limit(8, Some(share))), [2, 4, 8]);
+        let jobs = [Job::new(Cause::of(WorkKind::Drain))];
+        assert_eq!(rest_behind(&jobs, &|_| false, 8 << 20), URGENT_ROUND_EVERY);
+        assert_eq!(rest_behind(&jobs, &|_| true, 8 << 20), ROUND_EVERY);
     }
 
     #[test]
     fn d4_slots_begin_as_slowly_as_clients_need_unless_they_are_rebuilt() {
         let mut jobs = [Job::new(Cause::of(WorkKind::Drain))];
         let rest = |left| rest_for_clients(&jobs, &|_| false, left).unwrap().as_millis();
-        assert_eq!([0, 125, 250, 999].map(rest), [500, 500, 256, 100]);
+        assert_eq!([0, 125, 250, 999].map(rest), [500, 500, 256, 64]);
         jobs[0] = Job { margin: Some(1), ..Job::new(Cause::of(WorkKind::Rebuild)) };
         assert_eq!(rest_for_clients(&jobs, &|_| false, 125), None);
         assert!(rest_for_clients(&jobs, &|_| true, 125).is_some(), "it does not move");

@@ -56,6 +56,10 @@ pub(super) struct Fleet {
     pub(super) late: Mutex<Option<u64>>,
     /// The cluster goes on from a backup, and nobody has said yet that what it lacks may go.
     pub(super) spares: AtomicBool,
+    /// The extent of each read, in the order of the requests.
+    pub(super) requested: Mutex<Vec<u64>>,
+    /// The nodes run a release that does not report shard positions.
+    pub(super) is_old: AtomicBool,
     on_read: Mutex<Option<OnRead>>,
 }
 
@@ -116,10 +120,19 @@ impl Fleet {
             handed: Mutex::default(),
             late: Mutex::default(),
             spares: AtomicBool::new(false),
+            requested: Mutex::default(),
+            is_old: AtomicBool::new(false),
             on_read,
         };
         fleet.all_learn();
         fleet
+    }
+
+    pub(super) async fn restart(&mut self, node: usize) {
+        let old = self.nodes[node].clone();
+        old.stop().await;
+        self.nodes[node] = DataNode::start(old.host.clone(), old.config.clone()).await.unwrap();
+        self.learns(node);
     }
 
     pub(super) async fn stop(&self) {
@@ -393,6 +406,7 @@ impl MoveSource for Fleet {
         if self.is_away(disk) {
             return Err(ShardError::Unreachable("it is away".to_owned()));
         }
+        self.requested.lock().unwrap().push(extent.counter);
         if let Some((node, asked)) = &mut *self.hangs.lock().unwrap()
             && *node == self.node_of(disk)
         {
@@ -494,6 +508,11 @@ impl MoveSource for Fleet {
         // it waits for the map, and nobody else hears of it
         self.learns(self.node_of(from));
         Ok(())
+    }
+
+    async fn query_disk(&self, query: DiskQuery) -> Option<DiskAnswer> {
+        let answers = !self.is_old.load(Ordering::Relaxed) && !self.is_away(query.disk());
+        answers.then(|| self.nodes[self.node_of(query.disk())].inventory(&query))
     }
 
     async fn spares(&self) -> Result<bool, String> {

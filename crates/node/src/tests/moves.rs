@@ -34,7 +34,7 @@ fn key(counter: u64) -> ShardKey {
     ShardKey { extent: extent(counter), slot: SLOT }
 }
 
-fn meta(counter: u64, group: PgId, length: usize) -> ShardMeta {
+pub(super) fn meta(counter: u64, group: PgId, length: usize) -> ShardMeta {
     ShardMeta {
         key: key(counter),
         profile: Profile::RS_2_1,
@@ -1174,12 +1174,51 @@ async fn l1_a_slot_for_which_no_disk_has_room_is_not_copied_to_and_fro_for_ever(
 }
 
 #[tokio::test]
-async fn a_move_becomes_urgent_when_any_disk_of_its_group_dies() {
-    let fleet = Fleet::start(Profile::RS_2_1, 5).await;
+async fn the_priority_of_a_move_follows_the_redundancy_of_its_group() {
+    let fleet = Fleet::start(Profile::RS_1_2, 5).await;
     let priority = || Priority::of(&fleet.map(), &fleet.group());
     fleet.begin_move(Slot(0), 3);
     fleet.lose(4);
     assert_eq!(priority(), Priority::Yielding);
     fleet.lose(1);
     assert_eq!(priority(), Priority::Urgent);
+    fleet.lose(2);
+    assert_eq!(priority(), Priority::Critical);
+}
+
+#[tokio::test]
+async fn shards_are_read_in_disk_order_if_the_source_reports_it() {
+    for (is_lost, is_old) in [(false, false), (true, false), (false, true)] {
+        let fleet = Fleet::start(Profile::RS_1_1, 3).await;
+        let mut order: Vec<u64> = (0..50).map(|number| number * 17 % 50).collect();
+        for &counter in &order {
+            fleet.put_extent(counter, 100).await;
+        }
+        if is_lost {
+            fleet.lose(0);
+        }
+        if is_old {
+            fleet.is_old.store(true, Ordering::Relaxed);
+            order.sort_unstable();
+        }
+        let step = fleet.begin_move(SLOT, 2);
+        fleet.all_learn();
+        fleet.copy(step).await.unwrap();
+        assert_eq!(*fleet.requested.lock().unwrap(), order);
+        assert_has(&fleet, 2, order).await;
+        fleet.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn d4_shards_at_the_limits_of_a_band_and_of_the_read_ahead_are_copied() {
+    let fleet = Fleet::start(Profile::RS_1_0, 2).await;
+    for (counter, length) in (1..).zip([64 << 10, 256 << 10, 1 << 20, (1 << 20) + 64]) {
+        fleet.put_extent(counter, length).await;
+    }
+    let step = fleet.begin_move(SLOT, 1);
+    fleet.all_learn();
+    fleet.copy(step).await.unwrap();
+    assert_has(&fleet, 1, 1..=4).await;
+    fleet.stop().await;
 }

@@ -67,7 +67,9 @@ async fn at_rest(cluster: &TestCluster) -> ClusterMap {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_drain_stands_still_through_a_restart_of_all_and_ends_when_it_is_resumed() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    // Until the restart, only empty slots can arrive, so the drain cannot end before the pause.
+    let mut cluster =
+        TestCluster::demo_with(|config| config.data.move_bytes_per_second = 1).await.unwrap();
     let ledger = fill(&cluster).await;
     let raised = async {
         while running(&cluster).apply_versions().await.unwrap().root < PAUSE_APPLY_VERSION {
@@ -92,6 +94,9 @@ async fn a_paused_drain_stands_still_through_a_restart_of_all_and_ends_when_it_i
     assert!(drains(&told).iter().map(|job| job.done).sum::<u64>() <= all - held);
 
     cluster.power_off(CutStyle::DropAll).await.unwrap();
+    for node in 0..cluster.nodes().len() {
+        cluster.configure(node, |config| config.data.move_bytes_per_second = 0).unwrap();
+    }
     cluster.start_all().await.unwrap();
     let told = report(&cluster, |report| left(report) == held).await;
     assert!(told.pauses.of(kind).is_some(), "it is a decision of the root");

@@ -169,7 +169,7 @@ async fn use_it(client: S3, prefix: String, stop: Arc<AtomicBool>) -> Ledger {
 }
 
 fn load(cluster: &TestCluster) -> Load {
-    Load::start(2, |number, stop| use_it(client_of(cluster), format!("u{number}"), stop))
+    Load::start(6, |number, stop| use_it(client_of(cluster), format!("u{number}"), stop))
 }
 
 /// Ends a load that was begun just before the moves. Moves that have met next to no write show nothing.
@@ -681,7 +681,11 @@ async fn a_node_is_drained_to_empty_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_is_killed_meanwhile_the_slots_arrive() {
-    let mut cluster = TestCluster::demo().await.unwrap();
+    // The drain must last for several restarts.
+    let mut cluster =
+        TestCluster::demo_with(|config| config.data.move_bytes_per_second = 128 << 10)
+            .await
+            .unwrap();
     let ledger = fill(&cluster).await;
     let (node, _) = roles(&cluster);
     let disk =
