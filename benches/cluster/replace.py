@@ -56,7 +56,8 @@ class Cluster:
         self.path = tempfile.mkdtemp(dir=self.directory)
         started = time.monotonic()
         self.run("disk", "replace", disk["disk"], self.path, "--wait", "--json")
-        return {"seconds": round(time.monotonic() - started, 1), "mib": disk["shard_bytes"] >> 20, "slots": disk["slots"]}
+        seconds = round(time.monotonic() - started, 1)
+        return {"seconds": seconds, "mib": disk["shard_bytes"] >> 20, "slots": disk["slots"]}
 
     def lose_disk(self) -> None:
         self.run("demo", "kill", self.node["name"])
@@ -89,8 +90,9 @@ class Cluster:
 def request(connection: http.client.HTTPConnection, method: str, url: str, body: bytes) -> None:
     connection.request(method, url, body if method == "PUT" else None)
     response = connection.getresponse()
-    if (response.status, response.read()) != (200, b"" if method == "PUT" else body):
-        raise RuntimeError(f"{method} returned status {response.status} or other bytes")
+    received = response.read()
+    if response.status != 200 or (method == "GET" and received != body):
+        raise RuntimeError(f"{method} returned status {response.status} and {received[:400]!r}")
 
 
 def report(phase: str, result: dict[str, Any]) -> None:
