@@ -3,18 +3,22 @@
 //!
 //! Nothing here decides anything: the ranges judge again what they are told.
 
+use crate::fan_out::WINDOW_RANGES;
 use crate::{Client, Failure};
 use ashlar_types::{
-    ClusterMap, DiskAnswer, DiskQuery, InventoryEntry, InventoryPosition, KeptFrom, KeyPoint,
-    LivingSession, MarkLost, NodeId, Orphan, RESTORE_APPLY_VERSION, RangeAnswer, RangeDescriptor,
-    RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, SessionId, decode, encode,
+    ClusterMap, DiskAnswer, DiskQuery, Interval, InventoryEntry, InventoryPosition, KeptFrom,
+    KeyPoint, LivingSession, MarkLost, NodeId, Orphan, RESTORE_APPLY_VERSION, RangeAnswer,
+    RangeDescriptor, RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, SessionId,
+    decode, encode,
 };
 use ashlar_wire::Class;
+use ashlar_wire::proto::audit_work_client::AuditWorkClient;
 use ashlar_wire::proto::data_client::DataClient;
 use ashlar_wire::proto::gateway_client::GatewayClient;
 use ashlar_wire::proto::operator_client::OperatorClient;
-use ashlar_wire::proto::{AuditRequest, InventoryRequest, SessionsRequest};
+use ashlar_wire::proto::{AuditMessage, AuditRequest, InventoryRequest, SessionsRequest};
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +28,20 @@ const SESSIONS_PATIENCE: Duration = Duration::from_secs(2);
 const INVENTORY_PATIENCE: Duration = Duration::from_secs(60);
 /// The sums of a large disk are more than tonic's default of 4 MiB.
 const INVENTORY_BYTES_MAX: usize = 256 << 20;
+
+/// A batch may have to wait for disks that time out.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// A method of the `AuditWork` service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuditCall {
+    /// Checks one batch of references.
+    Scan,
+    /// Lists, marks or sweeps the shards of one disk.
+    Census,
+    /// Stores the progress of an audit.
+    Checkpoint,
+}
 
 /// Sessions that the root knows as open.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +77,7 @@ pub enum LossAnswer {
 /// A page of what a range names.
 #[derive(Debug, Clone)]
 pub struct InventoryPage {
-    /// The range: a walk that began in another one, or under another epoch, begins anew.
+    /// The range, as it was when the page was read.
     pub range: Arc<RangeDescriptor>,
     /// Some of it.
     pub entries: Vec<InventoryEntry>,
@@ -70,6 +88,33 @@ pub struct InventoryPage {
 impl Client {
     /// The response header for [`Self::last_audit_of`]. It is outside the report so that older releases can still decode that.
     pub const AUDIT_FINGERPRINT_HEADER: &str = "ashlar-audit-fingerprint";
+
+    /// The limit on messages of the `AuditWork` service.
+    pub const AUDIT_MESSAGE_BYTES_MAX: usize = INVENTORY_BYTES_MAX;
+
+    /// Calls the `AuditWork` service of a node. `None`: its release has no such service.
+    pub async fn audit_call(
+        &self,
+        address: &str,
+        call: AuditCall,
+        body: Vec<u8>,
+    ) -> Result<Option<Bytes>, String> {
+        let mut node = AuditWorkClient::new(self.0.dialer.channel(address, Class::Bulk))
+            .max_decoding_message_size(Self::AUDIT_MESSAGE_BYTES_MAX);
+        let (clock, request) = (&self.0.host.clock, AuditMessage { body: body.into() });
+        let response = match call {
+            AuditCall::Scan => clock.timeout(SCAN_TIMEOUT, node.scan(request)).await,
+            AuditCall::Census => clock.timeout(INVENTORY_PATIENCE, node.census(request)).await,
+            AuditCall::Checkpoint => {
+                clock.timeout(INVENTORY_PATIENCE, node.checkpoint(request)).await
+            }
+        };
+        match response.map_err(|late| late.to_string())? {
+            Ok(reply) => Ok(Some(reply.into_inner().body)),
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            Err(status) => Err(status.message().to_owned()),
+        }
+    }
 
     /// The sessions that are open.
     pub async fn living_sessions(&self) -> Result<LivingSessions, Failure> {
@@ -108,13 +153,12 @@ impl Client {
 
     /// Where the ranges are now with what they free: all of that is from before a backup that is taken after this.
     pub async fn freed_so_far(&self) -> Result<Vec<KeptFrom>, Failure> {
-        let mut freed = Vec::new();
-        for range in self.ranges_now().await? {
+        let reads = self.ranges_now().await?.into_iter().map(|range| async move {
             let at = range.interval.start;
             let generation = self.garbage(&at, None, 1).await?.generation;
-            freed.push(KeptFrom { at, generation });
-        }
-        Ok(freed)
+            Ok(KeptFrom { at, generation })
+        });
+        futures::stream::iter(reads).buffered(WINDOW_RANGES).try_collect().await
     }
 
     /// From now on this stays on the disks, and what was to stay before may go.
@@ -157,13 +201,9 @@ impl Client {
     /// the whole key space. An error: some may not have heard of it.
     pub async fn fence_sessions(&self, living: &LivingSessions) -> Result<(), Failure> {
         let listed: Vec<SessionId> = living.sessions.iter().map(|session| session.id).collect();
-        let mut at = Some(KeyPoint::least());
-        while let Some(point) = at {
-            let op = RangeOp::RaiseSessionFloor { floor: living.floor, living: listed.clone() };
-            let (_, interval) = self.0.execute_duty(&point, op).await?;
-            at = interval.end;
-        }
-        Ok(())
+        let op = RangeOp::RaiseSessionFloor { floor: living.floor, living: listed };
+        let all = Interval { start: KeyPoint::least(), end: None };
+        self.0.execute_everywhere(&all, |_| op.clone()).await
     }
 
     /// A page of what the range names that holds `at`.

@@ -4,6 +4,7 @@
 //! Absence is never remembered, and no more is a deletion that is
 //! under way. That is advice for speed only: each range judges by the epoch of its own row of the bucket.
 
+use crate::fan_out::keys_of;
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_host::Monotonic;
@@ -339,9 +340,7 @@ impl Client {
                 (found, done)
             }
             BucketState::Open => {
-                if self.has_objects(bucket).await? {
-                    return Err(Failure::Refused(Refusal::BucketNotEmpty));
-                }
+                self.check_empty(bucket).await?;
                 match self.0.root(RootOp::DeleteBucketBegin { name: name.clone(), bucket }).await? {
                     RootOutcome::Bucket(fenced) => {
                         let done = last_step(&fenced);
@@ -354,22 +353,15 @@ impl Client {
         self.end_deletion(&fenced, &done).await
     }
 
-    /// Whether some range has an object of a bucket, or a version, or a delete marker. Each is asked at its own moment.
-    async fn has_objects(&self, bucket: BucketId) -> Result<bool, Failure> {
-        let mut at = KeyPoint::new(bucket, []);
-        loop {
-            let (answer, range) = self.0.query(&at, RangeQuery::Usage { bucket }).await?;
-            let RangeAnswer::Usage { objects, .. } = answer else {
-                return Err(Failure::other_answer("a bucket usage query"));
-            };
-            if objects > 0 {
-                return Ok(true);
-            }
-            match &range.interval.end {
-                Some(end) if end.bucket == bucket => at = end.clone(),
-                Some(_) | None => return Ok(false),
-            }
-        }
+    /// Fails if any range has an object, version or delete marker of the bucket.
+    async fn check_empty(&self, bucket: BucketId) -> Result<(), Failure> {
+        let query = RangeQuery::Usage { bucket };
+        let checks = self.0.query_bucket(bucket, &query, |answer, _| match answer {
+            RangeAnswer::Usage { objects: 0, .. } => Ok(()),
+            RangeAnswer::Usage { .. } => Err(Failure::Refused(Refusal::BucketNotEmpty)),
+            _ => Err(Failure::other_answer("a bucket usage query")),
+        });
+        checks.await.map(drop)
     }
 
     /// The buckets whose deletion has begun and not ended.
@@ -446,17 +438,9 @@ impl Client {
         self.for_every_range_of(bucket, &RangeOp::SetBucket(open.row)).await
     }
 
-    /// Sends `op` to each range that may hold keys of `bucket`. The ranges' own answers say how far one reached, so
-    /// that one which is split meanwhile leaves no gap.
+    /// Sends `op` to each range that may hold keys of `bucket`.
     async fn for_every_range_of(&self, bucket: BucketId, op: &RangeOp) -> Result<(), Failure> {
-        let mut at = KeyPoint::new(bucket, []);
-        loop {
-            let (applied, range) = self.0.execute_duty(&at, op.clone()).await?;
-            match applied.into_fenced().unwrap_or(range).end {
-                Some(end) if end.bucket == bucket => at = end,
-                Some(_) | None => return Ok(()),
-            }
-        }
+        self.0.execute_everywhere(&keys_of(bucket), |_| op.clone()).await
     }
 }
 

@@ -12,7 +12,8 @@ use crate::{Client, Failure};
 use ashlar_host::TaskKind;
 use ashlar_types::{
     Abandon, Applied, ApplyVersions, BucketId, Caller, Command, CommandReply, Content, Generation,
-    Interval, KeyPoint, Outcome, RangeId, RangeOp, Refusal, RefusalClass, bug, decode, encode,
+    KeyPoint, Outcome, RangeDescriptor, RangeId, RangeOp, Refusal, RefusalClass, bug, decode,
+    encode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -202,7 +203,10 @@ impl Inner {
         }
     }
 
-    fn read_reply(&self, answered: &Answered) -> Result<(CommandReply, Interval), Failure> {
+    fn read_reply(
+        &self,
+        answered: &Answered,
+    ) -> Result<(CommandReply, Arc<RangeDescriptor>), Failure> {
         // it was proposed: an answer that cannot be read leaves its outcome open
         let reply: CommandReply =
             decode(&answered.body).map_err(|error| Failure::unknown(error.to_string()))?;
@@ -210,16 +214,16 @@ impl Inner {
             return Err(Failure::other_answer("a command to a range"));
         };
         self.directory.saw_index(range.id, reply.index);
-        Ok((reply, range.interval.clone()))
+        Ok((reply, range.clone()))
     }
 
-    /// A command that is idempotent by what it says, so that it needs no session. Gives back also the interval of the
+    /// A command that is idempotent by what it says, so that it needs no session. Gives back also the descriptor of the
     /// range that did it.
     pub(crate) async fn execute_duty(
         &self,
         at: &KeyPoint,
         op: RangeOp,
-    ) -> Result<(Applied, Interval), Failure> {
+    ) -> Result<(Applied, Arc<RangeDescriptor>), Failure> {
         let body = Bytes::from(encode(&Command { caller: None, op }));
         let mut attempt = Attempt::new(self);
         loop {
@@ -229,9 +233,9 @@ impl Inner {
                 Ok(answered) => answered,
                 Err(unanswered) => return Err(attempt.give_up(unanswered.to_string())),
             };
-            let (reply, interval) = self.read_reply(&answered)?;
+            let (reply, range) = self.read_reply(&answered)?;
             match reply.outcome {
-                Outcome::Applied(applied) => return Ok((applied, interval)),
+                Outcome::Applied(applied) => return Ok((applied, range)),
                 Outcome::Refused(Refusal::OutsideRange) => {
                     self.follow_range(sent, &mut attempt).await?;
                 }

@@ -19,6 +19,7 @@ mod directory;
 mod execute;
 mod extent;
 mod failure;
+mod fan_out;
 mod health;
 mod inner;
 mod journal;
@@ -49,7 +50,7 @@ mod window;
 mod work;
 mod writer;
 
-pub use audit::{InventoryPage, LivingSessions, LossAnswer, SessionsInUse};
+pub use audit::{AuditCall, InventoryPage, LivingSessions, LossAnswer, SessionsInUse};
 pub use collect::{GarbagePage, GatewayReads};
 pub use column::{Column, ColumnFailure};
 pub use config::ClientConfig;

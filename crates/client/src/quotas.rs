@@ -4,6 +4,7 @@
 //! ended, because whoever began it is gone, is ended by the next one who comes: each part of it may be done again.
 
 use crate::buckets::REMEMBERED_MAX;
+use crate::fan_out::keys_of;
 use crate::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_host::Monotonic;
@@ -207,7 +208,7 @@ impl Inner {
             }
             Err(failure) => return Err(failure),
         };
-        let next = range.end.filter(|end| end.bucket == bucket);
+        let next = range.interval.end.clone().filter(|end| end.bucket == bucket);
         let end = RootOp::EndSliceStep { bucket, number: step.number, changed, next };
         match self.root(end).await {
             Ok(RootOutcome::Quota(quota)) => Ok(quota),
@@ -229,33 +230,21 @@ impl Inner {
     /// A bucket is gone for good: its ranges give up their slices, so that the empty ones may end. One that does not hear of it
     /// stays, and does no harm.
     pub(crate) async fn end_slices(&self, bucket: BucketId) -> Result<(), Failure> {
-        let mut next = Some(KeyPoint::new(bucket, []));
-        while let Some(at) = next {
+        let end = |at: &KeyPoint| {
             let (number, change) = (LAST_SLICE_STEP, SliceChange::End);
-            let step = RangeOp::ChangeSlice(SliceStep { at: at.clone(), number, change });
-            let (_, range) = self.execute_duty(&at, step).await?;
-            next = range.end.filter(|end| end.bucket == bucket);
-        }
-        Ok(())
+            RangeOp::ChangeSlice(SliceStep { at: at.clone(), number, change })
+        };
+        self.execute_everywhere(&keys_of(bucket), end).await
     }
 
     /// What a bucket has in each of its ranges, by key.
     async fn shares_of(&self, bucket: BucketId) -> Result<Vec<RangeShare>, Failure> {
-        let mut shares = Vec::new();
-        let mut at = KeyPoint::new(bucket, []);
-        loop {
-            let (answer, range) = self.query(&at, RangeQuery::Share { bucket }).await?;
-            let RangeAnswer::Share(share) = answer else {
-                return Err(Failure::other_answer("a bucket's share of a range"));
-            };
-            let interval = range.interval.clone();
-            let end = interval.end.clone().filter(|end| end.bucket == bucket);
-            shares.push(RangeShare { interval, share });
-            match end {
-                Some(end) => at = end,
-                None => return Ok(shares),
-            }
-        }
+        let query = RangeQuery::Share { bucket };
+        let shares = self.query_bucket(bucket, &query, |answer, interval| match answer {
+            RangeAnswer::Share(share) => Ok(RangeShare { interval: interval.clone(), share }),
+            _ => Err(Failure::other_answer("a bucket's share of a range")),
+        });
+        shares.await
     }
 }
 

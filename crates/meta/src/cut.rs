@@ -1,5 +1,7 @@
 //! A cut over all ranges, while they are used: what a backup holds. No effect lies in it without its cause.
 //!
+//! This protocol, with one stream per range, is used while some nodes run an older release. Otherwise see `capture`.
+//!
 //! ```text
 //! who saves                     leader of each range
 //! CutStep{range}   ──────────▶  holds its answers back; a quorum confirms that it leads; takes a view
@@ -24,7 +26,7 @@ use crate::replicas::Replicas;
 use crate::snapshot::{Contents, SnapshotBytes};
 use ashlar_catalog::{KeySpan, View};
 use ashlar_host::{Clock, Monotonic, Shutdown, Tasks};
-use ashlar_types::{Epoch, NodeId, RangeId};
+use ashlar_types::{Epoch, NodeId, RangeDescriptor, RangeId};
 use ashlar_wire::proto::cut_part::Part;
 use ashlar_wire::proto::{CutPart, CutStep};
 use bytes::Bytes;
@@ -38,28 +40,28 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 /// How long a quorum may take to confirm who leads, and whoever saves to say that all ranges have their views.
-const STEP_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const STEP_PATIENCE: Duration = Duration::from_secs(5);
 /// How often whoever saves is sent something while the file of a range waits for him.
-const SIGN_EVERY: Duration = Duration::from_secs(60);
+pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(60);
 /// Bytes of a file in one part.
 const PART_BYTES: usize = 256 * 1024;
 /// Parts that are made before they are taken.
 pub(crate) const PARTS_AHEAD: usize = 4;
 
 /// Lets answers go when it is dropped, too.
-struct Hold {
+pub(crate) struct Hold {
     group: Arc<Group>,
     held: Arc<Held>,
 }
 
 impl Hold {
-    fn begin(group: &Arc<Group>, now: Monotonic) -> Option<Self> {
+    pub(crate) fn begin(group: &Arc<Group>, now: Monotonic) -> Option<Self> {
         let held = group.gate.hold(now)?;
         Some(Self { group: group.clone(), held })
     }
 
     /// Whether no answer has gone since it began.
-    fn end(self) -> bool {
+    pub(crate) fn end(self) -> bool {
         self.group.gate.end(&self.held)
     }
 }
@@ -71,12 +73,12 @@ impl Drop for Hold {
 }
 
 /// That this node leads, as a quorum has just confirmed: in which term, and up to where everything is applied.
-struct Led {
-    term: u64,
-    index: u64,
+pub(crate) struct Led {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
 }
 
-async fn confirm(group: &Group) -> Result<Led, Status> {
+pub(crate) async fn confirm(group: &Group) -> Result<Led, Status> {
     let asked = group.raft.ensure_linearizable(ReadPolicy::ReadIndex);
     let answer = group.state.host.clock.timeout(STEP_PATIENCE, asked).await;
     let answer = answer
@@ -204,29 +206,29 @@ impl Moment {
         let described = ashlar_catalog::descriptor_in(&*view, group.range);
         let described = described.map_err(|error| unread(io::Error::other(error)))?;
         let epoch = described.map_or(Epoch(0), |range| range.epoch);
-        let export = Export::of(view, group).map_err(unread)?;
+        let export = Export::of(view, &group.descriptor()).map_err(unread)?;
         Ok(Self { epoch, export })
     }
 }
 
 /// The rows of a range in a view, as a snapshot file, bit by bit.
-struct Export {
-    view: Box<dyn View>,
+pub(crate) struct Export {
+    pub(crate) view: Box<dyn View>,
     left: VecDeque<KeySpan>,
     bytes: SnapshotBytes,
     has_ended: bool,
 }
 
 impl Export {
-    fn of(view: Box<dyn View>, group: &Group) -> io::Result<Self> {
-        let (last, membership) = read_applied(&*view, group.range)?;
-        let contents = Contents { range: group.range.0, last, membership };
-        let left = spans(&*view, &group.descriptor()).map_err(io::Error::other)?.into();
+    pub(crate) fn of(view: Box<dyn View>, range: &RangeDescriptor) -> io::Result<Self> {
+        let (last, membership) = read_applied(&*view, range.id)?;
+        let contents = Contents { range: range.id.0, last, membership };
+        let left = spans(&*view, range).map_err(io::Error::other)?.into();
         Ok(Self { view, left, bytes: SnapshotBytes::new(&contents), has_ended: false })
     }
 
     /// The next bytes; `None`: that was all.
-    fn next(&mut self) -> io::Result<Option<Bytes>> {
+    pub(crate) fn next(&mut self) -> io::Result<Option<Bytes>> {
         while !self.has_ended && self.bytes.ready().len() < PART_BYTES {
             self.step()?;
         }

@@ -8,6 +8,7 @@ mod backup;
 mod birth;
 mod boots;
 mod breakage;
+mod capture;
 mod codec;
 mod config;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! What a disk holds, told to an audit: sums of cells, the shards in some of them, and whether certain ones are there.
 //!
 //! All of it comes from the index. `false` is certain: what was acknowledged is in the index (D9). Nothing
-//! here changes anything.
+//! here changes anything. Only older releases ask for cells; this one uses a `census`.
 
 use crate::DataNode;
 use ashlar_store::{ShardKey, ShardMeta, Store, StoreError};
@@ -11,7 +11,7 @@ use ashlar_types::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Shards that are listed at once.
-const PAGE_SHARDS: usize = 4096;
+pub(crate) const PAGE_SHARDS: usize = 4096;
 
 impl DataNode {
     /// Answers an audit. Blocks for as long as a walk over the index takes.
@@ -69,20 +69,23 @@ fn shards_in(store: &Store, shift: u8, cells: &[ShardCell]) -> Result<Vec<HeldSh
     let mut found = Vec::new();
     for_each(store, |shard| {
         if wanted.contains(&cell(shard, shift)) {
-            let ShardMeta { key, profile, pg, bucket, .. } = *shard;
-            let ShardKey { extent, slot } = key;
-            let damaged = damaged.contains(&key);
-            found.push(HeldShard { extent, slot, pg, profile, bucket, damaged });
+            found.push(held(shard, &damaged));
         }
     })?;
     Ok(found)
+}
+
+pub(crate) fn held(shard: &ShardMeta, damaged: &BTreeSet<ShardKey>) -> HeldShard {
+    let ShardMeta { key, profile, pg, bucket, .. } = *shard;
+    let ShardKey { extent, slot } = key;
+    HeldShard { extent, slot, pg, profile, bucket, damaged: damaged.contains(&key) }
 }
 
 fn cell(shard: &ShardMeta, shift: u8) -> ShardCell {
     ShardCell::of(shard.pg, shard.key.slot, shard.key.extent, shift)
 }
 
-fn damaged(store: &Store) -> BTreeSet<ShardKey> {
+pub(crate) fn damaged(store: &Store) -> BTreeSet<ShardKey> {
     store.damaged_shards().into_iter().map(|(key, _)| key).collect()
 }
 

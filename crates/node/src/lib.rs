@@ -8,6 +8,7 @@
 //! disks come and go while the node runs. A slot that moves here is copied by this node, and one that has moved away is
 //! given up by it; clients go first.
 
+mod census;
 mod collect;
 mod copy;
 mod courtesy;
@@ -29,6 +30,7 @@ mod waits;
 mod wanted;
 
 pub use ashlar_store::{Reached, StoreError};
+pub use census::{Census, ShardId};
 pub use collect::GarbageJudge;
 pub use copy::{IncomingMove, MoveSource};
 pub use disks::{DiskCondition, DiskReport, Stores, held_disk};

@@ -1,10 +1,11 @@
 //! Backups of the metadata: taken from a cluster that is used, checked without one, and made the metadata of a node.
 //!
 //! Who saves asks the leaders of all ranges himself: each holds its answers back until all have their moment (crate `meta`,
-//! `cut`). A moment in which a leader changed, a range split, or somebody waited for too long is void, and another one is
+//! `capture`). A moment in which a leader changed, a range split, or somebody waited for too long is void, and another one is
 //! taken. The manifest comes last: a directory without it is no backup.
 
 pub mod adoption;
+mod capture;
 pub mod download;
 pub mod stream;
 
@@ -19,10 +20,11 @@ use ashlar_types::{ClusterMap, Epoch, NodeId, RangeId, RangeReplicas, Role};
 use ashlar_wire::proto::cut_part::Part;
 use ashlar_wire::proto::metadata_client::MetadataClient;
 use ashlar_wire::proto::{CutPart, CutStep};
+use capture::Capture;
 use futures::StreamExt;
 use futures::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -197,9 +199,28 @@ async fn save_once(host: &Host, member: &Member, dir: &Path) -> Result<Saved> {
     let (ranges, leaders) = settled_ranges(host, member).await?;
     // of a moment that was void: a range that it had may have ended
     host.disk.list(dir)?.iter().try_for_each(|left| host.disk.remove_file(left))?;
+    let leading: BTreeSet<NodeId> = leaders.values().copied().collect();
+    let leading = leading.iter().filter_map(|node| overview.map.nodes.get(node)).collect();
+    match Capture::open(host, member, leading).await? {
+        Some(capture) => Box::pin(capture.save(host, member, dir)).await?,
+        None => save_by_range(host, member, &overview, &ranges, &leaders, dir).await?,
+    }
+    host.disk.sync_dir(dir)?;
+    check_files(host, dir).await
+}
+
+/// The protocol of older releases. Every range must confirm its leader within one hold.
+async fn save_by_range(
+    host: &Host,
+    member: &Member,
+    overview: &Overview,
+    ranges: &[RangeReplicas],
+    leaders: &Leaders,
+    dir: &Path,
+) -> Result<()> {
     let taken = ranges.iter().map(|range| {
         let asked = whom_to_ask(range, leaders.get(&range.range.id).copied());
-        Saver::hold(host, member, &overview, range, asked)
+        Saver::hold(host, member, overview, range, asked)
     });
     // those that have answered let go when the others are dropped
     let mut savers = try_join_all(taken).await?;
@@ -210,8 +231,7 @@ async fn save_once(host: &Host, member: &Member, dir: &Path) -> Result<Saved> {
     while let Some(written) = files.next().await {
         written?;
     }
-    host.disk.sync_dir(dir)?;
-    check_files(host, dir).await
+    Ok(())
 }
 
 /// The ranges, when somebody has each key, and who leads them. A range that has ended has its keys for a moment longer.

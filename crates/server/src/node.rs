@@ -940,6 +940,7 @@ fn internal_router(
         .add_service(DownloadsServer::new(reads.clone()))
         .add_service(GatewayServer::new(reads))
         .add_service(release.into_server())
+        .add_service(operator.auditor.service(data.cloned()).into_server())
         .add_service(OperatorServer::new(operator));
     if let Some(meta) = meta {
         routes = meta.add_routes(routes);

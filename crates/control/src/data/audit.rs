@@ -2,31 +2,43 @@
 //! counted: what survives what.
 //!
 //! The root's leader does a pass from time to time; any node does one when it is asked to. Passes may overlap: all that
-//! they change goes through the logs of ranges, which judge it again. A pass that meets a range without a leader, or one
-//! that changes meanwhile, ends without a result; the last report stays, and says its age.
+//! they change goes through the logs of ranges, which judge it again. `docs/internals/audit.md` describes the protocol.
 
+mod batch;
+mod censuses;
 mod disks;
+mod dispatch;
 mod durability;
 mod gauges;
 mod liveness;
 mod pass;
+mod progress;
+mod protocol;
+mod remote_disk;
 mod report;
 mod reuse;
+mod service;
 mod stop;
+mod sweep;
 mod walk;
 
 pub use durability::{Count, DOMAINS, Domain, Durability, Histogram, Margins};
 pub(crate) use liveness::Liveness;
 pub use report::{AuditReport, ObjectStanding, ShardCounts, SilentDisk};
+pub use service::AuditService;
 pub use stop::CanStop;
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use anyhow::{Context, Result};
 use ashlar_client::Client;
 use ashlar_host::{Host, Monotonic};
+use ashlar_node::DataNode;
 use ashlar_types::{Cause, ClusterMap, Job, NodeId, WorkKind, decode};
+use censuses::Censuses;
 use gauges::show;
 use parking_lot::Mutex;
+use progress::{Checkpoints, Inherited, Progress};
+use protocol::Peers;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -44,6 +56,8 @@ pub struct Auditor {
     host: Host,
     client: Client,
     node: NodeId,
+    censuses: Arc<Censuses>,
+    checkpoints: Arc<Checkpoints>,
     /// Held while a pass goes on.
     passing: tokio::sync::Mutex<()>,
     last: Mutex<Option<Ended>>,
@@ -75,6 +89,8 @@ impl Auditor {
             host,
             client,
             node,
+            censuses: Arc::default(),
+            checkpoints: Arc::default(),
             passing: tokio::sync::Mutex::default(),
             last: Mutex::default(),
             is_outdated: AtomicBool::new(false),
@@ -82,18 +98,39 @@ impl Auditor {
         })
     }
 
+    /// Serves this node's part in the audits of all nodes.
+    pub fn service(&self, data: Option<Arc<DataNode>>) -> AuditService {
+        let (censuses, checkpoints) = (self.censuses.clone(), self.checkpoints.clone());
+        AuditService { peers: self.peers(), data, censuses, checkpoints }
+    }
+
+    fn peers(&self) -> Peers {
+        Peers { host: self.host.clone(), client: self.client.clone(), node: self.node }
+    }
+
     /// Does a pass now, after one that goes on here.
     pub async fn pass(&self) -> Result<AuditReport> {
         let _alone = self.passing.lock().await;
-        let report = pass::run(&self.host, &self.client, self.node).await;
-        let (report, fingerprint) = report.context("cannot complete the audit (it needs a majority of the voters of every range; check /health/ready)")?;
-        tell(&report);
+        self.run(None).await
+    }
+
+    /// The caller holds `passing`.
+    async fn run(&self, interrupted: Option<Progress>) -> Result<AuditReport> {
+        let done = Box::pin(pass::run(&self.peers(), &self.checkpoints, interrupted)).await;
+        let done = done.context("cannot complete the audit (it needs a majority of the voters of every range; check /health/ready)")?;
+        tell(&done.report);
+        Ok(self.publish(done, self.host.clock.now()))
+    }
+
+    fn publish(&self, done: Progress, at: Monotonic) -> AuditReport {
+        let Progress { report, fingerprints, .. } = done;
+        // Zero matches no cluster state.
+        let fingerprint = reuse::fingerprint(&report, fingerprints.unwrap_or_default());
         show(&report, &self.client.map());
-        let at = self.host.clock.now();
         *self.last() = Some(Ended { at, report: report.clone(), fingerprint });
         self.is_published.store(true, Ordering::Relaxed);
         self.is_outdated.store(false, Ordering::Relaxed);
-        Ok(report)
+        report
     }
 
     /// A pass that goes on here.
@@ -196,11 +233,25 @@ impl Worker for ScheduledAudit {
             metrics::gauge!("ashlar_audit_age_seconds").set(age.as_secs_f64());
         }
         let is_old = auditor.age().is_none_or(|age| age >= self.cycle);
-        let is_due = !step.is_paused && (is_old || auditor.is_outdated.load(Ordering::Relaxed));
-        if !is_due || step.now - step.since < settle || step.now < timing.not_before {
+        let is_due = is_old || auditor.is_outdated.load(Ordering::Relaxed);
+        if step.is_paused || step.now < timing.not_before {
             return Ok(Next::Regular);
         }
-        if let Err(error) = auditor.pass().await {
+        let Ok(_alone) = auditor.passing.try_lock() else { return Ok(Next::Regular) };
+        let reported = auditor.last().as_ref().map(|ended| ended.at);
+        let interrupted = match auditor.checkpoints.inherited(reported, step.now) {
+            Inherited::Nothing if is_due && step.now - step.since >= settle => None,
+            Inherited::Nothing | Inherited::Running => return Ok(Next::Regular),
+            Inherited::Interrupted(progress) => {
+                tracing::info!(from = %progress.report.by, "resuming an interrupted audit");
+                Some(*progress)
+            }
+            Inherited::Finished(at, done) => {
+                auditor.publish(*done, at);
+                return Ok(Next::Regular);
+            }
+        };
+        if let Err(error) = auditor.run(interrupted).await {
             metrics::counter!("ashlar_audit_failed_total").increment(1);
             tracing::warn!(error = format!("{error:#}"), "audit failed; it will be retried");
             timing.not_before = auditor.host.clock.now() + settle;
@@ -216,7 +267,7 @@ impl Worker for ScheduledAudit {
     }
 }
 
-/// Keeps the fault-tolerance gauges true between audits, on every node that has published them.
+/// Keeps the fault-tolerance gauges true between audits, on every node that has published them. Also frees abandoned censuses.
 pub(crate) struct GaugeRefresh(pub(crate) Arc<Auditor>);
 
 impl Worker for GaugeRefresh {
@@ -228,8 +279,9 @@ impl Worker for GaugeRefresh {
         Schedule::every(REFRESH_EVERY)
     }
 
-    async fn step(&mut self, (): &mut (), _: Step) -> Result<Next> {
+    async fn step(&mut self, (): &mut (), step: Step) -> Result<Next> {
         let auditor = &self.0;
+        auditor.censuses.expire(step.now);
         if auditor.age().is_none() {
             return Ok(Next::Regular);
         }

@@ -3,6 +3,7 @@
 use super::Inner;
 use super::partition::Call;
 use crate::boots::{Boot, BootRefused};
+use crate::capture::BackupService;
 use crate::codec::{
     Astray, BadBytes, Envelope, Heartbeat, HeartbeatAnswer, Message, append_result_bytes,
     arrived_bytes, astray_bytes, batch_of, heartbeat_answers_bytes, read_message,
@@ -754,7 +755,7 @@ impl metadata_server::Metadata for MetadataService {
     }
 }
 
-/// The two services, with their limits.
+/// The services, with their limits.
 pub(crate) fn add_routes(
     inner: &Arc<Inner>,
     routes: tonic::service::Routes,
@@ -763,7 +764,8 @@ pub(crate) fn add_routes(
         .max_decoding_message_size(FRAME_BYTES_MAX)
         .max_encoding_message_size(FRAME_BYTES_MAX);
     let metadata = metadata_server::MetadataServer::new(MetadataService(inner.clone()));
-    routes.add_service(raft).add_service(metadata)
+    let backup = BackupService::server(&inner.host, &inner.replicas, &inner.closed);
+    routes.add_service(raft).add_service(metadata).add_service(backup)
 }
 
 #[cfg(test)]

@@ -1,25 +1,14 @@
-//! What the disks hold, compared with what is named.
-//!
-//! First by the sums of cells: where they agree nothing more is asked. Of cells that differ the shards are asked for
-//! one by one. A shard that is named and not among these may have come or gone since: before it is called lost, its
-//! home is asked for exactly this shard.
+//! The state of the shards that one batch refers to.
 
 use super::durability::Shards;
-use ashlar_client::Client;
-use ashlar_types::{
-    CellSum, ClusterMap, DiskAnswer, DiskId, DiskQuery, Extent, ExtentId, HeldShard, NodeId, PgId,
-    ShardCell, Slot, SlotSet,
-};
+use super::protocol::{Peers, ScanRequest, Token};
+use super::remote_disk::RemoteDisk;
+use ashlar_node::ShardId;
+use ashlar_types::{ClusterMap, DiskId, Extent, PgId, Slot, SlotSet};
 use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Disks that are asked at once.
-const DISKS_AT_ONCE: usize = 8;
-/// From so many shards of differing cells on no more cells are looked at in this pass: they are held in memory.
-const COMPARED_SHARDS_MAX: usize = 1 << 20;
-
-/// Sums by cell.
-pub(super) type Sums = BTreeMap<ShardCell, CellSum>;
+const DISKS_AT_ONCE: usize = 32;
 
 /// What is known of one shard that an extent should have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,210 +23,73 @@ pub(super) enum Standing {
     Lost,
     /// Nobody can say.
     Unknown,
-    /// Only its home can say.
-    AskHome(DiskId),
 }
 
 /// The disk that surely is the home of a slot: it is not moving, and the map knows it.
-fn settled_home(map: &ClusterMap, pg: PgId, slot: Slot) -> Option<DiskId> {
+pub(super) fn settled_home(map: &ClusterMap, pg: PgId, slot: Slot) -> Option<DiskId> {
     let group = map.groups.get(&pg)?;
     let moving = group.moving.is_some_and(|(moving, _)| moving == slot);
     group.homes.get(usize::from(slot.0)).copied().filter(|_| !moving)
 }
 
-/// Adds the shards of an extent.
-pub(super) fn add_named(map: &ClusterMap, shift: u8, sums: &mut Sums, extent: &Extent) {
-    for slot in extent.profile.slots().filter(|&slot| !extent.missing.contains(slot)) {
-        if settled_home(map, extent.pg, slot).is_some() {
-            let cell = ShardCell::of(extent.pg, slot, extent.id, shift);
-            sums.entry(cell).or_default().add(extent.id);
-        }
-    }
-}
-
-/// All disks, as they have answered.
+/// What the disks reported for one batch.
 pub(super) struct Disks<'a> {
     map: &'a ClusterMap,
-    shift: u8,
     answered: BTreeSet<DiskId>,
-    /// Why the others have not, and of those that have why they do not answer any more: they are asked for nothing else.
-    pub(super) silent: BTreeMap<DiskId, String>,
-    /// Cells whose shards were asked for one by one.
-    compared: BTreeSet<ShardCell>,
-    /// Cells that differ and are not looked at in this pass.
-    pub(super) left: BTreeSet<ShardCell>,
-    /// The shards in the compared cells.
-    held: BTreeMap<(ExtentId, Slot), HeldShard>,
-    /// Shards on disks that are not their home.
-    pub(super) strays: u64,
-    /// What homes have said of single shards.
-    said: BTreeMap<(ExtentId, Slot), Standing>,
+    /// The shards that are not intact.
+    faults: Faults,
+    /// Every disk that the batch refers to, and the census that took its marks.
+    pub(super) marked: BTreeMap<DiskId, Option<Token>>,
+    pub(super) failed: BTreeMap<DiskId, String>,
 }
 
+type Faults = BTreeMap<ShardId, Standing>;
+
 impl<'a> Disks<'a> {
-    /// Asks all disks, and compares their sums with these. `turn`: another number in each pass.
-    pub(super) async fn compare(
-        client: &Client,
+    /// Marks and checks the shards of `extents`.
+    pub(super) async fn check(
+        peers: &Peers,
         map: &'a ClusterMap,
-        shift: u8,
-        named: &Sums,
-        turn: u64,
+        request: &ScanRequest,
+        extents: &[&Extent],
     ) -> Self {
-        let mut disks = Self::unasked(map, shift);
-        let found = disks.ask_sums(client).await;
-        for (disk, cells) in in_turn(disks.differing(named, &found).into_iter().collect(), turn) {
-            let room = COMPARED_SHARDS_MAX.saturating_sub(disks.held.len());
-            let (cells, left) = fitting(in_turn(cells, turn), room, &found);
-            disks.left.extend(left);
-            disks.ask_shards(client, disk, cells).await;
+        let mut by_disk: BTreeMap<DiskId, Vec<(&Extent, Slot)>> = BTreeMap::new();
+        for &extent in extents {
+            let Some(group) = map.groups.get(&extent.pg) else { continue };
+            // Also slots recorded as missing: such a shard may exist, and unmarked it would condemn the whole extent.
+            for (slot, &disk) in extent.profile.slots().zip(&group.homes) {
+                by_disk.entry(disk).or_default().push((extent, slot));
+            }
+        }
+        let (mut disks, mut checks) = (Self::unasked(map), Vec::new());
+        for (disk, shards) in by_disk {
+            disks.marked.insert(disk, None);
+            if map.is_read(disk) && !request.silent.contains(&disk) {
+                let remote = RemoteDisk { peers, map, audit: request.audit, disk };
+                checks.push(async move { (disk, check_disk(remote, &shards).await) });
+            }
+        }
+        let mut checks = futures::stream::iter(checks).buffer_unordered(DISKS_AT_ONCE);
+        while let Some((disk, checked)) = checks.next().await {
+            match checked {
+                Ok((token, faults)) => {
+                    disks.answered.insert(disk);
+                    disks.marked.insert(disk, token);
+                    disks.faults.extend(faults);
+                }
+                Err(reason) => drop(disks.failed.insert(disk, reason)),
+            }
         }
         disks
     }
 
-    fn unasked(map: &'a ClusterMap, shift: u8) -> Self {
+    fn unasked(map: &'a ClusterMap) -> Self {
         Self {
             map,
-            shift,
             answered: BTreeSet::new(),
-            silent: BTreeMap::new(),
-            compared: BTreeSet::new(),
-            left: BTreeSet::new(),
-            held: BTreeMap::new(),
-            strays: 0,
-            said: BTreeMap::new(),
-        }
-    }
-
-    /// The sums of all cells at their homes.
-    async fn ask_sums(&mut self, client: &Client) -> Sums {
-        let (map, shift) = (self.map, self.shift);
-        let disks = map.disks.values().filter(|disk| disk.state.is_read());
-        let asked: Vec<_> =
-            disks.map(|disk| ask_cells(client, map, disk.node, disk.id, shift)).collect();
-        let mut answers = futures::stream::iter(asked).buffer_unordered(DISKS_AT_ONCE);
-        let mut found = Sums::new();
-        while let Some((disk, answer)) = answers.next().await {
-            match answer {
-                Ok(DiskAnswer::Cells(cells)) => {
-                    self.answered.insert(disk);
-                    self.sort_out(disk, cells, &mut found);
-                }
-                Ok(other) => {
-                    self.silent.insert(disk, format!("unexpected response: {other:?}"));
-                }
-                Err(reason) => drop(self.silent.insert(disk, reason)),
-            }
-        }
-        found
-    }
-
-    fn sort_out(&mut self, disk: DiskId, cells: Vec<(ShardCell, CellSum)>, found: &mut Sums) {
-        for (cell, sum) in cells {
-            let group = self.map.groups.get(&cell.pg);
-            if settled_home(self.map, cell.pg, cell.slot) == Some(disk) {
-                found.insert(cell, sum);
-            } else if group.is_none_or(|group| group.moving.is_none()) {
-                self.strays += sum.shards;
-            }
-        }
-    }
-
-    /// Cells of disks that have answered, whose sums are not what they should be.
-    fn differing(&self, named: &Sums, found: &Sums) -> BTreeMap<DiskId, Vec<ShardCell>> {
-        let mut differing: BTreeMap<DiskId, Vec<ShardCell>> = BTreeMap::new();
-        let cells: BTreeSet<&ShardCell> = named.keys().chain(found.keys()).collect();
-        for cell in cells {
-            let home = settled_home(self.map, cell.pg, cell.slot);
-            let home = home.filter(|home| self.answered.contains(home));
-            if let Some(home) = home.filter(|_| named.get(cell) != found.get(cell)) {
-                differing.entry(home).or_default().push(*cell);
-            }
-        }
-        differing
-    }
-
-    async fn ask_shards(&mut self, client: &Client, disk: DiskId, cells: Vec<ShardCell>) {
-        let node = self.map.disks.get(&disk).map(|disk| disk.node);
-        let Some(node) = node.filter(|_| !cells.is_empty()) else { return };
-        let query = DiskQuery::Shards { disk, shift: self.shift, cells: cells.clone() };
-        match client.ask_disk(self.map, node, &query).await {
-            Ok(DiskAnswer::Shards(shards)) => {
-                self.compared.extend(cells);
-                let named = |shard: HeldShard| ((shard.extent, shard.slot), shard);
-                self.held.extend(shards.into_iter().map(named));
-            }
-            Ok(_) => self.left.extend(cells),
-            Err(reason) => {
-                self.left.extend(cells);
-                self.silent.insert(disk, reason);
-            }
-        }
-    }
-
-    /// The shards in the cells that differ.
-    pub(super) fn held(&self) -> impl Iterator<Item = &HeldShard> {
-        self.held.values()
-    }
-
-    /// Asks the homes of shards that should be there and were not seen. What they say holds for this page alone.
-    pub(super) async fn ask_homes(&mut self, client: &Client, extents: &[&Extent]) {
-        let map = self.map;
-        let ask = |node: NodeId, query: DiskQuery| async move {
-            client.ask_disk(map, node, &query).await
-        };
-        self.ask_homes_by(ask, extents).await;
-    }
-
-    async fn ask_homes_by<F>(&mut self, ask: impl Fn(NodeId, DiskQuery) -> F, extents: &[&Extent])
-    where
-        F: Future<Output = Result<DiskAnswer, String>>,
-    {
-        self.said.clear();
-        let mut asked: BTreeMap<(DiskId, PgId), BTreeSet<(ExtentId, Slot)>> = BTreeMap::new();
-        for extent in extents {
-            for slot in extent.profile.slots() {
-                if let Standing::AskHome(disk) = self.standing(extent, slot) {
-                    asked.entry((disk, extent.pg)).or_default().insert((extent.id, slot));
-                }
-            }
-        }
-        for ((disk, pg), shards) in asked {
-            let shards: Vec<(ExtentId, Slot)> = shards.into_iter().collect();
-            let answers = self.ask_home(&ask, disk, pg, &shards).await;
-            self.said.extend(shards.into_iter().zip(answers));
-        }
-    }
-
-    /// One that does not answer is waited for once in an audit, and not for each of its groups on each page.
-    async fn ask_home<F>(
-        &mut self,
-        ask: &impl Fn(NodeId, DiskQuery) -> F,
-        disk: DiskId,
-        pg: PgId,
-        shards: &[(ExtentId, Slot)],
-    ) -> Vec<Standing>
-    where
-        F: Future<Output = Result<DiskAnswer, String>>,
-    {
-        let unknown = vec![Standing::Unknown; shards.len()];
-        let (Some(home), Some(group)) = (self.map.disks.get(&disk), self.map.groups.get(&pg))
-        else {
-            return unknown;
-        };
-        if self.silent.contains_key(&disk) {
-            return unknown;
-        }
-        let query = DiskQuery::Holds { disk, pg, pg_epoch: group.epoch, shards: shards.to_vec() };
-        match ask(home.node, query).await {
-            Ok(DiskAnswer::Holds(holds)) if holds.len() == shards.len() => {
-                let standing = |there| if there { Standing::Present(disk) } else { Standing::Lost };
-                holds.into_iter().map(standing).collect()
-            }
-            Ok(_) => unknown,
-            Err(reason) => {
-                self.silent.insert(disk, reason);
-                unknown
-            }
+            faults: Faults::new(),
+            marked: BTreeMap::new(),
+            failed: BTreeMap::new(),
         }
     }
 
@@ -247,7 +99,7 @@ impl<'a> Disks<'a> {
         for slot in extent.profile.slots() {
             match self.standing(extent, slot) {
                 Standing::Present(disk) => shards.present.push(disk),
-                Standing::Unknown | Standing::AskHome(_) => shards.unknown += 1,
+                Standing::Unknown => shards.unknown += 1,
                 Standing::Missing | Standing::Damaged | Standing::Lost => {}
             }
         }
@@ -281,47 +133,37 @@ impl<'a> Disks<'a> {
             // whoever moves it keeps it where it was until it is where it goes
             return Standing::Present(home);
         }
-        let cell = ShardCell::of(extent.pg, slot, extent.id, self.shift);
-        if self.left.contains(&cell) {
-            return Standing::Unknown;
-        }
-        match self.held.get(&(extent.id, slot)) {
-            Some(shard) if shard.damaged => Standing::Damaged,
-            Some(_) => Standing::Present(home),
-            None if !self.compared.contains(&cell) => Standing::Present(home),
-            None => {
-                let said = self.said.get(&(extent.id, slot)).copied();
-                said.unwrap_or(Standing::AskHome(home))
-            }
-        }
+        self.faults.get(&(extent.id, slot)).copied().unwrap_or(Standing::Present(home))
     }
 }
 
-/// Each pass begins with others: where more differs than one can look at, all have their turn.
-fn in_turn<T>(mut all: Vec<T>, turn: u64) -> Vec<T> {
-    let first = turn % all.len().max(1) as u64;
-    all.rotate_left(usize::try_from(first).unwrap_or_default());
-    all
-}
-
-/// Those of the cells for whose shards there is room, and the others. A node puts all that it is asked for into one answer.
-fn fitting(cells: Vec<ShardCell>, room: usize, found: &Sums) -> (Vec<ShardCell>, Vec<ShardCell>) {
-    let mut shards = 0;
-    cells.into_iter().partition(|cell| {
-        let is_room = shards < room as u64;
-        shards += found.get(cell).map_or(0, |sum| sum.shards);
-        is_room
-    })
-}
-
-async fn ask_cells(
-    client: &Client,
-    map: &ClusterMap,
-    node: NodeId,
-    disk: DiskId,
-    shift: u8,
-) -> (DiskId, Result<DiskAnswer, String>) {
-    (disk, client.ask_disk(map, node, &DiskQuery::Cells { disk, shift }).await)
+/// An absent shard is lost only if the disk confirms that at the group's epoch. Otherwise its slot may have moved.
+async fn check_disk(
+    remote: RemoteDisk<'_>,
+    shards: &[(&Extent, Slot)],
+) -> Result<(Option<Token>, Faults), String> {
+    let ids: Vec<_> = shards.iter().map(|&(extent, slot)| (extent.pg, (extent.id, slot))).collect();
+    let checked = remote.check(&ids).await?;
+    let mut faults: Faults =
+        checked.damaged.into_iter().map(|shard| (shard, Standing::Damaged)).collect();
+    let mut absent: BTreeMap<PgId, Vec<ShardId>> = BTreeMap::new();
+    for &(extent, slot) in shards {
+        if checked.absent.contains(&(extent.id, slot)) && !extent.missing.contains(slot) {
+            absent.entry(extent.pg).or_default().push((extent.id, slot));
+        }
+    }
+    for (pg, shards) in absent {
+        let holds = remote.holds(pg, shards.clone()).await?;
+        for (index, shard) in shards.into_iter().enumerate() {
+            let fault = match &holds {
+                Some(holds) if holds[index] => continue,
+                Some(_) => Standing::Lost,
+                None => Standing::Unknown,
+            };
+            faults.insert(shard, fault);
+        }
+    }
+    Ok((checked.token, faults))
 }
 
 #[cfg(test)]
@@ -329,7 +171,7 @@ mod tests {
     use super::*;
     use crate::data::audit::durability::{ObjectMargins, Places};
     use crate::fixture::{set, two_disk_nodes};
-    use ashlar_types::{DiskState, Epoch, Ownership, PlacementGroup, Profile, SessionId};
+    use ashlar_types::{DiskState, Epoch, ExtentId, Ownership, PlacementGroup, Profile, SessionId};
 
     fn extent(pg: PgId, profile: Profile) -> Extent {
         Extent {
@@ -346,7 +188,7 @@ mod tests {
 
     /// Whether an object of this extent is gone for good, where all disks have answered and none has surprised anybody.
     fn is_lost(map: &ClusterMap, extent: &Extent) -> bool {
-        let mut disks = Disks::unasked(map, 0);
+        let mut disks = Disks::unasked(map);
         disks.answered = map.disks.keys().copied().collect();
         let mut object = ObjectMargins::new();
         object.add(&Places::new(map), &disks.shards_of(extent));
@@ -362,61 +204,6 @@ mod tests {
             !is_lost(&map, &extent(PgId(5), Profile::RS_1_0)),
             "its group is newer than the map"
         );
-    }
-
-    /// D3: it was always the disks with the least ids. What nothing names on the others was never collected, and no loss there found.
-    #[test]
-    fn d3_where_more_differs_than_a_pass_looks_at_all_have_their_turn() {
-        let first = |turn| in_turn(vec!['a', 'b', 'c'], turn)[0];
-        assert_eq!([0, 1, 2, 3].map(first), ['a', 'b', 'c', 'a']);
-        assert!(in_turn(Vec::<char>::new(), 7).is_empty());
-    }
-
-    /// S5: all that differed on a disk was asked for at once, however many shards that were.
-    #[test]
-    fn s5_a_disk_is_asked_for_no_more_shards_than_there_is_room_for() {
-        let cell = |block| ShardCell { pg: PgId(1), slot: Slot(0), session: SessionId(1), block };
-        let sum = CellSum { shards: 10, ..CellSum::default() };
-        let found: Sums = [1, 2, 3].map(|block| (cell(block), sum)).into();
-        // of the first one nothing is there
-        let cells = || [0, 1, 2, 3].map(cell).to_vec();
-        let (asked, left) = fitting(cells(), 15, &found);
-        assert_eq!((asked, left), ([0, 1, 2].map(cell).to_vec(), vec![cell(3)]));
-        assert_eq!(fitting(cells(), 0, &found), (Vec::new(), cells()));
-    }
-
-    /// Each question would be waited for, as long as a node may take for one.
-    #[tokio::test]
-    async fn l1_a_disk_that_does_not_answer_is_waited_for_once_in_an_audit() {
-        let (mut map, profile) = (two_disk_nodes(&["a", "b"]), Profile::RS_1_0);
-        let extents = [1_u32, 2, 3].map(|pg| {
-            let id = ExtentId { session: SessionId(1), counter: pg.into() };
-            Extent { id, ..extent(PgId(pg), profile) }
-        });
-        for (Extent { pg: id, .. }, home) in extents.iter().zip([10, 10, 20]) {
-            let (id, epoch, homes) = (*id, Epoch(1), vec![DiskId(home)]);
-            let group = PlacementGroup { id, profile, epoch, homes, moving: None, open: true };
-            map.groups.insert(id, group);
-        }
-        let mut disks = Disks::unasked(&map, 0);
-        disks.answered = map.disks.keys().copied().collect();
-        let cell = |extent: &Extent| ShardCell::of(extent.pg, Slot(0), extent.id, 0);
-        disks.compared = extents.iter().map(cell).collect();
-        let asked = std::cell::RefCell::new(Vec::new());
-        let ask = |node: NodeId, _: DiskQuery| {
-            asked.borrow_mut().push(node);
-            std::future::ready(match node {
-                NodeId(2) => Ok(DiskAnswer::Holds(vec![false])),
-                _ => Err("no answer came in time".to_owned()),
-            })
-        };
-        for _ in 0..2 {
-            disks.ask_homes_by(&ask, &extents.each_ref()).await;
-            let found = extents.each_ref().map(|extent| disks.standing(extent, Slot(0)));
-            assert_eq!(found, [Standing::Unknown, Standing::Unknown, Standing::Lost]);
-        }
-        assert_eq!(*asked.borrow(), [1, 2, 2].map(NodeId));
-        assert_eq!(disks.silent.keys().copied().collect::<Vec<_>>(), [DiskId(10)]);
     }
 
     /// A disk is lost, and while its slot is computed elsewhere another one.

@@ -67,6 +67,11 @@ pub struct Count {
 }
 
 impl Count {
+    pub(super) fn absorb(&mut self, other: Self) {
+        self.objects += other.objects;
+        self.bytes += other.bytes;
+    }
+
     pub(super) fn add(&mut self, bytes: u64) {
         self.objects += 1;
         self.bytes += bytes;
@@ -151,6 +156,7 @@ impl Quorum {
 }
 
 /// The fault tolerance of metadata, now and with each of its voters stopped.
+#[derive(Serialize, Deserialize)]
 pub(super) struct RangeMargins {
     pub(super) now: Margins,
     without: BTreeMap<NodeId, Margins>,
@@ -266,7 +272,26 @@ pub struct Durability {
     pub before_stop: BTreeMap<NodeId, Histogram>,
 }
 
+fn absorb_histograms<K: Ord>(all: &mut BTreeMap<K, Histogram>, more: BTreeMap<K, Histogram>) {
+    for (key, histogram) in more {
+        let sum = all.entry(key).or_default();
+        for (margin, count) in histogram {
+            sum.entry(margin).or_default().absorb(count);
+        }
+    }
+}
+
 impl Durability {
+    /// Adds the counts of other objects.
+    pub(super) fn absorb(&mut self, other: Self) {
+        let Self { all, by_margin, lost, with_stopped, before_stop } = other;
+        self.all.absorb(all);
+        self.lost.absorb(lost);
+        absorb_histograms(&mut self.by_margin, by_margin);
+        absorb_histograms(&mut self.with_stopped, with_stopped);
+        absorb_histograms(&mut self.before_stop, before_stop);
+    }
+
     /// Counts an object; gives what it survives, and whether it is lost. `None`: there is no such object any more.
     pub(super) fn count(
         &mut self,

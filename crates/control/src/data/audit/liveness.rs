@@ -5,6 +5,7 @@
 
 use super::durability::{Margins, Places, Quorum, RangeMargins};
 use ashlar_client::{Client, Failure};
+use ashlar_placement::LeaderNode;
 use ashlar_types::{
     BucketId, ClusterMap, DiskId, Interval, KeyPoint, Node, NodeId, PlacementGroup, RangeId,
     RangeReplicas, Role,
@@ -20,6 +21,9 @@ pub(crate) struct Liveness<'a> {
     pub(super) nodes: BTreeSet<NodeId>,
     disks: BTreeSet<DiskId>,
     ranges: BTreeMap<RangeId, RangeVoters>,
+    /// The data ranges by their first key.
+    starts: BTreeMap<KeyPoint, RangeId>,
+    pub(super) leaders: BTreeMap<RangeId, NodeId>,
     /// Whether every voter that a range cannot do without has its metadata on two disks.
     is_mirrored: bool,
 }
@@ -39,17 +43,23 @@ impl<'a> Liveness<'a> {
     pub(crate) async fn observe(client: &Client, map: &'a ClusterMap) -> Result<Self, Failure> {
         let directory = client.replicas_now().await?;
         let probes = join_all(map.nodes.values().map(|node| probe(client, node)));
-        let (votes, pings) = join(probes, client.ping_nodes(map)).await;
+        let (probed, pings) = join(probes, client.ping_nodes(map)).await;
+        let (mut votes, mut leaders) = (Votes::new(), BTreeMap::new());
+        for (node, status) in probed.into_iter().flatten() {
+            leaders
+                .extend(status.iter().flat_map(|status| &status.leads).map(|&range| (range, node)));
+            votes.insert(node, status.map(|status| status.may_lead));
+        }
         let disks = pings.iter().flat_map(|ping| &ping.disks);
         let disks = disks
             .filter(|status| !status.out && !status.silent)
             .filter_map(|status| status.disk[..].try_into().ok())
             .map(|id| DiskId(u128::from_be_bytes(id)));
-        let live = Self::new(map, &directory.ranges, &votes.into_iter().flatten().collect(), disks);
+        let live = Self::new(map, &directory.ranges, &votes, disks);
         let needed = live.needed_voters();
         let needed = needed.iter().filter_map(|node| map.nodes.get(node));
         let mirrors = join_all(needed.map(|node| client.has_mirror(node))).await;
-        Ok(Self { is_mirrored: !mirrors.is_empty() && !mirrors.contains(&false), ..live })
+        Ok(Self { is_mirrored: !mirrors.is_empty() && !mirrors.contains(&false), leaders, ..live })
     }
 
     fn new(
@@ -59,8 +69,11 @@ impl<'a> Liveness<'a> {
         disks: impl Iterator<Item = DiskId>,
     ) -> Self {
         let ranges = ranges.iter().filter(|one| !one.has_ended());
+        let data = ranges.clone().map(|one| &one.range).filter(|range| range.id != RangeId::ROOT);
         Self {
             map,
+            starts: data.map(|range| (range.interval.start.clone(), range.id)).collect(),
+            leaders: BTreeMap::new(),
             nodes: votes.keys().copied().collect(),
             disks: disks.filter(|&disk| map.is_read(disk)).collect(),
             ranges: ranges.map(|one| (one.range.id, RangeVoters::new(one, votes))).collect(),
@@ -70,15 +83,13 @@ impl<'a> Liveness<'a> {
 
     /// The fault tolerance of the metadata for `keys`. It includes the root range, which holds the buckets.
     pub(super) fn metadata(&self, keys: &Interval) -> RangeMargins {
-        let starts_before_end = |one: &Interval, other: &Interval| {
-            other.end.as_ref().is_none_or(|end| one.start < *end)
-        };
-        let needed = self.ranges.iter().filter(|(id, range)| {
-            **id == RangeId::ROOT
-                || (starts_before_end(keys, &range.keys) && starts_before_end(&range.keys, keys))
-        });
+        let before = self.starts.range(..&keys.start).next_back();
+        let before = before.filter(|&(_, id)| self.ranges[id].keys.contains(&keys.start));
+        let inside = self.starts.range(&keys.start..).take_while(|(start, _)| keys.contains(start));
+        let needed = inside.chain(before).map(|(_, &id)| id).chain([RangeId::ROOT]);
+        let needed = needed.filter_map(|id| self.ranges.get(&id));
         let mut margins =
-            RangeMargins::new(&Places::new(self.map), needed.flat_map(|(_, range)| &range.quorums));
+            RangeMargins::new(&Places::new(self.map), needed.flat_map(|range| &range.quorums));
         if self.is_mirrored && margins.now.disk == 0 {
             margins.now.disk = 1;
         }
@@ -167,11 +178,11 @@ impl RangeVoters {
     }
 }
 
-async fn probe(client: &Client, node: &Node) -> Option<(NodeId, Option<BTreeSet<RangeId>>)> {
+async fn probe(client: &Client, node: &Node) -> Option<(NodeId, Option<LeaderNode>)> {
     client.sessions_of(&node.address).await.ok()?;
     let status =
         if node.roles.contains(&Role::Meta) { client.leaders_at(node).await } else { None };
-    Some((node.id, status.map(|status| status.may_lead)))
+    Some((node.id, status))
 }
 
 #[cfg(test)]

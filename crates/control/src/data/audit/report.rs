@@ -45,7 +45,7 @@ pub struct AuditReport {
     pub answered: Vec<NodeId>,
     /// Nodes without which some range has no majority.
     pub without_majority: Vec<NodeId>,
-    /// Cells that differ and were left to the next pass, because there were too many.
+    /// Groups of shards that the audit skipped. Only older releases skip any.
     pub cells_left: u64,
     /// What survives what.
     pub durability: Durability,
@@ -63,7 +63,44 @@ impl AuditReport {
     pub fn left_in(&self, group: &PlacementGroup) -> Option<u64> {
         self.closed.get(&group.id).copied().filter(|_| !group.open)
     }
+
+    /// Adds the counts of a batch.
+    pub(super) fn absorb(&mut self, batch: Self) {
+        self.ranges += batch.ranges;
+        self.extents += batch.extents;
+        self.garbage += batch.garbage;
+        self.open_parts.absorb(batch.open_parts);
+        self.lost_parts.absorb(batch.lost_parts);
+        let ShardCounts { found, missing, lost, damaged, unknown } = batch.shards;
+        self.shards.found += found;
+        self.shards.missing += missing;
+        self.shards.lost += lost;
+        self.shards.damaged += damaged;
+        self.shards.unknown += unknown;
+        self.durability.absorb(batch.durability);
+        for (group, extents) in batch.closed {
+            *self.closed.entry(group).or_default() += extents;
+        }
+        self.worst.extend(batch.worst);
+        self.worst.sort();
+        self.worst.dedup();
+        self.worst.truncate(WORST_MAX);
+        if !batch.lost.is_empty() {
+            let names_bytes = self.lost.iter().map(name_bytes).sum();
+            let mut lost = LostObjects { named: std::mem::take(&mut self.lost), names_bytes };
+            batch.lost.iter().for_each(|object| lost.add(object));
+            self.lost = lost.named;
+        }
+    }
+
+    /// The last of the worst objects, once that list is full.
+    pub(super) fn worst_bound(&self) -> Option<&ObjectStanding> {
+        self.worst.get(WORST_MAX - 1)
+    }
 }
+
+/// The length of a report's list of the worst objects.
+pub(super) const WORST_MAX: usize = 1000;
 
 /// A map without entries, as it is encoded.
 const NO_ENTRIES: [u8; 1] = [0];
@@ -130,7 +167,7 @@ pub(super) struct LostObjects {
 impl LostObjects {
     /// One more, if there is room for its name.
     pub(super) fn add(&mut self, object: &ObjectStanding) {
-        let bytes = size_of::<ObjectStanding>() + object.bucket.len() + object.key.len();
+        let bytes = name_bytes(object);
         if self.names_bytes + bytes <= NAMES_BYTES_MAX {
             self.names_bytes += bytes;
             self.named.push(object.clone());
@@ -141,6 +178,10 @@ impl LostObjects {
     pub(super) fn named(self) -> Vec<ObjectStanding> {
         self.named
     }
+}
+
+fn name_bytes(object: &ObjectStanding) -> usize {
+    size_of::<ObjectStanding>() + object.bucket.len() + object.key.len()
 }
 
 #[cfg(test)]

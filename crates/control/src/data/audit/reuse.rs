@@ -17,13 +17,13 @@ fn is_quick(report: &AuditReport) -> bool {
 }
 
 /// The fingerprint of those parts of the cluster state whose change makes `report` outdated.
-pub(super) fn fingerprint(report: &AuditReport, liveness: &Liveness<'_>) -> u64 {
-    liveness.fingerprint(is_quick(report))
+pub(super) fn fingerprint(report: &AuditReport, [without_placement, with]: [u64; 2]) -> u64 {
+    if is_quick(report) { with } else { without_placement }
 }
 
 /// Whether `report`, made under the fingerprint `then`, still describes the cluster.
 pub(super) fn is_current(report: &AuditReport, then: u64, now: &Liveness<'_>) -> bool {
-    then == fingerprint(report, now)
+    then == now.fingerprint(is_quick(report))
 }
 
 /// Whether repair or re-encoding is about to change the figures, and a new audit is cheap.

@@ -1,74 +1,120 @@
-//! A walk over what all ranges name, page by page.
+//! A cursor over the references in a key interval. It is independent of the ranges that hold the keys.
 
-use anyhow::{Result, bail};
-use ashlar_client::Client;
-use ashlar_types::{Extent, InventoryEntry, InventoryPosition, KeyPoint, RangeDescriptor};
-use std::sync::Arc;
+use anyhow::ensure;
+use ashlar_client::{Client, Failure, InventoryPage};
+use ashlar_types::{
+    Extent, Interval, InventoryEntry, InventoryPosition, KeyPoint, ObjectId, RangeDescriptor,
+    RangeId, UploadId,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
-/// Extents of one page.
-const PAGE_EXTENTS: u32 = 500;
-
-/// Where a walk is. The ranges follow each other without a gap, because each begins where the last one ends.
-pub(super) struct Walk<'a> {
-    client: &'a Client,
-    /// Where the range begins that is walked, or is next; `None`: all were.
-    at: Option<KeyPoint>,
-    after: Option<InventoryPosition>,
-    range: Option<Arc<RangeDescriptor>>,
-    pub(super) ranges: u64,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// Followed by `Parts`.
+    Objects,
+    Parts,
+    /// The queues of the ranges that start in the interval.
+    Garbage,
 }
 
-/// Some of what a range names.
-pub(super) struct WalkedPage {
-    pub(super) range: Arc<RangeDescriptor>,
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    pub(super) keys: Interval,
+    stage: Stage,
+    /// This stage has visited all smaller keys. The next page comes from the range that holds this one.
+    at: KeyPoint,
+    after: InventoryPosition,
+}
+
+pub(super) struct Page {
     pub(super) entries: Vec<InventoryEntry>,
+    pub(super) next: Option<Cursor>,
+    /// Whether it is the last page of a garbage queue.
+    pub(super) ends_range: bool,
 }
 
-impl<'a> Walk<'a> {
-    pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, at: Some(KeyPoint::least()), after: None, range: None, ranges: 0 }
+impl Cursor {
+    /// One cursor per range. Fails unless they cover every key.
+    pub(super) fn partition(
+        mut ranges: Vec<RangeDescriptor>,
+        stage: Stage,
+    ) -> anyhow::Result<BTreeMap<RangeId, Self>> {
+        ranges.sort_by(|left, right| left.interval.start.cmp(&right.interval.start));
+        let (mut cursors, mut next) = (BTreeMap::new(), Some(KeyPoint::least()));
+        for RangeDescriptor { id, interval, .. } in ranges {
+            let start = interval.start.clone();
+            ensure!(next.as_ref() == Some(&start), "the range directory has a gap before {id}");
+            next.clone_from(&interval.end);
+            cursors.insert(id, Self::before(interval, stage, start));
+        }
+        ensure!(next.is_none(), "the range directory is incomplete");
+        Ok(cursors)
     }
 
-    /// The next page; `None`: all ranges were walked from end to end. It gives up where a range changes meanwhile: what
-    /// went to another one may not have been met.
-    pub(super) async fn next(&mut self) -> Result<Option<WalkedPage>> {
-        let Some(at) = &self.at else { return Ok(None) };
-        let page = self.client.inventory(at, self.after.take(), PAGE_EXTENTS).await?;
-        let same = match &self.range {
-            Some(range) => has_same_keys(range, &page.range),
-            None => page.range.interval.start == *at,
+    fn before(keys: Interval, stage: Stage, at: KeyPoint) -> Self {
+        // Parts are numbered from 1, so these positions precede everything under the key.
+        let after = match stage {
+            Stage::Objects => {
+                InventoryPosition::ObjectPart { at: at.clone(), object: ObjectId(0), number: 0 }
+            }
+            Stage::Parts => {
+                InventoryPosition::Part { at: at.clone(), upload: UploadId(0), number: 0 }
+            }
+            Stage::Garbage => InventoryPosition::Parts,
         };
-        if !same {
-            bail!("{} was split or merged during the audit; run the audit again", page.range.id);
+        Self { keys, stage, at, after }
+    }
+
+    pub(super) async fn read(self, client: &Client, limit: u32) -> Result<Page, Failure> {
+        let InventoryPage { range, mut entries, next } =
+            client.inventory(&self.at, Some(self.after.clone()), limit).await?;
+        let end = range.interval.end.clone();
+        if self.stage == Stage::Garbage && range.interval.start != self.at {
+            return Ok(Page { entries: Vec::new(), next: self.skip_to(end), ends_range: false });
         }
-        self.range = Some(page.range.clone());
-        self.after = page.next;
-        if self.after.is_none() {
-            self.at.clone_from(&page.range.interval.end);
-            self.range = None;
-            self.ranges += 1;
-        }
-        Ok(Some(WalkedPage { range: page.range, entries: page.entries }))
+        // After a merge, the range extends into the keys of another cursor.
+        entries.retain(|entry| key(entry).is_none_or(|key| self.keys.contains(key)));
+        let Some(after) = next else {
+            return Ok(Page { entries, next: self.skip_to(end), ends_range: true });
+        };
+        let next = match &after {
+            InventoryPosition::Objects | InventoryPosition::Parts => self.skip_to(end),
+            InventoryPosition::Garbage(_) => Some(Self { after, ..self }),
+            InventoryPosition::Object(at)
+            | InventoryPosition::ObjectPart { at, .. }
+            | InventoryPosition::Version { at, .. }
+            | InventoryPosition::VersionPart { at, .. }
+            | InventoryPosition::Part { at, .. } => match self.keys.contains(at) {
+                true => Some(Self { at: at.clone(), after, ..self }),
+                false => self.skip_to(None),
+            },
+        };
+        Ok(Page { entries, next, ends_range: false })
+    }
+
+    /// Continues at `at`, or with the next stage if that is beyond the interval.
+    fn skip_to(self, at: Option<KeyPoint>) -> Option<Self> {
+        let (stage, at) = match at.filter(|at| self.keys.contains(at)) {
+            Some(at) => (self.stage, at),
+            None if self.stage == Stage::Objects => (Stage::Parts, self.keys.start.clone()),
+            None => return None,
+        };
+        Some(Self::before(self.keys, stage, at))
     }
 }
 
-/// Whether a range has the keys that it had. Who holds it says nothing of them: all replicas have one log.
-fn has_same_keys(before: &RangeDescriptor, now: &RangeDescriptor) -> bool {
-    (before.id, before.epoch, &before.interval) == (now.id, now.epoch, &now.interval)
-}
-
-/// The extents that an entry names. Those of an object's list of parts are named by the parts themselves.
-pub(super) fn names(entry: &InventoryEntry) -> &[Extent] {
+fn key(entry: &InventoryEntry) -> Option<&KeyPoint> {
     match entry {
         InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => {
-            &content.extents
+            Some(content.owner.at())
         }
-        InventoryEntry::Garbage(extent) => std::slice::from_ref(extent),
-        InventoryEntry::Composite { .. } => &[],
+        InventoryEntry::Composite { at, .. } => Some(at),
+        InventoryEntry::Garbage(_) => None,
     }
 }
 
-/// All extents of an entry that are not garbage.
+/// All extents of an entry.
 pub(super) fn extents(entry: &InventoryEntry) -> Vec<&Extent> {
     match entry {
         InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => {
@@ -77,26 +123,6 @@ pub(super) fn extents(entry: &InventoryEntry) -> Vec<&Extent> {
         InventoryEntry::Composite { parts, .. } => {
             parts.iter().flat_map(|part| &part.extents).collect()
         }
-        InventoryEntry::Garbage(_) => Vec::new(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ashlar_types::{Epoch, Interval, NodeId, RangeId};
-
-    #[test]
-    fn l1_a_replica_that_moves_ends_no_audit_and_a_split_does() {
-        let before = RangeDescriptor {
-            id: RangeId(1),
-            epoch: Epoch(4),
-            interval: Interval { start: KeyPoint::least(), end: None },
-            voters: [1, 2, 3].map(NodeId).to_vec(),
-        };
-        let moved = RangeDescriptor { voters: [1, 2, 4].map(NodeId).to_vec(), ..before.clone() };
-        assert!(has_same_keys(&before, &moved));
-        let split = RangeDescriptor { epoch: Epoch(5), ..before.clone() };
-        assert!(!has_same_keys(&before, &split));
+        InventoryEntry::Garbage(extent) => vec![extent],
     }
 }

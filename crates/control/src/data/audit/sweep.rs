@@ -1,0 +1,175 @@
+//! Collects the unmarked shards of all disks, and queues the orphans among them for deletion.
+
+use super::disks::settled_home;
+use super::progress::Progress;
+use super::protocol::{CensusReply, CensusStep, Peers, Token};
+use super::remote_disk::{INDEX_SCANS_MAX, RemoteDisk};
+use ashlar_client::Client;
+use ashlar_types::{
+    BucketId, ClusterMap, DiskId, ExtentId, HeldShard, KeyPoint, Orphan, SessionId,
+};
+use futures::StreamExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Extents that are gathered before they are queued. Beyond that, one may be counted once for each of its shards.
+const GATHERED_MAX: usize = 1 << 18;
+/// Orphans in one log entry.
+const ENTRY_ORPHANS: usize = 500;
+
+#[derive(Default)]
+pub(super) struct Swept {
+    pub(super) orphans: u64,
+    pub(super) unnamed: u64,
+    pub(super) strays: u64,
+    to_queue: BTreeMap<(BucketId, ExtentId), Orphan>,
+    retained: BTreeSet<ExtentId>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Orphan,
+    /// It may still be committed, or it is spared after a restore.
+    Retained,
+    Stray,
+    /// Its mark may have gone to another disk.
+    Undecided,
+}
+
+/// All cursors of `progress` must have finished before `map` was read.
+pub(super) async fn run(peers: &Peers, map: &ClusterMap, progress: &Progress) -> Swept {
+    let client = &peers.client;
+    let spared = client.spared().await.unwrap_or_else(|failure| {
+        tracing::info!(%failure, "cannot read the backup retention state; this audit deletes no orphans");
+        SessionId(u64::MAX)
+    });
+    let swept = tokio::sync::Mutex::new(Swept::default());
+    let mut sweeps = Vec::new();
+    for (&disk, &token) in &progress.tokens {
+        let disk = RemoteDisk { peers, map, audit: progress.id, disk };
+        sweeps.push(sweep_disk(disk, token, progress, spared, &swept));
+    }
+    futures::stream::iter(sweeps).buffer_unordered(INDEX_SCANS_MAX).count().await;
+    let mut swept = swept.into_inner();
+    swept.flush(client).await;
+    swept
+}
+
+async fn sweep_disk(
+    remote: RemoteDisk<'_>,
+    expected: Token,
+    progress: &Progress,
+    spared: SessionId,
+    swept: &tokio::sync::Mutex<Swept>,
+) {
+    let mut after = None;
+    loop {
+        let (shards, next) = match remote.census(CensusStep::Sweep { after }).await {
+            Ok(Some(CensusReply::Unmarked { token, shards, next })) if token == expected => {
+                (shards, next)
+            }
+            _ => {
+                tracing::info!(disk = %remote.disk, "cannot check the disk for orphans; the next audit will retry");
+                return;
+            }
+        };
+        let mut swept = swept.lock().await;
+        for shard in shards {
+            match judge(progress, remote.map, spared, remote.disk, &shard) {
+                Verdict::Orphan => {
+                    let orphan = Orphan { id: shard.extent, pg: shard.pg, profile: shard.profile };
+                    swept.to_queue.insert((shard.bucket, shard.extent), orphan);
+                }
+                Verdict::Retained => swept.retained.extend([shard.extent]),
+                Verdict::Stray => swept.strays += 1,
+                Verdict::Undecided => {}
+            }
+        }
+        if swept.to_queue.len() + swept.retained.len() >= GATHERED_MAX {
+            swept.flush(&remote.peers.client).await;
+        }
+        after = next;
+        if after.is_none() {
+            return;
+        }
+    }
+}
+
+/// Decides about an unmarked shard on `disk`.
+fn judge(
+    progress: &Progress,
+    map: &ClusterMap,
+    spared: SessionId,
+    disk: DiskId,
+    shard: &HeldShard,
+) -> Verdict {
+    let Some(group) = map.groups.get(&shard.pg) else { return Verdict::Stray };
+    if settled_home(map, shard.pg, shard.slot) != Some(disk) {
+        return if group.moving.is_none() { Verdict::Stray } else { Verdict::Undecided };
+    }
+    if progress.groups.get(&shard.pg) != Some(&group.epoch) {
+        return Verdict::Undecided;
+    }
+    let session = shard.extent.session;
+    let is_fenced = session < progress.report.floor && !progress.living.contains(&session);
+    if is_fenced && session >= spared { Verdict::Orphan } else { Verdict::Retained }
+}
+
+impl Swept {
+    async fn flush(&mut self, client: &Client) {
+        self.unnamed += std::mem::take(&mut self.retained).len() as u64;
+        let mut by_bucket: BTreeMap<BucketId, Vec<Orphan>> = BTreeMap::new();
+        for ((bucket, _), orphan) in std::mem::take(&mut self.to_queue) {
+            by_bucket.entry(bucket).or_default().push(orphan);
+        }
+        for (bucket, orphans) in by_bucket {
+            // Any range would do. This one also takes the bucket's abandoned extents.
+            let at = KeyPoint::new(bucket, []);
+            for some in orphans.chunks(ENTRY_ORPHANS) {
+                match client.queue_orphans(&at, some.to_vec()).await {
+                    Ok(()) => {
+                        let count = some.len() as u64;
+                        self.orphans += count;
+                        metrics::counter!("ashlar_audit_orphans_total").increment(count);
+                        tracing::info!(%bucket, extents = count, "queued orphaned extents for deletion");
+                    }
+                    Err(failure) => {
+                        tracing::warn!(%bucket, %failure, "cannot queue orphaned extents; the next audit will retry");
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{put_group, two_disk_nodes};
+    use ashlar_types::{Profile, Slot};
+
+    #[test]
+    fn d2_an_orphan_needs_a_fenced_session_and_an_unchanged_group() {
+        let mut map = two_disk_nodes(&["a", "b", "c"]);
+        put_group(&mut map, Profile::RS_2_1, &[10, 20, 30]);
+        let group = map.groups.values().next().unwrap().clone();
+        let (groups, living) = ([(group.id, group.epoch)].into(), [SessionId(3)].into());
+        let mut progress = Progress { groups, living, ..Progress::default() };
+        progress.report.floor = SessionId(4);
+        let verdict = |map: &ClusterMap, session, disk| {
+            let extent = ExtentId { session: SessionId(session), counter: 0 };
+            let (pg, profile, bucket) = (group.id, group.profile, BucketId(1));
+            let shard = HeldShard { extent, slot: Slot(0), pg, profile, bucket, damaged: false };
+            judge(&progress, map, SessionId(2), DiskId(disk), &shard)
+        };
+        assert_eq!(verdict(&map, 2, 10), Verdict::Orphan);
+        for session in [1, 3, 4] {
+            assert_eq!(verdict(&map, session, 10), Verdict::Retained);
+        }
+        assert_eq!(verdict(&map, 2, 11), Verdict::Stray);
+        map.groups.get_mut(&group.id).unwrap().moving = Some((Slot(0), DiskId(11)));
+        assert_eq!(verdict(&map, 2, 11), Verdict::Undecided);
+        let moved = map.groups.get_mut(&group.id).unwrap();
+        (moved.homes[0], moved.moving, moved.epoch) = (DiskId(11), None, group.epoch.next());
+        assert_eq!(verdict(&map, 2, 11), Verdict::Undecided);
+    }
+}
