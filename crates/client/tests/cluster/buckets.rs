@@ -84,10 +84,10 @@ async fn c7_all_ranges_refuse_a_bucket_before_any_is_fenced() {
     };
     let end = cluster.client.delete_bucket(&bucket.name).await;
     assert!(matches!(end, Err(Failure::Refused(Refusal::BucketNotEmpty))), "{end:?}");
-    assert_eq!(asked(), ["refuse"]);
+    assert_eq!(asked(), ["refuse", "refuse"], "the bucket has two ranges");
     cluster.with(|shared| shared.keys.clear());
     cluster.client.delete_bucket(&bucket.name).await.unwrap();
-    assert_eq!(asked(), ["refuse", "fence"]);
+    assert_eq!(asked(), ["refuse", "refuse", "fence", "fence"]);
 }
 
 /// From the moment on at which the root says that they may, deletions of buckets ask of all ranges what only that version knows.

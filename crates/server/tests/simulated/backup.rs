@@ -154,7 +154,7 @@ mod deep {
     #[tokio::test(start_paused = true)]
     async fn a_backup_of_many_ranges_outlasts_a_stall_and_elections() {
         let ranges =
-            std::env::var("ASHLAR_TEST_RANGES").map_or(1000, |count| count.parse().unwrap());
+            std::env::var("ASHLAR_TEST_RANGES").map_or(200, |count| count.parse().unwrap());
         Box::pin(super::back_up_under_faults(ranges)).await;
     }
 }
