@@ -25,7 +25,8 @@ pub(crate) fn place(
     for &(id, slot, to) in &diff.moved {
         let epoch = group(map, id)?.epoch;
         let step = SlotMove { group: id, epoch, slot, to };
-        begin_move(map, &step).map_err(|refusal| refusal.to_string())?;
+        let moving = begin_move(map, &step).map_err(|refusal| refusal.to_string())?;
+        map.groups.insert(id, moving);
         changed.insert(id);
     }
     for &id in &diff.closed {
@@ -90,10 +91,7 @@ fn check_home(map: &ClusterMap, id: DiskId) -> Result<(), String> {
 
 /// A slot begins to move, or moves elsewhere because its target is lost: what only the lost one had is computed anew, as
 /// what a lost home had. Or it stays where it is, for the same reason: a move to its own home takes the move back.
-pub(crate) fn begin_move(
-    map: &mut ClusterMap,
-    step: &SlotMove,
-) -> Result<PlacementGroup, RootRefusal> {
+pub(crate) fn begin_move(map: &ClusterMap, step: &SlotMove) -> Result<PlacementGroup, RootRefusal> {
     let bad = RootRefusal::BadPlacement;
     match map.disks.get(&step.to).map(|disk| disk.state) {
         Some(DiskState::Healthy) => {}
@@ -102,7 +100,7 @@ pub(crate) fn begin_move(
     }
     let known = judged_by_epoch(map, step)?;
     if is_taken_back(map, &known, step) {
-        return Ok(change(map, known, |group| group.moving = None));
+        return Ok(change(known, |group| group.moving = None));
     }
     if known.homes.contains(&step.to) {
         return Err(bad(format!("disk {} is a home of {} already", step.to, step.group)));
@@ -115,7 +113,7 @@ pub(crate) fn begin_move(
     {
         return Err(RootRefusal::AlreadyMoving(step.group));
     }
-    Ok(change(map, known, |group| group.moving = Some((step.slot, step.to))))
+    Ok(change(known, |group| group.moving = Some((step.slot, step.to))))
 }
 
 fn is_taken_back(map: &ClusterMap, group: &PlacementGroup, step: &SlotMove) -> bool {
@@ -127,7 +125,7 @@ fn is_taken_back(map: &ClusterMap, group: &PlacementGroup, step: &SlotMove) -> b
 /// A slot that moves goes elsewhere although its target is not lost: that takes nothing more, and its node asks for this.
 /// What it had is at `step.to`, and it takes no more of the slot until this is judged. A later start of the node may (D4).
 pub(crate) fn turn_move(
-    map: &mut ClusterMap,
+    map: &ClusterMap,
     step: &SlotMove,
     incarnation: u64,
 ) -> Result<PlacementGroup, RootRefusal> {
@@ -141,17 +139,17 @@ pub(crate) fn turn_move(
     let state = map.disks.get(&step.to).map(|disk| disk.state);
     let is_home = known.homes.get(usize::from(step.slot.0)) == Some(&step.to);
     if is_home && state.is_some_and(DiskState::is_written) {
-        return Ok(change(map, known, |group| group.moving = None));
+        return Ok(change(known, |group| group.moving = None));
     }
     if known.names(step.to) || state != Some(DiskState::Healthy) {
         let why = format!("disk {} takes no slot of {}", step.to, step.group);
         return Err(RootRefusal::BadPlacement(why));
     }
-    Ok(change(map, known, |group| group.moving = Some((step.slot, step.to))))
+    Ok(change(known, |group| group.moving = Some((step.slot, step.to))))
 }
 
 /// The target of a move is the slot's home from now on.
-pub(crate) fn switch(map: &mut ClusterMap, step: &SlotMove) -> Result<PlacementGroup, RootRefusal> {
+pub(crate) fn switch(map: &ClusterMap, step: &SlotMove) -> Result<PlacementGroup, RootRefusal> {
     let known = judged_by_epoch(map, step)?;
     if known.moving != Some((step.slot, step.to)) {
         return Err(RootRefusal::AlreadyMoving(step.group));
@@ -159,7 +157,7 @@ pub(crate) fn switch(map: &mut ClusterMap, step: &SlotMove) -> Result<PlacementG
     if !map.is_read(step.to) {
         return Err(RootRefusal::BadPlacement(format!("disk {} is lost", step.to)));
     }
-    Ok(change(map, known, |group| {
+    Ok(change(known, |group| {
         group.homes[usize::from(step.slot.0)] = step.to;
         group.moving = None;
     }))
@@ -172,13 +170,8 @@ fn judged_by_epoch(map: &ClusterMap, step: &SlotMove) -> Result<PlacementGroup, 
     known.filter(|group| group.epoch == step.epoch).cloned().ok_or(stale)
 }
 
-fn change(
-    map: &mut ClusterMap,
-    mut group: PlacementGroup,
-    change: impl FnOnce(&mut PlacementGroup),
-) -> PlacementGroup {
+fn change(mut group: PlacementGroup, change: impl FnOnce(&mut PlacementGroup)) -> PlacementGroup {
     change(&mut group);
     group.epoch = group.epoch.next();
-    map.groups.insert(group.id, group.clone());
     group
 }

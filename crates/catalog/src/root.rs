@@ -31,6 +31,7 @@ mod removals;
 mod replicas;
 mod restored;
 mod settings;
+mod topology;
 
 /// How many answers are remembered: minutes of the root's traffic.
 const ANSWERS_KEPT: usize = 4096;
@@ -193,6 +194,9 @@ pub struct Root {
     hash: u128,
     /// The sum over the rows of which the directory of replicas is made: it says the same as long as this is the same.
     replicas_hash: u128,
+    /// The same for the rows of the cluster map.
+    map_hash: u128,
+    history: topology::History,
 }
 
 type Judged = Result<RootOutcome, RootRefusal>;
@@ -255,6 +259,7 @@ impl Root {
         batch: &RootBatch,
     ) -> Result<(Vec<RootOutcome>, Writes), CatalogError> {
         let mut txn = Txn::new(view);
+        let (state, epoch) = (self.topology_state(), self.map.epoch);
         let mut outcomes = Vec::with_capacity(batch.commands.len());
         for (position, command) in (0_u64..).zip(&batch.commands) {
             // An id that is never used twice: the caller proposes far fewer commands an entry than this.
@@ -271,21 +276,29 @@ impl Root {
         self.head.wide = self.map.wide;
         txn.put(row_key(field::HEAD, &[]), &self.head);
         let writes = self.finish(txn)?;
+        self.record_changes(state, epoch, &writes);
         Ok((outcomes, writes))
     }
 
     /// What was written, and the hashes behind it.
     fn finish(&mut self, txn: Txn<'_>) -> Result<Writes, CatalogError> {
         for (row, written) in &txn.written().0 {
-            if replicas::is_of_directory(row) {
-                let change = txn.hash_change(row, written.as_ref())?;
-                self.replicas_hash = self.replicas_hash.wrapping_add(change);
+            if let Some(hash) = self.partial_hash(row) {
+                *hash = hash.wrapping_add(txn.hash_change(row, written.as_ref())?);
             }
         }
         let (mut writes, hash) = txn.finish(self.hash)?;
         self.hash = hash;
         writes.put(row_key(field::HASH, &[]), encode(&RootHash(hash)));
         Ok(writes)
+    }
+
+    /// The hash of the directory or of the map, if the row belongs to one of them.
+    fn partial_hash(&mut self, row: &[u8]) -> Option<&mut u128> {
+        if replicas::is_of_directory(row) {
+            return Some(&mut self.replicas_hash);
+        }
+        topology::is_of_map(row).then_some(&mut self.map_hash)
     }
 
     /// Answers a read.
@@ -331,6 +344,9 @@ impl Root {
             }
             RootQuery::Replicas => RootAnswer::Replicas(self.replicas()),
             RootQuery::ReplicasUnless(known) => self.replicas_unless(*known),
+            RootQuery::Topology(known) => {
+                RootAnswer::Topology(Box::new(self.topology_since(*known)))
+            }
             RootQuery::ApplyVersions => RootAnswer::ApplyVersions(self.versions),
             RootQuery::Quota(bucket) => RootAnswer::Quota(self.quota(*bucket)),
             RootQuery::Setting { name, bucket, kind } => {
@@ -402,6 +418,8 @@ impl Root {
             known: KNOWN_VERSIONS.root,
             hash: 0,
             replicas_hash: 0,
+            map_hash: 0,
+            history: topology::History::default(),
         }
     }
 
@@ -409,8 +427,8 @@ impl Root {
         let malformed = || CatalogError::Inconsistent("malformed key in a root row");
         let [_, field, id @ ..] = row else { return Err(malformed()) };
         let short = || key::read_u64(id).ok_or_else(malformed);
-        if replicas::is_of_directory(row) {
-            self.replicas_hash = self.replicas_hash.wrapping_add(row_hash(row, value));
+        if let Some(hash) = self.partial_hash(row) {
+            *hash = hash.wrapping_add(row_hash(row, value));
         }
         let map = Arc::make_mut(&mut self.map);
         match *field {
@@ -870,15 +888,13 @@ impl Root {
     fn change_group(
         &mut self,
         txn: &mut Txn<'_>,
-        change: impl FnOnce(&mut ClusterMap) -> Result<PlacementGroup, RootRefusal>,
+        change: impl FnOnce(&ClusterMap) -> Result<PlacementGroup, RootRefusal>,
     ) -> Judged {
-        let mut map = ClusterMap::clone(&self.map);
-        let group = change(&mut map)?;
-        ashlar_placement::validate_group(&map, &group)
+        let group = change(&self.map)?;
+        ashlar_placement::validate_group(&self.map, &group)
             .map_err(|bad| RootRefusal::BadPlacement(bad.to_string()))?;
-        txn.put(row_key(field::GROUP, &group.id.0.to_be_bytes()), &GroupRow(group));
-        map.epoch = map.epoch.next();
-        self.map = Arc::new(map);
+        txn.put(row_key(field::GROUP, &group.id.0.to_be_bytes()), &GroupRow(group.clone()));
+        self.change_map().groups.insert(group.id, group);
         Ok(done())
     }
 

@@ -29,6 +29,7 @@ mod split;
 mod stored_messages;
 mod stories;
 pub(crate) mod support;
+mod topology;
 mod version_bytes;
 mod versions;
 mod web;

@@ -42,6 +42,7 @@ mod settings;
 mod split;
 mod storage_class;
 mod subject;
+pub mod topology;
 mod verify;
 mod versions;
 mod web;

@@ -572,6 +572,9 @@ pub enum RootQuery {
         /// The last key of the previous page.
         after: crate::metering::UsageKey,
     },
+    /// The changes of the topology since this state. Earlier releases would refuse it, so callers send `Map` with the state
+    /// attached, and the server translates that.
+    Topology(Option<u128>),
 }
 
 /// How the root answers.
@@ -630,6 +633,8 @@ pub enum RootAnswer {
     Journal(JournalAnswer),
     /// A page of daily usage totals; empty at the end.
     DailyUsage(crate::metering::UsageRows),
+    /// The changes of the topology.
+    Topology(Box<crate::topology::TopologyUpdate>),
 }
 
 /// A session that is open.

@@ -5,9 +5,7 @@
 
 use super::{EndedRow, Judged, Root, done, field, row_key};
 use crate::txn::Txn;
-use ashlar_types::{
-    Epoch, Estate, MergeDone, RangeDescriptor, RangeId, RangeReplicas, RootRefusal,
-};
+use ashlar_types::{Estate, MergeDone, RangeDescriptor, RangeId, RangeReplicas, RootRefusal};
 
 impl Root {
     /// The directory has it as it was: it was told of all splits before. Told twice, it changes nothing.
@@ -67,10 +65,6 @@ impl Root {
     /// Those whose keys are another range's by now.
     pub(super) fn merged(&self) -> impl Iterator<Item = RangeReplicas> {
         let merged = self.ended.keys().filter(|id| !self.ranges.contains_key(id));
-        merged.map(|&id| {
-            let nobodys = RangeDescriptor::root(Vec::new());
-            let range = RangeDescriptor { id, epoch: Epoch(0), ..nobodys };
-            RangeReplicas { range, moving: None }
-        })
+        merged.filter_map(|&id| self.replicas_of(id))
     }
 }

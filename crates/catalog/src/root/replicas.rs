@@ -30,6 +30,19 @@ impl Root {
         ReplicaDirectory { ranges, drained: self.drained.iter().copied().collect() }
     }
 
+    /// One entry of the directory. A merged range has no keys and no voters.
+    pub(super) fn replicas_of(&self, id: RangeId) -> Option<RangeReplicas> {
+        let range = match self.ranges.get(&id) {
+            Some(range) => range.clone(),
+            None if id == RangeId::ROOT => RangeDescriptor::root(self.root_voters()),
+            None if self.ended.contains_key(&id) => {
+                RangeDescriptor { id, ..RangeDescriptor::root(Vec::new()) }
+            }
+            None => return None,
+        };
+        Some(RangeReplicas { range, moving: self.moves.get(&id).cloned() })
+    }
+
     pub(super) fn replicas_unless(&self, known: Option<u128>) -> RootAnswer {
         let state = self.replicas_hash;
         let directory = (known != Some(state)).then(|| self.replicas());

@@ -10,6 +10,8 @@ pub(super) struct Roots {
     pub(super) rows: Rows,
     index: u64,
     nonce: u128,
+    /// Copies of the topology that are updated after every entry, and after every fifth.
+    copies: [topology::Topology; 2],
 }
 
 impl Roots {
@@ -17,7 +19,7 @@ impl Roots {
         let (root, writes) = Root::create();
         let mut rows = Rows::default();
         rows.write(&writes);
-        Self { root, rows, index: 0, nonce: 0 }
+        Self { root, rows, index: 0, nonce: 0, copies: Default::default() }
     }
 
     pub(super) fn bootstrapped() -> Self {
@@ -67,6 +69,14 @@ impl Roots {
         })
         .unwrap();
         assert_eq!(sum, self.root.state_hash());
+        for (copy, every) in self.copies.iter_mut().zip([1, 5]) {
+            // `other` remembers only this entry.
+            super::topology::check(&other, copy);
+            let updated = super::topology::check(&self.root, copy);
+            if self.index.is_multiple_of(every) {
+                *copy = updated;
+            }
+        }
         ours.0
     }
 }
