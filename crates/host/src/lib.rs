@@ -35,7 +35,9 @@ pub use network::{Connection, Listener, Network, RealNetwork};
 pub use pace::{Pace, PaceLimits, TooSlow};
 pub use places::Place;
 pub use random::{Random, RealRandom, SeededRandom};
-pub use sim::{DiskConduct, DiskPace, Fabric, Life, Odds, Passage, SimHost, WallSkew, Weather};
+pub use sim::{
+    DiskConduct, DiskPace, Fabric, Life, Odds, Passage, SimHost, Traffic, WallSkew, Weather,
+};
 pub use sim_disk::{CutStyle, DiskImage, Moment, SimDisk, sets_of_pieces};
 pub use tasks::{LocalTasks, RealTasks, Shutdown, TaskHandle, TaskKind, Tasks};
 pub use turns::Turns;

@@ -17,7 +17,7 @@ mod pipe;
 
 pub use clock::WallSkew;
 pub use conduct::{DiskConduct, DiskPace};
-pub use fabric::{Fabric, Passage, Weather};
+pub use fabric::{Fabric, Passage, Traffic, Weather};
 pub use life::Life;
 pub use odds::Odds;
 

@@ -272,6 +272,16 @@ impl MetaNode {
         Ok(counted)
     }
 
+    /// Whether this node believes that it leads `range`.
+    pub fn leads(&self, range: RangeId) -> bool {
+        self.0.group(range).is_some_and(|group| group.leader() == Some(self.0.node))
+    }
+
+    /// The ranges that this node believes it leads.
+    pub fn led_ranges(&self) -> Vec<RangeId> {
+        self.0.leads().into_iter().map(|(range, _)| range).collect()
+    }
+
     /// How the groups of this node stand.
     pub fn status(&self) -> Vec<GroupStatus> {
         self.0.groups().iter().map(|group| status(group)).collect()

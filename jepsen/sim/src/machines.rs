@@ -108,6 +108,15 @@ impl Machines {
         }
         Ok(Self { fabric, all })
     }
+
+    /// The nodes that have yet to join get the roles and disks of the first node.
+    pub(crate) fn give_spares_all_roles(&mut self) {
+        let Some((first, others)) = self.all.split_first_mut() else { return };
+        for spare in others.iter_mut().filter(|machine| !machine.is_member) {
+            spare.config.roles.clone_from(&first.config.roles);
+            spare.config.data.disks.clone_from(&first.config.data.disks);
+        }
+    }
 }
 
 /// A node that joins the cluster of the founders, and holds metadata only.

@@ -3,6 +3,7 @@
 //!
 //! `ashlar-sim --seed N [--faults LIST] [--versions] [--kept-maps] [--work LIST] [--without LIST] [--no-losses | --no-spares]
 //! [--trace FILE] [--history FILE] [--lie wal|shards] [--bug ID]`; exit code 0: nothing was found, 3: something was.
+//! `ashlar-sim scale` measures large idle clusters instead.
 
 #![expect(clippy::print_stdout, reason = "a command-line tool reports to its terminal")]
 
@@ -16,6 +17,7 @@ mod nemesis;
 mod options;
 mod record;
 mod run;
+mod scale;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod standstill;
 mod world;
@@ -26,7 +28,7 @@ use options::{Fault, Options, Part, Work};
 use run::{Lie, Outcome};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use tokio::runtime::{Builder, RngSeed};
+use tokio::runtime::{Builder, RngSeed, Runtime};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -39,10 +41,13 @@ const FOUND: u8 = 3;
 
 /// Simulates one cluster.
 #[derive(Parser)]
+#[command(subcommand_negates_reqs = true)]
 struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// Decides everything.
-    #[arg(long)]
-    seed: u64,
+    #[arg(long, required = true)]
+    seed: Option<u64>,
     /// What may strike, instead of what the seed draws.
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
@@ -81,6 +86,12 @@ struct Args {
     bug: Option<String>,
 }
 
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Measures the idle control plane at several cluster sizes.
+    Scale(scale::ScaleArgs),
+}
+
 #[derive(Clone, Copy, ValueEnum)]
 enum About {
     /// The write-ahead log.
@@ -95,7 +106,14 @@ fn main() -> Result<ExitCode> {
     if let Some(id) = &args.bug {
         switch_on(id)?;
     }
-    let mut options = Options::of(args.seed);
+    if let Some(level) = &args.log {
+        print_log(level);
+    }
+    if let Some(Command::Scale(sizes)) = &args.command {
+        return Ok(if scale::run(sizes)? { ExitCode::SUCCESS } else { ExitCode::from(FOUND) });
+    }
+    let seed = args.seed.context("--seed is required")?;
+    let mut options = Options::of(seed);
     if !args.faults.is_empty() {
         options.under(&args.faults);
     }
@@ -117,15 +135,7 @@ fn main() -> Result<ExitCode> {
         About::Wal => Lie("wal"),
         About::Shards => Lie("seg"),
     });
-    if let Some(level) = &args.log {
-        print_log(level);
-    }
-    let runtime = Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .rng_seed(RngSeed::from_bytes(&args.seed.to_le_bytes()))
-        .build()?;
-    let outcome = runtime.block_on(run::run(options, lie))?;
+    let outcome = runtime(seed)?.block_on(run::run(options, lie))?;
     if let Some(path) = &args.trace {
         std::fs::write(path, &outcome.trace).context("the trace cannot be written")?;
     }
@@ -142,6 +152,14 @@ fn main() -> Result<ExitCode> {
     println!("again: {}", this_run());
     println!("with fewer faults: cargo xtask sim {} --shrink", arguments());
     Ok(ExitCode::from(FOUND))
+}
+
+fn runtime(seed: u64) -> std::io::Result<Runtime> {
+    Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
+        .build()
 }
 
 /// A panic anywhere is a finding, and nothing after it means anything.

@@ -70,6 +70,15 @@ impl Default for Weather {
     }
 }
 
+/// What a machine has sent to other machines and received from them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Traffic {
+    /// Writes to a connection.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+}
+
 /// Why a machine is not there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Absence {
@@ -100,6 +109,7 @@ struct State {
     next_listener: u64,
     next_port: u16,
     sends: u64,
+    traffic: BTreeMap<IpAddr, Traffic>,
     /// Machines whose end nobody shall hear of.
     silent: BTreeSet<IpAddr>,
 }
@@ -129,6 +139,7 @@ impl Fabric {
             next_listener: 0,
             next_port: FIRST_EPHEMERAL_PORT,
             sends: 0,
+            traffic: BTreeMap::new(),
             silent: BTreeSet::new(),
         };
         Self(Arc::new(Inner { state: Mutex::new(state), changed: Notify::new() }))
@@ -173,6 +184,11 @@ impl Fabric {
     /// How often something was sent.
     pub fn sends(&self) -> u64 {
         self.state().sends
+    }
+
+    /// The traffic of each machine since the last call.
+    pub fn take_traffic(&self) -> BTreeMap<IpAddr, Traffic> {
+        std::mem::take(&mut self.state().traffic)
     }
 
     /// A machine is there (again): what was connected to its last life breaks.
@@ -279,6 +295,17 @@ impl State {
     fn latency(&self) -> Duration {
         let jitter = u64::try_from(self.weather.jitter.as_micros()).unwrap_or(u64::MAX);
         self.weather.latency + Duration::from_micros(self.draw(jitter))
+    }
+
+    fn count(&mut self, pipe: &Pipe, bytes: usize) {
+        if pipe.from == pipe.to {
+            return;
+        }
+        for machine in [pipe.from, pipe.to] {
+            let traffic = self.traffic.entry(machine).or_default();
+            traffic.messages += 1;
+            traffic.bytes += bytes as u64;
+        }
     }
 
     /// The fate of a send: how late it comes, or that it breaks its connection.
@@ -478,6 +505,7 @@ impl AsyncWrite for SimStream {
             return Poll::Pending;
         }
         let count = bytes.len().min(room);
+        stream.fabric.state().count(&stream.out, count);
         let fate = stream.fabric.state().fate(count);
         let Some(late) = fate else {
             state.reset();

@@ -24,7 +24,8 @@ use crate::room::SHORT_OF_ROOM;
 use crate::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
 use ashlar_host::{Clock, Monotonic, TaskKind};
 use ashlar_types::{
-    Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootQuery, Versioned, bug, decode, encode,
+    Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootAnswer, RootQuery, Versioned, bug,
+    decode, encode,
 };
 use ashlar_wire::proto::metadata_reply::Result as ReplyResult;
 use ashlar_wire::proto::{
@@ -636,6 +637,13 @@ fn write_body<T: Versioned>(value: &T) -> Bytes {
     Bytes::from(encode(value))
 }
 
+fn write_root_answer(answer: &RootAnswer) -> Bytes {
+    let body = write_body(answer);
+    metrics::counter!("ashlar_root_reads_total").increment(1);
+    metrics::counter!("ashlar_root_read_bytes_total").increment(body.len() as u64);
+    body
+}
+
 /// Refuses to send an object to a caller that does not support its attributes. Leaving them out would
 /// let an old gateway serve or copy the object as if it had none.
 fn write_answer(answer: &RangeAnswer, supported: Option<u32>) -> Result<Bytes, NotDone> {
@@ -688,7 +696,7 @@ impl metadata_server::Metadata for MetadataService {
         let result = if range == RangeId::ROOT {
             let query = with_known(read_body(body)?, known_replicas.as_deref());
             let work = pin!(node.root_query(query));
-            node.unless_cut_off(range, call, work).await.map(|answer| write_body(&answer))
+            node.unless_cut_off(range, call, work).await.map(|answer| write_root_answer(&answer))
         } else {
             let work = pin!(node.query(range, Epoch(*epoch), read_body(body)?));
             let answer = node.unless_cut_off(range, call, work).await;

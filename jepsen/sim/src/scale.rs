@@ -1,0 +1,124 @@
+//! `ashlar-sim scale`: measures what an idle control plane costs at several cluster sizes.
+//!
+//! Traffic is counted in virtual time, so it does not depend on the machine. The run fails if the root's load per node
+//! grows with the cluster.
+
+mod cluster;
+mod counters;
+mod planning;
+
+use anyhow::Result;
+use ashlar_host::Traffic;
+use cluster::Cluster;
+use counters::Counters;
+use std::time::Duration;
+
+/// The factor by which the root's load per node may exceed that of the smallest cluster. Ids get longer, for example.
+const TOLERANCE: f64 = 1.25;
+/// Every node polls the root within this time.
+const PROPAGATION: Duration = Duration::from_secs(2);
+
+#[derive(clap::Args)]
+pub(crate) struct ScaleArgs {
+    /// The cluster sizes to compare.
+    #[arg(long, value_delimiter = ',', default_value = "10,100", value_parser = clap::value_parser!(u8).range(4..200))]
+    nodes: Vec<u8>,
+    /// Disks per node.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..))]
+    disks: u8,
+    /// Metadata ranges per node, each with three replicas.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    ranges: u16,
+    /// Simulated seconds for which idle traffic is counted.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
+    seconds: u16,
+}
+
+/// One measurement of one cluster.
+struct Figure {
+    name: &'static str,
+    value: f64,
+    /// It must grow no faster than the number of nodes.
+    is_root_load: bool,
+}
+
+impl Figure {
+    fn new(name: &'static str, value: f64) -> Self {
+        Self { name, value, is_root_load: false }
+    }
+
+    fn of_root(name: &'static str, value: f64) -> Self {
+        Self { name, value, is_root_load: true }
+    }
+}
+
+/// Prints a table, and returns whether the target is met.
+pub(crate) fn run(args: &ScaleArgs) -> Result<bool> {
+    let counters = Counters::install()?;
+    let mut sizes = args.nodes.clone();
+    sizes.sort_unstable();
+    let mut columns = Vec::new();
+    for &nodes in &sizes {
+        columns.push(crate::runtime(cluster::SEED)?.block_on(measure(nodes, args, &counters))?);
+    }
+    let mut is_met = true;
+    for (row, first) in columns[0].iter().enumerate() {
+        let values = columns.iter().map(|column| column[row].value);
+        let cells: Vec<String> = values.clone().map(|value| format!("{value:>12.0}")).collect();
+        let limit = TOLERANCE * first.value / f64::from(sizes[0]);
+        let is_linear = values.zip(&sizes).all(|(value, &nodes)| value / f64::from(nodes) < limit);
+        let is_missed = first.is_root_load && !is_linear;
+        let remark = if is_missed { "  grows faster than the cluster" } else { "" };
+        println!("{:<44}{}{remark}", first.name, cells.concat());
+        is_met &= !is_missed;
+    }
+    Ok(is_met)
+}
+
+async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec<Figure>> {
+    let ranges = u64::from(nodes) * u64::from(args.ranges);
+    let cluster = Box::pin(Cluster::start(nodes, args.disks.into(), ranges)).await?;
+    let map = cluster.client.map();
+    let mut figures = vec![
+        Figure::new("Nodes", map.nodes.len() as f64),
+        Figure::new("Disks", map.disks.len() as f64),
+        Figure::new("Placement groups", map.groups.len() as f64),
+        Figure::new("Ranges", ranges as f64),
+    ];
+    figures.extend(idle(&cluster, counters, args.seconds).await?);
+
+    counters.reset();
+    Box::pin(cluster.change_topology()).await?;
+    tokio::time::sleep(PROPAGATION).await;
+    cluster.check_maps_are_newer(map.epoch)?;
+    let bytes = counters.sum("ashlar_root_read_bytes_total", None);
+    figures.push(Figure::of_root("Root answers in 2 s after a change, bytes", bytes as f64));
+    Box::pin(cluster.kill()).await;
+
+    figures.push(Figure::new("Planning the first placement, CPU ms", planning::first(&map)?));
+    figures.push(Figure::new("Planning 10% more nodes, CPU ms", planning::expansion(&map)?));
+    Ok(figures)
+}
+
+async fn idle(cluster: &Cluster, counters: &Counters, seconds: u16) -> Result<Vec<Figure>> {
+    counters.reset();
+    cluster.take_traffic();
+    tokio::time::sleep(Duration::from_secs(seconds.into())).await;
+    let traffic = cluster.take_traffic();
+    let root = traffic[cluster.root_leader()?];
+    let rate = |count: u64| count as f64 / f64::from(seconds);
+    let per_node = |count| rate(count) / traffic.len() as f64;
+    let mean = |of: fn(&Traffic) -> u64| per_node(traffic.iter().map(of).sum());
+    let calls = |service| per_node(counters.sum("ashlar_rpc_sent_total", Some(service)));
+    let counted = |name| rate(counters.sum(name, None));
+    Ok(vec![
+        Figure::new("Mean node, messages/s", mean(|node| node.messages)),
+        Figure::new("Mean node, bytes/s", mean(|node| node.bytes)),
+        Figure::new("Mean node, pings/s", calls("data")),
+        Figure::new("Mean node, heartbeat calls/s", calls("raft heartbeats")),
+        Figure::of_root("Root leader's node, messages/s", rate(root.messages)),
+        Figure::of_root("Root leader's node, bytes/s", rate(root.bytes)),
+        Figure::of_root("Root reads/s", counted("ashlar_root_reads_total")),
+        Figure::of_root("Root answers, bytes/s", counted("ashlar_root_read_bytes_total")),
+    ])
+}

@@ -1,0 +1,13 @@
+//! Runs the scale simulation at small sizes. It counts in virtual time, so the machine's load does not matter.
+
+use std::process::Command;
+
+#[test]
+fn the_load_of_the_root_grows_no_faster_than_the_cluster() {
+    let output = Command::new(env!("CARGO_BIN_EXE_ashlar-sim"))
+        .args(["scale", "--nodes", "7,13", "--disks", "1", "--ranges", "1"])
+        .output()
+        .expect("the simulation starts");
+    let text = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
+}
