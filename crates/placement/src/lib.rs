@@ -18,6 +18,7 @@ mod choose;
 mod domains;
 mod drain;
 mod exchange;
+mod givers;
 mod leaders;
 mod outage;
 mod plan;
@@ -35,7 +36,7 @@ pub use drain::{DrainForecast, Survival, drain_forecast};
 pub use exchange::plan_exchange;
 pub use leaders::{LeaderNode, LeaderStep, plan_leaders};
 pub use outage::{is_one_domain, scattered_failures};
-pub use plan::{Settings, extend, groups_for, profiles, rebalance};
+pub use plan::{Settings, extend, groups_for, in_steps, profiles, rebalance};
 pub use replicas::{ReplicaNode, ReplicaNodeState, ReplicaStep, plan_replicas};
 pub use schedule::{
     MoveLimits, Outlook, Reach, are_moves_left, elsewhere, extend_beside, outlook, schedule,

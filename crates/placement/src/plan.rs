@@ -5,6 +5,7 @@
 //! balance needs. Both are computed by one node and committed as a difference; nobody recomputes them.
 
 use crate::domains::{Domains, count};
+use crate::givers::Givers;
 use crate::solver::Solver;
 use ashlar_types::{ClusterMap, DiskId, Epoch, PgId, PlacementDiff, PlacementGroup, Profile, Slot};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,19 @@ pub fn extend(map: &ClusterMap, settings: &Settings) -> Option<PlacementDiff> {
     let wide = tables.wide.filter(|_| tables.wide != map.wide);
     let idle = added.is_empty() && closed.is_empty() && wide.is_none();
     (!idle).then_some(PlacementDiff { base: map.epoch, wide, added, moved: Vec::new(), closed })
+}
+
+/// Divides the result of [`extend`] into consecutive changes that each add at most `groups_max` groups. Only the last one
+/// switches the wide profile and closes groups, so the old tables stay in use until the new ones are complete.
+pub fn in_steps(mut diff: PlacementDiff, groups_max: usize) -> Vec<PlacementDiff> {
+    let (mut steps, groups_max) = (Vec::new(), groups_max.max(1));
+    while diff.added.len() > groups_max {
+        let added = diff.added.drain(..groups_max).collect();
+        steps.push(PlacementDiff { base: diff.base, added, ..PlacementDiff::default() });
+        diff.base = diff.base.next();
+    }
+    steps.push(diff);
+    steps
 }
 
 /// The groups that a profile lacks before a bucket may have it: appended as by [`extend`], beside those that are left from
@@ -263,17 +277,21 @@ impl Table {
     fn even_out(&mut self, map: &ClusterMap, solver: &mut Solver<'_>, moves: &mut Moves) {
         let is_used = self.0.keys().any(|id| map.groups.get(id).is_some_and(|group| group.open));
         let gives: Vec<bool> = (0..solver.disks()).map(|at| is_used || !solver.takes(at)).collect();
+        let mut givers = Givers::new(solver, self.0.iter());
         let mut hopeless = BTreeSet::new();
         loop {
             let may_take = |at: usize| solver.takes(at) && !hopeless.contains(&at);
-            let is_hungry = |at: &usize| may_take(*at) && solver.behind(*at) >= MOVE_FROM_SLOTS;
+            let is_hungry = |at: &usize| solver.behind(*at) >= MOVE_FROM_SLOTS && may_take(*at);
             let hungry = (0..solver.disks()).filter(is_hungry);
             let hungriest = hungry.max_by(|&a, &b| solver.behind(a).total_cmp(&solver.behind(b)));
             let Some(taker) = hungriest else { return };
-            let Some((id, slot, giver)) = self.best_move(map, taker, solver, &gives) else {
+            let is_legal =
+                |id, giver: usize| gives[giver] && self.may_move(map, solver, id, giver, taker);
+            let Some(((id, slot), giver)) = givers.best(solver, taker, is_legal) else {
                 hopeless.insert(taker);
                 continue;
             };
+            givers.note_move(solver, (id, slot), giver, taker);
             solver.give_up(giver);
             solver.take(taker);
             self.0.get_mut(&id).expect("the move was found in it")[slot] = Some(taker);
@@ -281,34 +299,18 @@ impl Table {
         }
     }
 
-    /// The slot of the most over-full disk that gives any and may go to `taker`.
-    fn best_move(
+    /// Whether a group's slot on `giver` may go to `taker`.
+    fn may_move(
         &self,
         map: &ClusterMap,
-        taker: usize,
         solver: &Solver<'_>,
-        gives: &[bool],
-    ) -> Option<(PgId, usize, usize)> {
-        let disk = solver.disk(taker);
-        let is_home =
-            |id: PgId| map.groups.get(&id).is_some_and(|group| group.homes.contains(&disk));
-        let legal = |id: PgId, homes: &[Option<usize>], giver: usize| {
-            let others: Vec<usize> =
-                homes.iter().flatten().copied().filter(|&at| at != giver).collect();
-            solver.may_join(taker, &others) && !is_home(id)
-        };
-        let mut best: Option<(PgId, usize, usize)> = None;
-        for (&id, homes) in &self.0 {
-            for (slot, giver) in
-                homes.iter().enumerate().filter_map(|(slot, home)| Some((slot, (*home)?)))
-            {
-                let least = best.map_or(0.0, |(_, _, other)| solver.behind(other));
-                if gives[giver] && solver.behind(giver) < least && legal(id, homes, giver) {
-                    best = Some((id, slot, giver));
-                }
-            }
-        }
-        best
+        id: PgId,
+        giver: usize,
+        taker: usize,
+    ) -> bool {
+        let others: Vec<usize> =
+            self.0[&id].iter().flatten().copied().filter(|&at| at != giver).collect();
+        solver.may_join(taker, &others) && !map.groups[&id].homes.contains(&solver.disk(taker))
     }
 }
 

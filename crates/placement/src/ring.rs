@@ -52,10 +52,61 @@ impl<V> Ring<V> {
     }
 }
 
+/// The same order as a [`Ring`], for callers that need the rank of every member. The library finds duplicates with a splay
+/// tree, which makes a full walk slow.
+pub(crate) struct Ranking {
+    /// Hash and member, sorted.
+    points: Vec<(u64, usize)>,
+}
+
+impl Ranking {
+    pub(crate) fn new(members: impl Iterator<Item = Fixed>) -> Self {
+        let points_of = |(member, key): (usize, Fixed)| {
+            (0..POINTS).map(move |point| (FixedHash.hash_vnode(&key, point), member))
+        };
+        let mut points: Vec<_> = members.enumerate().flat_map(points_of).collect();
+        points.sort_unstable();
+        Self { points }
+    }
+
+    /// Each member's position in the item's order of preference.
+    pub(crate) fn ranks(&self, item: Fixed) -> Vec<usize> {
+        let hash = FixedHash.hash_item(&item);
+        let (before, after) =
+            self.points.split_at(self.points.partition_point(|point| point.0 < hash));
+        let (mut ranks, mut next) = (vec![usize::MAX; self.points.len() / POINTS], 0);
+        for &(_, member) in after.iter().chain(before) {
+            if ranks[member] == usize::MAX {
+                ranks[member] = next;
+                next += 1;
+                if next == ranks.len() {
+                    break;
+                }
+            }
+        }
+        ranks
+    }
+}
+
 /// A number that an item gives a member: the same everywhere and for ever.
 pub(crate) fn score(item: Fixed, member: Fixed) -> u64 {
     let mut hasher = Xxh3::new();
     hasher.write(&item.0);
     hasher.write(&member.0);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ranking_agrees_with_the_ring() {
+        let keys = |count: u128| (0..count).map(|key| Fixed(key.to_be_bytes()));
+        let (ring, ranking) = (Ring::new(keys(20).zip(0_usize..)), Ranking::new(keys(20)));
+        for item in keys(500) {
+            let ranks = ranking.ranks(item);
+            assert!(ring.preference(item).map(|&member| ranks[member]).eq(0..20));
+        }
+    }
 }

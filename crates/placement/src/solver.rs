@@ -5,7 +5,7 @@
 //! groups mix disks as a random choice would: a dead disk is rebuilt from many.
 
 use crate::domains::{Bounds, Domains, count};
-use crate::ring::{Fixed, Ring};
+use crate::ring::{Fixed, Ranking};
 use ashlar_types::{DiskId, PgId, PlacementGroup, Profile};
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(crate) struct Solver<'a> {
     /// Slots that each disk has.
     slots: Vec<usize>,
     groups: usize,
-    ring: Ring<usize>,
+    ranking: Ranking,
     at: BTreeMap<DiskId, usize>,
     /// Whether a disk takes slots now: one without room keeps what it has, and gets nothing more.
     takes: Vec<bool>,
@@ -51,7 +51,9 @@ impl<'a> Solver<'a> {
             shares: domains.shares(profile, bounds),
             slots: vec![0; domains.homes.len()],
             groups: 0,
-            ring: Ring::new(numbered().map(|(at, home)| (Fixed(home.disk.0.to_be_bytes()), at))),
+            ranking: Ranking::new(
+                domains.homes.iter().map(|home| Fixed(home.disk.0.to_be_bytes())),
+            ),
             at: numbered().map(|(at, home)| (home.disk, at)).collect(),
             takes: vec![true; domains.homes.len()],
         };
@@ -99,6 +101,16 @@ impl<'a> Solver<'a> {
 
     pub(crate) fn disk(&self, at: usize) -> DiskId {
         self.domains.homes[at].disk
+    }
+
+    pub(crate) fn zone(&self, at: usize) -> usize {
+        self.domains.homes[at].zone
+    }
+
+    /// The zones in which a group has fewer slots than it may.
+    pub(crate) fn zones_below_bound(&self, homes: &[Option<usize>]) -> impl Iterator<Item = usize> {
+        (0..self.domains.zones.len())
+            .filter(move |&zone| self.in_zone(zone, homes.iter().flatten()) < self.bounds.in_zone)
     }
 
     pub(crate) fn index_of(&self, disk: DiskId) -> Option<usize> {
@@ -154,10 +166,7 @@ impl<'a> Solver<'a> {
     }
 
     fn ranks(&self, id: PgId) -> Vec<usize> {
-        let mut ranks = vec![usize::MAX; self.domains.homes.len()];
-        let order = self.ring.preference(Fixed(u128::from(id.0).to_be_bytes()));
-        order.enumerate().for_each(|(rank, &at)| ranks[at] = rank);
-        ranks
+        self.ranking.ranks(Fixed(u128::from(id.0).to_be_bytes()))
     }
 
     fn pick(&self, chosen: &[usize], ranks: &[usize]) -> Option<usize> {

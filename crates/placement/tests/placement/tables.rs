@@ -2,7 +2,7 @@
 //! nothing moved by growth, little moved by balance.
 
 use crate::clusters::{TB, add_disk, add_node, apply, cluster, demo, planned};
-use ashlar_placement::{Settings, extend, profiles, rebalance, validate};
+use ashlar_placement::{Settings, extend, in_steps, profiles, rebalance, validate};
 use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, NodeId, PlacementGroup, Profile};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,4 +294,23 @@ fn new_clusters_get_the_best_profile_and_existing_ones_keep_theirs() {
         map.wide = Some(profiles(&map, &Settings::default())[0]);
         assert_eq!(ashlar_placement::better_profile(&map), None, "{nodes} x {disks}");
     }
+}
+
+#[test]
+fn a_placement_in_steps_gives_the_same_tables_wherever_it_is_interrupted() {
+    let mut before = planned(cluster(&vec![vec![vec![4]]; 3]));
+    for zone in 0..3 {
+        add_node(&mut before, NodeId(10 + zone), &format!("zone {zone}"));
+        add_disk(&mut before, NodeId(10 + zone), 4);
+    }
+    let whole = planned(before.clone());
+    assert_ne!(whole.wide, before.wide);
+    let mut map = before.clone();
+    for step in in_steps(extend(&before, &Settings::default()).unwrap(), 30) {
+        assert!(step.added.len() <= 30);
+        assert_eq!(map.wide, before.wide, "the profile changes last");
+        assert_eq!(planned(map.clone()).groups, whole.groups);
+        apply(&mut map, &step);
+    }
+    assert_eq!((map.wide, map.groups), (whole.wide, whole.groups));
 }
