@@ -556,6 +556,11 @@ impl Inner {
         if refreshed.is_some_and(|when| when > seen) {
             return Ok(());
         }
+        if let Some(topology) = self.read_topology(deadline).await? {
+            self.directory.install(crate::topology::data_ranges(&topology.directory));
+            *refreshed = Some(self.host.clock.now());
+            return Ok(());
+        }
         let mut attempt = Attempt { deadline, ..Attempt::new(self) };
         let body = Bytes::from(encode(&RootQuery::Ranges));
         let answered = self.call(Target::Root, Verb::Query, body, &mut attempt).await;

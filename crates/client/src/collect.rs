@@ -6,9 +6,9 @@
 use crate::open_reads::{OpenRead, OpenReadNumbers};
 use crate::{Client, Failure};
 use ashlar_types::{
-    ClusterMap, CollectOutcome, CollectShards, Extent, ExtentId, Generation, KeyPoint, NodeId,
-    RangeAnswer, RangeDescriptor, RangeOp, RangeQuery, SessionId, ShardName, ShardsCollected,
-    decode, encode,
+    ClusterMap, CollectOutcome, CollectShards, Epoch, Extent, ExtentId, Generation, KeyPoint,
+    NodeId, RangeAnswer, RangeDescriptor, RangeOp, RangeQuery, SessionId, ShardName,
+    ShardsCollected, decode, encode,
 };
 use ashlar_wire::Class;
 use ashlar_wire::proto::data_client::DataClient;
@@ -68,22 +68,26 @@ impl Client {
 
     /// The cluster map as the root has it now, not as it is remembered here.
     pub async fn map_now(&self) -> Result<ClusterMap, Failure> {
+        if let Some(topology) = self.0.topology().await? {
+            return Ok(Arc::unwrap_or_clone(topology.map));
+        }
         let map = self.0.newer_map(None).await?;
         map.ok_or_else(|| Failure::other_answer("the cluster map"))
     }
 
-    /// Like [`Self::map_now`], but the root sends the map only if it is newer than the cached one. For periodic tasks.
+    /// Like [`Self::map_now`], but does not copy an unchanged map. For periodic tasks.
     pub async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, Failure> {
-        let cached = self.map();
-        let newer = self.0.newer_map((cached.epoch.0 > 0).then_some(cached.epoch)).await?;
-        Ok(newer.map_or(cached, Arc::new))
+        self.0.confirmed_map().await
     }
 
-    /// The range directory as the root has it now. It is transferred only if it has changed.
+    /// Waits until the cached map is newer than `epoch`, without asking the root.
+    pub async fn map_changed(&self, epoch: Epoch) {
+        drop(self.0.map_epoch.subscribe().wait_for(|known| *known > epoch.0).await);
+    }
+
+    /// The range directory as the root has it now. Only changes are transferred.
     pub async fn ranges_now(&self) -> Result<Vec<RangeDescriptor>, Failure> {
-        let ranges = self.replicas_now().await?.ranges.into_iter().map(|held| held.range);
-        // The root and merged ranges are listed with an empty interval.
-        Ok(ranges.filter(|range| range.interval.contains(&range.interval.start)).collect())
+        Ok(crate::topology::data_ranges(&*self.confirmed_replicas().await?))
     }
 
     /// A page of the gc queue of the range that holds `at`.

@@ -11,6 +11,7 @@ use crate::query_limit::QueryLimit;
 use crate::quotas::Askers;
 use crate::session::Session;
 use crate::silence::Silence;
+use crate::topology::{SHARED_FOR, TopologyCache};
 use crate::{ClientConfig, Failure};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ashlar_host::{Host, Monotonic, TaskKind, Turns};
@@ -52,10 +53,11 @@ pub(crate) struct Inner {
     pub(crate) chooser: ArcSwap<Chooser>,
     /// The profile of small extents in `map`. Finding it visits every placement group.
     pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
+    pub(crate) topology: TopologyCache,
     pub(crate) directory: Directory,
     /// When the directory was last read: held while it is being read, so that one reads for all.
     pub(crate) directory_refreshed: AsyncMutex<Option<Monotonic>>,
-    /// Where replicas are, as the root has last sent it, and the state that it was in: it is not sent again in that.
+    /// The replica directory and its state, as a root of an earlier release last sent them.
     pub(crate) replicas: ArcSwapOption<(u128, ReplicaDirectory)>,
     pub(crate) buckets: BucketCache,
     pub(crate) askers: Askers,
@@ -74,7 +76,7 @@ pub(crate) struct Inner {
     pub(crate) versions_seen: Mutex<ApplyVersions>,
     pub(crate) majority_clock_ms: AtomicU64,
     map_wanted: Notify,
-    map_epoch: watch::Sender<u64>,
+    pub(crate) map_epoch: watch::Sender<u64>,
     session: AsyncMutex<Option<Arc<Session>>>,
     /// Sessions that take nothing new; ended when nobody uses them any more.
     retired: Mutex<Vec<Arc<Session>>>,
@@ -99,6 +101,7 @@ impl Inner {
             map: ArcSwap::default(),
             small_profile: ArcSwap::default(),
             chooser: ArcSwap::from_pointee(Chooser::new(&ClusterMap::default())),
+            topology: TopologyCache::default(),
             directory: Directory::default(),
             directory_refreshed: AsyncMutex::default(),
             replicas: ArcSwapOption::empty(),
@@ -259,16 +262,22 @@ impl Inner {
     }
 
     async fn fetch_map(&self) {
-        let have = self.map.load().epoch;
-        let newer_than = (have.0 > 0).then_some(have);
-        match self.newer_map(newer_than).await {
-            Ok(Some(map)) => self.install_map(Arc::new(map)),
-            Ok(None) => {}
+        match self.confirmed_map().await {
+            Ok(map) => self.install_map(map),
             Err(error) => tracing::debug!(%error, "the cluster map could not be read"),
         }
     }
 
-    /// The map as the root has it, with the profiles of buckets. `None`: it is not newer.
+    pub(crate) async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, Failure> {
+        if let Some(topology) = self.topology().await? {
+            return Ok(topology.map);
+        }
+        let cached = self.map.load_full();
+        let newer = self.newer_map((cached.epoch.0 > 0).then_some(cached.epoch)).await?;
+        Ok(newer.map_or(cached, Arc::new))
+    }
+
+    /// The whole map, from a root of an earlier release. `None`: it is not newer.
     pub(crate) async fn newer_map(
         &self,
         newer_than: Option<Epoch>,
@@ -300,15 +309,19 @@ impl Inner {
     }
 
     /// A map never replaces a newer one (R12).
-    fn install_map(&self, map: Arc<ClusterMap>) {
-        if map.epoch > self.map.load().epoch {
-            let epoch = map.epoch.0;
+    pub(crate) fn install_map(&self, map: Arc<ClusterMap>) {
+        // The channel's lock serialises concurrent calls.
+        self.map_epoch.send_if_modified(|epoch| {
+            if map.epoch.0 <= *epoch {
+                return false;
+            }
+            *epoch = map.epoch.0;
             self.chooser.store(Arc::new(self.chooser.load().follow(&map)));
             self.small_profile.store(Arc::new(crate::choose::small_profile(&map)));
             self.map.store(map);
-            metrics::gauge!("ashlar_client_map_epoch").set(epoch_as_gauge(epoch));
-            self.map_epoch.send_replace(epoch);
-        }
+            metrics::gauge!("ashlar_client_map_epoch").set(epoch_as_gauge(*epoch));
+            true
+        });
     }
 
     /// The session under which new commands go, opened if there is none.
@@ -467,8 +480,11 @@ fn epoch_as_gauge(epoch: u64) -> f64 {
 const MAP_EVERY_AT_START: Duration = Duration::from_millis(50);
 
 async fn keep_map(client: Weak<Inner>) {
+    let mut is_wanted = true;
     while let Some(inner) = client.upgrade() {
-        inner.fetch_map().await;
+        if is_wanted || inner.recent_topology(SHARED_FOR.min(inner.config.map_every)).is_none() {
+            inner.fetch_map().await;
+        }
         let known = inner.map.load().epoch.0 > 0;
         let pause = if known { inner.config.map_every } else { MAP_EVERY_AT_START };
         // a wish is served after a moment, so that a burst of them is one question
@@ -476,11 +492,11 @@ async fn keep_map(client: Weak<Inner>) {
             inner.map_wanted.notified().await;
             inner.host.clock.sleep(Duration::from_millis(5)).await;
         };
-        tokio::select! {
+        is_wanted = tokio::select! {
             biased;
-            () = wished => {}
-            () = inner.host.clock.sleep(pause) => {}
-        }
+            () = wished => true,
+            () = inner.host.clock.sleep(pause) => false,
+        };
     }
 }
 

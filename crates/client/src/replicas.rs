@@ -24,6 +24,19 @@ const LEAVE_POLL: Duration = Duration::from_millis(200);
 impl Client {
     /// Where the replicas of all ranges are, and which of them move, as the root has it now.
     pub async fn replicas_now(&self) -> Result<ReplicaDirectory, Failure> {
+        self.confirmed_replicas().await.map(Arc::unwrap_or_clone)
+    }
+
+    /// Like [`Self::replicas_now`], but does not copy an unchanged directory. For periodic tasks.
+    pub async fn confirmed_replicas(&self) -> Result<Arc<ReplicaDirectory>, Failure> {
+        match self.0.topology().await? {
+            Some(topology) => Ok(topology.directory),
+            None => self.whole_directory().await.map(Arc::new),
+        }
+    }
+
+    /// Asks a root of an earlier release.
+    async fn whole_directory(&self) -> Result<ReplicaDirectory, Failure> {
         let inner = &self.0;
         // kept until the answer is there: another call may hear of a later state meanwhile
         let known = inner.replicas.load_full();

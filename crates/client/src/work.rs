@@ -1,5 +1,6 @@
 //! Work behind the foreground: what is paused, as the root has it, and what each node says that it does.
 
+use crate::topology::SHARED_FOR;
 use crate::{Client, Failure};
 use ashlar_types::{Pauses, RootAnswer, RootOp, RootQuery, WorkKind};
 use ashlar_wire::Class;
@@ -17,6 +18,17 @@ impl Client {
         match self.root_query(RootQuery::Pauses).await? {
             RootAnswer::Pauses(pauses) => Ok(pauses),
             _ => Err(Failure::other_answer("the paused jobs")),
+        }
+    }
+
+    /// Like [`Self::pauses`], but may reuse another poller's answer from the last 600 ms.
+    pub async fn recent_pauses(&self) -> Result<Pauses, Failure> {
+        if let Some(topology) = self.0.recent_topology(SHARED_FOR) {
+            return Ok(topology.pauses);
+        }
+        match self.0.topology().await? {
+            Some(topology) => Ok(topology.pauses),
+            None => self.pauses().await,
         }
     }
 

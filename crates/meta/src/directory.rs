@@ -4,7 +4,7 @@
 //! makes one that is taken back; it never makes two majorities.
 
 use ashlar_host::Monotonic;
-use ashlar_types::{NodeId, RangeDescriptor, RangeId, RangeReplicas};
+use ashlar_types::{KeyPoint, NodeId, RangeDescriptor, RangeId, RangeReplicas};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,15 +18,26 @@ pub(crate) struct Directory(Mutex<Option<Heard>>);
 
 struct Heard {
     ranges: BTreeMap<RangeId, RangeReplicas>,
+    /// Ranges that have ended and still own keys, by their first key.
+    ended: BTreeMap<KeyPoint, RangeId>,
     when: Monotonic,
 }
 
 impl Directory {
     /// What the root says now.
     pub(crate) fn note(&self, ranges: &[RangeReplicas], now: Monotonic) {
+        let ended = ranges.iter().filter(|one| one.has_ended() && !one.range.interval.is_empty());
+        let ended = ended.map(|one| (one.range.interval.start.clone(), one.range.id)).collect();
         let ranges = ranges.iter().map(|one| (one.range.id, one.clone())).collect();
-        let heard = Heard { ranges, when: now };
+        let heard = Heard { ranges, ended, when: now };
         *self.0.lock() = Some(heard);
+    }
+
+    /// The root still says the same.
+    pub(crate) fn confirm(&self, now: Monotonic) {
+        if let Some(heard) = self.0.lock().as_mut() {
+            heard.when = now;
+        }
     }
 
     /// A range; `None`: it is not known, for instance because it was only just made.
@@ -65,13 +76,7 @@ impl Directory {
     /// The range that has ended, and whose keys lie behind those of `own`: nobody has taken them yet.
     pub(crate) fn ended_behind(&self, own: &RangeDescriptor) -> Option<RangeId> {
         let heard = self.0.lock();
-        let is_behind = |one: &&RangeReplicas| {
-            let interval = &one.range.interval;
-            one.has_ended()
-                && !interval.is_empty()
-                && own.interval.end.as_ref() == Some(&interval.start)
-        };
-        heard.as_ref()?.ranges.values().find(is_behind).map(|one| one.range.id)
+        heard.as_ref()?.ended.get(own.interval.end.as_ref()?).copied()
     }
 
     /// Who may lead a range.

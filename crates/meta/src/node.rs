@@ -235,6 +235,11 @@ impl MetaNode {
         self.0.query(range, epoch, query).await
     }
 
+    /// Reads the local replica without confirming leadership. The answer may be stale: use it only to see whether there is work.
+    pub async fn peek(&self, range: RangeId, query: RangeQuery) -> Result<RangeAnswer, NotDone> {
+        self.0.peek(range, query).await
+    }
+
     /// Sends a command to the root.
     pub async fn root_execute(&self, command: RootCommand) -> Result<RootOutcome, NotDone> {
         let bytes = encode(&command).len();
@@ -255,6 +260,12 @@ impl MetaNode {
     /// here and others hold goes; the members of ranges that this node leads are made to be what it says.
     pub fn note_directory(&self, ranges: &[RangeReplicas]) {
         self.0.directory.note(ranges, self.0.host.clock.now());
+        self.confirm_directory(ranges);
+    }
+
+    /// A cheaper [`Self::note_directory`] for the same `ranges` as in the last call.
+    pub fn confirm_directory(&self, ranges: &[RangeReplicas]) {
+        self.0.directory.confirm(self.0.host.clock.now());
         self.0.lacking(ranges).for_each(|one| self.0.note_lacking(one));
     }
 

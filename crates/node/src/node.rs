@@ -433,6 +433,12 @@ impl DataNode {
         *self.heard.borrow() > self.map_epoch()
     }
 
+    /// Waits until [`Self::wants_map`] holds.
+    pub async fn until_map_wanted(&self) {
+        let known = self.map_epoch();
+        drop(self.heard.subscribe().wait_for(|heard| *heard > known).await);
+    }
+
     /// Waits until its map has changed since `seen`.
     pub(crate) async fn map_changed(&self, seen: Epoch) {
         let mut maps = self.map.subscribe();

@@ -148,6 +148,8 @@ pub(crate) struct Shared {
     pub(crate) replicas_state: Option<u128>,
     /// How often it has sent the directory.
     pub(crate) replicas_sent: u64,
+    /// The state that the caller must name and the update that it then gets. `None`: the root's release has no such updates.
+    pub(crate) topology: Option<(Option<u128>, topology::TopologyUpdate)>,
 }
 
 impl Shared {
@@ -675,6 +677,19 @@ impl Metadata for FakeNode {
         }
         if request.range == 0 {
             return body(&match decode::<RootQuery>(&request.body).unwrap() {
+                RootQuery::Map { .. }
+                    if shared.topology.is_some() && request.known_replicas.is_some() =>
+                {
+                    let (base, update) = shared.topology.clone().unwrap();
+                    let known = request.known_replicas.unwrap()[..]
+                        .try_into()
+                        .ok()
+                        .map(u128::from_be_bytes);
+                    if ![base, Some(update.state)].contains(&known) {
+                        return Err(Status::invalid_argument("unexpected state"));
+                    }
+                    RootAnswer::Topology(Box::new(update))
+                }
                 RootQuery::Map { newer_than } => {
                     let newer = newer_than.is_none_or(|than| shared.map.epoch > than);
                     RootAnswer::Map(newer.then(|| Box::new(shared.map.clone())))
@@ -715,7 +730,7 @@ impl Metadata for FakeNode {
                         }
                     }
                 }
-                RootQuery::ReplicasUnless(_) => {
+                RootQuery::ReplicasUnless(_) | RootQuery::Topology(_) => {
                     return Err(Status::invalid_argument("earlier releases do not know it"));
                 }
                 RootQuery::ApplyVersions => {

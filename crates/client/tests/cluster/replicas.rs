@@ -1,8 +1,10 @@
 //! Who holds which range, as a client hears it again and again.
 
 use crate::fake::FakeCluster;
-use ashlar_types::{Epoch, RangeDescriptor};
+use ashlar_types::topology::{DirectoryChanges, TopologyUpdate};
+use ashlar_types::{Epoch, Pauses, RangeDescriptor, RangeId, RangeReplicas};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The root may be led by a node of an earlier release, or go on from a backup, between any two questions.
 #[tokio::test(start_paused = true)]
@@ -44,4 +46,36 @@ async fn polling_transfers_the_ranges_and_the_map_only_after_a_change() {
     assert_eq!(cluster.with(|shared| shared.replicas_sent), 1);
     cluster.with(|shared| shared.map.epoch = Epoch(99));
     assert_eq!(client.confirmed_map().await.unwrap().epoch, Epoch(99));
+}
+
+#[tokio::test(start_paused = true)]
+async fn increments_are_used_whenever_the_root_leader_supports_them() {
+    let cluster = FakeCluster::start_in_memory().await;
+    let whole = cluster.with(|shared| shared.ranges.clone());
+    let range = |id: u64| RangeDescriptor { id: RangeId(id), ..whole[0].clone() };
+    let add = |base: Option<u128>, id: u64| {
+        let ranges = vec![(RangeId(id), Some(RangeReplicas { range: range(id), moving: None }))];
+        let directory = Some(DirectoryChanges { ranges, drained: Vec::new() });
+        let update = TopologyUpdate {
+            state: id.into(),
+            is_reset: base.is_none(),
+            map: None,
+            directory,
+            pauses: Pauses::default(),
+        };
+        cluster.with(|shared| shared.topology = Some((base, update)));
+    };
+    let ranges = async || cluster.client.ranges_now().await.unwrap();
+    let wait_for_retry = || cluster.host.clock.sleep(Duration::from_secs(11));
+    assert_eq!(ranges().await, whole);
+    add(None, 7);
+    wait_for_retry().await;
+    assert_eq!(ranges().await, [range(7)]);
+    add(Some(7), 8);
+    assert_eq!(ranges().await, [7, 8].map(range), "a read sees the latest change");
+    cluster.with(|shared| shared.topology = None);
+    assert_eq!(ranges().await, whole, "an old node leads again");
+    add(Some(8), 9);
+    wait_for_retry().await;
+    assert_eq!(ranges().await, [7, 8, 9].map(range));
 }

@@ -177,7 +177,8 @@ impl Collector {
 
     /// Those that are not empty, and whether all ranges have told theirs.
     async fn queues(&self) -> Result<(Vec<Queue>, bool), String> {
-        let ranges = self.leading.ranges().await.map_err(|failure| failure.to_string())?;
+        let ranges =
+            self.leading.ranges_with_garbage().await.map_err(|failure| failure.to_string())?;
         let heads = ranges.iter().map(|range| self.page(&range.interval.start, None, 1));
         let heads = join_all(heads).await;
         let (mut heads, all) = answered(ranges, heads);

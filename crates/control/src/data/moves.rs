@@ -183,8 +183,8 @@ impl Mover {
     async fn place_beside(&self, map: &ClusterMap, away: &BTreeSet<DiskId>) {
         let left = Left { client: &self.client, away };
         let Some(diff) = extend_beside(map, &self.settings, &left) else { return };
-        match self.client.root(RootOp::Place(diff)).await {
-            Ok(_) => {
+        match self.client.place(diff).await {
+            Ok(()) => {
                 tracing::warn!(
                     ?away,
                     "new disks receive only new data: rebalancing waits for offline disks"

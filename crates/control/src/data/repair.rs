@@ -73,7 +73,7 @@ impl Repairer {
     /// first, whichever range has it. Gives what there was, and whether all ranges have said so.
     async fn round(&self, meter: &mut Meter) -> Result<(Job, bool), Failure> {
         let (mut job, mut margins) = (Job::new(Cause::of(WorkKind::Repair)), BTreeSet::new());
-        let ranges = self.leading.ranges().await?;
+        let ranges = self.leading.ranges_to_repair().await?;
         let counts = join_all(ranges.iter().map(|range| self.count(&range.interval.start))).await;
         let (listed, all_answer) = answered(ranges, counts);
         for (_, (waiting, its)) in &listed {

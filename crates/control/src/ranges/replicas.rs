@@ -20,6 +20,7 @@ use ashlar_types::{
     bug,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
@@ -41,7 +42,8 @@ const SLOW_FOR: Duration = Duration::from_secs(30);
 pub(crate) struct DirectoryFollower(pub(crate) Leading);
 
 impl Worker for DirectoryFollower {
-    type State = ();
+    /// The directory that was passed last.
+    type State = Arc<ReplicaDirectory>;
     const NAME: &'static str = "follow replica directory";
     const SCOPE: Scope = Scope::Node;
 
@@ -49,12 +51,16 @@ impl Worker for DirectoryFollower {
         Schedule::every(FOLLOW_EVERY)
     }
 
-    async fn step(&mut self, (): &mut Self::State, _: Step) -> anyhow::Result<Next> {
+    async fn step(&mut self, last: &mut Self::State, _: Step) -> anyhow::Result<Next> {
         let Leading { client, meta, .. } = &self.0;
-        let directory = match client.replicas_now().await {
+        let directory = match client.confirmed_replicas().await {
             Err(_) if bug!("directory-followed-no-more") => return Ok(Next::Stop),
             directory => directory?,
         };
+        if Arc::ptr_eq(last, &directory) {
+            meta.confirm_directory(&directory.ranges);
+            return Ok(Next::Regular);
+        }
         // This node needs the address of every future peer, also after a cluster-wide power loss.
         let map = client.map();
         let mut wanted = directory.ranges.iter().flat_map(RangeReplicas::wanted);
@@ -62,6 +68,7 @@ impl Worker for DirectoryFollower {
             client.want_map();
         }
         meta.note_directory(&directory.ranges);
+        *last = directory;
         Ok(Next::Regular)
     }
 }

@@ -88,7 +88,15 @@ impl Splitter {
     }
 
     async fn get_on(&self, range: RangeId) -> Result<(), NotNow> {
-        let state = self.state(range).await?;
+        // Unless a split is under way, the local state will do: whatever begins below is checked by the log.
+        let state = match self.leading.meta.peek(range, RangeQuery::SplitState).await {
+            Ok(RangeAnswer::SplitState(state))
+                if state.untold.is_empty() && !state.more_steps && state.prepared.is_none() =>
+            {
+                state
+            }
+            _ => self.state(range).await?,
+        };
         // before anything else: requests for the right side go in a circle until then
         self.tell(range, &state).await?;
         if state.more_steps {

@@ -3,7 +3,7 @@
 
 use ashlar_client::{Client, Failure};
 use ashlar_meta::MetaNode;
-use ashlar_types::{Epoch, NodeId, RangeDescriptor, RangeId, bug};
+use ashlar_types::{Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RangeQuery, bug};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -20,26 +20,48 @@ pub struct Leading {
 }
 
 impl Leading {
-    fn led(&self) -> BTreeSet<RangeId> {
-        let groups = self.meta.status().into_iter();
-        groups.filter(|group| group.leader == Some(self.node)).map(|group| group.range).collect()
-    }
-
     /// Whether this node leads the root.
     pub fn root(&self) -> bool {
-        self.led().contains(&RangeId::ROOT)
+        self.meta.leads(RangeId::ROOT)
     }
 
     /// The ranges of data that it leads, also such as the root's directory does not know yet.
     pub(crate) fn data_ranges(&self) -> BTreeSet<RangeId> {
-        let mut led = self.led();
-        led.remove(&RangeId::ROOT);
-        led
+        self.meta.led_ranges().into_iter().filter(|range| *range != RangeId::ROOT).collect()
     }
 
     /// The ranges of data that it leads, as the root has them.
     pub(crate) async fn ranges(&self) -> Result<Vec<RangeDescriptor>, Failure> {
-        let led = self.data_ranges();
+        self.described(self.data_ranges()).await
+    }
+
+    /// Those of [`Self::ranges`] that may have garbage.
+    pub(crate) async fn ranges_with_garbage(&self) -> Result<Vec<RangeDescriptor>, Failure> {
+        self.with_backlog(RangeQuery::Collectable { after: None, limit: 1 }).await
+    }
+
+    /// Those of [`Self::ranges`] that may have extents to repair.
+    pub(crate) async fn ranges_to_repair(&self) -> Result<Vec<RangeDescriptor>, Failure> {
+        self.with_backlog(RangeQuery::Missing { after: None, limit: 1 }).await
+    }
+
+    /// Leaves out ranges whose queue is empty in the local replica, so that an idle round sends no message.
+    async fn with_backlog(&self, head: RangeQuery) -> Result<Vec<RangeDescriptor>, Failure> {
+        let mut busy = BTreeSet::new();
+        for range in self.data_ranges() {
+            let is_idle = match self.meta.peek(range, head.clone()).await {
+                Ok(RangeAnswer::Garbage { extents, more, .. }) => extents.is_empty() && !more,
+                Ok(RangeAnswer::Missing { entries, more }) => entries.is_empty() && !more,
+                _ => false,
+            };
+            if !is_idle {
+                busy.insert(range);
+            }
+        }
+        self.described(busy).await
+    }
+
+    async fn described(&self, led: BTreeSet<RangeId>) -> Result<Vec<RangeDescriptor>, Failure> {
         if led.is_empty() {
             return Ok(Vec::new());
         }

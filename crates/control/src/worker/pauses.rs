@@ -9,7 +9,8 @@ use ashlar_types::{PAUSE_APPLY_VERSION, Pause, Pauses, WorkKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Most rounds reuse an earlier answer. With its age, a pause takes effect in about a second.
+const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// Asks the root what is paused, and tells all who have to know: also people.
 pub(crate) struct Pauser {
@@ -38,7 +39,7 @@ impl Pauser {
     /// `knows`: the root applies by a version that has pauses, which it never does less.
     async fn ask(&self, knows: &mut bool) -> Result<Pauses, Failure> {
         *knows = *knows || self.client.apply_versions().await?.root >= PAUSE_APPLY_VERSION;
-        if *knows { self.client.pauses().await } else { Ok(Pauses::default()) }
+        if *knows { self.client.recent_pauses().await } else { Ok(Pauses::default()) }
     }
 
     fn tell(&self, pauses: Pauses) {

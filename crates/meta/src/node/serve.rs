@@ -145,6 +145,17 @@ impl Inner {
         self.read_root(&group, &query).await
     }
 
+    pub(super) async fn peek(
+        &self,
+        range: RangeId,
+        query: RangeQuery,
+    ) -> Result<RangeAnswer, NotDone> {
+        let group = self.group(range).ok_or_else(|| self.not_here(range))?;
+        let (state, epoch) = (group.state.clone(), group.descriptor().epoch);
+        let read = move || read_at(&state, 0, epoch, |range| range.query(&query));
+        self.host.tasks.run_blocking(read).await
+    }
+
     /// Reads the local replica, which may be stale.
     pub(super) async fn read_root(
         &self,

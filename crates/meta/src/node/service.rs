@@ -655,14 +655,12 @@ fn write_answer(answer: &RangeAnswer, supported: Option<u32>) -> Result<Bytes, N
     Ok(write_body(answer))
 }
 
-/// Who says in which state he has the directory of replicas gets it only in another one. A caller of an earlier release says
-/// nothing of it, and would not know the answer.
-fn with_known(query: RootQuery, known_replicas: Option<&[u8]>) -> RootQuery {
-    match (query, known_replicas) {
-        (RootQuery::Replicas, Some(known)) => {
-            let state = <[u8; 16]>::try_from(known).ok();
-            RootQuery::ReplicasUnless(state.map(u128::from_be_bytes))
-        }
+/// A caller that attaches the state of its copy gets only what has changed. Other callers would not understand that answer.
+fn with_known(query: RootQuery, known: Option<&[u8]>) -> RootQuery {
+    let state = known.map(|known| known.try_into().ok().map(u128::from_be_bytes));
+    match (query, state) {
+        (RootQuery::Replicas, Some(state)) => RootQuery::ReplicasUnless(state),
+        (RootQuery::Map { .. }, Some(state)) => RootQuery::Topology(state),
         (query, _) => query,
     }
 }

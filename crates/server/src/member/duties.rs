@@ -6,7 +6,7 @@
 use crate::identity::{Identity, NodeDir};
 use crate::member::address_book::{AddressBook, addresses_of};
 use crate::member::incarnation::root_voters;
-use crate::member::range_health::{Available, RangeHealth};
+use crate::member::range_health::{self, Available, RangeHealth};
 use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
 use ashlar_control::worker::leading::Leading;
@@ -51,16 +51,17 @@ impl Duties {
     /// Hands each new map to those who need it.
     pub(crate) async fn follow_map(self) {
         self.readiness.set("cluster", false, "waiting for the cluster map from the metadata nodes");
-        let mut seen = None;
+        let mut seen = Epoch(0);
         while self.waits(POLL_EVERY).await {
+            self.until_newer_map(seen).await;
             if self.data.as_ref().is_some_and(|data| data.wants_map()) {
                 self.client.want_map();
             }
             let map = self.client.map();
-            if seen == Some(map.epoch) || map.epoch == Epoch(0) {
+            if seen == map.epoch {
                 continue;
             }
-            seen = Some(map.epoch);
+            seen = map.epoch;
             self.keep_members(addresses_of(&map));
             if let Some(data) = &self.data {
                 data.set_map(map.clone());
@@ -77,6 +78,16 @@ impl Duties {
                 placed,
                 "waiting for all initial members to start and register their disks",
             );
+        }
+    }
+
+    /// Waits until the client has a map after `seen`, or the data node has heard of one.
+    async fn until_newer_map(&self, seen: Epoch) {
+        let Some(data) = &self.data else { return self.client.map_changed(seen).await };
+        tokio::select! {
+            biased;
+            () = self.client.map_changed(seen) => {}
+            () = data.until_map_wanted() => {}
         }
     }
 
@@ -214,17 +225,25 @@ impl Duties {
         self.readiness.set("metadata", false, REASON);
         let (mut pause, mut health) = (POLL_EVERY, RangeHealth::new(self.host.clock.now()));
         while self.waits(pause).await {
-            let directory = async { self.client.ranges_now().await.ok() };
+            let (clock, timeout) = (&self.host.clock, range_health::READ_TIMEOUT);
+            let directory =
+                async { clock.timeout(timeout, self.client.ranges_now()).await.ok()?.ok() };
             let probe = |at: KeyPoint| async move {
-                self.client.query(&at, RangeQuery::Usage { bucket: at.bucket }).await.is_ok()
+                let read =
+                    Box::pin(self.client.query(&at, RangeQuery::Usage { bucket: at.bucket }));
+                matches!(clock.timeout(timeout, read).await, Ok(Ok(_)))
             };
             let available = health.check(directory, probe, self.host.clock.now()).await;
             self.readiness.bear("metadata", available != Available::TooFew);
             self.readiness.set("metadata", available == Available::All, REASON);
-            if available != Available::All && pause == CHECK_EVERY && bug!("never-ready-again") {
+            if available != Available::All && pause >= CHECK_EVERY && bug!("never-ready-again") {
                 return;
             }
-            pause = if available == Available::TooFew { POLL_EVERY } else { CHECK_EVERY };
+            pause = match available {
+                Available::All => health.healthy_interval().max(CHECK_EVERY),
+                Available::Most => CHECK_EVERY,
+                Available::TooFew => POLL_EVERY,
+            };
         }
     }
 
@@ -240,6 +259,8 @@ impl Duties {
                 if map.groups.is_empty() {
                     // a founder may have booted just now
                     self.client.want_map();
+                } else {
+                    self.client.map_changed(map.epoch).await;
                 }
                 continue;
             }
@@ -249,14 +270,18 @@ impl Duties {
             if !leads {
                 continue;
             }
-            let Some(diff) = self.to_place(&map) else {
+            let (duty, base) = (self.clone(), map.clone());
+            let Some(diff) = self.host.tasks.run_blocking(move || duty.to_place(&base)).await
+            else {
                 idle_at = Some(map.epoch);
                 continue;
             };
-            match self.client.root(RootOp::Place(diff)).await {
-                Ok(_) => tracing::info!("added new disks to the placement groups"),
+            match self.client.place(diff).await {
+                Ok(()) => tracing::info!("added new disks to the placement groups"),
                 Err(failure) => tracing::debug!(%failure, "placement change was not applied"),
             }
+            // Planning again from the same map would only be refused.
+            self.client.map_after(map.epoch, CHECK_EVERY).await;
         }
     }
 

@@ -8,6 +8,10 @@ use std::time::Duration;
 
 /// A round reads a sample of all ranges and a sample of the unconfirmed ones, each of at most this size.
 const SAMPLE_MAX: usize = 64;
+/// While all is well, a range is read at most this often.
+const READ_INTERVAL: Duration = Duration::from_secs(4);
+/// Several elections long. With [`READ_INTERVAL`], an outage is reported within 11 s.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(7);
 /// A starting node waits this long for all ranges, so that a rolling restart does not move on during an outage.
 const STARTUP_WAIT: Duration = Duration::from_secs(120);
 
@@ -74,6 +78,12 @@ impl RangeHealth {
         } else {
             Available::Most
         }
+    }
+
+    /// The delay between rounds that covers all ranges in [`READ_INTERVAL`].
+    pub(super) fn healthy_interval(&self) -> Duration {
+        let rounds = self.ranges.len().div_ceil(SAMPLE_MAX).max(1);
+        READ_INTERVAL / u32::try_from(rounds).unwrap_or(u32::MAX)
     }
 
     fn set_ranges(&mut self, directory: Vec<RangeDescriptor>) {
