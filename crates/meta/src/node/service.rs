@@ -26,7 +26,8 @@ use crate::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
 use crate::submission::Submission;
 use ashlar_host::{Clock, Monotonic, TaskKind};
 use ashlar_types::{
-    Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootQuery, Versioned, bug, decode, encode,
+    Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootAnswer, RootQuery, Versioned, bug,
+    decode, encode,
 };
 use ashlar_wire::proto::metadata_reply::Result as ReplyResult;
 use ashlar_wire::proto::{
@@ -638,6 +639,13 @@ fn write_body<T: Versioned>(value: &T) -> Bytes {
     Bytes::from(encode(value))
 }
 
+fn write_root_answer(answer: &RootAnswer) -> Bytes {
+    let body = write_body(answer);
+    metrics::counter!("ashlar_root_reads_total").increment(1);
+    metrics::counter!("ashlar_root_read_bytes_total").increment(body.len() as u64);
+    body
+}
+
 /// Refuses to send an object to a caller that does not support its attributes. Leaving them out would
 /// let an old gateway serve or copy the object as if it had none.
 fn write_answer(answer: &RangeAnswer, supported: Option<u32>) -> Result<Bytes, NotDone> {
@@ -649,14 +657,12 @@ fn write_answer(answer: &RangeAnswer, supported: Option<u32>) -> Result<Bytes, N
     Ok(write_body(answer))
 }
 
-/// Who says in which state he has the directory of replicas gets it only in another one. A caller of an earlier release says
-/// nothing of it, and would not know the answer.
-fn with_known(query: RootQuery, known_replicas: Option<&[u8]>) -> RootQuery {
-    match (query, known_replicas) {
-        (RootQuery::Replicas, Some(known)) => {
-            let state = <[u8; 16]>::try_from(known).ok();
-            RootQuery::ReplicasUnless(state.map(u128::from_be_bytes))
-        }
+/// A caller that attaches the state of its copy gets only what has changed. Other callers would not understand that answer.
+fn with_known(query: RootQuery, known: Option<&[u8]>) -> RootQuery {
+    let state = known.map(|known| known.try_into().ok().map(u128::from_be_bytes));
+    match (query, state) {
+        (RootQuery::Replicas, Some(state)) => RootQuery::ReplicasUnless(state),
+        (RootQuery::Map { .. }, Some(state)) => RootQuery::Topology(state),
         (query, _) => query,
     }
 }
@@ -696,7 +702,7 @@ impl metadata_server::Metadata for MetadataService {
         let result = if range == RangeId::ROOT {
             let query = with_known(read_body(body)?, known_replicas.as_deref());
             let work = pin!(node.root_query(query));
-            node.unless_cut_off(range, None, work).await.map(|answer| write_body(&answer))
+            node.unless_cut_off(range, None, work).await.map(|answer| write_root_answer(&answer))
         } else {
             let work = pin!(node.query(range, Epoch(*epoch), read_body(body)?));
             let answer = node.unless_cut_off(range, None, work).await;
