@@ -695,7 +695,9 @@ impl DataNode {
     fn allowance(&self, moving: &Moving<'_>) -> Allowance {
         let priority = moving.priority();
         let may_grow = priority != Priority::Yielding || self.courtesy().per_mille().is_none();
-        let parts = self.incoming.budget_parts(moving.step.to);
+        // Reconstruction reserves memory for every slot of the group. This keeps it to three times the budget.
+        let slots = if moving.home.is_some() { 1 } else { moving.group.profile.width() };
+        let parts = self.incoming.budget_parts(moving.step.to) * usize::from(slots).div_ceil(3);
         Allowance { shards: self.copies_at_once(priority), may_grow, parts }
     }
 
