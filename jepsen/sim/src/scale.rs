@@ -21,7 +21,7 @@ const PROPAGATION: Duration = Duration::from_secs(2);
 #[derive(clap::Args)]
 pub(crate) struct ScaleArgs {
     /// The cluster sizes to compare.
-    #[arg(long, value_delimiter = ',', default_value = "10,100", value_parser = clap::value_parser!(u8).range(4..200))]
+    #[arg(long, value_delimiter = ',', default_value = "10,31", value_parser = clap::value_parser!(u8).range(4..200))]
     nodes: Vec<u8>,
     /// Disks per node.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..))]
