@@ -118,7 +118,7 @@ impl Dispatch<'_> {
                 Ok(Some(reply)) => return Ok(reply),
                 Ok(None) => {}
                 Err(reason) => {
-                    tracing::debug!(%node, reason, "audit batch failed; running it locally")
+                    tracing::debug!(%node, reason, "audit batch failed; running it locally");
                 }
             }
             *remote = None;

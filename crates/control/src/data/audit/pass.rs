@@ -47,15 +47,17 @@ pub(super) async fn run(
     // Before the disks are queried, so that any later failure or return makes the report outdated.
     let liveness = Liveness::observe(&peers.client, &map).await?;
     let now = [false, true].map(|placement| liveness.fingerprint(placement));
+    let earlier = Duration::from_millis(progress.report.took_ms);
     progress.fingerprints = match progress.phase {
         Phase::Census => Some(now),
+        // The counts so far are much older than the report's age and duration will suggest.
+        _ if progress.interrupted > earlier => None,
         _ => progress.fingerprints.filter(|then| then[0] == now[0]),
     };
     progress.silent.clear();
     progress.report.by = peers.node;
     progress.report.answered = liveness.nodes.iter().copied().collect();
     progress.report.without_majority = liveness.needed_voters();
-    let earlier = Duration::from_millis(progress.report.took_ms);
     let pass =
         Pass { peers, checkpoints, liveness: &liveness, progress: progress.into(), began, earlier };
     let result = tokio::select! {
