@@ -448,11 +448,18 @@ impl Client {
     async fn end_deletion(&self, fenced: &Bucket, done: &RootCommand) -> Result<(), Failure> {
         let name = &fenced.name;
         let (bucket, epoch) = (fenced.row.bucket, fenced.row.epoch);
+        // The next DeleteBucket or a background job continues the deletion, so it must not be reported as not done (C7).
+        let unfinished = |failure: Failure| {
+            Failure::unknown(format!("the bucket deletion started but did not finish: {failure}"))
+        };
         match self.fence(bucket, epoch).await {
             Ok(()) => {
                 // the root forgets the quota with the bucket
                 let may_have_slices = self.0.may_have_slices(bucket).await;
-                self.0.send_root(done).await?;
+                self.0.send_root(done).await.map_err(|failure| match failure {
+                    Failure::Unavailable { .. } => unfinished(failure),
+                    other => other,
+                })?;
                 if may_have_slices && let Err(failure) = self.0.end_slices(bucket).await {
                     tracing::debug!(%bucket, %failure, "could not release the deleted bucket's quota in every range");
                 }
@@ -462,10 +469,7 @@ impl Client {
                 self.roll_back_deletion(name, bucket, epoch).await?;
                 Err(Failure::Refused(Refusal::BucketNotEmpty))
             }
-            // the deletion has begun, and whoever deletes next goes on where it was
-            Err(failure) => Err(Failure::unknown(format!(
-                "the bucket deletion started but did not finish: {failure}"
-            ))),
+            Err(failure) => Err(unfinished(failure)),
         }
     }
 
