@@ -5,6 +5,9 @@
 //! itself, in the call that it went with, so a group that answers late holds up no other, and no answer counts for a later
 //! heartbeat. They have a connection of their own, where no entries are in their way. A peer whose release does not know
 //! the call gets each heartbeat as before, in an append stream. Interleavings: `docs/adr/0033`.
+//!
+//! A peer sends a call's response headers without waiting for its log. While they are overdue, it gets no further heartbeats or
+//! append streams. Otherwise a leader that can send but not receive would keep its followers from electing another.
 
 use crate::boots::Boot;
 use crate::codec::{Heartbeat, Message, message_bytes, read_heartbeat_answers};
@@ -16,8 +19,12 @@ use ashlar_wire::Class;
 use ashlar_wire::proto::Frame;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::sync::oneshot;
+use std::pin::pin;
+use tokio::sync::{oneshot, watch};
 use tonic::{Code, Status};
+
+/// The timeout of a call, in append timeouts. It is longer than a follower waits before it starts an election.
+const CALL_TIMEOUT_FACTOR: u32 = 5;
 
 /// What came of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +50,8 @@ struct Line {
     apart: Option<Boot>,
     /// It has said last that its disk has less than its reserve left.
     is_short_of_room: bool,
+    /// Each call holds a receiver while its response headers are overdue.
+    overdue: watch::Sender<()>,
 }
 
 struct Waiting {
@@ -75,6 +84,18 @@ impl Heartbeats {
     pub(crate) fn short_of_room(&self) -> BTreeSet<u64> {
         let lines = self.lines();
         lines.iter().filter(|(_, line)| line.is_short_of_room).map(|(&peer, _)| peer).collect()
+    }
+
+    /// Waits until no call to the peer is overdue. Returns whether it had to wait.
+    pub(crate) async fn wait_for_overdue(&self, peer: u64) -> bool {
+        let overdue = self.overdue(peer);
+        let must_wait = !overdue.is_closed();
+        overdue.closed().await;
+        must_wait
+    }
+
+    fn overdue(&self, peer: u64) -> watch::Sender<()> {
+        self.lines().entry(peer).or_default().overdue.clone()
     }
 
     /// Whether it is the first one, so that a call has to be begun.
@@ -114,20 +135,26 @@ impl Sender {
 async fn call(sender: Sender, peer: u64) {
     // groups that beat at the same moment add theirs meanwhile
     tokio::task::yield_now().await;
+    let was_delayed = sender.heartbeats.wait_for_overdue(peer).await;
     let boot = sender.boots.known(peer);
-    let waiting = sender.heartbeats.take(peer).into_iter();
+    let is_wanted = |waiting: &Waiting| !was_delayed || !waiting.heard.is_closed();
+    let waiting = sender.heartbeats.take(peer).into_iter().filter(is_wanted);
     let (beats, mut heard): (Vec<_>, Vec<_>) =
         waiting.map(|Waiting { beat, heard }| (beat, Some(heard))).unzip();
+    if beats.is_empty() {
+        return;
+    }
     let exchanged = exchange(&sender, peer, beats, &mut heard);
-    let rest = match sender.host.clock.timeout(sender.patience, exchanged).await {
-        Ok(Ok(())) => Heard::Nothing("the range is missing or stopped on the peer".to_owned()),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            sender.heartbeats.set_apart(peer, boot);
-            Heard::Apart
-        }
-        Ok(Err(status)) => Heard::Nothing(status.to_string()),
-        Err(late) => Heard::Nothing(late.to_string()),
-    };
+    let rest =
+        match sender.host.clock.timeout(CALL_TIMEOUT_FACTOR * sender.patience, exchanged).await {
+            Ok(Ok(())) => Heard::Nothing("the range is missing or stopped on the peer".to_owned()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                sender.heartbeats.set_apart(peer, boot);
+                Heard::Apart
+            }
+            Ok(Err(status)) => Heard::Nothing(status.to_string()),
+            Err(late) => Heard::Nothing(late.to_string()),
+        };
     for unanswered in heard.into_iter().flatten() {
         drop(unanswered.send(rest.clone()));
     }
@@ -145,7 +172,16 @@ async fn exchange(
     metrics::counter!("ashlar_rpc_sent_total", "peer" => peer.to_string(), "service" => "raft heartbeats")
         .increment(1);
     let body = message_bytes(&sender.envelope(peer), &Message::Heartbeats(beats));
-    let mut frames = match client.heartbeats(Frame { range: 0, body, last: true }).await {
+    let clock = &sender.host.clock;
+    let mut sending = pin!(client.heartbeats(Frame { range: 0, body, last: true }));
+    let response = match clock.timeout(sender.patience / 2, &mut sending).await {
+        Ok(response) => response,
+        Err(_) => {
+            let _overdue = sender.heartbeats.overdue(peer).subscribe();
+            sending.await
+        }
+    };
+    let mut frames = match response {
         Ok(response) => {
             let is_short = response.metadata().contains_key(SHORT_OF_ROOM);
             sender.heartbeats.set_short_of_room(peer, is_short);
@@ -157,7 +193,12 @@ async fn exchange(
             return Err(status);
         }
     };
-    while let Some(frame) = frames.message().await? {
+    // From here, so that a slow peer still processes the heartbeats before the call is cancelled.
+    let deadline = clock.now() + sender.patience;
+    let late = |_| Status::deadline_exceeded("the heartbeat timed out");
+    while let Some(frame) =
+        clock.timeout(deadline - clock.now(), frames.message()).await.map_err(late)??
+    {
         let answers = read_heartbeat_answers(frame.body);
         for (place, result) in answers.map_err(|error| Status::data_loss(error.to_string()))? {
             let asker = usize::try_from(place).ok().and_then(|place| heard.get_mut(place)?.take());

@@ -313,7 +313,11 @@ impl Peer {
         );
         let mut client = self.client()?;
         let span = self.sender.patience;
-        match self.clock().timeout(span, client.append(frames)).await {
+        let opening = async {
+            self.sender.heartbeats.wait_for_overdue(self.target).await;
+            client.append(frames).await
+        };
+        match self.clock().timeout(span, opening).await {
             Ok(Ok(response)) => Ok(AppendAnswers {
                 inbound: Some(response.into_inner()),
                 _stop: stop,

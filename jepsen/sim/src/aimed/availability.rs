@@ -38,7 +38,7 @@ const DATA: RangeId = RangeId(1);
 /// Whether the link from one node to another is cut. The five nodes are numbered from the data range's leader.
 type IsCut = fn(usize, usize) -> bool;
 
-const PARTITIONS: [(&str, Passage, IsCut); 7] = [
+const PARTITIONS: [(&str, Passage, IsCut); 8] = [
     ("bridge", Passage::Held, |from, to| from.min(to) < 2 && from.max(to) > 2),
     ("ring", Passage::Held, |from, to| matches!(from.abs_diff(to), 2 | 3)),
     ("one-way to the leader", Passage::Held, |from, to| from > 2 && to == 0),
@@ -46,6 +46,7 @@ const PARTITIONS: [(&str, Passage, IsCut); 7] = [
     ("firewall", Passage::Refused, |from, to| from.min(to) == 0 && from.max(to) > 2),
     ("leader without a quorum", Passage::Held, |from, to| from.min(to) == 0 && from.max(to) > 1),
     ("leader that cannot send", Passage::Held, |from, to| from == 0 && to != 0),
+    ("leader that cannot receive", Passage::Held, |from, to| from != 0 && to == 0),
 ];
 
 /// Every gateway that can reach another node writes and reads small objects during each of the [`PARTITIONS`].
