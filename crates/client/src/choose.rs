@@ -104,8 +104,10 @@ impl Inner {
         (bucket, length): (BucketId, u64),
         tried: &BTreeSet<PgId>,
     ) -> Result<PlacementGroup, Failure> {
-        if self.map.load().groups.is_empty() {
-            let there = self.map_where(self.wait().limit, |map| !map.groups.is_empty()).await;
+        // A large first placement takes several steps, and the last one sets the profiles.
+        let is_placed = |map: &ClusterMap| !map.groups.is_empty() && map.wide.is_some();
+        if !is_placed(&self.map.load()) {
+            let there = self.map_where(self.wait().limit, is_placed).await;
             if !there {
                 return Err(Failure::unavailable("there are no placement groups yet"));
             }

@@ -34,8 +34,8 @@ impl Inner {
     pub(crate) async fn topology(&self) -> Result<Option<Topology>, Failure> {
         let read = self.read_topology(self.host.clock.now() + self.config.patience);
         let read = Box::pin(read).await;
-        if !matches!(read, Ok(None)) {
-            self.root_is_down.store(read.is_err(), Ordering::Relaxed);
+        if read.is_err() {
+            self.root_is_down.store(true, Ordering::Relaxed);
         }
         read.map_err(Failure::unavailable)
     }
@@ -68,8 +68,10 @@ impl Inner {
             RootAnswer::Topology(update) => {
                 let topology = base.0.updated(*update);
                 self.install_map(topology.map.clone());
-                // A copy that another call has stored meanwhile may be newer.
-                cache.copy.compare_and_swap(&base, Arc::new((topology.clone(), Some(began))));
+                self.root_is_down.store(false, Ordering::Relaxed);
+                // Of concurrent reads, the one that began last is kept.
+                let read = Arc::new((topology.clone(), Some(began)));
+                cache.copy.rcu(|kept| Arc::clone(if kept.1 > read.1 { kept } else { &read }));
                 Ok(Some(topology))
             }
             RootAnswer::Map(_) => {

@@ -325,8 +325,9 @@ const FAULTS: [Fault; 14] = [
 ];
 
 /// What product code takes rarely, by the names that it has there.
-const RARE_TURNS: [&str; 8] = [
+const RARE_TURNS: [&str; 9] = [
     "answer-lost",
+    "audit-short-batch",
     "bucket-forgotten",
     "checkpoint-early",
     "collection-unanswered",
