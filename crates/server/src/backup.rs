@@ -199,7 +199,13 @@ async fn save_once(host: &Host, member: &Member, dir: &Path) -> Result<Saved> {
     let (ranges, leaders) = settled_ranges(host, member).await?;
     // of a moment that was void: a range that it had may have ended
     host.disk.list(dir)?.iter().try_for_each(|left| host.disk.remove_file(left))?;
-    let leading: BTreeSet<NodeId> = leaders.values().copied().collect();
+    let mut leading: BTreeSet<NodeId> = leaders.values().copied().collect();
+    // The member may not have heard from a leader that is reachable from here.
+    for one in &ranges {
+        if !leaders.contains_key(&one.range.id) {
+            leading.extend(whom_to_ask(one, None));
+        }
+    }
     let leading = leading.iter().filter_map(|node| overview.map.nodes.get(node)).collect();
     match Capture::open(host, member, leading).await? {
         Some(capture) => Box::pin(capture.save(host, member, dir)).await?,

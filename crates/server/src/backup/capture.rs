@@ -9,7 +9,7 @@ use ashlar_wire::proto::backup_client::BackupClient;
 use ashlar_wire::proto::capture_reply::Reply;
 use ashlar_wire::proto::capture_step::Step;
 use ashlar_wire::proto::{CaptureReply, CaptureStep, CapturedRange};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -36,16 +36,18 @@ struct Participant {
 }
 
 impl Capture {
-    /// `None`: one of the nodes runs an older release.
+    /// `None`: one of the nodes runs an older release. Unreachable nodes are left out: `save` checks that every range has a leader.
     pub(super) async fn open(
         host: &Host,
         member: &Member,
         leaders: Vec<&Node>,
     ) -> Result<Option<Self>> {
         let opened =
-            try_join_all(leaders.into_iter().map(|node| Participant::open(host, member, node)))
-                .await?;
-        Ok(opened.into_iter().collect::<Option<_>>().map(Self))
+            join_all(leaders.into_iter().map(|node| Participant::open(host, member, node))).await;
+        for error in opened.iter().filter_map(|result| result.as_ref().err()) {
+            tracing::info!(%error, "a node cannot take part in the snapshot");
+        }
+        Ok(opened.into_iter().flatten().collect::<Option<_>>().map(Self))
     }
 
     /// Writes the file of every range to `dir`.

@@ -353,3 +353,13 @@ async fn each_leader_scans_its_own_ranges() {
     let report = cluster.machines[GATEWAY].node().auditor().pass().await.unwrap();
     assert_eq!((report.ranges, proxy.total(SCAN), proxy.calls(SCAN).len()), (9, 3 * 9, 3));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_audit_closes_its_censuses() {
+    let test = Fixture::new().await;
+    let (audit, _gate) = test.audit_until(4).await;
+    let before = test.proxy.total("AuditWork/Census");
+    audit.abort();
+    sleep_ms(1000).await;
+    assert_eq!(test.proxy.total("AuditWork/Census"), before + 3);
+}

@@ -150,6 +150,15 @@ async fn the_older_protocol_is_used_only_while_a_leader_needs_it() {
     assert!(proxy.total("Metadata/Cut") >= 9);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_misses_the_probe_takes_part() {
+    let proxy = Arc::<Proxy>::default();
+    let cluster = Cluster::start(8, Some(&proxy)).await;
+    let chain = Chain::new(&cluster).await;
+    proxy.refused.lock().push((1, "Metadata/Leaders", Code::Internal));
+    chain.back_up("unknown leader").await;
+}
+
 mod deep {
     #[tokio::test(start_paused = true)]
     async fn a_backup_of_many_ranges_outlasts_a_stall_and_elections() {

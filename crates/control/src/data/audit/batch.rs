@@ -111,9 +111,12 @@ impl Batch<'_> {
             }
             let shards = self.count_shards(extent);
             margins.add(&self.places, &shards);
-            if !self.mark_lost(&content.owner, extent).await && shards.are_too_few() {
+            if !self.mark_lost(&content.owner, extent).await {
                 self.report.shards.lost -= u64::from(self.disks.lost_of(extent).count());
-                margins.end();
+                // An extent that only changed still limits the fault tolerance.
+                if shards.are_too_few() {
+                    margins.end();
+                }
             }
         }
         margins

@@ -10,7 +10,7 @@ use super::sweep;
 use super::walk::{Cursor, Stage};
 use anyhow::{Result, bail};
 use ashlar_client::AuditCall;
-use ashlar_host::Monotonic;
+use ashlar_host::{Monotonic, TaskKind};
 use ashlar_types::{ClusterMap, RangeId};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// For messages whose loss costs only time or memory.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,6 +59,7 @@ pub(super) async fn run(
     progress.report.by = peers.node;
     progress.report.answered = liveness.nodes.iter().copied().collect();
     progress.report.without_majority = liveness.needed_voters();
+    let ended = close_if_cancelled(peers, progress.id);
     let pass =
         Pass { peers, checkpoints, liveness: &liveness, progress: progress.into(), began, earlier };
     let result = tokio::select! {
@@ -71,9 +73,36 @@ pub(super) async fn run(
         pass.checkpoint().await;
     }
     if result.is_ok() || !is_long {
-        pass.close_censuses().await;
+        let map = peers.client.map();
+        close_censuses(peers, pass.disks(&map)).await;
     }
+    let _ = ended.send(());
     result.map(|()| pass.progress.into_inner())
+}
+
+/// Closes the audit's censuses if the sender is dropped unused. A reopened census has a new token, so it is not swept.
+fn close_if_cancelled(peers: &Peers, audit: AuditId) -> oneshot::Sender<()> {
+    let (ended, outcome) = oneshot::channel();
+    let (tasks, peers) = (&peers.host.tasks, peers.clone());
+    let closing = async move {
+        if outcome.await.is_err() {
+            let (map, mut disks) = (peers.client.map(), Vec::new());
+            for &disk in map.disks.keys() {
+                disks.push(RemoteDisk { peers: &peers, map: &map, audit, disk });
+            }
+            close_censuses(&peers, disks).await;
+        }
+    };
+    drop(tasks.spawn(TaskKind::Request("audit cleanup"), Box::pin(closing)));
+    ended
+}
+
+async fn close_censuses(peers: &Peers, disks: Vec<RemoteDisk<'_>>) {
+    let mut closing = Vec::new();
+    for remote in disks {
+        closing.push(remote.census(CensusStep::Close));
+    }
+    drop(peers.host.clock.timeout(NOTIFY_TIMEOUT, join_all(closing)).await);
 }
 
 async fn begin(peers: &Peers) -> Result<Progress> {
@@ -148,14 +177,6 @@ impl Pass<'_> {
             }
         }
         Ok(())
-    }
-
-    async fn close_censuses(&self) {
-        let (map, mut closing) = (self.peers.client.map(), Vec::new());
-        for remote in self.disks(&map) {
-            closing.push(remote.census(CensusStep::Close));
-        }
-        drop(self.peers.host.clock.timeout(NOTIFY_TIMEOUT, join_all(closing)).await);
     }
 
     /// Sweeps the disks and completes the report.
