@@ -12,10 +12,7 @@ use crate::paced_body::PacedBody;
 use crate::small_buffers::{ShortReads, Unqueued};
 use crate::{Gateway, SlowClients};
 use ashlar_client::Deadline;
-use ashlar_host::{
-    Clock, Connection, Greeted, Host, HttpPort, LargeBuffers, Listener, Place,
-    serve_http_with_large_buffers,
-};
+use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, serve_http};
 use ashlar_s3::{BodyError, S3Service, Summary};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -38,8 +35,6 @@ pub(crate) const CONNECTIONS_MIN: u32 = 2048;
 pub(crate) const CONNECTIONS_MAX: u32 = 16 * 1024;
 /// hyper's buffer of a connection. A head may have 16 KiB: that is judged by `s3`, and this leaves it room to answer.
 const BUFFER_BYTES: usize = 128 * 1024;
-/// Large buffers save system calls and task switches, but an idle connection keeps its buffer, so few get one.
-const LARGE_BUFFERS: LargeBuffers = LargeBuffers { connections: 32, bytes: 512 * 1024 };
 
 /// One connection for each 24 KiB of the budget, which covers its minimum download window. Above [`CONNECTIONS_MAX`] that
 /// window is four times as large.
@@ -182,8 +177,7 @@ pub async fn serve_reloadable(
         });
         greeting
     };
-    let port = port(slow, connections_max);
-    serve_http_with_large_buffers(host, listener, port, LARGE_BUFFERS, greet).await;
+    serve_http(host, listener, port(slow, connections_max), greet).await;
 }
 
 impl Gateway {

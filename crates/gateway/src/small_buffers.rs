@@ -1,6 +1,6 @@
 //! Keeps hyper's buffers small on slow connections.
 //!
-//! hyper's buffer limit is fixed when a connection opens. Fast streams need 128 KiB, which is too much for thousands of slow ones.
+//! hyper has one buffer limit for a whole port. Fast streams need 128 KiB, which is too much for thousands of slow ones.
 
 use crate::admission::Admission;
 use crate::download::holding;

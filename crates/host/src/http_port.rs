@@ -28,7 +28,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
 
 type Cause = Box<dyn Error + Send + Sync>;
 
@@ -100,42 +99,10 @@ pub async fn serve_http<G, I, S, B>(
     S::Future: 'static,
     B: Body<Data: Send, Error: Into<Cause>> + Send + 'static,
 {
-    let none = LargeBuffers { connections: 0, bytes: port.buffer_bytes };
-    serve_http_with_large_buffers(host, listener, port, none, greet).await;
-}
-
-/// A higher [`HttpPort::buffer_bytes`] for a limited number of connections.
-#[derive(Debug, Clone, Copy)]
-pub struct LargeBuffers {
-    /// How many connections may have it at once. A connection keeps the limit that it was accepted with.
-    pub connections: usize,
-    /// The limit of each.
-    pub bytes: usize,
-}
-
-/// Like [`serve_http`], with [`LargeBuffers`].
-pub async fn serve_http_with_large_buffers<G, I, S, B>(
-    host: Host,
-    listener: Box<dyn Listener>,
-    port: HttpPort,
-    large: LargeBuffers,
-    greet: G,
-) where
-    G: Fn(Box<dyn Connection>, Place) -> BoxFuture<'static, io::Result<Greeted<I, S>>>,
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: Service<Request<Incoming>, Response = Response<B>, Future: Send, Error: Into<Cause>> + Send,
-    S: 'static,
-    S::Future: 'static,
-    B: Body<Data: Send, Error: Into<Cause>> + Send + 'static,
-{
     let share = host.network.descriptor_limit().map_or(u32::MAX, crate::descriptors::port_share);
     let places = Places::new(Arc::clone(&host.clock), port.connections_max.min(share));
-    let large_buffers = Arc::new(Semaphore::new(large.connections));
     let cut = Shutdown::default();
     while let Some((place, stream)) = next(&host, &*listener, &places, &port).await {
-        let large_buffer = Arc::clone(&large_buffers).try_acquire_owned().ok();
-        let buffer_bytes = if large_buffer.is_some() { large.bytes } else { port.buffer_bytes };
-        let port = HttpPort { buffer_bytes, ..port };
         let greeting = greet(paced(&host, &port, &place, stream), place.clone());
         let serving = connection(host.clone(), port, place.clone(), greeting);
         let cut = cut.requested();
@@ -145,7 +112,7 @@ pub async fn serve_http_with_large_buffers<G, I, S, B>(
                 () = serving => {}
                 () = cut => count_cut(port.name, "drain"),
             }
-            drop((large_buffer, place));
+            drop(place);
         };
         let _runs_on = host.tasks.spawn(TaskKind::Request(port.name), Box::pin(task));
     }

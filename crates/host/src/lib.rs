@@ -27,10 +27,7 @@ mod turns;
 pub use clock::{Clock, Elapsed, Monotonic, RealClock};
 pub use disk::{Disk, DiskUsage, File, OpenMode, RealDisk};
 pub use faulty_disk::{Fault, FaultyDisk, Operation, Trouble};
-pub use http_port::{
-    Greeted, Http2, HttpPort, LargeBuffers, count_too_slow, serve_http,
-    serve_http_with_large_buffers,
-};
+pub use http_port::{Greeted, Http2, HttpPort, count_too_slow, serve_http};
 pub use memory::memory_limit;
 pub use memory_network::MemoryNetwork;
 pub use meter::Meter;

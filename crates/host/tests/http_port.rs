@@ -4,8 +4,8 @@
 #![allow(clippy::unwrap_used, reason = "a test says by failing what was not there")]
 
 use ashlar_host::{
-    Connection, Greeted, Host, Http2, HttpPort, LargeBuffers, MemoryNetwork, PaceLimits,
-    TaskHandle, TaskKind, serve_http, serve_http_with_large_buffers,
+    Connection, Greeted, Host, Http2, HttpPort, MemoryNetwork, PaceLimits, TaskHandle, TaskKind,
+    serve_http,
 };
 use futures::future::BoxFuture;
 use hyper::body::{Body, Bytes, Frame, Incoming};
@@ -248,30 +248,4 @@ async fn a_stop_waits_for_open_requests_and_not_for_ever() {
     assert!(read > BODY_BYTES, "an open request is finished: {read}");
     assert_eq!(seconds, 3);
     assert_eq!(hanging.read(&mut [0]).await.unwrap(), 0, "what is left is cut");
-}
-
-/// The longest accepted request head shows the buffer limit of a connection.
-#[tokio::test(start_paused = true)]
-async fn large_buffers_are_limited_and_pass_to_later_connections() {
-    let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 20)));
-    let listener = host.network.listen("port").await.unwrap();
-    let greet = |stream, _| -> BoxFuture<'static, io::Result<_>> {
-        let service = hyper::service::service_fn(answer);
-        Box::pin(async move { Ok(Greeted { stream, service, life: None }) })
-    };
-    let port = HttpPort { connections_max: 4, ..PORT };
-    let large = LargeBuffers { connections: 1, bytes: 8 * PORT.buffer_bytes };
-    let serving = serve_http_with_large_buffers(host.clone(), listener, port, large, greet);
-    let _serving = host.tasks.spawn(TaskKind::Background("port"), Box::pin(serving));
-    let padding = "x".repeat(4 * PORT.buffer_bytes);
-    let request = format!("GET / HTTP/1.1\r\nconnection: close\r\npadding: {padding}\r\n\r\n");
-    let status = async || {
-        let mut response = String::new();
-        send(&host, &request).await.read_to_string(&mut response).await.unwrap();
-        response[9..12].to_owned()
-    };
-    let mut holder = send(&host, "").await;
-    assert_eq!(status().await, "431");
-    cut_after(&mut holder).await;
-    assert_eq!(status().await, "200");
 }
