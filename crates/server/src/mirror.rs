@@ -7,6 +7,7 @@ mod settled;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod verify;
 
 use crate::config::NodeConfig;
 use crate::identity::Identity;
@@ -173,7 +174,7 @@ impl Mirror {
     /// Compares the files that the start skipped, and probes both copies until the source is lost.
     pub(crate) async fn watch(self, host: Host, readiness: Readiness) {
         let Some(link) = self.disk.link.get() else { return };
-        join(settled::compare_skipped(&host, link), self.probe_copies(&host, link, &readiness))
+        join(verify::compare_skipped(&host, link), self.probe_copies(&host, link, &readiness))
             .await;
     }
 

@@ -129,7 +129,7 @@ fn snapshots_agree(disk: &(dyn Disk + 'static)) -> bool {
 }
 
 async fn compare_skipped(mirror: &Mirror) {
-    settled::compare_skipped(&Host::real(), mirror.disk.link.get().unwrap()).await;
+    verify::compare_skipped(&Host::real(), mirror.disk.link.get().unwrap()).await;
 }
 
 #[tokio::test]
