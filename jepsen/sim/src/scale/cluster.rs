@@ -57,7 +57,6 @@ impl Cluster {
         until(async || cluster.world.all_ready().await).await?;
         cluster.spread_replicas().await?;
         until(async || cluster.check_nothing_moves().await).await?;
-        tokio::time::sleep(SETTLE).await;
         Ok(cluster)
     }
 
@@ -100,12 +99,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// The balancer pauses between its rounds, so one moment without moves does not show that it has finished.
     async fn check_nothing_moves(&self) -> Result<()> {
         let ranges = self.client.replicas_now().await?.ranges;
         let moving = ranges.iter().filter(|held| held.moving.is_some()).count();
         ensure!(moving == 0, "{moving} ranges are moving");
         let map = self.client.map();
         ensure!(map.groups.values().all(|group| group.moving.is_none()), "slots are moving");
+        tokio::time::sleep(SETTLE).await;
+        ensure!(self.client.replicas_now().await?.ranges == ranges, "replicas have moved");
         Ok(())
     }
 
