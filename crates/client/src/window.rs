@@ -26,6 +26,10 @@ use std::time::Duration;
 
 /// A shard that takes longer than this is replaced in any case, and its disk has been slow, whenever it comes.
 pub(crate) const SLOW_MAX: Duration = Duration::from_secs(2);
+/// A shard counts as stalled when it is late by this much, and by [`STALLED_FACTOR`] times the usual latency. It is then hedged
+/// even if the budget is spent. Under lasting overload the usual latency rises, so the budget applies again.
+const STALLED_MIN: Duration = Duration::from_millis(300);
+const STALLED_FACTOR: u32 = 8;
 /// Waits before all shards are tried again: a node may be starting, a map on its way that says where they are now.
 const ROUNDS: [Duration; 4] = [
     Duration::ZERO,
@@ -152,8 +156,11 @@ impl<'a> Window<'a> {
     /// Reads it. The error is how many shards could be read. `first`: believed-down homes are not asked.
     async fn read(&mut self, first: bool) -> Result<Frames, u8> {
         self.start(first);
-        let mut alarm = self.inner.host.clock.sleep(self.hedge_after());
-        let mut alarms = 0;
+        let usual = self.hedge_after();
+        let stalled = (usual * STALLED_FACTOR).clamp(STALLED_MIN, SLOW_MAX);
+        let mut alarm = self.inner.host.clock.sleep(usual);
+        let waits = [stalled, SLOW_MAX.saturating_sub(stalled), SLOW_MAX];
+        let mut waits = waits.into_iter().enumerate();
         loop {
             if self.wanted.keys().all(|slot| self.direct.contains_key(slot)) {
                 self.leave_overtaken();
@@ -174,15 +181,14 @@ impl<'a> Window<'a> {
                 biased;
                 Some(fetched) = self.fetches.next() => self.take(fetched),
                 () = &mut alarm => {
-                    alarms += 1;
-                    if alarms > 2 {
+                    let Some((earlier_alarms, wait)) = waits.find(|(_, wait)| !wait.is_zero()) else {
                         return Err(u8::try_from(self.answered.count()).unwrap_or(u8::MAX));
-                    }
-                    if alarms == 2 || self.inner.hedges.allow() {
+                    };
+                    if earlier_alarms > 0 || self.inner.hedges.allow() {
                         metrics::counter!("ashlar_client_hedged_reads_total").increment(1);
                         self.slow = self.pending();
                     }
-                    alarm = self.inner.host.clock.sleep(SLOW_MAX);
+                    alarm = self.inner.host.clock.sleep(wait);
                 }
             }
         }

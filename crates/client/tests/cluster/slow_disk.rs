@@ -252,6 +252,15 @@ async fn a_disk_that_answers_no_read_is_found_to_be_slow_too() {
     assert!(slowest < PAUSE, "{slowest:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stalled_shard_is_replaced_promptly_when_the_hedge_budget_is_spent() {
+    let cluster = FakeCluster::start_in_memory_as(|config| config.hedge_percent_max = 0).await;
+    let object = known_object(&cluster).await;
+    cluster.fault(2, Fault::StallsReads);
+    let slowest = read_for(&cluster, &object, Duration::from_secs(5)).await;
+    assert!((300..500).contains(&slowest.as_millis()), "{slowest:?}");
+}
+
 /// All disks of a node may be slow, or two nodes.
 #[tokio::test(start_paused = true)]
 async fn parity_is_not_asked_of_another_slow_disk() {
