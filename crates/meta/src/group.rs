@@ -324,6 +324,13 @@ impl Group {
         *told.1.entry(heir).or_default() += 1;
     }
 
+    /// Whether any voter was told to lead in the current term.
+    pub(crate) fn has_ordered_transfer(&self) -> bool {
+        let term = self.raft.metrics().borrow_watched().current_term;
+        let told = self.told_to_lead.lock();
+        told.0 == term && !told.1.is_empty()
+    }
+
     /// How often a voter was told to lead in a term.
     pub(crate) fn times_told(&self, term: u64, heir: u64) -> u32 {
         let told = self.told_to_lead.lock();

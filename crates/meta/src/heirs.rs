@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How long a voter may take to say whether it may lead. Commands are taken meanwhile.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(200);
+/// A response header of `Leaders`. It is separate from `may_lead`, from which callers also learn where a node votes.
+pub(crate) const SLOW_STORE: &str = "ashlar-slow-store";
 
 /// Voters that could lead a range after this node, and whether each says that it may.
 ///
@@ -30,6 +32,11 @@ impl Heirs {
             (voter, may_lead)
         });
         Self(join_all(asked).await.into_iter().collect())
+    }
+
+    /// Whether any voter has said that it may lead.
+    pub(crate) fn has_confirmed(&self) -> bool {
+        self.0.values().any(|may_lead| *may_lead == Some(true))
     }
 
     /// Who is to be told to lead next; `None`: nobody may, or this node leads no more.
@@ -57,15 +64,16 @@ impl Heirs {
     }
 }
 
-/// Whether a voter says that it may lead a range; `None`: it is away, or of a release that does not say.
+/// Whether a voter says that it may lead a range; `None`: it is away, has a slow store, or is of a release that does not say.
 pub(crate) async fn ask_one(sender: &Sender, range: RangeId, voter: u64) -> Option<bool> {
     let address = (sender.addresses)(NodeId(voter))?;
     let mut member = MetadataClient::new(sender.dialer.channel(&address, Class::Metadata));
     let asked = member.leaders(LeadersRequest {});
     let answer = sender.host.clock.timeout(ANSWER_PATIENCE, asked).await.ok()?;
-    let said = answer.ok()?.into_inner();
+    let (headers, said, _) = answer.ok()?.into_parts();
     // another node may have got its address
-    (said.node == voter).then(|| said.may_lead.contains(&range.0))
+    let may_lead = (said.node == voter).then(|| said.may_lead.contains(&range.0));
+    may_lead.filter(|&may_lead| !may_lead || !headers.contains_key(SLOW_STORE))
 }
 
 #[cfg(test)]

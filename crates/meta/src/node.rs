@@ -16,6 +16,7 @@ mod resync;
 mod serve;
 mod service;
 mod shutdown;
+mod stalled;
 mod turnover;
 mod verification;
 

@@ -1,6 +1,7 @@
 //! Triggers the heartbeats of all groups at once, so that `heartbeats` can send them in one call per peer.
 
 use super::Inner;
+use ashlar_host::{TaskHandle, TaskKind};
 use futures::future::join_all;
 use std::sync::Weak;
 use std::time::Duration;
@@ -10,10 +11,15 @@ const FOLLOWED_BEATS: u32 = 2;
 
 /// All groups that this node leads beat at one moment, until they are closed.
 pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
+    let mut resigning: Option<TaskHandle> = None;
     loop {
         let Some(inner) = node.upgrade() else { return };
         if inner.closed.is_requested() {
             return;
+        }
+        if resigning.as_ref().is_none_or(TaskHandle::is_finished) && inner.should_resign() {
+            let task = Box::pin(inner.clone().resign());
+            resigning = Some(inner.host.tasks.spawn(TaskKind::Background("resign"), task));
         }
         let clock = inner.host.clock.clone();
         // a group whose queue is full silences the others for one more span at most

@@ -66,12 +66,22 @@ impl Inner {
 
     /// Leadership goes to another voter that may lead; one that lacks the newest entry refuses, and is told again after the others.
     pub(crate) async fn hand_over(&self, group: &Group) {
+        if let Some(heirs) = self.heirs(group).await {
+            self.hand_over_to(group, &heirs).await;
+        }
+    }
+
+    /// `None` unless this node leads the range.
+    pub(super) async fn heirs(&self, group: &Group) -> Option<Heirs> {
         if group.leader() != Some(self.node) {
-            return;
+            return None;
         }
         let members = members::members(&group.raft);
         let others = members.membership().voter_ids().filter(|&id| id != self.node.0).collect();
-        let heirs = Heirs::ask(&self.sender, group.range, others).await;
+        Some(Heirs::ask(&self.sender, group.range, others).await)
+    }
+
+    pub(super) async fn hand_over_to(&self, group: &Group, heirs: &Heirs) {
         let began = self.host.clock.now();
         let mut metrics = group.raft.metrics();
         while let Some(heir) = heirs.best(group) {

@@ -35,7 +35,7 @@ impl Inner {
         work: impl Future<Output = Result<T, NotDone>> + Unpin,
     ) -> Result<T, NotDone> {
         let leads = || self.group(range).is_some_and(|group| group.leader() == Some(self.node));
-        let is_cut_off = || self.is_isolated(range) && leads();
+        let is_cut_off = || (self.is_isolated(range) || self.has_resigned(range)) && leads();
         if command.is_some() && is_cut_off() {
             return Err(NotDone::Leader(None));
         }
@@ -43,14 +43,17 @@ impl Inner {
         // orderly transfer, whose new leader is about to commit them.
         let overdue_at = self.host.clock.now() + 2 * self.sender.patience;
         let gives_up = || {
-            self.is_isolated(range)
-                && (command.is_none() || leads() || self.host.clock.now() >= overdue_at)
+            self.has_resigned(range)
+                || (self.is_isolated(range)
+                    && (command.is_none() || leads() || self.host.clock.now() >= overdue_at))
         };
         match self.run_until(work, gives_up).await {
             Some(Err(NotDone::Busy { .. })) if is_cut_off() => Err(NotDone::Leader(None)),
             Some(result) => result,
             None if command.is_none_or(Submission::withdraw) => Err(NotDone::Leader(None)),
-            None => Err(NotDone::Unknown("the range's leader has lost its quorum".to_owned())),
+            None => Err(NotDone::Unknown(
+                "the range's leader has lost its quorum or stalled".to_owned(),
+            )),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::codec::{
 };
 use crate::cut;
 use crate::group::{Group, NotDone};
+use crate::heirs::SLOW_STORE;
 use crate::ledger::joined_by;
 use crate::log::has_had;
 use crate::machine::NotTaken;
@@ -754,7 +755,11 @@ impl metadata_server::Metadata for MetadataService {
         let (node, holds) = (self.0.node.0, ids(self.0.holds()));
         let short_of_room = self.0.room.is_short();
         let reply = LeadersReply { node, leads, may_lead, holds, short_of_room, paces, writes };
-        Ok(Response::new(reply))
+        let mut response = Response::new(reply);
+        if self.0.is_store_slow() {
+            response.metadata_mut().insert(SLOW_STORE, MetadataValue::from_static("1"));
+        }
+        Ok(response)
     }
 
     async fn hand_over(

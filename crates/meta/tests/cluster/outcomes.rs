@@ -1,8 +1,8 @@
-//! A command's outcome is unknown only if it was proposed (C7). These tests run in virtual time.
+//! A command's outcome is unknown only if it was proposed (C7). Most of these tests run in virtual time.
 
 use super::split::{CHILD, LATER};
 use super::*;
-use ashlar_host::{DiskPace, Fabric, SimHost, Weather};
+use ashlar_host::{DiskPace, Fabric, Fault, FaultyDisk, Operation, SimHost, Trouble, Weather};
 use ashlar_wire::Class;
 use ashlar_wire::proto::metadata_client::MetadataClient;
 use ashlar_wire::proto::metadata_reply::Result as Reply;
@@ -144,4 +144,41 @@ async fn c7_commands_do_not_wait_behind_a_merge_that_followers_cannot_accept_yet
         assert_eq!(cluster.get_merged("a").await, None);
     })
     .await;
+}
+
+/// On real threads, because a write that hangs would block a simulation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn l1_a_leader_whose_disk_hangs_resigns_and_releases_its_callers() {
+    /// The runtime cannot shut down while a write hangs.
+    struct HealOnDrop(FaultyDisk);
+    impl Drop for HealOnDrop {
+        fn drop(&mut self) {
+            self.0.heal();
+        }
+    }
+    let disk = HealOnDrop(FaultyDisk::new(Host::real().disk));
+    let host = Host::real().with_disk(Arc::new(disk.0.clone()));
+    let cluster =
+        Cluster { engine: Engine::Journal, timing: steady_timing(), ..Cluster::on(host, 3) };
+    let mut cluster = cluster.booted().await;
+    cluster.open_bucket().await;
+    cluster.wait("all replicas have caught up", Cluster::is_level).await;
+    cluster.put("earlier", 0).await;
+    let (leader, followers) = cluster.roles();
+    let dir = cluster.dir(leader).display().to_string();
+    disk.0.add(Fault::always(Operation::Write, Trouble::Hang).on(&dir));
+
+    let reply = cluster.send_after(0, leader, EPOCH, put("pending", 1)).await;
+    assert!(matches!(&reply, Reply::Unknown(why) if why.contains("stalled")), "{reply:?}");
+    let reply = cluster.send_after(0, leader, EPOCH, put("refused", 2)).await;
+    assert!(matches!(reply, Reply::Leader(_)), "{reply:?}");
+    let hung = cluster.nodes.remove(&leader).expect("it runs");
+    cluster.put("later", 3).await;
+    assert!(followers.contains(&cluster.roles().0));
+    assert_eq!((cluster.get("pending").await, cluster.get("refused").await), (Some(1), None));
+
+    drop(disk);
+    cluster.nodes.insert(leader, hung);
+    cluster.converge().await;
+    cluster.stop_all().await;
 }
