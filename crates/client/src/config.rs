@@ -19,6 +19,7 @@ pub struct ClientConfig {
     /// A shard read is doubled when it takes longer than the 95th percentile of its disk, but not before this.
     pub hedge_after_min: Duration,
     /// At most so many of a hundred shard reads are hedges, so that an overloaded cluster is not loaded further.
+    /// Reads that replace a stalled shard are exempt.
     pub hedge_percent_max: u32,
     /// A home that makes no progress for this long (and four times the 99th percentile), while enough others do, is
     /// given up by a write.
