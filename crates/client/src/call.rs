@@ -450,6 +450,7 @@ impl Inner {
         if silence.is_silent(address, sent) {
             return clock.timeout(patience, sending).await.ok();
         }
+        let was_reachable = !self.probes.is_unreachable(address, sent);
         let (mut listening, mut probe_at) = (sent, Some(sent + PROBE_AFTER));
         loop {
             let look_at = silence.silent_from(address, listening).min(sent + patience);
@@ -461,11 +462,15 @@ impl Inner {
                 () = clock.sleep(look_at - clock.now()) => {}
             }
             let now = clock.now();
-            if probe_at.take_if(|at| now >= *at).is_some() {
-                self.probe(self.candidates(range));
-            }
             if now - look_at > OVERSLEPT {
                 listening = now;
+            }
+            if probe_at.take_if(|at| now >= *at).is_some() {
+                self.probe(self.candidates(range));
+                // A probe from before this try is unanswered too, so there is no need to wait for the new one.
+                if was_reachable && self.probes.was_pending(address, sent) && listening == sent {
+                    return None;
+                }
             }
             if silence.judge(address, listening, now) || now - sent >= patience {
                 return None;

@@ -21,7 +21,7 @@ pub struct ClientConfig {
     /// At most so many of a hundred shard reads are hedges, so that an overloaded cluster is not loaded further.
     /// Reads that replace a stalled shard are exempt.
     pub hedge_percent_max: u32,
-    /// A home that makes no progress for this long (and four times the 99th percentile), while enough others do, is
+    /// A home that makes no progress for this long (and four times the 90th percentile), while enough others do, is
     /// given up by a write.
     pub stall_after_min: Duration,
     /// How often data nodes are asked how they are.

@@ -5,7 +5,8 @@
 //! bounded.
 //!
 //! If stalled disks leave a readable extent but no quorum, as any one does with RS(2+1), the first attempt is abandoned just as
-//! early, provided that another group can do without them.
+//! early, provided that another group can do without them. If their nodes also leave pings unanswered, as in a partition, that
+//! applies to the second attempt too, and to any number of stalled disks while the caller still has the content.
 //!
 //! Where fewer than `acks_min` slots are left, the extent has failed (D1). That is noticed behind a stripe, when all
 //! slots that are left have it: there the extent can be sealed, shorter than it was announced.
@@ -62,6 +63,16 @@ pub(crate) enum Sealed {
     Short(Extent, ExtentFailed),
 }
 
+/// When a write may move to another group instead of waiting for a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rerouting {
+    Never,
+    /// Only away from nodes that do not answer pings.
+    SilentNodes,
+    /// Also away from disks that stall while the others make progress.
+    StalledDisks,
+}
+
 /// An extent that is being written.
 pub(crate) struct ExtentWriter {
     inner: Arc<Inner>,
@@ -82,8 +93,11 @@ pub(crate) struct ExtentWriter {
     looked: Monotonic,
     /// For how long enough homes have been seen to move.
     others_moved: Duration,
-    /// Whether the write may move to another group instead of waiting for a quorum.
-    may_reroute: bool,
+    rerouting: Rerouting,
+    /// The groups of earlier attempts, to which the write cannot move.
+    failed_groups: BTreeSet<PgId>,
+    /// The caller has dropped the content, so the extent must stay readable.
+    is_only_copy: bool,
     /// See [`ExtentFailed::avoid`].
     avoid: BTreeSet<DiskId>,
 }
@@ -160,7 +174,9 @@ impl ExtentWriter {
             last_error: None,
             looked: now,
             others_moved: Duration::ZERO,
-            may_reroute: false,
+            rerouting: Rerouting::Never,
+            failed_groups: BTreeSet::new(),
+            is_only_copy: false,
             avoid: BTreeSet::new(),
             group,
             inner,
@@ -169,8 +185,12 @@ impl ExtentWriter {
         writer
     }
 
-    pub(crate) fn allow_rerouting(&mut self) {
-        self.may_reroute = true;
+    pub(crate) fn set_rerouting(&mut self, rerouting: Rerouting, failed_groups: BTreeSet<PgId>) {
+        (self.rerouting, self.failed_groups) = (rerouting, failed_groups);
+    }
+
+    pub(crate) fn mark_as_only_copy(&mut self) {
+        self.is_only_copy = true;
     }
 
     fn open_slots(&mut self, avoided: &BTreeSet<DiskId>) {
@@ -534,20 +554,23 @@ impl ExtentWriter {
         // The percentiles are costly, and matter only once a slot has waited for the minimum.
         let minimum = self.inner.config.stall_after_min;
         let may_stall = suspects.iter().any(|&index| self.idle(index) > minimum);
-        let usual = if may_stall { self.patience() } else { minimum };
+        let timeout = |percent| if may_stall { self.stall_timeout(percent) } else { minimum };
         let verb = self.inner.config.patience;
         // one that had its bad moments, and then acknowledges nothing, is never seen to be faster
-        let (patience, very_long) = (usual.min(verb), usual.max(verb));
+        let (patience, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
         let is_stalled = |&index: &usize| {
             self.slots[index].state == SlotState::Open && self.idle(index) > patience
         };
         let stalled: Vec<usize> = suspects.iter().copied().filter(is_stalled).collect();
+        if !stalled.is_empty() {
+            // If a partition is the cause, the commit need not time out to find that too.
+            self.inner.probe_metadata_nodes();
+        }
         // what can no longer be named has only to be readable
         let hopeful = self.hopeful();
         let enough = if hopeful >= self.needed() { self.needed() } else { self.readable() };
         let moving = hopeful - stalled.len();
-        let may_reroute = self.may_reroute && (self.readable()..enough).contains(&moving);
-        let avoid = may_reroute.then(|| self.avoidable(&stalled)).flatten();
+        let avoid = (moving < enough).then(|| self.avoidable(&stalled)).flatten();
         self.look(moving >= enough || avoid.is_some(), patience / LOOKS_MIN);
         let map = self.inner.map.load_full();
         let is_down = |index: usize| {
@@ -569,10 +592,26 @@ impl ExtentWriter {
         }
     }
 
-    /// The disks to avoid because of the `stalled` slots, if another group can do without them. A silent node looks like a hung
-    /// disk, so whole nodes are avoided where possible.
+    /// The disks to avoid because of the `stalled` slots, if the write may move and another group can do without them. At first a
+    /// silent node looks like a hung disk, so whole nodes are avoided where possible.
     fn avoidable(&self, stalled: &[usize]) -> Option<BTreeSet<DiskId>> {
-        let map = self.inner.map.load();
+        let (map, now) = (self.inner.map.load(), self.inner.host.clock.now());
+        let silent = self.inner.health.silent_nodes(now, self.inner.config.stall_after_min);
+        let is_silent = |&index: &usize| {
+            let disk = self.slots[index].disk.and_then(|disk| map.disks.get(&disk));
+            disk.is_some_and(|disk| silent.contains(&disk.node))
+        };
+        let stays_readable = self.hopeful() - stalled.len() >= self.readable();
+        let may_move = match self.rerouting {
+            Rerouting::Never => false,
+            Rerouting::StalledDisks if stays_readable => true,
+            Rerouting::StalledDisks | Rerouting::SilentNodes => {
+                (stays_readable || !self.is_only_copy) && stalled.iter().all(is_silent)
+            }
+        };
+        if stalled.is_empty() || !may_move {
+            return None;
+        }
         let is_suspect = |&index: &usize| {
             stalled.contains(&index) || self.slots[index].state == SlotState::Missing
         };
@@ -580,9 +619,20 @@ impl ExtentWriter {
         let disks: BTreeSet<DiskId> = suspects.filter_map(|index| self.slots[index].disk).collect();
         let nodes: BTreeSet<_> =
             disks.iter().filter_map(|disk| Some(map.disks.get(disk)?.node)).collect();
-        let on_nodes = map.disks.values().filter(|disk| nodes.contains(&disk.node));
-        let (extent, tried) = ((self.bucket, self.length()), BTreeSet::from([self.group.id]));
-        [on_nodes.map(|disk| disk.id).collect(), disks]
+        let disks_of = |nodes: BTreeSet<_>| -> BTreeSet<DiskId> {
+            map.disks
+                .values()
+                .filter(|disk| nodes.contains(&disk.node))
+                .map(|disk| disk.id)
+                .collect()
+        };
+        let mut choices = vec![disks_of(&nodes | &silent)];
+        if self.rerouting == Rerouting::StalledDisks && stays_readable {
+            choices.extend([disks_of(nodes), disks]);
+        }
+        let (extent, mut tried) = ((self.bucket, self.length()), self.failed_groups.clone());
+        tried.insert(self.group.id);
+        choices
             .into_iter()
             .find(|avoid| self.inner.group_without(self.id, extent, &tried, avoid).is_some())
     }
@@ -606,10 +656,11 @@ impl ExtentWriter {
 
     fn give_up(&mut self, index: usize) {
         metrics::counter!("ashlar_client_stalled_slots_total").increment(1);
-        tracing::warn!(extent = %self.id, slot = index, "cancelled a shard write to a stalled disk");
+        let waited = self.idle(index);
+        tracing::warn!(extent = %self.id, slot = index, ?waited, "cancelled a shard write to a stalled disk");
         let slot = &mut self.slots[index];
         if let Some(disk) = slot.disk {
-            self.inner.health.write_given_up(disk, slot.progress.idle());
+            self.inner.health.write_given_up(disk, waited);
         }
         if let Some(abort) = slot.abort.take() {
             abort.abort();
@@ -619,11 +670,11 @@ impl ExtentWriter {
         self.last_error.get_or_insert_with(|| "a disk has stalled".to_owned());
     }
 
-    /// Four times what the slowest of the homes usually takes: a disk that is busy for all is no stall. It is not measured by
+    /// Four times this percentile of the slowest home: a disk that is busy for all is no stall. It is not measured by
     /// the others: where no group is without a slow home, each extent would miss a shard.
-    fn patience(&self) -> Duration {
-        let slowest =
-            self.group.homes.iter().filter_map(|&disk| self.inner.health.write_p99(disk)).max();
+    fn stall_timeout(&self, percent: usize) -> Duration {
+        let latency = |&disk| self.inner.health.write_latency(disk, percent);
+        let slowest = self.group.homes.iter().filter_map(latency).max();
         self.inner.config.stall_after_min.max(slowest.unwrap_or_default() * 4)
     }
 

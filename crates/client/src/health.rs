@@ -99,6 +99,8 @@ struct NodeBelief {
     is_starting: bool,
     /// When it has last answered.
     answered: Option<Monotonic>,
+    /// When the first ping since that answer was sent.
+    unanswered_since: Option<Monotonic>,
 }
 
 #[derive(Debug, Default)]
@@ -421,9 +423,26 @@ impl Health {
         metrics::gauge!("ashlar_client_slow_homes").set(f64::from(count));
     }
 
-    /// The 99th percentile of the time that a disk takes to acknowledge a shard, if enough were seen.
-    pub(crate) fn write_p99(&self, disk: DiskId) -> Option<Duration> {
-        self.with(|beliefs| beliefs.disks.get(&disk)?.writes.percentile(99))
+    /// A percentile of the time that a disk takes to acknowledge a shard, if enough were seen.
+    pub(crate) fn write_latency(&self, disk: DiskId, percent: usize) -> Option<Duration> {
+        self.with(|beliefs| beliefs.disks.get(&disk)?.writes.percentile(percent))
+    }
+
+    /// The nodes that have left a ping unanswered for longer than `timeout`. They may not count as down yet.
+    pub(crate) fn silent_nodes(&self, now: Monotonic, timeout: Duration) -> BTreeSet<NodeId> {
+        let is_silent =
+            |node: &NodeBelief| node.unanswered_since.is_some_and(|sent| sent + timeout < now);
+        self.with(|beliefs| {
+            beliefs.nodes.iter().filter(|(_, node)| is_silent(node)).map(|(&id, _)| id).collect()
+        })
+    }
+
+    fn pings_sent(&self, map: &ClusterMap, now: Monotonic) {
+        self.update(|beliefs| {
+            for node in map.nodes.values().filter(|node| node.roles.contains(&Role::Data)) {
+                beliefs.nodes.entry(node.id).or_default().unanswered_since.get_or_insert(now);
+            }
+        });
     }
 
     /// Whether the node of a disk has said that it serves it.
@@ -602,6 +621,9 @@ enum Silent {
 /// Pings all data nodes of the map, and notes what they answer as it comes.
 async fn ping_each(inner: &Inner, silent: Silent) {
     let map = inner.map.load_full();
+    if silent == Silent::Lost {
+        inner.health.pings_sent(&map, inner.host.clock.now());
+    }
     let mut pings = pings(inner, &map);
     while let Some((node, answer)) = pings.next().await {
         if answer.as_ref().is_some_and(|answer| answer.map_epoch > map.epoch.0) {
@@ -960,7 +982,7 @@ mod tests {
         assert_eq!(write_and_compare(&health, &[1, 1, 1], 11), NONE, "the next ones still wait");
         give_up();
         assert_eq!(write_and_compare(&health, &[1, 1, 1], 11), [3]);
-        assert_eq!(health.write_p99(DiskId(3)), None);
+        assert_eq!(health.write_latency(DiskId(3), 99), None);
     }
 
     /// Its node answers pings, and says what is free.

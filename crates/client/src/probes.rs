@@ -1,9 +1,10 @@
 //! Finds out in the background which metadata nodes are unreachable, so that requests need not time out on each in turn.
 //!
-//! Nodes are probed only while a call is slow or is being relayed. The result affects only where a call is sent.
+//! Nodes are probed only while a call is slow or is being relayed, or a shard write stalls. The result affects only where a call is sent.
 
 use crate::inner::Inner;
 use ashlar_host::Monotonic;
+use ashlar_types::Role;
 use ashlar_wire::Class;
 use ashlar_wire::proto::VersionsRequest;
 use ashlar_wire::proto::metadata_client::MetadataClient;
@@ -48,6 +49,12 @@ impl Probes {
         }
     }
 
+    /// Whether a probe that was sent by `then` is still unanswered.
+    pub(crate) fn was_pending(&self, address: &str, then: Monotonic) -> bool {
+        let since = self.0.lock().get(address).and_then(|probe| probe.unanswered_since);
+        since.is_some_and(|since| since <= then)
+    }
+
     pub(crate) fn is_unreachable(&self, address: &str, now: Monotonic) -> bool {
         self.0.lock().get(address).is_some_and(|probe| {
             now - probe.sent < VALID_FOR
@@ -57,6 +64,12 @@ impl Probes {
 }
 
 impl Inner {
+    pub(crate) fn probe_metadata_nodes(&self) {
+        let map = self.map.load();
+        let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
+        self.probe(nodes.map(|node| node.address.clone()));
+    }
+
     /// Starts a probe of each address that has had none recently.
     pub(crate) fn probe(&self, addresses: impl IntoIterator<Item = String>) {
         let now = self.host.clock.now();

@@ -20,7 +20,7 @@
 
 use crate::deadline::note_progress;
 use crate::execute::Ticket;
-use crate::extent::{ExtentFailed, ExtentWriter, Sealed};
+use crate::extent::{ExtentFailed, ExtentWriter, Rerouting, Sealed};
 use crate::inner::Inner;
 use crate::session::OpenSeq;
 use crate::{Client, Failure};
@@ -227,18 +227,22 @@ impl ObjectWriter {
     async fn open_extent(&mut self, length: u64) -> Result<ExtentWriter, Failure> {
         let id = self.next_extent();
         let (extent, tried) = ((self.bucket, length), &self.failed_groups);
-        if !self.avoided.is_empty()
+        let group = if !self.avoided.is_empty()
             && let Some(group) = self.inner.group_without(id, extent, tried, &self.avoided)
         {
-            return Ok(self.extent_in(group, id, length));
-        }
-        self.avoided.clear();
-        let group = self.inner.choose_group(id, extent, tried).await?;
+            group
+        } else {
+            self.avoided.clear();
+            self.inner.choose_group(id, extent, tried).await?
+        };
         let mut writer = self.extent_in(group, id, length);
-        // Only once: in an overloaded cluster every group stalls, and each attempt adds load.
-        if self.failures == 0 {
-            writer.allow_rerouting();
-        }
+        // In an overloaded cluster every group stalls, and each attempt adds load.
+        let rerouting = match self.failures {
+            0 => Rerouting::StalledDisks,
+            1 => Rerouting::SilentNodes,
+            _ => Rerouting::Never,
+        };
+        writer.set_rerouting(rerouting, self.failed_groups.clone());
         Ok(writer)
     }
 
@@ -302,6 +306,7 @@ impl ObjectWriter {
             let is_long = run.writer.length() > RETAINED_BYTES_MAX;
             if is_long && end.is_ok() && run.writer.is_held() {
                 run.retained = None;
+                run.writer.mark_as_only_copy();
             }
         }
         if end.is_ok() && run.retained.is_none() {

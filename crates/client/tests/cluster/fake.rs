@@ -63,6 +63,8 @@ pub(crate) enum Fault {
     Dead,
     /// Answers nothing but pings, and these with an error.
     Silent,
+    /// Never answers a ping.
+    DropsPings,
 }
 
 /// By how much.
@@ -487,6 +489,9 @@ impl Data for FakeNode {
         &self,
         _: tonic::Request<PingRequest>,
     ) -> Result<tonic::Response<PingReply>, Status> {
+        if self.shared.lock().unwrap().faults.contains(&(disk(self.id), Fault::DropsPings)) {
+            return std::future::pending().await;
+        }
         let shared = self.shared.lock().unwrap();
         let is = |fault| shared.faults.contains(&(disk(self.id), fault));
         if is(Fault::Dead) || is(Fault::Silent) {

@@ -71,3 +71,40 @@ async fn a_write_waits_for_a_stalled_disk_if_no_group_can_do_without_it() {
     assert_eq!(missing(&written.unwrap().0), [0]);
     assert_eq!(cluster.with(|shared| shared.begun.len()), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn l1_one_slow_write_does_not_lengthen_the_wait_for_a_hung_disk() {
+    let cluster = cluster_of(&[(Profile::RS_4_2, 1)]).await;
+    for _ in 0..30 {
+        delay(&cluster, 70_000).await;
+    }
+    cluster.fault(1, Fault::StallsWrites);
+    let recovery = async {
+        cluster.host.clock.sleep(Duration::from_millis(250)).await;
+        cluster.with(|shared| shared.faults.clear());
+    };
+    futures::join!(delay(&cluster, 70_000), recovery);
+    cluster.fault(2, Fault::StallsWrites);
+    let took = delay(&cluster, 70_000).await;
+    assert!(!took.is_zero() && took <= DELAY_MAX, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn l1_a_write_leaves_unreachable_nodes_before_they_count_as_down() {
+    for (groups, unreachable) in [
+        // Fewer than k disks are left.
+        (&[(Profile::RS_4_2, 1), (Profile::RS_1_2, 4)][..], &[1, 2, 3][..]),
+        // The second attempt meets another unreachable node.
+        (&[(RS_2_1, 1), (RS_2_1, 4), (Profile::RS_1_2, 1)], &[1, 4]),
+    ] {
+        for length in [200_000, 2 * MIB, 5 * MIB] {
+            let cluster = cluster_of(groups).await;
+            for &node in unreachable {
+                cluster.fault(node, Fault::Silent);
+                cluster.fault(node, Fault::DropsPings);
+            }
+            let took = delay(&cluster, length).await;
+            assert!(!took.is_zero() && took <= 3 * DELAY_MAX, "{groups:?}, {length}: {took:?}");
+        }
+    }
+}

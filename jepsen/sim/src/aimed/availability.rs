@@ -49,9 +49,9 @@ const PARTITIONS: [(&str, Passage, IsCut); 8] = [
     ("leader that cannot receive", Passage::Held, |from, to| from != 0 && to == 0),
 ];
 
-/// Every gateway that can reach another node writes and reads small objects during each of the [`PARTITIONS`].
+/// Every gateway that can reach another node writes and reads sharded and inline objects during each of the [`PARTITIONS`].
 pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
-    let mut users = User::all(world, recorder, world.count(), &[INLINE_BYTES]).await;
+    let mut users = User::all(world, recorder, world.count(), &[SHARDED_BYTES, INLINE_BYTES]).await;
     for (name, passage, is_cut) in PARTITIONS {
         let Some(leader) = recovered_leader(world, recorder, name).await else { return };
         let (strike, at) = (recorder.strike("partial-partitions", name.into()), recorder.now_us());
