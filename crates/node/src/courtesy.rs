@@ -2,7 +2,7 @@
 //!
 //! Without clients moves have all that the configuration allows. With clients they begin at an eighth of it: a second at full
 //! speed would be more than the slowest hundredth of a minute's requests. What requests take while nothing moves is learnt.
-//! When they take a quarter longer while something moves, the rate is halved; otherwise it is raised by an eighth of the limit.
+//! When they take a quarter longer while something moves, the rate is halved; otherwise it is raised by 1/32 of the limit.
 //! It never falls below that eighth, so that a drain ends; what is seen there is as near to what it would be without moves as
 //! can be had, and is learnt too, slowly: so a load that has changed meanwhile slows nothing down for ever.
 //!
@@ -18,7 +18,7 @@ const QUIET_LOOKS: u32 = 3;
 /// The rate never falls below this part of the most.
 const LEAST_PART: u64 = 8;
 /// By this part of the most it is raised at each look.
-const RAISED_PART: u64 = 8;
+const RAISED_PART: u64 = 32;
 /// So much of what is learnt comes from the last look.
 const LEARNT_PART: u32 = 8;
 /// So much where it may be the moves that have made it longer.
@@ -26,8 +26,6 @@ const DOUBTED_PART: u32 = 64;
 /// Requests may take longer by this part. The promise is a half, of the slowest hundredth: that has too few requests to go by,
 /// and what is seen is held up already.
 const BORNE_PART: u32 = 4;
-/// A smaller increase is noise: a read from the page cache takes microseconds, and varies by far more than a quarter.
-const NOISE: Duration = Duration::from_micros(500);
 
 /// What a request waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,7 +139,7 @@ impl Courtesy {
         for (usual, seen) in self.usual.iter_mut().zip(seen) {
             let Some(seen) = seen else { continue };
             let usual = usual.get_or_insert(seen);
-            are_slow |= seen > *usual + (*usual / BORNE_PART).max(NOISE);
+            are_slow |= seen > *usual + *usual / BORNE_PART;
             let part = match (self.has_moved && seen > *usual, is_least) {
                 (false, _) => LEARNT_PART,
                 (true, true) => DOUBTED_PART,
@@ -179,7 +177,7 @@ mod tests {
         assert_eq!(all(&courtesy), (MOST, Some(1000), 4, MOST));
         courtesy.judge(reads(10), false);
         assert_eq!(all(&courtesy), (MOST / 8, Some(125), 1, MOST));
-        (0..3).for_each(|_| courtesy.judge(reads(10), true));
+        (0..12).for_each(|_| courtesy.judge(reads(10), true));
         assert_eq!(all(&courtesy), (MOST / 2, Some(500), 2, MOST / 2));
     }
 
@@ -205,21 +203,21 @@ mod tests {
         courtesy.judge(reads(30), true);
         assert_eq!(courtesy.rate(), MOST / 4);
         courtesy.judge(reads(10), true);
-        assert_eq!(courtesy.rate(), MOST / 4 + MOST / 8);
+        assert_eq!(courtesy.rate(), MOST / 4 + MOST / 32);
         let looks = (1..).find(|_| {
             courtesy.judge(reads(10), true);
             !courtesy.yields()
         });
-        assert_eq!(looks, Some(5));
+        assert_eq!(looks, Some(23));
     }
 
+    /// Where moves compete for the CPU or the network, this is the only sign of it.
     #[test]
-    fn jitter_of_cached_reads_does_not_lower_the_rate() {
+    fn slower_cached_reads_lower_the_rate() {
         let mut courtesy = Courtesy::new(MOST);
-        courtesy.judge([Some(Duration::from_micros(40)), None], false);
-        (0..7).for_each(|_| courtesy.judge([Some(Duration::from_micros(120)), None], true));
-        assert_eq!(courtesy.rate(), MOST);
-        courtesy.judge(reads(1), true);
+        let reads = |micros| [Some(Duration::from_micros(micros)), None];
+        (0..30).for_each(|_| courtesy.judge(reads(40), true));
+        courtesy.judge(reads(120), true);
         assert_eq!(courtesy.rate(), MOST / 2);
     }
 
