@@ -2,7 +2,7 @@
 //! What they hold is read, and moves elsewhere. A disk of which its node says for as long that all is well is used again.
 
 use ashlar_host::Monotonic;
-use ashlar_placement::is_one_domain;
+use ashlar_placement::{is_one_domain, scattered_failures};
 use ashlar_types::{ClusterMap, Disk, DiskId, DiskState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,8 +42,8 @@ impl Judged {
 }
 
 impl Writes {
-    /// Notes what is said now (`None`: nothing), and gives the disks that should be in another state. Never more than
-    /// one domain is suspect: if more disks fail at once, it is hardly the disks.
+    /// Notes what is said now (`None`: nothing), and gives the disks that should be in another state. Suspect disks are in
+    /// one domain, or few and scattered: if more fail at once, it is hardly the disks.
     pub(crate) fn due(
         &mut self,
         map: &ClusterMap,
@@ -65,7 +65,11 @@ impl Writes {
             .map(|disk| disk.id)
             .chain(bad.iter().map(|(disk, _)| *disk))
             .collect();
-        if !bad.is_empty() && is_one_domain(map, &suspects) {
+        let are_scattered = || {
+            let scattered = scattered_failures(map, &suspects);
+            bad.iter().all(|(disk, _)| scattered.contains(disk))
+        };
+        if !bad.is_empty() && (is_one_domain(map, &suspects) || are_scattered()) {
             due.extend(bad.into_iter().map(judged(DiskState::Healthy, DiskState::Suspect)));
         }
         due
@@ -146,6 +150,14 @@ mod tests {
         set(&mut map, 30, DiskState::Suspect);
         put_group(&mut map, Profile::RS_1_1, &[20, 30]);
         assert_eq!(due(&mut writes, &map, &[10, 30], 80), NONE, "one is suspect elsewhere");
+    }
+
+    #[test]
+    fn up_to_a_quarter_of_the_disks_become_suspect_across_zones() {
+        let (map, mut writes) = (two_disk_nodes(&["1", "2", "3", "4"]), Writes::default());
+        assert_eq!(due(&mut writes, &map, &[10, 20, 30], 0), NONE);
+        assert_eq!(due(&mut writes, &map, &[10, 20, 30], 10), NONE);
+        assert_eq!(due(&mut writes, &map, &[10, 20], 11), [10, 20]);
     }
 
     /// L1: until somebody removed it, what a disk of another zone had never left that, and new extents missed their shards there.
