@@ -61,6 +61,7 @@ def measure_round(bench: Bench, dataset: list[str]) -> Round:
         figures[title] = report["operations_per_second"]
     figures["Peak memory, MiB"] = machine.peak_memory_mib(server.pids)
     figures["Restart after SIGKILL, s"] = restart(server, signal.SIGKILL)
+    log("; ".join(f"{title}: {figure(value)}" for title, value in figures.items()))
     return figures
 
 

@@ -94,7 +94,7 @@ class Server(ABC):
             except OSError as error:
                 if time.monotonic() > deadline:
                     raise self.failure(0, f"not ready after {START_SECONDS} s: {error}") from error
-            time.sleep(0.2)
+            time.sleep(0.05)
 
     def wait_until_writable(self) -> None:
         time.sleep(max(0, self.writable_at - time.monotonic()))

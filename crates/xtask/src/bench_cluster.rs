@@ -126,7 +126,7 @@ pub(crate) fn section(page: &mut String, lines: &[Value]) -> Result<()> {
         page,
         "\n## Latency during failures\n\n`cargo xtask bench cluster` runs a demo with one process per node and internal TLS off. Eight readers and \
          four writers use 128 KiB objects, pause between requests and verify every byte. `ashlar disk ls` runs twice a second before and during \
-         moves. The lost disk had {:.0} MB in {} slots, and {} other disks held related shards. Rebuilds do not yield to clients; at commit c7dfd82b they did.\n",
+         moves. The lost disk had {:.0} MB in {} slots, and {} other disks held related shards. Rebuilds do not yield to clients.\n",
         at(run, "/rebuild/lost_bytes") / 1e6,
         at(run, "/rebuild/slots"),
         at(run, "/rebuild/disks_left"),

@@ -29,8 +29,8 @@ pub(crate) struct ScaleArgs {
     /// Metadata ranges per node, each with three replicas.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     ranges: u16,
-    /// Simulated seconds for which idle traffic is counted.
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Simulated seconds for which idle traffic is counted. A shorter time catches periodic jobs unevenly.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
 }
 
