@@ -74,7 +74,7 @@ def measure(arguments: argparse.Namespace, ashlar: Path, load: Path, objects: in
             server.start()
             server.wait_until_ready()
             log(f"writing {objects:,} objects")
-            bench.load(["get", *dataset, "--count=1"])
+            bench.load(["get", *dataset, "--count=1", "--concurrency=256"])
             rounds = [measure_round(bench, dataset) for _ in range(arguments.rounds)]
         finally:
             server.stop()

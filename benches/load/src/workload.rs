@@ -11,7 +11,7 @@ use crate::latency::Latencies;
 use crate::multipart::Multipart;
 use crate::process;
 use anyhow::{Context, Result, bail};
-use futures::future::join_all;
+use futures::future::try_join_all;
 use http::Method;
 use serde::Serialize;
 use std::num::NonZeroUsize;
@@ -208,7 +208,7 @@ async fn worker(run: Arc<Run>) -> Tally {
     tally
 }
 
-/// Writes the prepared objects, sixteen at a time: enough to keep group commit busy, few enough for one machine.
+/// Writes the prepared objects at the run's concurrency, but at least 16 at a time to keep group commit busy.
 async fn prepare(run: &Run) -> Result<()> {
     if run.plan.mode == Mode::Put {
         return Ok(());
@@ -223,9 +223,7 @@ async fn prepare(run: &Run) -> Result<()> {
             run.put(&run.prepared_key(number)).await?;
         }
     };
-    for done in join_all((0..16).map(|_| writer())).await {
-        done?;
-    }
+    try_join_all((0..run.plan.concurrency.max(16)).map(|_| writer())).await?;
     Ok(())
 }
 
