@@ -547,7 +547,7 @@ impl ExtentWriter {
         }
     }
 
-    /// Gives up those of `suspects` that have not moved for longer than patience, while enough others have, for as long. Where
+    /// Gives up those of `suspects` that have not moved for longer than the timeout, while enough others have, for as long. Where
     /// too few move, it may be this node that is slow, or all of them have too much to do: then only those whose nodes answer
     /// no pings, or that have not moved for very long.
     fn give_up_stalled(&mut self, suspects: &[usize]) {
@@ -557,9 +557,9 @@ impl ExtentWriter {
         let timeout = |percent| if may_stall { self.stall_timeout(percent) } else { minimum };
         let verb = self.inner.config.patience;
         // one that had its bad moments, and then acknowledges nothing, is never seen to be faster
-        let (patience, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
+        let (stall_after, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
         let is_stalled = |&index: &usize| {
-            self.slots[index].state == SlotState::Open && self.idle(index) > patience
+            self.slots[index].state == SlotState::Open && self.idle(index) > stall_after
         };
         let stalled: Vec<usize> = suspects.iter().copied().filter(is_stalled).collect();
         if !stalled.is_empty() {
@@ -571,15 +571,15 @@ impl ExtentWriter {
         let enough = if hopeful >= self.needed() { self.needed() } else { self.readable() };
         let moving = hopeful - stalled.len();
         let avoid = (moving < enough).then(|| self.avoidable(&stalled)).flatten();
-        self.look(moving >= enough || avoid.is_some(), patience / LOOKS_MIN);
+        self.look(moving >= enough || avoid.is_some(), stall_after / LOOKS_MIN);
         let map = self.inner.map.load_full();
         let is_down = |index: usize| {
             let disk = self.slots[index].disk;
             disk.is_none_or(|disk| !self.inner.health.is_readable(&map, disk))
         };
-        let others_move = self.others_moved >= patience;
+        let others_move = self.others_moved >= stall_after;
         // after this node has stood still itself, what they have answered meanwhile is read first
-        let is_late = |index: usize| self.slots[index].late >= patience;
+        let is_late = |index: usize| self.slots[index].late >= stall_after;
         let is_hopeless = |&index: &usize| {
             is_down(index)
                 || (is_late(index)
