@@ -1,6 +1,7 @@
 //! Sizes fjall's memory and threads by the machine.
 
 use ashlar_host::{Disk, OpenMode, RealDisk, memory_limit};
+use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use std::path::Path;
 
@@ -47,14 +48,23 @@ impl Sizing {
         let is_marked = RealDisk.exists(&mark);
         let is_large = is_marked || creates_large;
         let limit = if is_large { MEMTABLE_BYTES_MAX } else { MEMTABLE_BYTES_MIN };
-        let options = || KeyspaceCreateOptions::default().max_memtable_size(limit);
-        let rows = db.keyspace(KEYSPACE, options)?;
+        let rows = db.keyspace(KEYSPACE, || keyspace_options(limit))?;
         if creates_large && !is_marked {
             RealDisk.open(&mark, OpenMode::CreateNew)?;
             RealDisk.sync_dir(dir)?;
         }
         Ok((rows, self.memtable_bytes.min(limit)))
     }
+}
+
+/// Partitions indexes and filters below level 0, where fjall stops pinning them. By default, a table in levels 1 and 2 has a single
+/// block for each, so one cache miss reads megabytes.
+fn keyspace_options(memtable_bytes: u64) -> KeyspaceCreateOptions {
+    let below_level_0 = || PartitioningPolicy::new([false, true]);
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(memtable_bytes)
+        .index_block_partitioning_policy(below_level_0())
+        .filter_block_partitioning_policy(below_level_0())
 }
 
 /// The size at which a store with `table_bytes` seals a memtable. A small store is cheap to compact and gains nothing from large ones.
@@ -87,6 +97,28 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let map = FjallMap::open(dir.path()).unwrap();
         assert_eq!(map.db.cache_capacity(), Sizing::of_this_machine().cache_bytes);
+    }
+
+    #[test]
+    fn a_cold_read_loads_a_small_part_of_a_tables_index_and_filter() {
+        let key = |number: u32| format!("c{number:064}");
+        let dir = tempfile::tempdir().unwrap();
+        let map = FjallMap::open(dir.path()).unwrap();
+        for first in 0..8 {
+            for number in (first..80_000).step_by(8) {
+                map.rows.tree.insert(key(number), [7; 200], 0);
+            }
+            map.rows.tree.flush_active_memtable(0).unwrap();
+        }
+        map.rows.tree.compact(map.rows.config.compaction_strategy.clone(), 0).unwrap();
+        assert_eq!(map.rows.tree.l0_run_count(), 0);
+        drop(map);
+        let map = FjallMap::open(dir.path()).unwrap();
+        let cached_bytes = || map.rows.tree.tree_config().cache.size();
+        let before = cached_bytes();
+        assert!(map.rows.tree.get(key(40_000), 1).unwrap().is_some());
+        let loaded = cached_bytes() - before;
+        assert!((1..32 << 10).contains(&loaded), "{loaded} bytes");
     }
 
     #[test]
