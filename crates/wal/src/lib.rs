@@ -34,4 +34,5 @@ mod tests;
 pub use error::WalError;
 pub use index::is_indexed_log_file;
 pub use record::{Entry, GroupHealth, GroupState, Note, Record, WalConfig};
+pub use sealed::Job;
 pub use wal::{Done, Wal};

@@ -19,10 +19,12 @@ pub(crate) struct Sealed {
     pub(crate) due: Option<Job>,
 }
 
-/// In order of priority.
+/// Background work on one sealed file, in order of priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Job {
+pub enum Job {
+    /// Writes the file's index.
     Index,
+    /// Verifies the file's live entries.
     Verify,
 }
 
@@ -35,14 +37,14 @@ struct Running<'a> {
     end: u64,
 }
 
-/// Runs one job, and returns whether one was due. A job that fails is repeated after the next start.
-pub(crate) fn maintain(shared: &Shared) -> bool {
-    let Some(running) = Running::next(shared) else { return false };
+/// Runs and returns one job, if any is due. A job that fails is repeated after the next start.
+pub(crate) fn maintain(shared: &Shared) -> Option<Job> {
+    let running = Running::next(shared)?;
     match running.job {
         Job::Index => running.index(),
         Job::Verify => running.verify(),
     }
-    true
+    Some(running.job)
 }
 
 impl<'a> Running<'a> {

@@ -7,7 +7,7 @@ use crate::index;
 use crate::limits::Limits;
 use crate::record::{Entry, GroupState, Note, Record, WalConfig};
 use crate::recovery;
-use crate::sealed::{self, Sealed};
+use crate::sealed::{self, Job, Sealed};
 use crate::table::{Found, Place, Table};
 use crate::writer::{self, Writer};
 use ashlar_host::Host;
@@ -152,9 +152,9 @@ impl Wal {
         state.failed.clone().or_else(|| state.unreadable.clone())
     }
 
-    /// Indexes or verifies one sealed file, and returns whether there was one. Blocks. Call it regularly: a start reads all of every
+    /// Indexes or verifies one sealed file, and returns the job, if any. Blocks. Call it regularly: a start reads all of every
     /// file without an index, and leaves the entries in the others unverified.
-    pub fn maintain(&self) -> bool {
+    pub fn maintain(&self) -> Option<Job> {
         sealed::maintain(&self.shared)
     }
 

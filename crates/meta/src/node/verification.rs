@@ -3,11 +3,14 @@
 use super::Inner;
 use crate::machine::State;
 use ashlar_host::TaskKind;
+use ashlar_wal::Job;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often the log is checked for newly sealed files.
 const LOG_PERIOD: Duration = Duration::from_secs(1);
+/// Keeps a stall of the disk from postponing the next file for many times as long.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn start(inner: &Arc<Inner>) {
     let maintaining = Box::pin(maintain_log(Arc::downgrade(inner)));
@@ -23,18 +26,29 @@ pub(super) fn start(inner: &Arc<Inner>) {
     }
 }
 
-/// Uses the disk at most half of the time.
+/// Limits verification to a tenth of the time, because requests share the disk and the CPU.
+fn pause_after_verifying(elapsed: Duration) -> Duration {
+    (elapsed * 9).min(PAUSE_MAX)
+}
+
+/// Indexing may take half of the time, because it must keep up with writes.
 async fn maintain_log(node: Weak<Inner>) {
     while let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) {
         let (host, wal) = (inner.host.clone(), inner.wal.clone());
         drop(inner);
         let began = host.clock.now();
-        let has_worked = host.tasks.run_blocking(move || wal.maintain()).await;
-        host.clock.sleep(if has_worked { host.clock.now() - began } else { LOG_PERIOD }).await;
+        let job = host.tasks.run_blocking(move || wal.maintain()).await;
+        let elapsed = host.clock.now() - began;
+        let pause = match job {
+            Some(Job::Index) => elapsed,
+            Some(Job::Verify) => pause_after_verifying(elapsed),
+            None => LOG_PERIOD,
+        };
+        host.clock.sleep(pause).await;
     }
 }
 
-/// Reads one file at a time and then pauses for as long, because the log shares the disk.
+/// Verifies one snapshot at a time.
 async fn run(node: Weak<Inner>, states: Vec<Weak<State>>) {
     for state in states {
         let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
@@ -45,6 +59,6 @@ async fn run(node: Weak<Inner>, states: Vec<Weak<State>>) {
         if let Err(error) = host.tasks.run_blocking(move || state.verify_snapshot()).await {
             tracing::error!(%range, %error, "snapshot verification failed; writing a replacement");
         }
-        host.clock.sleep(host.clock.now() - began).await;
+        host.clock.sleep(pause_after_verifying(host.clock.now() - began)).await;
     }
 }

@@ -466,7 +466,7 @@ fn a_cut_while_indexes_are_written_used_and_removed() {
                 let committed = Record::Committed(script.tag());
                 script.submit(0, vec![committed]);
                 script.perform(Operation::Note).await;
-                while script.wal.maintain() {}
+                while script.wal.maintain().is_some() {}
             }
         }
         script.judge_moments(&mut tally, 32).await;

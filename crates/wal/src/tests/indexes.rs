@@ -21,7 +21,7 @@ fn indexed() -> SimDisk {
     for index in 1..=12 {
         put(&wal, 1, Record::Append(vec![entry(index, 1, 1200)])).unwrap();
     }
-    while wal.maintain() {}
+    while wal.maintain().is_some() {}
     close(&wal);
     assert_eq!(indexes(&disk), [1, 2]);
     disk
@@ -42,7 +42,7 @@ fn a_start_reads_little_more_of_a_log_ten_times_as_large() {
             let entries = (first..first + 16).map(|index| entry(index, 1, 4096)).collect();
             put(&wal, 1, Record::Append(entries)).unwrap();
         }
-        while wal.maintain() {}
+        while wal.maintain().is_some() {}
         let expected = all_seen(&wal);
         if is_crash {
             disk.cut(CutStyle::DropAll);
@@ -63,7 +63,7 @@ fn a_start_reads_little_more_of_a_log_ten_times_as_large() {
 
 #[test]
 fn r5_a_damaged_entry_in_an_indexed_file_fails_the_log_and_is_corruption_at_the_next_start() {
-    let by_verification: fn(&Wal) = |wal| while wal.maintain() {};
+    let by_verification: fn(&Wal) = |wal| while wal.maintain().is_some() {};
     let by_a_read: fn(&Wal) = |wal| assert!(wal.read(RangeId(1), 2, 3).is_err());
     let by_a_move: fn(&Wal) = |wal| {
         let vote = || put(wal, 2, Record::Vote(vec![0; 3000].into()));
@@ -79,7 +79,7 @@ fn r5_a_damaged_entry_in_an_indexed_file_fails_the_log_and_is_corruption_at_the_
         close(&wal);
         let wal = open(&disk);
         assert_eq!(state(&wal, 1).health, GroupHealth::Corrupt);
-        while wal.maintain() {}
+        while wal.maintain().is_some() {}
         assert!(!indexes(&disk).contains(&1), "a damaged file gets no index");
         assert_eq!(wal.failure(), None);
     }
@@ -91,7 +91,7 @@ fn damage_to_a_purged_entry_in_an_indexed_file_is_harmless() {
     disk.flip(&files(&disk)[0], SECOND_ENTRY).unwrap();
     let wal = open(&disk);
     put(&wal, 1, Record::Purge { upto: 2, id: Bytes::new() }).unwrap();
-    while wal.maintain() {}
+    while wal.maintain().is_some() {}
     assert_eq!((entries(&wal, 1).len(), wal.failure()), (10, None));
 }
 
@@ -105,7 +105,7 @@ fn a_damaged_or_misplaced_index_is_ignored_and_rebuilt() {
         if is_misplaced { disk.rename(&second, &first) } else { disk.flip(&first, 100) }.unwrap();
         let wal = open(&disk);
         assert_eq!((entries(&wal, 1).len(), state(&wal, 1).health), (12, GroupHealth::Sound));
-        while wal.maintain() {}
+        while wal.maintain().is_some() {}
         assert_eq!(read(), intact);
     }
 }
@@ -160,6 +160,6 @@ fn a_failure_to_write_an_index_does_not_fail_the_log() {
     index::remove(&disk, Path::new(DIR), 1);
     let wal = open(&disk);
     disk.fail_sync_after(0);
-    while wal.maintain() {}
+    while wal.maintain().is_some() {}
     assert_eq!((indexes(&disk), wal.failure()), (vec![2], None));
 }
