@@ -277,13 +277,11 @@ impl Seen {
     fn are_leaders_calm(&mut self, leaders: &BTreeMap<NodeId, LeaderNode>, now: Monotonic) -> bool {
         let led: BTreeMap<_, _> =
             leaders.iter().map(|(&id, node)| (id, node.leads.clone())).collect();
-        match &self.leaders {
-            Some((known, since)) if *known == led => now - *since >= LEADERS_CALM,
-            _ => {
-                self.leaders = Some((led, now));
-                false
-            }
-        }
+        let unchanged =
+            self.leaders.take().filter(|(known, _)| is_same_but_for_splits(known, &led));
+        let since = unchanged.map_or(now, |(_, since)| since);
+        self.leaders = Some((led, since));
+        now - since >= LEADERS_CALM
     }
 
     /// For a while nothing more goes to those.
@@ -297,6 +295,17 @@ impl Seen {
             }
         }
     }
+}
+
+/// Ignores ranges newer than all in `before`. In a large cluster that is growing, some range is always splitting.
+fn is_same_but_for_splits(
+    before: &BTreeMap<NodeId, BTreeSet<RangeId>>,
+    after: &BTreeMap<NodeId, BTreeSet<RangeId>>,
+) -> bool {
+    let newest = before.values().filter_map(BTreeSet::last).max();
+    let Some(newest) = newest else { return before == after };
+    before.keys().eq(after.keys())
+        && before.values().zip(after.values()).all(|(old, new)| new.range(..=newest).eq(old))
 }
 
 fn holds_metadata(node: &Node) -> bool {
@@ -390,6 +399,8 @@ mod tests {
         let mut is_calm = |ranges, seconds| seen.are_leaders_calm(&leads(ranges), at(seconds));
         assert!(!is_calm(&[1, 2], 0) && !is_calm(&[1, 2], 4) && is_calm(&[1, 2], 5));
         assert!(!is_calm(&[1], 6) && !is_calm(&[1], 10) && is_calm(&[1], 11));
+        assert!(is_calm(&[1, 3], 12) && is_calm(&[1, 3, 4], 13), "splits do not count");
+        assert!(!is_calm(&[1, 2, 3, 4], 14), "an older range has elected a leader");
     }
 
     #[test]
