@@ -65,6 +65,8 @@ pub(crate) enum Fault {
     Silent,
     /// Never answers a ping.
     DropsPings,
+    /// Receives no shard data and answers no ping until the fault is cleared.
+    Paused,
 }
 
 /// By how much.
@@ -408,6 +410,7 @@ async fn put(node: FakeNode, path: ShardPath, request: Request) -> Response {
     let in_head = request.headers().contains_key("content-length");
     let (mut bytes, mut body, mut trailer) = (Vec::new(), request.into_body(), None);
     while let Some(frame) = body.frame().await {
+        node.wait_while_paused().await;
         if is_old() {
             return refusal(409, "stale-epoch");
         }
@@ -489,6 +492,7 @@ impl Data for FakeNode {
         &self,
         _: tonic::Request<PingRequest>,
     ) -> Result<tonic::Response<PingReply>, Status> {
+        self.wait_while_paused().await;
         if self.shared.lock().unwrap().faults.contains(&(disk(self.id), Fault::DropsPings)) {
             return std::future::pending().await;
         }
@@ -824,6 +828,12 @@ impl FakeNode {
         }
         let has = |fault: &Fault| shared.faults.contains(&(disk, *fault));
         [Fault::Dead, Fault::Silent, Fault::RefusesWrites].into_iter().find(has)
+    }
+
+    async fn wait_while_paused(&self) {
+        while self.shared.lock().unwrap().faults.contains(&(disk(self.id), Fault::Paused)) {
+            self.host.clock.sleep(Duration::from_millis(5)).await;
+        }
     }
 
     async fn delay_root(&self, request: &MetadataRequest) {

@@ -108,3 +108,18 @@ async fn l1_a_write_leaves_unreachable_nodes_before_they_count_as_down() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_waits_for_paused_nodes_that_hold_the_only_copy_of_its_start() {
+    let cluster = cluster_of(&[(Profile::RS_4_2, 1), (Profile::RS_1_2, 4)]).await;
+    for node in 1..=3 {
+        cluster.with(|shared| shared.fails_after.insert(disk(node), (2 * MIB, Fault::Paused)));
+    }
+    let recovery = async {
+        cluster.host.clock.sleep(3 * DELAY_MAX).await;
+        cluster.with(|shared| shared.faults.clear());
+    };
+    let (took, ()) = futures::join!(delay(&cluster, 16 * MIB), recovery);
+    assert!(took >= 3 * DELAY_MAX, "{took:?}");
+    assert_eq!(cluster.with(|shared| shared.begun.len()), 1);
+}
