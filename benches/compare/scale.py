@@ -1,6 +1,7 @@
 """Measure how restart time, memory and throughput depend on the number of objects."""
 
 import argparse
+import contextlib
 import signal
 import statistics
 import subprocess
@@ -18,7 +19,13 @@ from servers import START_SECONDS, Ashlar, Server
 from workloads import TOPOLOGIES
 
 Round = dict[str, float]
-REQUESTS = [("GET per second", "get", 32), ("LIST of 1,000 keys per second", "list", 1), ("PUT per second", "put", 32)]
+# Title, mode, clients, and length as a multiple of --seconds.
+REQUESTS = [
+    ("GET per second, directly after the restart", "get", 32, 1),
+    ("GET per second, afterwards", "get", 32, 5),
+    ("LIST of 1,000 keys per second", "list", 1, 1),
+    ("PUT per second", "put", 32, 1),
+]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -38,6 +45,14 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
+def allocated_mib(directory: Path, pattern: str) -> float:
+    blocks = 0
+    for path in directory.rglob(pattern):
+        with contextlib.suppress(FileNotFoundError):
+            blocks += path.stat().st_blocks
+    return blocks * 512 / 2**20
+
+
 def restart(server: Server, stop_signal: signal.Signals) -> float:
     """Stop all nodes, and return the time from their start until they are ready."""
     for process in server.processes:
@@ -54,8 +69,10 @@ def restart(server: Server, stop_signal: signal.Signals) -> float:
 def measure_round(bench: Bench, dataset: list[str]) -> Round:
     server = bench.server
     figures = {"Restart after a stop, s": restart(server, signal.SIGTERM)}
-    for title, mode, clients in REQUESTS:
-        report = bench.load([mode, *dataset, "--prepared", f"--concurrency={clients}", f"--seconds={bench.seconds}"])
+    figures["Journal read at that restart, MiB"] = allocated_mib(server.directory, "*.jnl")
+    for title, mode, clients, length in REQUESTS:
+        options = ["--prepared", f"--concurrency={clients}", f"--seconds={length * bench.seconds}"]
+        report = bench.load([mode, *dataset, *options])
         if report["errors"]:
             raise server.failure(0, f"{report['errors']} requests failed")
         figures[title] = report["operations_per_second"]
@@ -78,7 +95,7 @@ def measure(arguments: argparse.Namespace, ashlar: Path, load: Path, objects: in
             rounds = [measure_round(bench, dataset) for _ in range(arguments.rounds)]
         finally:
             server.stop()
-        disk_mib = sum(path.stat().st_blocks for path in server.directory.rglob("*")) * 512 / 2**20
+        disk_mib = allocated_mib(server.directory, "*")
         return [figures | {"Disk space, MiB": disk_mib} for figures in rounds]
 
 
