@@ -74,18 +74,20 @@ impl Balancer<'_> {
     }
 
     /// The fullest nodes choose first. Each gives the range that best evens out the write load too, so that no exchange has
-    /// to follow. The root stays: a new root leader would have to observe all nodes again.
+    /// to follow, and waits if that range is already moving. The root stays: a new root leader would have to observe all nodes again.
     fn even_counts(&mut self, ranges: &[RangeReplicas], writes: &Writes<'_>) {
         let mut sources = Vec::from_iter(held_by_each(ranges));
         sources.sort_by_key(|(node, _)| Reverse((self.plan.held(*node), writes.of_node(*node))));
         for (from, held) in sources {
-            let movable = held.into_iter().filter(|one| self.is_idle(from) && self.may_move(one));
+            let candidates = held
+                .into_iter()
+                .filter(|one| self.is_idle(from) && self.plan.has_capacity(&one.range.voters));
             let cost = |way: &Way<'_>| {
                 let evened = writes.evened(writes.of_range(way.one.range.id), from, way.to);
-                (self.plan.held(way.to), Reverse(evened))
+                (self.plan.held(way.to), Reverse(evened), !self.may_move(way.one))
             };
-            let best = movable.flat_map(|one| self.to_emptier_nodes(one, from)).min_by_key(cost);
-            if let Some(way) = best {
+            let best = candidates.flat_map(|one| self.to_emptier_nodes(one, from)).min_by_key(cost);
+            if let Some(way) = best.filter(|way| self.may_move(way.one)) {
                 self.begin(way);
             }
         }
