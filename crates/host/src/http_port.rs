@@ -116,6 +116,8 @@ pub async fn serve_http<G, I, S, B>(
         };
         let _runs_on = host.tasks.spawn(TaskKind::Request(port.name), Box::pin(task));
     }
+    // The kernel would keep accepting connections and later reset them. A client that misses that reset waits for its own timeout.
+    drop(listener);
     if host.clock.timeout(port.drain, places.all_free()).await.is_err() {
         tracing::info!(
             port = port.name,

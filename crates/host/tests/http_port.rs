@@ -249,3 +249,15 @@ async fn a_stop_waits_for_open_requests_and_not_for_ever() {
     assert_eq!(seconds, 3);
     assert_eq!(hanging.read(&mut [0]).await.unwrap(), 0, "what is left is cut");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stopping_port_refuses_connections_while_requests_finish() {
+    let (host, _serving) = start(PORT, Peer::Member).await;
+    let mut hanging = ask(&host, "/hang").await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    host.shutdown.request();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let error = host.network.connect("port").await.err().map(|error| error.kind());
+    assert_eq!(error, Some(io::ErrorKind::ConnectionRefused));
+    assert_eq!(cut_after(&mut hanging).await, 2);
+}
