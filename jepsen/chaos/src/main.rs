@@ -61,6 +61,9 @@ struct Args {
     /// Of `operator`: only these steps, which follow in the order of the day whatever is named first.
     #[arg(long, value_enum, value_delimiter = ',')]
     steps: Vec<Chore>,
+    /// Limits `smoke`, `random` and `storm` to these faults, named as in the output.
+    #[arg(long, value_delimiter = ',')]
+    faults: Vec<String>,
     /// Of `rolling-upgrade`: the program with which the nodes begin; by default the one under test.
     #[arg(long)]
     from: Option<PathBuf>,
@@ -171,6 +174,7 @@ fn order(args: &Args, seed: u64) -> Result<Order> {
     let by_itself = if args.schedule == Schedule::Operator { 30 } else { 4 };
     let is_wanted = |chore: &Chore| args.steps.is_empty() || args.steps.contains(chore);
     Ok(Order {
+        faults: args.faults.clone(),
         schedule: args.schedule,
         seed,
         length: Duration::from_secs(60 * args.minutes.unwrap_or(by_itself)),

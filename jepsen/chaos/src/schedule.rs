@@ -65,6 +65,8 @@ pub(crate) struct Order {
     pub(crate) length: Duration,
     /// Of `operator`: these steps, in the order of the day.
     pub(crate) chores: Vec<Chore>,
+    /// The names of the faults to use; all if empty.
+    pub(crate) faults: Vec<String>,
     /// Of `rolling-upgrade`: to which program.
     pub(crate) to: PathBuf,
     /// … and that it knows later versions, which have to be raised.
@@ -174,7 +176,7 @@ pub(crate) async fn play(order: &Order, place: &Place) -> Result<String> {
     let mut cluster = Cluster::start(place).await?;
     println!("{} nodes are ready", cluster.nodes.len());
     let recorder = Recorder::begin(cluster.client()).await?;
-    let kinds = kinds(schedule, &cluster)?;
+    let kinds = select(kinds(schedule, &cluster)?, &order.faults)?;
     let planned: Vec<&str> = match schedule {
         Schedule::Smoke => kinds.iter().map(|kind| kind.name()).collect(),
         _ => Vec::new(),
@@ -265,7 +267,7 @@ async fn under_load(
     cluster: &mut Cluster,
     recorder: &Recorder,
 ) -> Result<Played> {
-    let Order { schedule, seed, length, chores, to, must_raise } = order;
+    let Order { schedule, seed, length, chores, to, must_raise, .. } = order;
     match schedule {
         Schedule::Operator => {
             operator::play(chores, cluster, recorder, *length).await.map(Played::Steps)
@@ -286,6 +288,20 @@ async fn under_load(
             Ok(Played::Faults(struck))
         }
     }
+}
+
+/// The named faults, or all available ones if there are no names.
+fn select(available: Vec<Kind>, names: &[String]) -> Result<Vec<Kind>> {
+    if names.is_empty() {
+        return Ok(available);
+    }
+    let find = |name: &String| {
+        available.iter().copied().find(|kind| kind.name() == name).with_context(|| {
+            let known: Vec<_> = available.iter().map(|kind| kind.name()).collect();
+            format!("fault {name:?} is not available; choose from {known:?}")
+        })
+    };
+    names.iter().map(find).collect()
 }
 
 /// The faults that this machine can do, where the schedule is made of them.
