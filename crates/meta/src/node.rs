@@ -11,6 +11,7 @@ mod leaders;
 mod merging;
 mod open;
 mod partition;
+mod point_reads;
 mod resting;
 mod resync;
 mod serve;
@@ -101,6 +102,7 @@ impl std::fmt::Debug for MetaNode {
 /// What the services and the keeper share.
 pub(crate) struct Inner {
     host: Host,
+    point_reads: point_reads::PointReads,
     node: NodeId,
     cluster: ClusterId,
     boots: Arc<Boots>,

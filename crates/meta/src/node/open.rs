@@ -221,6 +221,7 @@ impl Opening {
         let Opened { groups, waiting, damaged } = here;
         Ok(Arc::new(Inner {
             host: self.host.clone(),
+            point_reads: super::point_reads::PointReads::new(),
             node: config.node,
             cluster,
             boots,

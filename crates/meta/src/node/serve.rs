@@ -117,7 +117,11 @@ impl Inner {
         let confirmed = if unasked { 0 } else { group.confirm_read().await? };
         let state = group.state.clone();
         let read = move || read_at(&state, confirmed, epoch, |range| range.query(&query));
-        let answer = if blocks { self.host.tasks.run_blocking(read).await } else { read() };
+        let answer = if blocks {
+            self.host.tasks.run_blocking(read).await
+        } else {
+            self.point_reads.run(&self.host, read).await
+        };
         group.gate.pass(&*self.host.clock).await;
         if let (Some(start), Ok(answer)) = (page, &answer) {
             group.load.note_page(epoch, &start, answer);
