@@ -1,0 +1,1 @@
+//! Background jobs that copy data between ashlar and other stores.

@@ -1,0 +1,1 @@
+//! MinIO's administration protocol and document formats.
