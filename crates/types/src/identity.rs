@@ -279,7 +279,7 @@ entities!(
     Keyring,
     NamedKey,
     AccountQuota,
-    KeyRestriction
+    KeyRestriction,
 );
 
 impl EntityKind {
@@ -287,8 +287,10 @@ impl EntityKind {
     pub fn apply_version(self) -> u32 {
         if self <= Self::NamedKey {
             crate::SETTINGS_VERSIONS.root
-        } else {
+        } else if self <= Self::KeyRestriction {
             crate::TENANT_VERSIONS.root
+        } else {
+            crate::MIGRATION_VERSIONS.root
         }
     }
 }
