@@ -1,1 +1,3 @@
 //! Background jobs that copy data between ashlar and other stores.
+
+pub mod source;
