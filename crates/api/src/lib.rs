@@ -17,6 +17,7 @@ pub mod jobs;
 pub mod key_protection;
 pub mod lifecycle;
 pub mod metadata;
+pub mod migration;
 pub mod quotas;
 pub mod relay;
 pub mod session;
