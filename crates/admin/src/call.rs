@@ -47,12 +47,12 @@ impl Call {
                 "{action} concerns the whole cluster; use a key of the first account"
             )));
         }
-        // Both actions yield credentials that would outlast the session.
-        if self.caller.is_key_session()
+        // Both actions yield credentials that would outlast the session or escape the key's policy.
+        if (self.caller.is_key_session() || self.caller.has_key_policy())
             && [MANAGE_ACCOUNTS, ISSUE_JOIN_TOKEN.spec.action].contains(&action)
         {
             return Err(ApiError::denied(format!(
-                "temporary credentials without a role cannot perform {action}; use the access key itself"
+                "temporary credentials without a role cannot perform {action}, nor can a key that has its own policy; use an unrestricted access key"
             )));
         }
         self.authorize(action, "*")

@@ -4,7 +4,7 @@ use crate::builtin;
 use crate::quota::IdentityBytes;
 use ashlar_policy::{Kind, Policy};
 use ashlar_types::identity::{
-    AccessKey, Account, ClusterAccess, Entity, EntityKey, EntityKind, FIRST_ACCOUNT,
+    AccessKey, Account, ClusterAccess, Disabled, Entity, EntityKey, EntityKind, FIRST_ACCOUNT,
     IdentityChange, ManagedPolicy, Permissions, Role, Stored, User,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,6 +161,11 @@ impl Directory {
         id == self.configured_key || self.root_key(id).or_else(|| self.get(id)).is_some()
     }
 
+    /// Whether the user or group with this unique id is disabled.
+    pub fn is_disabled(&self, id: &str) -> bool {
+        self.get::<Disabled>(id).is_some()
+    }
+
     /// Whether a restore awaits the operator's confirmation.
     pub fn is_paused(&self) -> bool {
         self.access().is_some_and(|access| access.paused)
@@ -234,6 +239,14 @@ impl Record {
                 return version
                     .iter()
                     .map(|version| parse(&version.document, policy.arn()))
+                    .collect();
+            }
+            if let Entity::KeyDetails(key) = &self.entity {
+                let parsed =
+                    key.policy.iter().map(|text| Policy::parse_or_deny(text, Kind::Identity));
+                let name = format!("access key {}", key.id);
+                return parsed
+                    .map(|policy| Arc::new(policy.named(&name).into_boundary()))
                     .collect();
             }
             let Some((arn, permissions)) = permissions(&self.entity) else { return Vec::new() };

@@ -137,6 +137,7 @@ fn account_of(entity: &Entity) -> Option<&str> {
         Entity::ManagedPolicy(policy) => &policy.account,
         Entity::AccessKey(key) => &key.account,
         Entity::OidcProvider(provider) => &provider.account,
+        Entity::KeyDetails(key) => &key.account,
         Entity::NamedKey(key) => &key.account,
         _ => return None,
     })

@@ -177,10 +177,11 @@ impl Directory {
             self.get::<AccessKey>(id).filter(|key| key.active).ok_or(Code::InvalidAccessKeyId)?;
         let account = self.usable_account(&key.account)?;
         let caller = match &key.user {
+            Some(user) if self.is_disabled(user) => return Err(Code::InvalidAccessKeyId.into()),
             Some(user) => self.user_caller(self.get(user).ok_or(Code::InvalidAccessKeyId)?),
             None => self.root_caller(account),
         };
-        Ok((Some(key), caller))
+        Ok((Some(key), self.key_caller(caller, id)))
     }
 
     pub(crate) fn usable_account(&self, id: &str) -> S3Result<&Account> {

@@ -123,8 +123,9 @@ impl Auth {
         let Session { policy, policy_arns, mut context, .. } = claims.session;
         let inline = policy
             .map(|text| Arc::new(Policy::parse_or_deny(&text, Kind::Session).named("inline")));
-        caller.session_policies =
-            policy_arns.iter().map(|arn| directory.parsed_policy(arn)).chain(inline).collect();
+        caller
+            .session_policies
+            .extend(policy_arns.iter().map(|arn| directory.parsed_policy(arn)).chain(inline));
         // A deleted policy denies everything, and a later one of the same name does not replace it.
         if context.remove(POLICY_IDS).is_some_and(|ids| ids != directory.policy_ids(&policy_arns)) {
             caller.session_policies.push(deny_all("a managed session policy"));

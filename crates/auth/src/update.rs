@@ -176,7 +176,8 @@ impl Auth {
         prefix.to_owned() + &self.random_text(ID_ALPHABET, 16)
     }
 
-    pub(crate) fn new_secret(&self) -> SecretKey {
+    /// A random secret key.
+    pub fn new_secret(&self) -> SecretKey {
         SecretKey::new(self.random_text(SECRET_ALPHABET, 40))
     }
 

@@ -10,6 +10,7 @@ mod policies;
 mod principals;
 mod providers;
 mod resource;
+mod service_accounts;
 pub(crate) mod sessions;
 mod transaction;
 

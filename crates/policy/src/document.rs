@@ -16,13 +16,22 @@ pub struct Policy {
     keys: BTreeSet<String>,
     is_public: bool,
     pub(crate) has_variables: bool,
+    is_boundary: bool,
 }
 
 impl Policy {
     fn new(kind: Kind, statements: Vec<Statement>) -> Self {
         let keys = statements.iter().flat_map(Statement::keys).map(str::to_owned).collect();
         let is_public = statements.iter().any(Statement::is_public);
-        Self { kind, name: String::new(), statements, keys, is_public, has_variables: false }
+        Self {
+            kind,
+            name: String::new(),
+            statements,
+            keys,
+            is_public,
+            has_variables: false,
+            is_boundary: false,
+        }
     }
 
     /// Parses a JSON document.
@@ -82,6 +91,17 @@ impl Policy {
     #[must_use]
     pub fn named(self, name: impl Into<String>) -> Self {
         Self { name: name.into(), ..self }
+    }
+
+    /// Makes this a session policy that must allow a request whatever the other session policies allow.
+    #[must_use]
+    pub fn into_boundary(self) -> Self {
+        Self { kind: Kind::Session, is_boundary: true, ..self }
+    }
+
+    /// See [`Self::into_boundary`].
+    pub fn is_boundary(&self) -> bool {
+        self.is_boundary
     }
 
     /// Whether every statement is a `Deny`.

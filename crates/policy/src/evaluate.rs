@@ -97,7 +97,7 @@ fn decide<'a>(
 ) -> Result<Decision<'a>, Decision<'a>> {
     let scope = &Scope::new(request.context);
     let identity = scan(request, scope, policies.identity.iter().map(Arc::as_ref))?;
-    let session = scan(request, scope, policies.session.iter().map(Arc::as_ref))?;
+    let session_allows = session_allows(request, scope, policies.session)?;
     let resource = match (scan(request, scope, policies.resource)?, policies.acl) {
         (None | Some((Named::Account, _)), AclGrant::Public) => {
             Some((Named::Caller, Decision::AllowedByAcl))
@@ -120,10 +120,28 @@ fn decide<'a>(
         _ if is_own_account && resource_kind != Kind::Trust => identity?,
         _ => identity.and(resource)?.1,
     };
-    if session.is_none() && !policies.session.is_empty() {
+    if !session_allows {
         return Err(Decision::NotAllowed(Kind::Session));
     }
     Ok(decision)
+}
+
+/// Every boundary must allow the request, and so must one of the other policies, if there are any.
+fn session_allows<'a>(
+    request: &Request<'_>,
+    scope: &Scope<'_>,
+    policies: &'a [Arc<Policy>],
+) -> Result<bool, Decision<'a>> {
+    let (mut boundaries, mut others) = (true, None);
+    for policy in policies {
+        let allows = scan(request, scope, [&**policy])?.is_some();
+        if policy.is_boundary() {
+            boundaries &= allows;
+        } else {
+            *others.get_or_insert(false) |= allows;
+        }
+    }
+    Ok(boundaries && others.unwrap_or(true))
 }
 
 /// The `Allow` that names the caller most closely, or the first `Deny` as an error.

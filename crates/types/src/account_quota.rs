@@ -105,6 +105,7 @@ impl BucketSetting {
             | Self::ObjectLock(_)
             | Self::LifecycleTagOrder(_)
             | Self::MfaDeleteDisabled(())
+            | Self::MinioPathsReserved(())
             | Self::QuotaPending(()) => return 0,
         };
         (encode(self).len() + rules * RULE_BYTES + items * ITEM_BYTES) as u64

@@ -172,6 +172,37 @@ pub struct AccessKey {
     pub expires_ms: Option<u64>,
 }
 
+/// Makes an access key a service account. It is stored and deleted together with the key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyDetails {
+    /// The access key id.
+    pub id: String,
+    /// The id of the owning account.
+    pub account: String,
+    /// If present, the key and its sessions can do only what both this document and the owner's policies allow.
+    pub policy: Option<String>,
+    /// A label, which may be empty.
+    pub name: String,
+    /// Free text.
+    pub description: String,
+}
+
+/// Marks a user or group as disabled. The user's keys are refused; the group's members are denied everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Disabled {
+    /// The unique id of the user or group.
+    pub id: String,
+}
+
+impl Disabled {
+    /// The mark for the user or group with this id.
+    pub fn new(id: &str) -> Self {
+        Self { id: id.to_owned() }
+    }
+}
+
 /// The approximate last use of an access key. The root deletes it with the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyUse {
@@ -280,6 +311,8 @@ entities!(
     NamedKey,
     AccountQuota,
     KeyRestriction,
+    KeyDetails,
+    Disabled,
 );
 
 impl EntityKind {

@@ -111,6 +111,8 @@ table! {
     QuotaPending(()) since crate::TENANT_VERSIONS.root,
     /// The order in which the tags of lifecycle filters are returned. Any change of the rules removes it.
     LifecycleTagOrder(crate::lifecycle::TagOrder) since crate::TENANT_VERSIONS.root,
+    /// A tenant's bucket named `minio`, which does not receive the paths of MinIO's health and admin APIs.
+    MinioPathsReserved(()) since crate::MIGRATION_VERSIONS.root,
 }
 
 table! {

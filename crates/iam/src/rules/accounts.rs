@@ -84,7 +84,7 @@ pub fn delete(tx: &mut Transaction<'_>, id: &str) -> Result<()> {
         account.name
     );
     for key in directory.keys_of(&account.id, None) {
-        tx.remove::<AccessKey>(&key.id);
+        tx.remove_key(&key.id);
     }
     if directory.get::<AccountQuota>(&account.id).is_some() {
         tx.remove::<AccountQuota>(&account.id);

@@ -33,7 +33,7 @@ impl Actor {
     ) -> Result<T> {
         let new_id = |kind| self.auth.new_id(kind);
         // Writes take turns across the cluster, so a caller without permission must not get one.
-        if !self.caller.is_root() {
+        if !self.caller.is_root_key() {
             let directory = self.auth.directory().await?;
             let trial = plan(&mut Transaction::new(&directory, &self.caller, self.origin, &new_id));
             if trial.as_ref().is_err_and(|error| error.code == Code::AccessDenied) {

@@ -5,7 +5,7 @@ use super::limits::{KEYS_PER_USER, check_count};
 use super::transaction::Transaction;
 use crate::error::{Code, Result, ensure, missing};
 use ashlar_s3::access::CallerKind;
-use ashlar_types::identity::{AccessKey, FIRST_ACCOUNT, KeyUse, User};
+use ashlar_types::identity::{AccessKey, FIRST_ACCOUNT, KeyDetails, KeyUse, User};
 
 impl<'a> Transaction<'a> {
     /// Gives a new or imported key to a user.
@@ -21,17 +21,30 @@ impl<'a> Transaction<'a> {
             LimitExceeded,
             "the cluster has only one root key; name a user, or rotate the root key"
         );
+        Ok((self.save_new_key(user.as_ref(), key)?, user))
+    }
+
+    pub(super) fn save_new_key(
+        &mut self,
+        user: Option<&User>,
+        key: &AccessKey,
+    ) -> Result<AccessKey> {
         ensure!(
             !self.directory.is_key_taken(&key.id),
             EntityAlreadyExists,
             "the access key {:?} is already in use",
             key.id
         );
-        check_count("access keys per user", self.keys_of(user.as_ref()).len() + 1, KEYS_PER_USER)?;
+        check_count("access keys per user", self.keys_of(user).len() + 1, KEYS_PER_USER)?;
         self.check_expiry(key.expires_ms)?;
-        let key = AccessKey { user: user.as_ref().map(|user| user.id.clone()), ..key.clone() };
+        let key = AccessKey { user: user.map(|user| user.id.clone()), ..key.clone() };
         self.save(key.clone());
-        Ok((key, user))
+        Ok(key)
+    }
+
+    pub(super) fn remove_key(&mut self, id: &str) {
+        self.remove::<AccessKey>(id);
+        self.remove_if_present::<KeyDetails>(id);
     }
 
     /// The keys of a user.
@@ -76,7 +89,7 @@ impl<'a> Transaction<'a> {
     /// Deletes a key.
     pub fn delete_key(&mut self, user: Option<&str>, id: &str) -> Result<()> {
         self.key("DeleteAccessKey", user, id)?;
-        self.remove::<AccessKey>(id);
+        self.remove_key(id);
         Ok(())
     }
 
@@ -114,11 +127,11 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn keys_of(&self, user: Option<&User>) -> Vec<&'a AccessKey> {
+    pub(super) fn keys_of(&self, user: Option<&User>) -> Vec<&'a AccessKey> {
         self.directory.keys_of(self.account(), user.map(|user| user.id.as_str())).collect()
     }
 
-    fn check_expiry(&self, expires_ms: Option<u64>) -> Result<()> {
+    pub(super) fn check_expiry(&self, expires_ms: Option<u64>) -> Result<()> {
         const YEAR_9999_MS: u64 = 253_370_764_800_000;
         ensure!(
             expires_ms.is_none_or(|expiry| self.origin.now_ms < expiry && expiry < YEAR_9999_MS),

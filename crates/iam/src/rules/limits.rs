@@ -6,7 +6,7 @@ use ashlar_types::Tags;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-pub(crate) const KEYS_PER_USER: usize = 2;
+pub(crate) const KEYS_PER_USER: usize = 100;
 pub(crate) const GROUPS_PER_USER: usize = 10;
 pub(crate) const ATTACHED_POLICIES: usize = 20;
 pub(crate) const POLICY_VERSIONS: usize = 5;

@@ -55,6 +55,14 @@ impl<'a> Transaction<'a> {
         self.save_version(policy, document, true)
     }
 
+    /// Like [`Self::put_policy`], but a built-in name yields a policy of the account with that name.
+    pub fn put_own_policy(&mut self, name: &str, document: &str) -> Result<ManagedPolicy> {
+        match self.directory.named::<ManagedPolicy>(self.account(), name) {
+            Some(_) => self.put_policy(name, document),
+            None => self.create_policy(name, "/", Tags::new(), document, None),
+        }
+    }
+
     /// Deletes a policy that is not attached, with all its versions.
     pub fn purge_policy(&mut self, arn: &str) -> Result<()> {
         let policy = self.edit_policy("DeletePolicy", arn)?;
@@ -145,7 +153,8 @@ impl<'a> Transaction<'a> {
         counts
     }
 
-    pub(crate) fn holders<T: Holder>(&self, policy: &ManagedPolicy) -> Vec<&'a T> {
+    /// The users, groups or roles that a policy is attached to. It checks no permission.
+    pub fn holders<T: Holder>(&self, policy: &ManagedPolicy) -> Vec<&'a T> {
         let arn = policy.arn();
         self.all::<T>().filter(|holder| holder.permissions().attached.contains(&arn)).collect()
     }

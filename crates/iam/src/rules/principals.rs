@@ -9,7 +9,7 @@ use super::transaction::{Transaction, resource_tags};
 use crate::error::{Code, Result, ensure, missing};
 use ashlar_policy::Kind;
 use ashlar_types::Tags;
-use ashlar_types::identity::{Group, Permissions, Role, User};
+use ashlar_types::identity::{Disabled, Group, Permissions, Role, User};
 
 impl<'a> Transaction<'a> {
     /// Creates a user without permissions.
@@ -49,6 +49,20 @@ impl<'a> Transaction<'a> {
             self.remove_member(&group.name, name)?;
         }
         self.remove::<User>(&user.id);
+        self.remove_if_present::<Disabled>(&user.id);
+        Ok(())
+    }
+
+    /// Enables or disables a user or group.
+    pub fn set_enabled<T: Holder>(&mut self, name: &str, is_enabled: bool) -> Result<()> {
+        ensure!(T::NOUN != "Role", InvalidInput, "a role cannot be disabled; revoke its sessions");
+        let verb = if is_enabled { "Enable" } else { "Disable" };
+        let holder: T = self.open(&format!("{verb}{}", T::NOUN), name)?;
+        if is_enabled {
+            self.remove_if_present::<Disabled>(holder.id());
+        } else {
+            self.save(Disabled::new(holder.id()));
+        }
         Ok(())
     }
 
@@ -71,13 +85,15 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    pub(crate) fn create_group(&mut self, name: &str, path: &str) -> Result<Group> {
+    /// Creates a group without members or permissions.
+    pub fn create_group(&mut self, name: &str, path: &str) -> Result<Group> {
         let group: Group = self.draft(name, path, &Tags::new())?;
         self.save(group.clone());
         Ok(group)
     }
 
-    pub(crate) fn delete_group(&mut self, name: &str) -> Result<()> {
+    /// Deletes a group that has no members or policies.
+    pub fn delete_group(&mut self, name: &str) -> Result<()> {
         let group: Group = self.open("DeleteGroup", name)?;
         ensure!(
             self.members(&group).is_empty(),
@@ -87,7 +103,8 @@ impl<'a> Transaction<'a> {
         self.remove_holder(&group)
     }
 
-    pub(crate) fn add_member(&mut self, group: &str, user: &str) -> Result<()> {
+    /// Adds a user to a group.
+    pub fn add_member(&mut self, group: &str, user: &str) -> Result<()> {
         let (group, mut user) = self.membership("AddUserToGroup", group, user)?;
         user.groups.insert(group.id);
         check_count("groups per user", user.groups.len(), GROUPS_PER_USER)?;
@@ -95,14 +112,16 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    pub(crate) fn remove_member(&mut self, group: &str, user: &str) -> Result<()> {
+    /// Removes a user from a group.
+    pub fn remove_member(&mut self, group: &str, user: &str) -> Result<()> {
         let (group, mut user) = self.membership("RemoveUserFromGroup", group, user)?;
         user.groups.remove(&group.id);
         self.save(user);
         Ok(())
     }
 
-    pub(crate) fn members(&self, group: &Group) -> Vec<&'a User> {
+    /// The members of a group that was opened for `GetGroup`.
+    pub fn members(&self, group: &Group) -> Vec<&'a User> {
         self.all::<User>().filter(|user| user.groups.contains(&group.id)).collect()
     }
 
@@ -193,6 +212,7 @@ impl<'a> Transaction<'a> {
             holder.name()
         );
         self.remove::<T>(holder.id());
+        self.remove_if_present::<Disabled>(holder.id());
         Ok(())
     }
 }

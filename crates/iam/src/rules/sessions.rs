@@ -43,6 +43,11 @@ impl<'a> Transaction<'a> {
         let caller = self.caller;
         let denied = || not_trusted(&caller.arn(), ASSUME_ROLE, request);
         request.check()?;
+        ensure!(
+            !caller.has_key_policy(),
+            AccessDenied,
+            "a key that has its own policy cannot assume a role; omit RoleArn, or use another key"
+        );
         external_id.map_or(Ok(()), |id| check_text("ExternalId", id, 2..=1224))?;
         let role = self.assumable(request.arn).ok_or_else(denied)?;
         let mut keys = request.keys(role);

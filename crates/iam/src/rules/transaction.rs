@@ -101,12 +101,18 @@ impl<'a> Transaction<'a> {
     }
 
     pub(super) fn require_with(&self, action: &str, arn: &str, keys: &ConditionKeys) -> Result<()> {
+        let is_read = ["Get", "List", "Simulate"].iter().any(|verb| action.starts_with(verb));
         let (caller, action) = (self.caller, format!("iam:{action}"));
         // As in AWS. Such credentials could otherwise be exchanged for a permanent key.
         ensure!(
             !caller.is_key_session(),
             AccessDenied,
             "temporary credentials without a role cannot perform {action}; use the access key itself"
+        );
+        ensure!(
+            is_read || !caller.has_key_policy(),
+            AccessDenied,
+            "a key that has its own policy cannot perform {action}; use an unrestricted access key"
         );
         let keys = &Budgeted(keys, &self.budget);
         let decision =
@@ -233,6 +239,15 @@ impl<'a> Transaction<'a> {
 
     pub(super) fn remove<T: Stored>(&mut self, id: &str) {
         self.written.insert((T::KIND, id.to_owned()), None);
+    }
+
+    /// Deletes a row only if it exists, because older apply versions do not know every kind.
+    pub(super) fn remove_if_present<T: Stored>(&mut self, id: &str) {
+        if self.directory.get::<T>(id).is_some() {
+            self.remove::<T>(id);
+        } else {
+            self.written.remove(&(T::KIND, id.to_owned()));
+        }
     }
 
     /// The ARN that an entity of this name has under the path `/`.

@@ -5,7 +5,7 @@ use super::leases::Leases;
 use crate::group::NotDone;
 use crate::raft::WatchReceiver;
 use ashlar_host::Monotonic;
-use ashlar_types::identity::IdentityChange;
+use ashlar_types::identity::{Entity, IdentityChange};
 use ashlar_types::journal::{IdentityOp, JournalAnswer, JournalQuery, JournalStatus, Poll};
 use ashlar_types::{RangeId, RootAnswer, RootOp, RootQuery};
 use parking_lot::Mutex;
@@ -72,8 +72,8 @@ impl Inner {
     pub(super) async fn adds_identity(&self, op: &RootOp) -> Result<bool, NotDone> {
         let RootOp::Identity(IdentityOp::Change { changes, .. }) = op else { return Ok(false) };
         let keys = changes.iter().filter_map(|change| match change {
+            IdentityChange::Put(Entity::Disabled(_)) | IdentityChange::Delete(_) => None,
             IdentityChange::Put(entity) => Some(entity.key()),
-            IdentityChange::Delete(_) => None,
         });
         let query = RootQuery::Journal(JournalQuery::Exist(keys.collect()));
         Ok(self.confirmed_root_read(query).await?

@@ -20,6 +20,11 @@ const PRINCIPAL_KEYS: [&str; 6] = [
     "aws:username",
 ];
 
+/// The entry of [`Caller::keys`] that marks a service account.
+const SERVICE_ACCOUNT: &str = "ashlar:serviceaccount";
+/// The entry that marks a login key.
+const LOGIN: &str = "ashlar:login";
+
 /// The names of an account in the S3 API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Account {
@@ -77,7 +82,7 @@ pub struct Caller {
     pub kind: CallerKind,
     /// The policies of the user and its groups, or of the role.
     pub policies: Vec<Arc<Policy>>,
-    /// The policies that narrow temporary credentials.
+    /// The policies that narrow temporary credentials or a service account.
     pub session_policies: Vec<Arc<Policy>>,
     /// Further condition keys, such as principal tags and token claims. They replace the keys derived from `kind`.
     pub keys: BTreeMap<String, Vec<String>>,
@@ -144,6 +149,36 @@ impl Caller {
     /// Whether the credentials are temporary and have no role. They must not obtain permanent ones.
     pub fn is_key_session(&self) -> bool {
         self.is_temporary && !matches!(self.kind, CallerKind::Session { .. })
+    }
+
+    /// The caller as one of its service accounts, which may be limited by a boundary policy.
+    #[must_use]
+    pub fn into_service_account(mut self, boundary: Option<Arc<Policy>>) -> Self {
+        self.keys.insert(SERVICE_ACCOUNT.to_owned(), vec!["true".to_owned()]);
+        self.session_policies.extend(boundary);
+        self
+    }
+
+    /// The caller when it signs with its login key, whose id is the user's name.
+    #[must_use]
+    pub fn into_login(mut self) -> Self {
+        self.keys.insert(LOGIN.to_owned(), vec!["true".to_owned()]);
+        self
+    }
+
+    /// Whether the caller signs with its login key itself, and not with a session of it.
+    pub fn is_login(&self) -> bool {
+        !self.is_temporary && self.keys.contains_key(LOGIN)
+    }
+
+    /// Whether the key has a policy of its own. It must not obtain credentials that lack this policy.
+    pub fn has_key_policy(&self) -> bool {
+        self.session_policies.iter().any(|policy| policy.is_boundary())
+    }
+
+    /// Whether the caller is a root that signs with neither a session nor a service account.
+    pub fn is_root_key(&self) -> bool {
+        self.is_root() && !self.is_temporary && !self.keys.contains_key(SERVICE_ACCOUNT)
     }
 
     /// Whether the request is unsigned.

@@ -299,7 +299,7 @@ impl Handler<'_> {
     pub(crate) async fn delete_objects(&self, body: Upload) -> S3Result<Answer> {
         let (text, _share) = body.xml(self.storage).await?;
         let (mut doomed, quiet) = parse_deletes(&xml::parse(&text)?)?;
-        let has_policies = !self.caller.is_root() || self.state()?.settings.policy().is_some();
+        let has_policies = !self.caller.is_root_key() || self.state()?.settings.policy().is_some();
         for one in &mut doomed {
             if let Err(denial) = self.require_deletion(one) {
                 one.parsed = Err(denial);

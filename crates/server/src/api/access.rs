@@ -26,7 +26,7 @@ async fn rotate_root_key(
     request: RotateRootKey,
 ) -> Result<RootCredentials, ApiError> {
     // Any other caller would gain rights.
-    if !call.caller.is_root() || call.caller.is_temporary {
+    if !call.caller.is_root_key() {
         return Err(ApiError::denied(
             "only the root can replace the root key: sign with that key, or use --member",
         ));

@@ -149,7 +149,7 @@ async fn authorized_account(
 
 /// Together with a backup, the master key reveals every secret, so any other caller would gain rights.
 fn require_root(call: &Call) -> Reply<()> {
-    if !call.caller.is_root() || call.caller.is_temporary {
+    if !call.caller.is_root_key() {
         return Err(ApiError::denied(
             "only the root can handle the master key: sign with the root key, or use --member",
         ));

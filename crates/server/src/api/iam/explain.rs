@@ -111,8 +111,13 @@ fn sender(
         (.., Some(_)) => directory.root_caller(account),
         _ => return tx.require(SIMULATE, "*").map(|()| (Caller::default(), None)),
     };
+    let sender = match key {
+        Some(key) => directory.key_caller(sender, &key.id),
+        None => sender,
+    };
     let obstacle = match key {
         _ if account.disabled => Some("the account is disabled"),
+        _ if directory.is_disabled(&sender.user_id()) => Some("the user is disabled"),
         Some(key) if !key.active => Some("the access key is disabled"),
         Some(key) if key.expires_ms.is_some_and(|end| end <= now_ms) => {
             Some("the access key has expired")
@@ -148,8 +153,8 @@ async fn bucket(
         &call.origin,
         &(),
     );
-    let may_read =
-        state.account() == caller.account.id && (caller.is_root() || reading.is_allowed());
+    let may_read = state.account() == caller.account.id
+        && ((caller.is_root() && !caller.has_key_policy()) || reading.is_allowed());
     if !may_read && call.authorize_cluster(api::MANAGE_ACCOUNTS).is_err() {
         return Err(ApiError::denied(format!(
             "explaining access to {name} requires s3:GetBucketPolicy in the account that owns it"
