@@ -286,6 +286,7 @@ fn index_entries(entity: &Entity) -> Vec<IndexEntry> {
         Entity::Role(role) => vec![name(&role.account, &role.name)],
         Entity::ManagedPolicy(policy) => vec![name(&policy.account, &policy.name)],
         Entity::OidcProvider(provider) => vec![name(&provider.account, &provider.url)],
+        Entity::MigrationRecord(record) => vec![name("", &record.id)],
         Entity::NamedKey(key) => vec![name(&key.account, &key.name)],
         Entity::AccessKey(key) => vec![
             name(&key.account, &key.id),

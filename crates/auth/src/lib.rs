@@ -10,6 +10,7 @@ mod directory;
 mod key_use;
 mod keyring;
 mod lease;
+mod migration;
 mod mirror;
 mod object_keys;
 mod operator;

@@ -35,7 +35,7 @@ pub(crate) fn target(
     op: &ChangeAttribute,
     found: Option<VersionRow>,
 ) -> Result<ObjectRow, Refusal> {
-    if op.change.kind() == AttributeKind::Encryption {
+    if !is_mutable(op.change.kind()) {
         return Err(Refusal::Unsupported);
     }
     match found {
@@ -47,6 +47,10 @@ pub(crate) fn target(
         None if op.version.is_some() => Err(Refusal::NoSuchVersion),
         None => Err(Refusal::NoSuchKey),
     }
+}
+
+pub(crate) fn is_mutable(kind: AttributeKind) -> bool {
+    !matches!(kind, AttributeKind::Encryption | AttributeKind::ForeignId)
 }
 
 /// Whether the row already has the requested value.

@@ -6,7 +6,7 @@
 
 use crate::row::{KnownBucket, UploadRow};
 use crate::step::{Step, Stop};
-use crate::{CatalogError, key};
+use crate::{CatalogError, KeySpan, key};
 use ashlar_types::{
     Applied, BucketId, BucketRow, BucketState, Epoch, KeyPoint, OBJECT_VERSIONS,
     REFUSED_BUCKETS_APPLY_VERSION, Refusal, SWEEP_APPLY_VERSION, Versioning, decode,
@@ -58,7 +58,7 @@ impl Step<'_, '_> {
         if !self.must_change(known.as_ref(), epoch, BucketState::Fenced)? {
             return Ok(false);
         }
-        if self.usage(bucket)?.objects > 0 {
+        if self.usage(bucket)?.objects > 0 || self.is_migrating(bucket)? {
             return Err(Refusal::BucketNotEmpty.into());
         }
         let versioning = known.map_or(Versioning::Off, |known| known.versioning);
@@ -90,7 +90,7 @@ impl Step<'_, '_> {
     pub(crate) fn sweep(&mut self) -> Result<(), CatalogError> {
         let mut left = SWEPT_PER_ENTRY_MAX;
         while let Some(&bucket) = self.head.sweeping.first() {
-            let (from, to) = self.uploads_of(bucket);
+            let (from, to) = self.rows_of(key::family::UPLOAD, bucket);
             let rows = self.txn.rows(&from, to.as_deref(), left)?;
             let last = rows.len() < left;
             left -= rows.len();
@@ -114,9 +114,10 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn uploads_of(&self, bucket: BucketId) -> (Vec<u8>, Option<Vec<u8>>) {
-        let (start, end) = key::object_interval(key::family::UPLOAD, self.interval);
-        let from = key::point(key::family::UPLOAD, bucket, &[]);
+    /// This range's rows of a bucket in an object family.
+    pub(crate) fn rows_of(&self, family: u8, bucket: BucketId) -> KeySpan {
+        let (start, end) = key::object_interval(family, self.interval);
+        let from = key::point(family, bucket, &[]);
         let to = key::successor(&from);
         let to = match (to, end) {
             (Some(to), Some(end)) => Some(to.min(end)),
@@ -137,10 +138,14 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// The slice of the quota is not the row's to change.
+    /// Keeps the quota slice and the migration mode.
     fn put_bucket(&mut self, row: &BucketRow) -> Result<(), CatalogError> {
-        let slice = self.known_bucket(row.bucket)?.and_then(|known| known.slice);
-        self.txn.put(key::bucket(self.range, row.bucket), &KnownBucket { row: row.clone(), slice });
+        let (slice, mode) =
+            self.known_bucket(row.bucket)?.map_or((None, None), |known| (known.slice, known.mode));
+        self.txn.put(
+            key::bucket(self.range, row.bucket),
+            &KnownBucket { row: row.clone(), slice, mode },
+        );
         self.head.sweeping.retain(|&bucket| bucket != row.bucket);
         Ok(())
     }

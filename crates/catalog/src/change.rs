@@ -83,6 +83,7 @@ impl Step<'_, '_> {
         }
         if let Some(before) = before {
             self.free_version(at, before)?;
+            self.expire_foreign_id(at, before);
             if !(cause == Cause::Delete && after.is_none() && bug!("delete-without-effect")) {
                 self.remove_version(at, before);
             }
@@ -93,6 +94,7 @@ impl Step<'_, '_> {
         }
         if let Some(after) = after {
             self.insert_version(at, after);
+            self.index_foreign_id(at, after)?;
         }
         Ok(())
     }

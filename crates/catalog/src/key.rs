@@ -10,7 +10,7 @@
 use crate::CatalogError;
 use ashlar_types::{
     BucketId, ExtentId, Generation, Interval, KeyPoint, ObjectId, RangeId, RequestToken, SessionId,
-    UploadId,
+    UploadId, VersionId,
 };
 use std::ops::Deref;
 
@@ -26,6 +26,10 @@ pub(crate) mod family {
     pub(crate) const REFERRERS: u8 = b'e';
     /// Range: extents to delete.
     pub(crate) const GARBAGE: u8 = b'g';
+    /// Object: the migration mark of a key.
+    pub(crate) const MARK: u8 = b'i';
+    /// Object: the generation of an imported version.
+    pub(crate) const FOREIGN_ID: u8 = b'j';
     /// Object: requests that have deleted one, on a condition.
     pub(crate) const DELETED: u8 = b'k';
     /// Range: rows that expire, by time.
@@ -56,10 +60,12 @@ pub(crate) mod family {
     pub(crate) const ROOT: u8 = b'z';
 
     /// Keyed by bucket and key, in byte order.
-    pub(crate) const OF_OBJECTS: [u8; 10] = [
+    pub(crate) const OF_OBJECTS: [u8; 12] = [
         CURRENT,
         INLINE,
         REFERRERS,
+        MARK,
+        FOREIGN_ID,
         DELETED,
         MANIFEST,
         PART,
@@ -189,6 +195,10 @@ pub(crate) fn inline(at: &KeyPoint, object: ObjectId) -> Vec<u8> {
 
 pub(crate) fn deleted(at: &KeyPoint, by: RequestToken) -> Vec<u8> {
     behind_key(family::DELETED, at, &[&by.0])
+}
+
+pub(crate) fn foreign_id(at: &KeyPoint, id: VersionId) -> Vec<u8> {
+    behind_key(family::FOREIGN_ID, at, &[&id.generation.0.to_be_bytes(), &id.tag.to_be_bytes()])
 }
 
 pub(crate) fn manifest(at: &KeyPoint, object: ObjectId) -> Vec<u8> {

@@ -14,6 +14,9 @@ use ashlar_types::{
 impl Step<'_, '_> {
     pub(crate) fn lifecycle(&mut self, batch: &LifecycleBatch) -> Result<Applied, Stop> {
         let Some(bucket) = self.bucket_row(batch.bucket)? else { return Ok(Applied::Done) };
+        if self.is_migrating(batch.bucket)? {
+            return Ok(Applied::Done);
+        }
         for (key, action) in &batch.actions {
             let at = KeyPoint::new(batch.bucket, &key[..]);
             // A refused operation writes nothing. The next scan sees the key again.

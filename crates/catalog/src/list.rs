@@ -191,7 +191,7 @@ fn versions_behind<'a, 'v>(
         return Ok(Some(Versions::new(txn, currents.span(current), olders.span(older))));
     };
     let generation = match name {
-        VersionName::Id(id) => Some(id.generation),
+        VersionName::Id(id) => Some(txn.generation_of(&at, id)?),
         VersionName::Null => txn.null_generation(&at)?,
     };
     let current = currents.span(key::current(&at).into_bytes());
@@ -221,9 +221,10 @@ fn version_entry(
 ) -> (VersionEntry, Attributes) {
     let (key, version) = (found.at.key, found.row.name());
     match found.row {
-        VersionRow::Marker(MarkerRow { modified_ms, .. }) => {
-            (VersionEntry::Marker { key, version, latest, modified_ms }, Attributes::default())
-        }
+        VersionRow::Marker(marker @ MarkerRow { modified_ms, .. }) => (
+            VersionEntry::Marker { key, version, latest, modified_ms },
+            marker.attributes().select(kinds),
+        ),
         VersionRow::Object(mut row) => {
             let attributes = std::mem::take(&mut row.attributes).select(kinds);
             (VersionEntry::Object { key, version, latest, summary: row.summary() }, attributes)

@@ -26,7 +26,9 @@ impl Step<'_, '_> {
         attributes: &Attributes,
         check: LockCheck,
     ) -> Result<(), Refusal> {
-        if attributes.is_locked(self.by_both_clocks(check)) { Err(Refusal::Locked) } else { Ok(()) }
+        let is_locked =
+            self.importing.is_none() && attributes.is_locked(self.by_both_clocks(check));
+        if is_locked { Err(Refusal::Locked) } else { Ok(()) }
     }
 
     /// Checks a write or delete that gives the key a new version with these attributes.
@@ -36,6 +38,12 @@ impl Step<'_, '_> {
         attributes: &Attributes,
         versioning: Versioning,
     ) -> Result<(), Stop> {
+        if self.importing.is_some() {
+            return Ok(());
+        }
+        if attributes.foreign_id().is_some() {
+            return Err(Refusal::Unsupported.into());
+        }
         if versioning != Versioning::On && KINDS.iter().any(|&kind| attributes.get(kind).is_some())
         {
             return Err(Refusal::LockNeedsVersioning.into());

@@ -91,7 +91,7 @@ impl Range {
             return Err(Refusal::Splitting.into());
         }
         if let Some(why) = in_use(txn, &self.descriptor, self.head.apply_version)? {
-            return Err(Refusal::RangeInUse(why).into());
+            return Err(why.into());
         }
         let range = self.descriptor.clone();
         let estate = estate(txn, range.clone(), &self.head, self.retry.floor())?;
@@ -147,7 +147,8 @@ impl Range {
         let mut step = self.step(txn);
         let is_later = step.bucket_row(row.bucket)?.is_none_or(|known| known.epoch < row.epoch);
         let is_open = row.state == BucketState::Open;
-        if is_later && (is_open || step.usage(row.bucket)?.objects == 0) {
+        let is_unused = step.usage(row.bucket)?.objects == 0 && !step.is_migrating(row.bucket)?;
+        if is_later && (is_open || is_unused) {
             step.install_bucket(row)?;
         }
         Ok(())
@@ -169,27 +170,31 @@ fn in_use(
     txn: &Txn<'_>,
     range: &RangeDescriptor,
     apply_version: u32,
-) -> Result<Option<InUse>, CatalogError> {
+) -> Result<Option<Refusal>, CatalogError> {
     let has_rows =
         |(from, to): KeySpan| Ok::<_, CatalogError>(!txn.rows(&from, to.as_deref(), 1)?.is_empty());
     for span in family::OF_OBJECTS.map(|family| key::object_interval(family, &range.interval)) {
         if has_rows(span)? {
-            return Ok(Some(InUse::Objects));
+            return Ok(Some(Refusal::RangeInUse(InUse::Objects)));
         }
     }
     for family in [family::GARBAGE, family::REPAIR] {
         if has_rows(key::range_interval(family, range.id))? && !bug!("ends-with-its-garbage") {
-            return Ok(Some(InUse::Extents));
+            return Ok(Some(Refusal::RangeInUse(InUse::Extents)));
         }
     }
     let (from, to) = key::range_interval(family::BUCKET, range.id);
     let buckets = txn.rows(&from, to.as_deref(), BUCKETS_MAX + 1)?;
     if buckets.len() > BUCKETS_MAX {
-        return Ok(Some(InUse::Buckets));
+        return Ok(Some(Refusal::RangeInUse(InUse::Buckets)));
     }
     for (_, value) in &buckets {
-        if has_slice(&decode(value)?, apply_version) {
-            return Ok(Some(InUse::Quota));
+        let known: KnownBucket = decode(value)?;
+        if known.is_migrating() {
+            return Ok(Some(Refusal::Migrating));
+        }
+        if has_slice(&known, apply_version) {
+            return Ok(Some(Refusal::RangeInUse(InUse::Quota)));
         }
     }
     Ok(None)
@@ -240,7 +245,7 @@ pub(crate) fn state(
     let MergeRow { ended, untold, .. } = txn.get(&key::state(id, MERGE_FIELD))?.unwrap_or_default();
     let refusal = match in_use(txn, descriptor, head.apply_version)? {
         _ if descriptor.interval.start == KeyPoint::least() => Some(Refusal::NotNeighbours),
-        Some(why) => Some(Refusal::RangeInUse(why)),
+        Some(why) => Some(why),
         None => (!splits.is_at_rest() || untold.is_some()).then_some(Refusal::Splitting),
     };
     let ended = ended.map(|ended| estate(txn, ended, &head, &floor)).transpose()?;

@@ -109,10 +109,8 @@ pub(crate) fn divide_slice(
         .and_then(|rest| rest.checked_sub(taken))
         .ok_or(CatalogError::Inconsistent("a bucket exceeds the range's share of its quota"))?;
     let of_right = taken + idle / 2;
-    let with = |bytes| KnownBucket {
-        slice: Some(Slice { bytes: Some(bytes), ..slice }),
-        row: known.row.clone(),
-    };
+    let with =
+        |bytes| KnownBucket { slice: Some(Slice { bytes: Some(bytes), ..slice }), ..known.clone() };
     let copy = encode(&with(of_right));
     let before = txn.get_bytes(&right)?.map_or(0, |copied| row_hash(&right, &copied));
     prepared.hash = prepared.hash.wrapping_add(row_hash(&right, &copy)).wrapping_sub(before);

@@ -261,6 +261,7 @@ impl Range {
             range: self.descriptor.id,
             interval: &self.descriptor.interval,
             head: &mut self.head,
+            importing: None,
         }
     }
 
@@ -397,6 +398,8 @@ impl Range {
             RangeOp::End(range) => self.end(txn, *range),
             RangeOp::Join(join) => self.join(txn, index, join),
             RangeOp::SetCursor(id, position) => self.step(txn).set_cursor(*id, position.as_deref()),
+            RangeOp::SetMode(op) => self.step(txn).set_mode(op),
+            RangeOp::Import(op) => self.step(txn).import(op),
             RangeOp::JoinTold { gone } => Ok(self.join_told(*gone)),
         }
     }

@@ -13,6 +13,7 @@ use crate::row::{
 };
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
+use ashlar_types::migration::{MigrationAnswer, MigrationQuery, Mode};
 use ashlar_types::{
     Applied, AttributeKind, Attributes, BucketId, BucketShare, BucketState, COLLECT_SHARDS_MAX,
     ChangeAttribute, Command, CommandReply, Epoch, ExtentId, Generation, KeyPoint, ListEntry,
@@ -30,6 +31,7 @@ const MARGIN_MAX: u8 = 32;
 /// Why a read has no answer.
 enum Stop {
     Refused(QueryRefusal),
+    Unsettled,
     Failed(CatalogError),
 }
 
@@ -70,6 +72,7 @@ impl<'a> RangeReader<'a> {
         match self.answer(query) {
             Ok(answer) => Ok(answer),
             Err(Stop::Refused(refusal)) => Ok(RangeAnswer::Refused(refusal)),
+            Err(Stop::Unsettled) => Ok(RangeAnswer::Migration(MigrationAnswer::Unsettled)),
             Err(Stop::Failed(error)) => Err(error),
         }
     }
@@ -119,6 +122,9 @@ impl<'a> RangeReader<'a> {
         applied: impl FnOnce(Versioning) -> Applied,
     ) -> Result<Option<CommandReply>, CatalogError> {
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), at.bucket))?;
+        if self.txn.write_refusal(at, known.as_ref().and_then(|known| known.mode))?.is_some() {
+            return Ok(None);
+        }
         Ok(known.map(|known| {
             let outcome = Outcome::Applied(applied(known.row.versioning));
             CommandReply { index: 0, outcome }
@@ -149,13 +155,11 @@ impl<'a> RangeReader<'a> {
     fn answer(&self, query: &RangeQuery) -> Result<RangeAnswer, Stop> {
         match query {
             RangeQuery::Object { at, bucket_epoch, span } => {
-                self.inside(at)?;
-                self.admit(at.bucket, *bucket_epoch)?;
+                self.admit_key(at, *bucket_epoch)?;
                 Ok(self.object(at, self.current(at)?, None, *span, Wanted::All)?.0.into())
             }
             RangeQuery::ObjectSpan { at, bucket_epoch, is_versioned, version, span } => {
-                self.inside(at)?;
-                self.admit(at.bucket, *bucket_epoch)?;
+                self.admit_key(at, *bucket_epoch)?;
                 self.object_span(at, *is_versioned, *version, *span)
             }
             RangeQuery::Pieces { at, object, from, to } => {
@@ -225,8 +229,7 @@ impl<'a> RangeReader<'a> {
             RangeQuery::SplitState => Ok(RangeAnswer::SplitState(self.split_state()?)),
             RangeQuery::Middle => Ok(RangeAnswer::Middle(self.middle()?)),
             RangeQuery::Version { at, bucket_epoch, version, span } => {
-                self.inside(at)?;
-                self.admit(at.bucket, *bucket_epoch)?;
+                self.admit_key(at, *bucket_epoch)?;
                 let row = self.version_row(at, *version)?;
                 let version = Some(row.name());
                 Ok(self.object(at, row, version, *span, Wanted::All)?.0.into())
@@ -244,9 +247,27 @@ impl<'a> RangeReader<'a> {
                 Ok(RangeAnswer::Versions(self.list_versions(list, &[])?.without_attributes()))
             }
             RangeQuery::Cursor(id) => Ok(RangeAnswer::Cursor(self.txn.cursor(self.id(), *id)?)),
+            RangeQuery::Migration(query) => self.migration(query).map(RangeAnswer::Migration),
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
                 Ok(RangeAnswer::MergeState(Box::new(state)))
+            }
+        }
+    }
+
+    fn migration(&self, query: &MigrationQuery) -> Result<MigrationAnswer, Stop> {
+        match query {
+            MigrationQuery::Keys { from, older_than, to } => {
+                self.inside(from)?;
+                let known: Option<KnownBucket> =
+                    self.txn.get(&key::bucket(self.id(), from.bucket))?;
+                let (range, mode) = (&self.descriptor.interval, known.and_then(|known| known.mode));
+                let start = (from, *older_than);
+                Ok(crate::migration_keys::page(&self.txn, range, mode, start, to.as_deref())?)
+            }
+            MigrationQuery::ForeignId(at, id) => {
+                self.inside(at)?;
+                Ok(MigrationAnswer::ForeignId(self.txn.foreign_id(at, *id)?.map(|row| row.id)))
             }
         }
     }
@@ -271,8 +292,15 @@ impl<'a> RangeReader<'a> {
         if overlaps { Ok(()) } else { Err(QueryRefusal::OutsideRange) }
     }
 
-    fn admit(&self, bucket: BucketId, epoch: Epoch) -> Result<(), Stop> {
+    fn admit_key(&self, at: &KeyPoint, epoch: Epoch) -> Result<(), Stop> {
+        self.inside(at)?;
+        let mode = self.admit(at.bucket, epoch)?;
+        if self.txn.is_unsettled(at, mode)? { Err(Stop::Unsettled) } else { Ok(()) }
+    }
+
+    fn admit(&self, bucket: BucketId, epoch: Epoch) -> Result<Option<Mode>, Stop> {
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), bucket))?;
+        let mode = known.as_ref().and_then(|known| known.mode);
         match known.map(|known| known.row) {
             None => Err(QueryRefusal::BucketEpoch { known: None }.into()),
             Some(row) if row.state == BucketState::Fenced && epoch <= row.epoch => {
@@ -281,7 +309,7 @@ impl<'a> RangeReader<'a> {
             Some(row) if row.epoch != epoch => {
                 Err(QueryRefusal::BucketEpoch { known: Some(row.epoch) }.into())
             }
-            Some(_) => Ok(()),
+            Some(_) => Ok(mode),
         }
     }
 

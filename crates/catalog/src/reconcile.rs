@@ -145,17 +145,18 @@ impl Reconciliation {
     ) -> Result<Rows, CatalogError> {
         let mut known = BTreeMap::new();
         for (_, value) in txn.rows_under(&key::of_range(family::BUCKET, source))? {
-            let KnownBucket { row, .. } = decode(&value)?;
+            let KnownBucket { row, mode, .. } = decode(&value)?;
             if self.buckets.get(&row.bucket).is_none_or(|newest| newest.epoch < row.epoch) {
                 self.buckets.insert(row.bucket, row.clone());
             }
-            known.insert(row.bucket, KnownBucket { row, slice: None });
+            known.insert(row.bucket, KnownBucket { row, slice: None, mode });
         }
         for row in self.root.buckets_with_quota() {
             let bytes = Some(usage.get(&row.bucket).map_or(0, UsageRow::used));
             let slice =
                 Some(Slice { bytes, asks: true, number: 0, changed: SliceChanged::default() });
-            known.insert(row.bucket, KnownBucket { row: row.clone(), slice });
+            let mode = known.get(&row.bucket).and_then(|known| known.mode);
+            known.insert(row.bucket, KnownBucket { row: row.clone(), slice, mode });
         }
         known.retain(|&bucket, _| target.interval.overlaps_bucket(bucket));
         Ok(known.iter().map(|(&id, known)| (key::bucket(target.id, id), encode(known))).collect())

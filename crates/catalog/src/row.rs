@@ -5,11 +5,13 @@
 
 use crate::CatalogError;
 use crate::key::{self, VersionKey, family};
+use ashlar_types::migration::{Mode, Phase};
 use ashlar_types::{
-    Attributes, BucketId, BucketRow, Checksum, DecodeError, Description, Etag, Extent, ExtentOwner,
-    Generation, KeyPoint, MergeDone, ObjectGuard, ObjectId, ObjectRecord, Outcome, PartRecord,
-    PartSummary, RangeDescriptor, RequestToken, SessionId, SliceChanged, SplitAt, SplitDone,
-    Summary, UploadId, UploadRecord, VersionId, VersionName, Versioned, decode, encode,
+    Attribute, Attributes, BucketId, BucketRow, Checksum, DecodeError, Description, Etag, Extent,
+    ExtentOwner, ForeignId, Generation, KeyPoint, MergeDone, ObjectGuard, ObjectId, ObjectRecord,
+    Outcome, PartRecord, PartSummary, RangeDescriptor, RequestToken, SessionId, SliceChanged,
+    SplitAt, SplitDone, Summary, UploadId, UploadRecord, VersionId, VersionName, Versioned, decode,
+    encode,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
@@ -119,6 +121,19 @@ fn whole<T: DeserializeOwned>(
     }
 }
 
+/// The fields of format 1, and the optional field that format 2 appends to them.
+fn with_optional_field<T: DeserializeOwned, U: DeserializeOwned>(
+    name: &'static str,
+    version: u8,
+    body: &[u8],
+) -> Option<Result<(T, Option<U>), DecodeError>> {
+    match version {
+        1 => Some(whole(name, version, body).map(|fields| (fields, None))),
+        2 => Some(whole(name, version, body)),
+        _ => None,
+    }
+}
+
 impl Completed {
     /// Which version of its key the object is.
     pub(crate) fn name(&self, has_id: bool) -> VersionName {
@@ -142,7 +157,8 @@ impl ObjectRow {
 
     /// Which version of its key it is.
     pub(crate) fn name(&self) -> VersionName {
-        name_of(self.has_id, self.generation, self.object)
+        let native = || name_of(self.has_id, self.generation, self.object);
+        self.attributes.foreign_id().map_or_else(native, ForeignId::name)
     }
 
     pub(crate) fn guard(&self) -> ObjectGuard {
@@ -208,32 +224,54 @@ pub(crate) enum VersionRow {
 
 /// A delete marker.
 ///
-/// Format 1: without a token. Format 2: with one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Format 1: without a token. Format 2: with one. Format 3: with a foreign id.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct MarkerRow {
     pub(crate) generation: Generation,
     pub(crate) modified_ms: u64,
     pub(crate) version: VersionName,
     /// The request that made it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<RequestToken>,
+    pub(crate) foreign_id: Option<ForeignId>,
+}
+
+impl MarkerRow {
+    pub(crate) fn attributes(self) -> Attributes {
+        self.foreign_id.into_iter().map(Attribute::ForeignId).collect()
+    }
+}
+
+impl Serialize for MarkerRow {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let first = (self.generation, self.modified_ms, self.version);
+        match self.version() {
+            1 => first.serialize(serializer),
+            2 => (first, self.token).serialize(serializer),
+            _ => (first, self.token, &self.foreign_id).serialize(serializer),
+        }
+    }
 }
 
 impl Versioned for MarkerRow {
     const NAME: &'static str = "delete marker row";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn version(&self) -> u8 {
+        if self.foreign_id.is_some() {
+            return 3;
+        }
         if self.token.is_some() { 2 } else { 1 }
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        let read = || whole(Self::NAME, version, body);
-        let row = |(generation, modified_ms, name)| {
-            let (version, token) = (name, None);
-            Self { generation, modified_ms, version, token }
+        let row = |((generation, modified_ms, version), token)| Self {
+            generation,
+            modified_ms,
+            version,
+            token,
+            foreign_id: None,
         };
-        (version == 1).then(|| read().map(row))
+        with_optional_field(Self::NAME, version, body).map(|fields| fields.map(row))
     }
 }
 
@@ -285,7 +323,14 @@ pub(crate) enum Version<'a> {
     Marker(&'a MarkerRow),
 }
 
-impl Version<'_> {
+impl<'a> Version<'a> {
+    pub(crate) fn foreign_id(self) -> Option<&'a ForeignId> {
+        match self {
+            Self::Current(row) | Self::Noncurrent(row) => row.attributes.foreign_id(),
+            Self::Marker(row) => row.foreign_id.as_ref(),
+        }
+    }
+
     pub(crate) fn key(self, at: &KeyPoint) -> VersionKey {
         match self {
             Self::Current(_) => key::current(at),
@@ -337,6 +382,15 @@ pub(crate) fn counted(row: &[u8], value: &[u8]) -> Result<UsageRow, CatalogError
         }
         _ => Ok(UsageRow::default()),
     }
+}
+
+/// `j`: the generation of an imported version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ForeignIdRow {
+    pub(crate) id: ForeignId,
+    pub(crate) generation: Generation,
+    /// Set when the version is removed.
+    pub(crate) expires_ms: Option<u64>,
 }
 
 /// `x`: extents of one content that follow each other.
@@ -459,13 +513,30 @@ pub(crate) struct MissingRow {
 
 /// `b`: a bucket as this range knows it.
 ///
-/// Format 1: without a slice. Format 2: with one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Format 1: without a slice. Format 2: with one. Format 3: with a mode.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct KnownBucket {
     pub(crate) row: BucketRow,
     /// `None`: the bucket never had a quota.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slice: Option<Slice>,
+    /// `None` if the bucket was never migrated.
+    pub(crate) mode: Option<Mode>,
+}
+
+impl KnownBucket {
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.mode.is_some_and(|mode| mode.phase != Phase::Ended)
+    }
+}
+
+impl Serialize for KnownBucket {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.version() {
+            1 => self.row.serialize(serializer),
+            2 => (&self.row, self.slice).serialize(serializer),
+            _ => (&self.row, self.slice, self.mode).serialize(serializer),
+        }
+    }
 }
 
 /// This range's slice of the bucket's quota.
@@ -482,15 +553,18 @@ pub(crate) struct Slice {
 
 impl Versioned for KnownBucket {
     const NAME: &'static str = "bucket row of a range";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn version(&self) -> u8 {
+        if self.mode.is_some() {
+            return 3;
+        }
         if self.slice.is_some() { 2 } else { 1 }
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        let read = || whole(Self::NAME, version, body);
-        (version == 1).then(|| read().map(|row| Self { row, slice: None }))
+        let known = |(row, slice)| Self { row, slice, mode: None };
+        with_optional_field(Self::NAME, version, body).map(|fields| fields.map(known))
     }
 }
 
@@ -646,6 +720,7 @@ rows! {
     ExtentsRow: "extents row",
     ManifestRow: "manifest row",
     PartRow: "part row",
+    ForeignIdRow: "foreign id row",
     UploadStateRow: "upload state row",
     ExtentRow: "extent row",
     MissingRow: "missing row",

@@ -35,6 +35,8 @@ pub(crate) struct Step<'s, 'v> {
     pub(crate) range: RangeId,
     pub(crate) interval: &'s Interval,
     pub(crate) head: &'s mut HeadRow,
+    /// Set once an import is admitted: the bucket as the operation inside it sees it. Object locks do not apply then.
+    pub(crate) importing: Option<KnownBucket>,
 }
 
 impl Step<'_, '_> {
@@ -57,19 +59,32 @@ impl Step<'_, '_> {
         at: &KeyPoint,
         epoch: Epoch,
     ) -> Result<(Versioning, Option<Slice>), Stop> {
+        if let Some(known) = &self.importing {
+            return Ok((known.row.versioning, known.slice));
+        }
+        let known = self.admit_bucket(at, epoch)?;
+        match self.txn.write_refusal(at, known.mode)? {
+            Some(refusal) => Err(refusal.into()),
+            None => Ok((known.row.versioning, known.slice)),
+        }
+    }
+
+    /// The checks that clients' writes share with imports.
+    pub(crate) fn admit_bucket(&self, at: &KeyPoint, epoch: Epoch) -> Result<KnownBucket, Stop> {
         if !self.interval.contains(at) && !bug!("write-outside-of-the-range") {
             return Err(Refusal::OutsideRange.into());
         }
-        let Some(KnownBucket { row, slice }) = self.known_bucket(at.bucket)? else {
+        let Some(known) = self.known_bucket(at.bucket)? else {
             return Err(Refusal::BucketEpoch { known: None }.into());
         };
+        let row = &known.row;
         if row.state == BucketState::Fenced && epoch <= row.epoch {
             return Err(Refusal::BucketFenced.into());
         }
         if row.epoch != epoch {
             return Err(Refusal::BucketEpoch { known: Some(row.epoch) }.into());
         }
-        Ok((row.versioning, slice))
+        Ok(known)
     }
 
     pub(crate) fn known_bucket(

@@ -277,7 +277,7 @@ impl Step<'_, '_> {
     }
 
     /// Where the row of an open upload lies, and the bytes of its parts as far as they are counted.
-    fn open_upload(
+    pub(crate) fn open_upload(
         &self,
         at: &KeyPoint,
         upload: UploadId,
@@ -370,6 +370,11 @@ impl Step<'_, '_> {
 
     fn keep_completed(&mut self, op: &CompleteUpload, upload: UploadRecord, row: ObjectRow) {
         let state = key::upload_state(&op.at, op.upload);
+        if self.importing.is_some() {
+            // The mark refuses a repeated import.
+            self.txn.remove(state);
+            return;
+        }
         let expires_ms = self.head.time_ms.saturating_add(COMPLETED_KEPT_MS);
         self.expire_at(expires_ms, &state);
         let (parts, has_id) = (parts_hash(op), row.has_id);

@@ -69,6 +69,15 @@ impl Txn<'_> {
         }
     }
 
+    /// The generation that an id refers to. The version may not exist.
+    pub(crate) fn generation_of(
+        &self,
+        at: &KeyPoint,
+        id: VersionId,
+    ) -> Result<Generation, CatalogError> {
+        Ok(self.foreign_id(at, id)?.map_or(id.generation, |row| row.generation))
+    }
+
     /// A version that is not the current object.
     pub(crate) fn older(
         &self,
@@ -76,7 +85,7 @@ impl Txn<'_> {
         name: VersionName,
     ) -> Result<Option<VersionRow>, CatalogError> {
         let generation = match name {
-            VersionName::Id(id) => Some(id.generation),
+            VersionName::Id(id) => Some(self.generation_of(at, id)?),
             VersionName::Null => self.get(&key::null_pointer(at))?.map(|NullRow(at)| at),
         };
         let Some(generation) = generation else { return Ok(None) };
@@ -188,7 +197,13 @@ impl Step<'_, '_> {
             }
             Versioning::Off | Versioning::Suspended => VersionName::Null,
         };
-        let marker = MarkerRow { generation, modified_ms, version, token: self.kept_token(op) };
+        let marker = MarkerRow {
+            generation,
+            modified_ms,
+            version,
+            token: self.kept_token(op),
+            foreign_id: None,
+        };
         self.add_version(at, cause, current, Version::Marker(&marker), versioning)?;
         Ok(Applied::Marked { version })
     }
@@ -200,7 +215,7 @@ impl Step<'_, '_> {
         cause: Cause,
     ) -> Result<Applied, Stop> {
         let at = &op.at;
-        if self.admit(at, op.bucket_epoch)? == Versioning::Off {
+        if self.admit(at, op.bucket_epoch)? == Versioning::Off && self.importing.is_none() {
             return Err(Refusal::Unsupported.into());
         }
         let current = self.txn.current(at)?;

@@ -8,6 +8,7 @@ mod journal;
 mod lifecycle;
 pub(crate) mod listing;
 mod metering;
+mod migration;
 mod query;
 mod quotas;
 mod replicas;

@@ -44,14 +44,16 @@ fn refused(refusal: &Refusal) -> Failure {
                 format!("Access Denied because object protected by object lock. ({refusal})");
             S3Error::new(Code::AccessDenied, message).into()
         }
-        Refusal::LockNeedsVersioning => Failure::Unavailable(refusal.to_string()),
+        Refusal::LockNeedsVersioning | Refusal::Migrating | Refusal::Unsettled => {
+            Failure::Unavailable(refusal.to_string())
+        }
         Refusal::NoSuchKey => Failure::NoSuchKey,
         Refusal::NoSuchVersion => Failure::NoSuchVersion,
         Refusal::DeleteMarker { version, modified_ms } => {
             Failure::DeleteMarker { version: *version, modified_ms: *modified_ms }
         }
         Refusal::NoSuchUpload => Failure::NoSuchUpload,
-        Refusal::PartsChanged | Refusal::ObjectChanged => Failure::Changed,
+        Refusal::PartsChanged | Refusal::ObjectChanged | Refusal::StaleImport => Failure::Changed,
         Refusal::BucketFenced => Failure::BucketBusy,
         Refusal::BucketNotEmpty => Failure::BucketNotEmpty,
         Refusal::NoRoom { .. } => Failure::QuotaExceeded,

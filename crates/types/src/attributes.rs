@@ -24,6 +24,14 @@ impl Attributes {
         self.0.iter().find(|attribute| attribute.kind() == kind)
     }
 
+    /// The id that an imported version had at its source.
+    pub fn foreign_id(&self) -> Option<&crate::ForeignId> {
+        match self.get(AttributeKind::ForeignId)? {
+            Attribute::ForeignId(id) => Some(id),
+            _ => None,
+        }
+    }
+
     /// Keeps only the attributes of these kinds.
     #[must_use]
     pub fn select(mut self, kinds: &[AttributeKind]) -> Self {
@@ -194,6 +202,7 @@ impl RangeAnswer {
             Self::ObjectWith(answer) | Self::ObjectSpan { object: answer, .. } => {
                 Some(answer.attributes.apply_version())
             }
+            Self::Migration(_) => Some(crate::MIGRATION_VERSIONS.ranges),
             Self::UploadWith { attributes, .. } => Some(attributes.apply_version()),
             _ => None,
         }

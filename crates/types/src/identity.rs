@@ -246,6 +246,24 @@ pub struct ClusterAccess {
     pub paused: bool,
 }
 
+/// State of a migration job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationRecord {
+    /// Chosen by the job.
+    pub id: String,
+    /// The number of updates.
+    pub revision: u64,
+    /// The source's secret key, encrypted with the cluster key; may be empty.
+    pub sealed_secret: Vec<u8>,
+    /// Interpreted only by the job.
+    pub state: Vec<u8>,
+}
+
+impl MigrationRecord {
+    /// The size limit of `state`.
+    pub const BYTES_MAX: usize = 512 << 10;
+}
+
 /// A type that is stored as an [`Entity`].
 pub trait Stored: Into<Entity> + 'static {
     /// The kind of its entities.
@@ -313,6 +331,7 @@ entities!(
     KeyRestriction,
     KeyDetails,
     Disabled,
+    MigrationRecord,
 );
 
 impl EntityKind {

@@ -28,7 +28,7 @@ pub enum ListedRows {
     Uploads(Option<UploadId>),
 }
 
-/// A page with attributes. Common prefixes and delete markers have none.
+/// A page with attributes. Common prefixes have none, and delete markers at most a foreign id.
 pub type PageWith<T> = Page<(T, Attributes)>;
 
 /// The answer to [`ListWith`].

@@ -155,6 +155,10 @@ pub enum RangeOp {
     CompleteUploadWith(Box<CompleteUpload>, crate::lock::DefaultRetention),
     /// Stores or removes the position of a background worker.
     SetCursor(crate::cursor::CursorId, Option<Vec<u8>>),
+    /// Advances the migration mode of a bucket. Repeat it while the result is [`Applied::MarksLeft`].
+    SetMode(crate::migration::SetMode),
+    /// Changes an unsettled key of a bucket that is being migrated.
+    Import(Box<crate::migration::Import>),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).
@@ -442,6 +446,8 @@ pub enum Applied {
         /// The version that was changed; `None` if the bucket never had versioning.
         version: Option<VersionName>,
     },
+    /// Some migration marks were removed, and more may be left.
+    MarksLeft,
 }
 
 /// Why a command was not applied. The same on every replica.
@@ -555,6 +561,15 @@ pub enum Refusal {
     /// Object lock and versioning conflict.
     #[error("object lock needs versioning: enable versioning first, and do not suspend it")]
     LockNeedsVersioning,
+    /// The bucket's migration does not allow this yet.
+    #[error("the bucket is being migrated: see `ashlar migrate status`")]
+    Migrating,
+    /// The key must be compared with the migration's source first.
+    #[error("the key has not been migrated yet: retry the request")]
+    Unsettled,
+    /// The bucket's mode or the key's mark is not the one that the sender read.
+    #[error("the migration state changed concurrently")]
+    StaleImport,
 }
 
 /// What keeps a range from ending.

@@ -53,6 +53,9 @@ impl Refusal {
             | Self::NotNeighbours
             | Self::NoSuchVersion
             | Self::Locked
+            | Self::Migrating
+            | Self::Unsettled
+            | Self::StaleImport
             | Self::LockNeedsVersioning
             | Self::DeleteMarker { .. } => RefusalClass::Final,
         }

@@ -153,6 +153,8 @@ pub enum RangeQuery {
     },
     /// The position of a background worker. A node asks only its own replica.
     Cursor(crate::cursor::CursorId),
+    /// Migration state.
+    Migration(crate::migration::MigrationQuery),
 }
 
 /// Which bytes of an object a read wants.
@@ -330,6 +332,8 @@ pub enum RangeAnswer {
     },
     /// The answer to [`RangeQuery::Cursor`].
     Cursor(Option<Vec<u8>>),
+    /// Migration state.
+    Migration(crate::migration::MigrationAnswer),
 }
 
 /// A page, and where the next one begins.

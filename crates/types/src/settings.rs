@@ -134,6 +134,8 @@ table! {
     LegalHold(bool) since SETTINGS_VERSIONS.ranges,
     /// In a PUT or an open upload. The commit replaces it with a retention period.
     DefaultRetention(crate::lock::DefaultRetention) since SETTINGS_VERSIONS.ranges,
+    /// The id of an imported version. It never changes.
+    ForeignId(crate::ForeignId) since crate::MIGRATION_VERSIONS.ranges,
 }
 
 impl Versioned for BucketSetting {

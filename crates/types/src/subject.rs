@@ -1,5 +1,6 @@
 //! What a command to a range is about: the key that it is for, and the content that it names.
 
+use crate::migration::ImportAction;
 use crate::{Content, Epoch, KeyPoint, RangeOp};
 
 /// What a command for one key is about.
@@ -29,7 +30,13 @@ impl RangeOp {
             Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => (&op.at, None),
             Self::MarkLost(op) => (op.owner.at(), None),
             Self::ChangeSlice(step) => (&step.at, None),
+            Self::Import(op) => match &op.action {
+                ImportAction::Object(put, _) => (&op.at, Some(&put.content)),
+                ImportAction::Part(part) => (&op.at, Some(&part.content)),
+                _ => (&op.at, None),
+            },
             Self::SetBucket(_)
+            | Self::SetMode(_)
             | Self::FenceBucket { .. }
             | Self::UnfenceBucket { .. }
             | Self::RaiseSessionFloor { .. }
@@ -75,7 +82,9 @@ impl RangeOp {
             Self::Redescribe(op) | Self::RedescribeWith(op, _) => &mut op.bucket_epoch,
             Self::CreateUploadWith(op, _) => &mut op.bucket_epoch,
             Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => &mut op.bucket_epoch,
+            Self::Import(op) => &mut op.bucket_epoch,
             Self::Abandon(_)
+            | Self::SetMode(_)
             | Self::SetBucket(_)
             | Self::FenceBucket { .. }
             | Self::UnfenceBucket { .. }

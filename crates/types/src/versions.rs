@@ -115,6 +115,7 @@ impl RangeOp {
             | Self::ChangeRetention(..)
             | Self::Lifecycle(_) => SETTINGS_VERSIONS.ranges,
             Self::SetCursor(..) => crate::cursor::CURSOR_APPLY_VERSION,
+            Self::SetMode(_) | Self::Import(_) => MIGRATION_VERSIONS.ranges,
             Self::ChangeSlice(_) => QUOTAS.ranges,
             Self::DeleteVersion(_) => OBJECT_VERSIONS.ranges,
             Self::End(_) | Self::Join(_) | Self::JoinTold { .. } => MERGE_VERSIONS.ranges,
@@ -167,6 +168,8 @@ Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
             Self::SetProfile { .. } | Self::StrikeOffGroups(_) => BUCKET_PROFILES_APPLY_VERSION,
             Self::PauseWork { kind: crate::WorkKind::Lifecycle, .. }
             | Self::ResumeWork(crate::WorkKind::Lifecycle) => SETTINGS_VERSIONS.root,
+            Self::PauseWork { kind: crate::WorkKind::Migration, .. }
+            | Self::ResumeWork(crate::WorkKind::Migration) => MIGRATION_VERSIONS.root,
             Self::PauseWork { .. } | Self::ResumeWork(_) => PAUSE_APPLY_VERSION,
             Self::ScheduleRemoval(_) => SETTINGS_VERSIONS.root,
             Self::TurnMove { .. } => TURNED_MOVES_APPLY_VERSION,

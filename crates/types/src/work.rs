@@ -29,6 +29,8 @@ pub enum WorkKind {
     Audit,
     /// Objects expire or change their storage class.
     Lifecycle,
+    /// Buckets are copied from another store.
+    Migration,
 }
 
 impl WorkKind {
@@ -46,7 +48,7 @@ impl WorkKind {
 
     /// Every kind.
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([Self::Lifecycle])
+        Self::ALL.into_iter().chain([Self::Lifecycle, Self::Migration])
     }
 
     /// Its word in commands, answers and metrics.
@@ -61,6 +63,7 @@ impl WorkKind {
             Self::Garbage => "garbage",
             Self::Audit => "audit",
             Self::Lifecycle => "lifecycle",
+            Self::Migration => "migration",
         }
     }
 
@@ -69,7 +72,7 @@ impl WorkKind {
         match self {
             Self::Rebuild | Self::Drain | Self::Rebalance => Some("slots"),
             Self::Repair | Self::Recode | Self::Garbage => Some("extents"),
-            Self::Lifecycle => Some("objects"),
+            Self::Lifecycle | Self::Migration => Some("objects"),
             Self::Scrub | Self::Audit => None,
         }
     }
@@ -84,7 +87,7 @@ impl fmt::Display for WorkKind {
 /// Text that is no kind of work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, garbage or audit"
+    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, garbage or audit"
 )]
 pub struct BadWorkKind(String);
 

@@ -55,7 +55,8 @@ fn object_rows_of_format_2_and_rows_of_older_versions() {
         (ID, None, "0201040a010405"),
         (VersionName::Null, token(7), of_format_2.as_str()),
     ] {
-        let row = MarkerRow { generation: GENERATION, modified_ms: 10, version, token };
+        let row =
+            MarkerRow { generation: GENERATION, modified_ms: 10, version, token, foreign_id: None };
         let marker = VersionRow::Marker(row);
         assert_eq!(hex(&marker.as_older().encode()), bytes);
         assert_eq!(VersionRow::read(&unhex(bytes)).unwrap(), marker);

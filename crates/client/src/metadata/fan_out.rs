@@ -3,7 +3,7 @@
 use crate::Failure;
 use crate::cluster::inner::Inner;
 use ashlar_types::{
-    BucketId, Interval, KeyPoint, RangeAnswer, RangeDescriptor, RangeOp, RangeQuery,
+    Applied, BucketId, Interval, KeyPoint, RangeAnswer, RangeDescriptor, RangeOp, RangeQuery,
 };
 use futures::future::join_all;
 use std::sync::Arc;
@@ -26,7 +26,12 @@ impl Inner {
     ) -> Result<(), Failure> {
         let op = &op;
         let execute = |at: KeyPoint| async move {
-            let (applied, mut range) = self.execute_duty(&at, op(&at)).await?;
+            let (applied, mut range) = loop {
+                let done = self.execute_duty(&at, op(&at)).await?;
+                if done.0 != Applied::MarksLeft {
+                    break done;
+                }
+            };
             if let Some(fenced) = applied.into_fenced() {
                 Arc::make_mut(&mut range).interval = fenced;
             }

@@ -4,8 +4,10 @@ use crate::cluster::call::{Attempt, Target, Verb};
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
+use ashlar_types::migration::MigrationAnswer;
 use ashlar_types::{
-    Epoch, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, RangeQuery, bug, decode, encode,
+    Epoch, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, RangeQuery, Refusal, bug, decode,
+    encode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -43,6 +45,9 @@ impl Inner {
             attempt.maybe_received = false;
             let refusal = match decode::<RangeAnswer>(&answered.body)? {
                 RangeAnswer::Refused(refusal) => refusal,
+                RangeAnswer::Migration(MigrationAnswer::Unsettled) => {
+                    return Err(Failure::Refused(Refusal::Unsettled));
+                }
                 answer => {
                     let range = answered.range.ok_or_else(|| Failure::other_answer("a read"))?;
                     note_progress();
@@ -93,6 +98,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::Middle
         | RangeQuery::StorageClasses(_)
         | RangeQuery::Cursor(_)
+        | RangeQuery::Migration(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => {}
     }

@@ -186,6 +186,7 @@ fn reason(map: &ClusterMap, cause: Cause) -> String {
         (WorkKind::Recode, _) => "the erasure profile has changed".to_owned(),
         (WorkKind::Scrub, _) => "periodic checksum verification".to_owned(),
         (WorkKind::Garbage, _) => "data is no longer referenced".to_owned(),
+        (WorkKind::Migration, _) => "a migration was started".to_owned(),
         (WorkKind::Lifecycle, _) => "lifecycle rules are due".to_owned(),
         (WorkKind::Audit, _) => "check for missing and orphaned shards".to_owned(),
     }

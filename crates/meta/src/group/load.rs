@@ -83,6 +83,7 @@ impl Load {
             | RangeQuery::Middle
             | RangeQuery::StorageClasses(_)
             | RangeQuery::Cursor(_)
+            | RangeQuery::Migration(_)
             | RangeQuery::MergeState => return None,
         };
         Some(KeyPoint::new(bucket, prefix.max(after).clone()))

@@ -21,6 +21,7 @@ use crate::group::Group;
 use crate::group::replicas::Replicas;
 use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
+use ashlar_types::migration::ImportAction;
 use ashlar_types::{BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -162,7 +163,9 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         RangeOp::ChangeAttribute(op) | RangeOp::ChangeRetention(op, _) => {
             op.change.value().is_some()
         }
+        RangeOp::Import(op) => !matches!(op.action, ImportAction::AbortUpload(_)),
         RangeOp::Delete(_)
+        | RangeOp::SetMode(_)
         | RangeOp::DeleteVersion(_)
         | RangeOp::DeleteVersionWith(..)
         | RangeOp::Lifecycle(_)

@@ -263,6 +263,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::StorageClasses(_)
         | RangeQuery::ListVersions(_)
         | RangeQuery::Cursor(_)
+        | RangeQuery::Migration(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => true,
     }
