@@ -1,3 +1,4 @@
 //! Background jobs that copy data between ashlar and other stores.
 
+pub mod remote;
 pub mod source;

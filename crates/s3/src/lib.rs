@@ -37,3 +37,8 @@ pub use resources::lifecycle::parse_lifecycle;
 pub use storage::keys::{KeyService, ObjectKeys};
 pub use storage::upload::Upload;
 pub use storage::{Content, Deleted, Failure, Found, Parts, Place, Share, Written};
+
+/// A bounded reader for the XML documents of S3.
+pub mod xml {
+    pub use crate::protocol::xml::{Element, parse};
+}

@@ -21,9 +21,11 @@ const ELEMENTS_MAX: usize = 100_000;
 
 /// An element that was read.
 #[derive(Debug, Default)]
-pub(crate) struct Element {
-    pub(crate) name: String,
-    pub(crate) children: Vec<Element>,
+pub struct Element {
+    /// The name without its namespace.
+    pub name: String,
+    /// The child elements, in order.
+    pub children: Vec<Element>,
     content: String,
 }
 
@@ -34,7 +36,7 @@ impl Element {
     }
 
     /// The text of the first child of that name, as it stands: a key may begin with a space.
-    pub(crate) fn raw_text(&self, name: &str) -> Option<&str> {
+    pub fn raw_text(&self, name: &str) -> Option<&str> {
         self.child(name).map(|child| child.content.as_str())
     }
 
@@ -54,7 +56,7 @@ fn malformed(detail: impl std::fmt::Display) -> S3Error {
 }
 
 /// Reads a document: its root element.
-pub(crate) fn parse(bytes: &[u8]) -> S3Result<Element> {
+pub fn parse(bytes: &[u8]) -> S3Result<Element> {
     let text = std::str::from_utf8(bytes).map_err(malformed)?;
     let mut reader = Reader::from_str(text);
     // the first is the document; its only child is the root
