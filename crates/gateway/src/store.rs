@@ -30,9 +30,9 @@ use ashlar_s3::storage::{
 use ashlar_s3::{Deleted, Failure, Found, KeyService, Parts, Place, Share, Upload, Written};
 use ashlar_types::lock::LockCheck;
 use ashlar_types::{
-    AbortUpload, Attributes, Bucket, BucketName, BucketSetting, ListEntry, ObjectGuard, ObjectId,
-    PageWith, RangeOp, SettingKind, UploadEntry, UploadId, VersionEntry, VersionName, Versioning,
-    bug,
+    AbortUpload, Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard,
+    ObjectId, PageWith, RangeOp, SettingKind, UploadEntry, UploadId, VersionEntry, VersionId,
+    VersionName, Versioning, bug,
 };
 use async_trait::async_trait;
 use buckets::usable;
@@ -167,6 +167,14 @@ impl<C: Cluster> Storage for Store<C> {
 
     async fn get(&self, request: GetRequest<'_>) -> Result<(Found, Attributes), Failure> {
         self.read(request).await
+    }
+
+    async fn foreign_id(
+        &self,
+        place: &Place,
+        version: VersionId,
+    ) -> Result<Option<ForeignId>, Failure> {
+        self.read_foreign_id(place, version).await
     }
 
     async fn inspect(

@@ -403,6 +403,7 @@ impl S3Service {
             record,
         };
         let mut result = handler.handle(body, framing).await;
+        handler.show_foreign_id(&mut result).await;
         if let Some(bucket) = &grant.target {
             result = crate::resources::cors::with_vary(result, &bucket.settings);
         }

@@ -23,8 +23,8 @@ pub use requests::{
 pub use results::{Content, Deleted, Found, Parts, Share, Written};
 
 use ashlar_types::{
-    Attributes, Bucket, BucketName, BucketSetting, ListEntry, ObjectGuard, PageWith, SettingKind,
-    UploadEntry, UploadId, VersionEntry, VersionName, Versioning,
+    Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard, PageWith,
+    SettingKind, UploadEntry, UploadId, VersionEntry, VersionId, VersionName, Versioning,
 };
 use async_trait::async_trait;
 use bucket::BucketSettings;
@@ -88,6 +88,14 @@ pub trait Storage: Send + Sync + 'static {
         place: &Place,
         version: Option<VersionName>,
     ) -> Result<(Attributes, ObjectGuard), Failure>;
+    /// The id that an imported version had at its source; `None` for any other version.
+    async fn foreign_id(
+        &self,
+        _place: &Place,
+        _version: VersionId,
+    ) -> Result<Option<ForeignId>, Failure> {
+        Ok(None)
+    }
     /// Removes an object or, in a versioned bucket, adds a delete marker. A retry gets the same result.
     async fn delete(&self, request: DeleteRequest<'_>) -> Result<Deleted, Failure>;
     /// Removes a version unless it is locked. Succeeds if the version does not exist.

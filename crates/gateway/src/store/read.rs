@@ -7,9 +7,10 @@ use crate::failure::translate;
 use ashlar_client::ContentName;
 use ashlar_s3::storage::{GetRequest, Storage as _};
 use ashlar_s3::{Failure, Found, Place};
+use ashlar_types::migration::{MigrationAnswer, MigrationQuery};
 use ashlar_types::{
-    Attributes, Bucket, KeyPoint, ObjectAnswer, ObjectGuard, Piece, RangeQuery, Span, VersionName,
-    Versioning, bug,
+    Attributes, Bucket, ForeignId, KeyPoint, ObjectAnswer, ObjectGuard, Piece, RangeAnswer,
+    RangeQuery, Span, VersionId, VersionName, Versioning, bug,
 };
 use futures::StreamExt as _;
 
@@ -55,6 +56,20 @@ impl<C: Cluster> Store<C> {
             query.await?.1.into_object().ok_or_else(|| unexpected("a read of an object"))?;
         let guard = object.guard();
         Ok((object.attributes, guard))
+    }
+
+    pub(super) async fn read_foreign_id(
+        &self,
+        place: &Place,
+        version: VersionId,
+    ) -> Result<Option<ForeignId>, Failure> {
+        let query = self.query(&place.bucket, place.key.as_str().as_bytes(), |_, at| {
+            RangeQuery::Migration(MigrationQuery::ForeignId(at, version))
+        });
+        match query.await?.1 {
+            RangeAnswer::Migration(MigrationAnswer::ForeignId(id)) => Ok(id),
+            _ => Err(unexpected("a version id lookup")),
+        }
     }
 
     /// The complete record of the current object.

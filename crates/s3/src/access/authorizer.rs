@@ -16,7 +16,7 @@ use super::signer::Signer;
 use crate::protocol::condition;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::Request;
-use crate::protocol::version::parse_version;
+use crate::protocol::version::{ForeignIds, parse_version};
 use crate::routing::Operation;
 use crate::routing::copy_source::Source;
 use crate::storage::bucket::BucketState;
@@ -26,7 +26,7 @@ use crate::storage::{Failure, RestrictRequest, Storage};
 use ashlar_policy::{Budget, Decision};
 use ashlar_types::access::Initiator;
 use ashlar_types::encryption::KeyName;
-use ashlar_types::{Attributes, BucketName, ObjectKey, VersionName, WriteCondition};
+use ashlar_types::{Attributes, BucketName, ForeignId, ObjectKey, VersionName, WriteCondition};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
@@ -56,6 +56,7 @@ pub(crate) struct Authorizer {
     pub(super) initiator: OnceLock<Option<Initiator>>,
     pub(super) storage: Arc<dyn Storage>,
     pub(crate) budget: Budget,
+    pub(crate) foreign_ids: ForeignIds,
     /// The KMS key with which the request encrypts.
     pub(super) written_key: OnceLock<KeyName>,
     pub(super) pending_charge: Option<Box<PendingCharge>>,
@@ -95,9 +96,14 @@ impl Authorizer {
         let copies = matches!(operation, Operation::CopyObject | Operation::UploadPartCopy);
         let has_versions = subject == Subject::Object || operation == Operation::DeleteObject;
         let version = request.query.get("versionId").filter(|_| has_versions);
+        let source = copies.then(|| Source::of(&request)).transpose()?;
+        let foreign_ids = ForeignIds::default();
+        foreign_ids.remember(version.and_then(ForeignId::new));
+        foreign_ids.remember(source.as_ref().and_then(|source| source.foreign_id.clone()));
         Ok(Self {
             version: version.map(parse_version).transpose()?,
-            source: copies.then(|| Source::of(&request)).transpose()?,
+            source,
+            foreign_ids,
             request: Arc::new(request),
             operation,
             signer,
@@ -307,7 +313,7 @@ impl Authorizer {
 
     /// The action on the object that the operation reads: the source of a copy, or else the target.
     pub(crate) fn on_read(&self) -> Check<'_> {
-        let Some(Source { place, version }) = &self.source else { return self.on_target() };
+        let Some(Source { place, version, .. }) = &self.source else { return self.on_target() };
         let (bucket, key) = (self.buckets().source.as_ref(), Some(&place.key));
         Check { action: "s3:GetObject", bucket, key, version: *version, ..self.on_target() }
     }

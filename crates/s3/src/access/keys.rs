@@ -136,7 +136,7 @@ impl<'a> RequestKeys<'a> {
             "s3:x-amz-content-sha256" => {
                 header(&key[3..]).or(Some(Cow::Borrowed("UNSIGNED-PAYLOAD")))
             }
-            "s3:versionid" => Some(self.check.version?.to_string().into()),
+            "s3:versionid" => Some(self.authorizer.foreign_ids.text(self.check.version?).into()),
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
                 request.query.get(&key[3..]).map(Cow::from)
             }

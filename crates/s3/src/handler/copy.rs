@@ -96,7 +96,7 @@ impl Handler<'_> {
                 other => {
                     let mut written = done(other)?;
                     reveal(keys.as_ref(), &mut written.checksums);
-                    let mut answer = copied("CopyObjectResult", &written, from);
+                    let mut answer = copied("CopyObjectResult", &written, self.version_text(from));
                     set_written_version(&mut answer, written.version);
                     return Ok(answer);
                 }
@@ -193,7 +193,7 @@ impl Handler<'_> {
         let mut written = done(self.keeping_alive(from, write).await)?;
         reveal(keys.as_ref(), &mut written.checksums);
         written.checksums.retain(|sum| Some(sum.algorithm) == shown);
-        Ok(copied("CopyPartResult", &written, from))
+        Ok(copied("CopyPartResult", &written, self.version_text(from)))
     }
 }
 
@@ -234,7 +234,7 @@ fn useless_copy() -> S3Error {
 }
 
 /// `from` is the version that was copied.
-fn copied(root: &str, written: &Written, from: Option<VersionName>) -> Answer {
+fn copied(root: &str, written: &Written, from: Option<String>) -> Answer {
     let mut answer = document(root, |xml| {
         xml.text("LastModified", iso(written.modified_ms));
         xml.text("ETag", format!("\"{}\"", written.etag));

@@ -85,7 +85,10 @@ impl Handler<'_> {
         result: Result<(Found, Attributes), Failure>,
     ) -> Result<(Found, Attributes), Failure> {
         match &result {
-            Ok((_, attributes)) => self.authorizer.settle(attributes, None)?,
+            Ok((_, attributes)) => {
+                self.authorizer.foreign_ids.remember(attributes.foreign_id().cloned());
+                self.authorizer.settle(attributes, None)?;
+            }
             Err(Failure::SpanOutside { .. }) if self.authorizer.is_deferred() => {
                 // The object may have been replaced: report only the size of the one that is authorised.
                 let read = self.storage.get(GetRequest::new(place, version, Span::Nothing)).await;

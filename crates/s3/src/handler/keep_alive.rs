@@ -54,7 +54,7 @@ impl std::fmt::Debug for KeepAlive {
 struct Head {
     record: RequestRecord,
     encryption: ResponseHeaders,
-    source_version: Option<VersionName>,
+    source_version: Option<String>,
 }
 
 /// The two ways in which a response can start.
@@ -132,7 +132,7 @@ impl Handler<'_> {
                 let _started = start.clone().try_send(Head {
                     record: self.record.clone(),
                     encryption: self.encryption_headers.clone(),
-                    source_version,
+                    source_version: self.version_text(source_version),
                 });
                 work.await
             }

@@ -23,7 +23,8 @@ use crate::storage::{
     PutRequest,
 };
 use ashlar_types::{
-    Attributes, Checksum, ChecksumType, ObjectKey, ObjectRecord, Span, VersionName, WriteCondition,
+    Attributes, Checksum, ChecksumType, ForeignId, ObjectKey, ObjectRecord, Span, VersionName,
+    WriteCondition,
 };
 use futures::StreamExt as _;
 use http::{Response, StatusCode};
@@ -325,7 +326,7 @@ impl Handler<'_> {
                     Ok(_) if quiet => {}
                     Ok(deleted) => xml.element("Deleted", |xml| {
                         name_deleted(xml, doomed);
-                        name_marker(xml, deleted);
+                        name_marker(xml, doomed, deleted);
                     }),
                     Err(error) => xml.element("Error", |xml| {
                         name_deleted(xml, doomed);
@@ -345,6 +346,7 @@ impl Handler<'_> {
 
     fn require_deletion(&self, doomed: &Doomed) -> S3Result<()> {
         let (key, version) = doomed.parsed.clone()?;
+        self.authorizer.foreign_ids.remember(doomed.version.as_deref().and_then(ForeignId::new));
         self.require_on(&key, version, "s3:DeleteObject")?;
         if matches!(doomed.condition, WriteCondition::Matches(_)) {
             self.require_on(&key, version, "s3:GetObject")?;
@@ -391,10 +393,13 @@ fn name_deleted(xml: &mut Xml, doomed: &Doomed) {
 }
 
 /// The delete marker that was made or removed.
-fn name_marker(xml: &mut Xml, deleted: &Deleted) {
+fn name_marker(xml: &mut Xml, doomed: &Doomed, deleted: &Deleted) {
     if let (true, Some(marker)) = (deleted.marker, deleted.version) {
         xml.value("DeleteMarker", true);
-        xml.value("DeleteMarkerVersionId", marker);
+        xml.text(
+            "DeleteMarkerVersionId",
+            doomed.version.clone().unwrap_or_else(|| marker.to_string()),
+        );
     }
 }
 

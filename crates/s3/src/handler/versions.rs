@@ -6,16 +6,16 @@
 use super::Handler;
 use super::lists::{Asked, lossy};
 use crate::protocol::error::{Code, S3Error, S3Result};
-use crate::protocol::response::{Answer, document, empty};
+use crate::protocol::response::{Answer, document, empty, set};
 use crate::protocol::time::{http_date, iso};
-use crate::protocol::version::{DELETE_MARKER, VERSION_ID, parse_id, parse_version};
+use crate::protocol::version::{DELETE_MARKER, VERSION_ID, parse_id, parse_version, version_text};
 use crate::protocol::xml::{self, Xml};
 use crate::storage::failure::{done, refusal};
 use crate::storage::upload::Upload;
 use crate::storage::{Failure, ListRequest, SettingRequest};
 use ashlar_types::{
-    Attributes, BucketSetting, Page, PageWith, SettingChange, SettingKind, VersionEntry,
-    VersionName, Versioning,
+    AttributeKind, Attributes, BucketSetting, Page, PageWith, SettingChange, SettingKind,
+    VersionEntry, VersionName, Versioning,
 };
 use http::StatusCode;
 
@@ -63,6 +63,38 @@ impl Handler<'_> {
         self.request.query.get("versionId").map(parse_version).transpose()
     }
 
+    /// The id by which clients know a version that this request has named or read.
+    pub(crate) fn version_text(&self, version: Option<VersionName>) -> Option<String> {
+        version.map(|version| self.authorizer.foreign_ids.text(version))
+    }
+
+    /// Replaces a hash in the version header with the id of the imported version.
+    pub(crate) async fn show_foreign_id(&self, result: &mut S3Result<Answer>) {
+        let shown = match &*result {
+            Ok(answer) => answer.headers().get(VERSION_ID).and_then(|id| id.to_str().ok()),
+            Err(error) => {
+                error.headers.iter().find(|header| header.0 == VERSION_ID).map(|header| &*header.1)
+            }
+        };
+        let id = match shown.map(str::parse) {
+            Some(Ok(VersionName::Id(id))) if id.is_hashed() => id,
+            _ => return,
+        };
+        let foreign = match (self.authorizer.foreign_ids.get(VersionName::Id(id)), self.place()) {
+            // The request may have taken effect, so a failed lookup only drops the header (C7).
+            (None, Ok(place)) => self.storage.foreign_id(&place, id).await.ok().flatten(),
+            (known, _) => known,
+        };
+        match (result, foreign) {
+            (Ok(answer), Some(id)) => set(answer, VERSION_ID, id.as_str()),
+            (Ok(answer), None) => drop(answer.headers_mut().remove(VERSION_ID)),
+            (Err(error), foreign) => {
+                error.headers.retain(|header| header.0 != VERSION_ID);
+                error.headers.extend(foreign.map(|id| (VERSION_ID, id.as_str().to_owned())));
+            }
+        }
+    }
+
     pub(crate) async fn list_versions(&self) -> S3Result<Answer> {
         let asked = self.asked("max-keys")?;
         let query = &self.request.query;
@@ -74,7 +106,7 @@ impl Handler<'_> {
             head = self.head(xml, &asked, page.more);
             asked.names.print(xml, "KeyMarker", marker);
             xml.text("VersionIdMarker", id_marker);
-            if let (true, Some((last, _))) = (page.more, page.entries.last()) {
+            if let (true, Some(last)) = (page.more, page.entries.last()) {
                 next_markers(xml, &asked, last);
             }
             page.entries.iter().for_each(|entry| self.version_element(xml, &asked, entry));
@@ -102,7 +134,8 @@ impl Handler<'_> {
             return Ok(Page { entries: Vec::new(), more: false });
         }
         let list = self.list_behind(asked, marker.as_bytes())?;
-        done(self.storage.list_versions(ListRequest { after_version, ..list }).await)
+        let kinds = &[list.kinds, &[AttributeKind::ForeignId]].concat();
+        done(self.storage.list_versions(ListRequest { after_version, kinds, ..list }).await)
     }
 
     fn version_element(
@@ -111,16 +144,17 @@ impl Handler<'_> {
         asked: &Asked,
         (entry, attributes): &(VersionEntry, Attributes),
     ) {
+        let id = |version| version_text(version, attributes.foreign_id());
         match entry {
             VersionEntry::Object { key, version, latest, summary } => {
                 xml.element("Version", |xml| {
-                    name_version(xml, asked, key, *version, *latest);
+                    name_version(xml, asked, key, &id(*version), *latest);
                     self.summary(xml, summary, attributes, true);
                 });
             }
             VersionEntry::Marker { key, version, latest, modified_ms } => {
                 xml.element("DeleteMarker", |xml| {
-                    name_version(xml, asked, key, *version, *latest);
+                    name_version(xml, asked, key, &id(*version), *latest);
                     xml.text("LastModified", iso(*modified_ms));
                     self.owner(xml, attributes);
                 });
@@ -130,17 +164,17 @@ impl Handler<'_> {
     }
 }
 
-fn name_version(xml: &mut Xml, asked: &Asked, key: &[u8], version: VersionName, latest: bool) {
+fn name_version(xml: &mut Xml, asked: &Asked, key: &[u8], id: &str, latest: bool) {
     asked.names.print(xml, "Key", &lossy(key));
-    xml.value("VersionId", version);
+    xml.text("VersionId", id);
     xml.value("IsLatest", latest);
 }
 
-fn next_markers(xml: &mut Xml, asked: &Asked, last: &VersionEntry) {
+fn next_markers(xml: &mut Xml, asked: &Asked, (last, attributes): &(VersionEntry, Attributes)) {
     match last {
         VersionEntry::Object { key, version, .. } | VersionEntry::Marker { key, version, .. } => {
             asked.names.print(xml, "NextKeyMarker", &lossy(key));
-            xml.value("NextVersionIdMarker", version);
+            xml.text("NextVersionIdMarker", version_text(*version, attributes.foreign_id()));
         }
         VersionEntry::CommonPrefix(prefix) => {
             asked.names.print(xml, "NextKeyMarker", &lossy(prefix));

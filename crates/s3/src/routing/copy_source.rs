@@ -4,13 +4,14 @@ use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{Query, Request, parse_bucket, parse_key};
 use crate::protocol::version::parse_version;
 use crate::storage::Place;
-use ashlar_types::VersionName;
+use ashlar_types::{ForeignId, VersionName};
 use percent_encoding::percent_decode_str;
 
 /// Where a copy comes from: a version of a key, or its newest one.
 pub(crate) struct Source {
     pub(crate) place: Place,
     pub(crate) version: Option<VersionName>,
+    pub(crate) foreign_id: Option<ForeignId>,
 }
 
 impl Source {
@@ -28,12 +29,12 @@ impl Source {
             .split_once('/')
             .filter(|(_, key)| !key.is_empty())
             .ok_or_else(|| bad("must have the form bucket/key"))?;
-        let version = match Query::parse(query)?.0.as_slice() {
-            [] => None,
-            [(name, id)] if name == "versionId" => Some(parse_version(id)?),
+        let (version, foreign_id) = match Query::parse(query)?.0.as_slice() {
+            [] => (None, None),
+            [(name, id)] if name == "versionId" => (Some(parse_version(id)?), ForeignId::new(id)),
             _ => return Err(bad("accepts only ?versionId; URL-encode the key")),
         };
         let place = Place { bucket: parse_bucket(bucket)?, key: parse_key(key)? };
-        Ok(Self { place, version })
+        Ok(Self { place, version, foreign_id })
     }
 }
