@@ -15,6 +15,7 @@ mod lock;
 mod manifest;
 mod merge;
 mod metering;
+mod migration;
 mod model;
 mod old_entries;
 mod old_objects;

@@ -190,6 +190,24 @@ pub const TESTED: &[Tested] = &[
         test: "r7_what_has_left_is_not_born_again_by_a_split_that_is_replayed",
     },
     Tested {
+        id: "import-ignores-mark",
+        what: "an import is applied to a key that has changed or is settled",
+        target: "-p ashlar-catalog --lib",
+        test: "a_late_import_does_not_revive_a_deleted_key",
+    },
+    Tested {
+        id: "import-ignores-phase",
+        what: "an import is applied after its migration phase has ended",
+        target: "-p ashlar-catalog --lib",
+        test: "an_import_from_an_earlier_phase_is_refused",
+    },
+    Tested {
+        id: "unsettled-key-is-served",
+        what: "clients use a key before it is compared with the migration's source",
+        target: "-p ashlar-catalog --lib",
+        test: "clients_cannot_use_an_unsettled_key",
+    },
+    Tested {
         id: "list-ends-at-a-silent-range",
         what: "a listing ends early at an unreachable range",
         target: "-p ashlar-client --test client",

@@ -133,7 +133,19 @@ fn of_ranges(version: u32) -> Vec<String> {
     if version >= SETTINGS_VERSIONS.ranges {
         attributes(&mut log);
     }
+    if version >= MIGRATION_VERSIONS.ranges {
+        migration(&mut log);
+    }
     log.lines
+}
+
+fn migration(log: &mut Log) {
+    log.range = Replicas::applying_by(log.version);
+    log.versioning(Versioning::On);
+    for op in super::migration::recorded_commands() {
+        let caller = log.range.caller();
+        log.entry(LEFT, Some(caller), op);
+    }
 }
 
 fn attributes(log: &mut Log) {

@@ -41,12 +41,19 @@ impl Client {
         all: bool,
     ) -> Result<(), Failure> {
         let for_ms = span.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
-        self.root(RootOp::PauseWork { kind, for_ms, all }).await.map(drop)
+        self.change_pause(kind, RootOp::PauseWork { kind, for_ms, all }).await
     }
 
     /// Work of a kind goes on.
     pub async fn resume_work(&self, kind: WorkKind) -> Result<(), Failure> {
-        self.root(RootOp::ResumeWork(kind)).await.map(drop)
+        self.change_pause(kind, RootOp::ResumeWork(kind)).await
+    }
+
+    async fn change_pause(&self, kind: WorkKind, op: RootOp) -> Result<(), Failure> {
+        if kind == WorkKind::Migration {
+            self.await_versions(ashlar_types::MIGRATION_VERSIONS).await?;
+        }
+        self.root(op).await.map(drop)
     }
 
     /// What a node says that it does, as it encodes it. The error says why that is not known.
