@@ -1,4 +1,5 @@
 //! Background jobs that copy data between ashlar and other stores.
 
+pub mod engine;
 pub mod remote;
 pub mod source;

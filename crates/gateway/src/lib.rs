@@ -17,6 +17,7 @@ mod fairness;
 mod lingering;
 mod md5_lanes;
 mod metering;
+pub mod migration;
 mod observer;
 mod paced_body;
 mod server;
@@ -100,6 +101,8 @@ pub struct Gateway {
     /// An adapter of `storage`, which [`Gateway::backend`] returns by reference.
     backend: Arc<dyn Backend>,
     auth: Arc<OnceLock<Auth>>,
+    settler: Arc<OnceLock<Arc<dyn migration::Settler>>>,
+    importer: migration::Importer,
     slow: SlowClients,
     admission: Arc<admission::Admission>,
     fairness: Arc<fairness::Fairness>,
@@ -156,11 +159,17 @@ impl Gateway {
             host: host.clone(),
             cluster: Arc::new(cluster),
             grant: None,
+            settler: Arc::default(),
             quotas: Arc::default(),
             md5: Md5Lanes::new(host),
             admission: Arc::clone(&admission),
             spool: spool_dir.map(|dir| spool::Spool::new(host.clone(), dir.to_owned())),
         };
+        let settler = Arc::clone(&store.settler);
+        let importer = migration::Importer(Arc::new(store::Store {
+            settler: Arc::default(),
+            ..store.clone()
+        }));
         let storage: Arc<dyn Storage> = Arc::new(store);
         let backend = ashlar_s3::compat::to_backend(Arc::clone(&storage));
         let clock = Arc::clone(&host.clock);
@@ -173,6 +182,8 @@ impl Gateway {
             storage,
             backend,
             auth,
+            settler,
+            importer,
             slow,
             admission,
             fairness,
@@ -236,6 +247,18 @@ impl Gateway {
     #[must_use]
     pub fn with_access_rules(self, rules: AccessRules) -> Self {
         Self { service: self.service.with_access_rules(rules), ..self }
+    }
+
+    /// Serves buckets that are being migrated. Only the first call has an effect.
+    #[must_use]
+    pub fn with_settler(self, settler: Arc<dyn migration::Settler>) -> Self {
+        self.settler.get_or_init(|| settler);
+        self
+    }
+
+    /// The write path for a migration.
+    pub fn importer(&self) -> migration::Importer {
+        self.importer.clone()
     }
 
     /// The storage behind the S3 service. Calls to it are not authenticated or authorised.

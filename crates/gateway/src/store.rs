@@ -7,6 +7,7 @@ mod buckets;
 mod delete;
 mod list;
 mod metadata;
+mod migration;
 mod multipart;
 mod quota;
 mod read;
@@ -17,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::failure::translate;
 use crate::fairness::ticket;
 use crate::md5_lanes::Md5Lanes;
+use crate::migration::Settler;
 use crate::spool::Spool;
 use crate::storage_quota::StorageQuotas;
 use ashlar_auth::Auth;
@@ -44,12 +46,29 @@ pub(crate) struct Store<C> {
     pub(crate) cluster: Arc<C>,
     /// If unset, every request reads its bucket's settings from the root.
     pub(crate) auth: Arc<OnceLock<Auth>>,
+    pub(crate) settler: Arc<OnceLock<Arc<dyn Settler>>>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) spool: Option<Arc<Spool>>,
     pub(crate) md5: Md5Lanes,
     pub(crate) quotas: Arc<StorageQuotas>,
     /// In the copy that serves one request: the buckets that it may use.
     pub(crate) grant: Option<Arc<Grant>>,
+}
+
+impl<C> Clone for Store<C> {
+    fn clone(&self) -> Self {
+        Self {
+            auth: Arc::clone(&self.auth),
+            host: self.host.clone(),
+            cluster: Arc::clone(&self.cluster),
+            admission: Arc::clone(&self.admission),
+            spool: self.spool.clone(),
+            md5: self.md5.clone(),
+            quotas: Arc::clone(&self.quotas),
+            grant: self.grant.clone(),
+            settler: Arc::clone(&self.settler),
+        }
+    }
 }
 
 fn unexpected(asked: &str) -> Failure {
@@ -83,16 +102,7 @@ impl<C: Cluster> Storage for Store<C> {
     }
 
     fn restricted(&self, request: RestrictRequest<'_>) -> Result<Box<dyn Storage>, Failure> {
-        Ok(Box::new(Self {
-            auth: Arc::clone(&self.auth),
-            host: self.host.clone(),
-            cluster: Arc::clone(&self.cluster),
-            admission: Arc::clone(&self.admission),
-            spool: self.spool.clone(),
-            md5: self.md5.clone(),
-            quotas: Arc::clone(&self.quotas),
-            grant: Some(Arc::clone(request.grant)),
-        }))
+        Ok(Box::new(Self { grant: Some(Arc::clone(request.grant)), ..self.clone() }))
     }
 
     fn key_service(&self) -> Option<&dyn KeyService> {
@@ -205,14 +215,14 @@ impl<C: Cluster> Storage for Store<C> {
     }
 
     async fn list(&self, request: ListRequest<'_>) -> Result<PageWith<ListEntry>, Failure> {
-        self.scan_objects(request).await
+        self.settled_page(request, || self.scan_objects(request)).await
     }
 
     async fn list_versions(
         &self,
         request: ListRequest<'_>,
     ) -> Result<PageWith<VersionEntry>, Failure> {
-        self.scan_versions(request).await
+        self.settled_page(request, || self.scan_versions(request)).await
     }
 
     async fn list_uploads(

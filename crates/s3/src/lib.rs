@@ -12,6 +12,7 @@ pub mod audit;
 pub mod compat;
 mod config;
 mod handler;
+pub mod import;
 mod pipeline;
 mod protocol;
 mod resources;

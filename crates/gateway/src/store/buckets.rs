@@ -7,7 +7,8 @@ use crate::fairness::ticket;
 use ashlar_s3::storage::{SettingCondition, SettingRequest};
 use ashlar_s3::{Failure, Place, S3Error};
 use ashlar_types::{
-    Applied, Bucket, BucketName, KeyPoint, ObjectKey, RangeAnswer, RangeOp, RangeQuery, Versioning,
+    Applied, Bucket, BucketName, KeyPoint, ObjectKey, RangeAnswer, RangeOp, RangeQuery, Refusal,
+    Versioning,
 };
 
 /// How often an operation is begun anew because the bucket was not the one that was remembered.
@@ -45,7 +46,12 @@ impl<C: Cluster> Store<C> {
         let mut bucket = self.bucket_seen(name).await?;
         for _ in 1..TRIES_MAX {
             let at = KeyPoint::new(bucket.row.bucket, key);
-            match self.cluster.query(&at, query(&bucket, at.clone())).await {
+            let mut answer = self.cluster.query(&at, query(&bucket, at.clone())).await;
+            if matches!(answer, Err(ashlar_client::Failure::Refused(Refusal::Unsettled))) {
+                Box::pin(self.settle_for_read(&bucket, key, query(&bucket, at.clone()))).await?;
+                answer = self.cluster.query(&at, query(&bucket, at.clone())).await;
+            }
+            match answer {
                 Err(failure) if is_stale_bucket(&failure) => bucket = self.bucket_now(name).await?,
                 other => match self.turned_meanwhile(&bucket).await {
                     Some(turned) => bucket = turned,
@@ -79,8 +85,9 @@ impl<C: Cluster> Store<C> {
         place: &Place,
         op: impl Fn(&Bucket, KeyPoint) -> RangeOp,
     ) -> Result<Applied, Failure> {
-        let _turn = ticket::take_turn().await;
         let mut bucket = self.bucket_seen(&place.bucket).await?;
+        self.settle_for_write(&bucket, &place.key).await?;
+        let _turn = ticket::take_turn().await;
         for _ in 1..TRIES_MAX {
             let at = point(&bucket, &place.key);
             match self.cluster.execute(None, &at, op(&bucket, at.clone())).await {

@@ -101,6 +101,7 @@ impl<C: Cluster> Store<C> {
         op: impl Fn(&Bucket, KeyPoint, &Stored) -> RangeOp,
     ) -> Result<Written, Failure> {
         let mut bucket = self.bucket_seen(&place.bucket).await?;
+        self.settle_for_write(&bucket, &place.key).await?;
         let mut lane = self.md5.body(body.length()).await;
         let objects = u64::from(!matches!(trace, Some(Trace::Part(..))));
         let _reserved = match (self.reserve(&bucket, [body.length(), objects]).await, trace) {
@@ -231,7 +232,7 @@ impl<C: Cluster> Store<C> {
 }
 
 /// The verdict over a body that was read to its end, and what is kept of it.
-async fn verdict(body: Upload, lane: BodyMd5) -> Result<(Etag, Vec<Checksum>), Failure> {
+pub(super) async fn verdict(body: Upload, lane: BodyMd5) -> Result<(Etag, Vec<Checksum>), Failure> {
     let md5 = lane.finish().await;
     let md5 = md5.ok_or_else(|| Failure::Internal("the MD5 task failed".into()))?;
     Ok((body.etag(md5), body.finish(md5)?))

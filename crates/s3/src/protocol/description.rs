@@ -36,6 +36,20 @@ pub(crate) fn read(request: &Request) -> S3Result<Description> {
     Ok(description)
 }
 
+/// Reads another store's response. Values that are not UTF-8 are taken as Latin-1.
+pub(crate) fn of_response(headers: &http::HeaderMap) -> Description {
+    let decode = |value: &http::HeaderValue| match std::str::from_utf8(value.as_bytes()) {
+        Ok(text) => text.to_owned(),
+        Err(_) => value.as_bytes().iter().copied().map(char::from).collect(),
+    };
+    let text = |name: &str| headers.get_all(name).iter().map(decode).collect::<Vec<_>>().join(",");
+    let entry = |name: &str| Some((name.strip_prefix(META)?.to_owned(), text(name)));
+    let mut metadata: Vec<_> = headers.keys().filter_map(|name| entry(name.as_str())).collect();
+    metadata.sort();
+    let content = HEADERS.iter().map(|(header, name)| (*header, text(name)));
+    Description { headers: content.filter(|(_, value)| !value.is_empty()).collect(), metadata }
+}
+
 /// `aws-chunked` is how the body travelled, not what the object is.
 fn without_framing(encoding: &str) -> String {
     let is_kept = |coding: &str| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked");

@@ -1,0 +1,23 @@
+//! Copies the objects of a bucket from another store while clients use them.
+//!
+//! The engine has no durable state of its own. Each import names the phase and the key's revision, so any
+//! number of engines can work on one bucket. `docs/internals/migration.md` describes the protocol.
+
+mod context;
+mod demand;
+mod error;
+mod history;
+mod layout;
+mod limiter;
+mod listing;
+mod pass;
+mod progress;
+mod reconcile;
+mod settler;
+mod transfer;
+
+pub use context::{Engine, Origin, Origins};
+pub use error::EngineError;
+pub use limiter::Limiter;
+pub use pass::Pass;
+pub use progress::{Finding, FindingKind, Progress};
