@@ -4,12 +4,14 @@ use super::context::{Context, Engine};
 use super::error::{EngineError, Result, retry};
 use super::history::{History, PAGE_ENTRIES};
 use super::limiter::Limiter;
-use super::progress::{FindingKind, Progress};
+use super::progress::{ETAG_CHANGED, NOT_LISTED, FindingKind, Progress};
 use super::reconcile::{Comparison, Reconciler};
 use crate::source::{Entry, ListQuery};
 use ashlar_host::TaskKind;
 use ashlar_types::BucketName;
 use ashlar_types::migration::{KeyState, Mode, Phase};
+use futures::channel::oneshot;
+use super::layout::kept_etag;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,14 +100,21 @@ async fn run_rows(context: Arc<Context>, mode: Mode, pass: Pass, rows: Rows) -> 
     // Separate tasks use all processors. Dropping a handle cancels its task.
     let start = move |(key, row): (String, Row)| {
         let shared = Arc::clone(&context);
-        let (task, handle) =
-            async move { shared.run_row(mode, pass, &key, row).await }.remote_handle();
+        let (mut sender, handle) = oneshot::channel();
+let task = async move {
+    let result = tokio::select! {
+                biased;
+                () = sender.cancellation() => return,
+                result = shared.run_row(mode, pass, &key, row) => result,
+            };
+    sender.send(result).ok();
+};
         context.engine.host.tasks.spawn(TaskKind::Request("migrate key"), task.boxed());
         handle
     };
     let mut results = stream::iter(rows).map(start).buffer_unordered(CONCURRENT_KEYS);
     while let Some(progress) = results.next().await {
-        total.add(progress?);
+        total.add(progress.map_err(|_| EngineError::Unavailable("a task was stopped".into()))??);
     }
     total.findings.sort_by(|left, right| left.key.cmp(&right.key));
     Ok(total)
@@ -186,12 +195,9 @@ impl Context {
         };
         let history = row.listed.map(History::listed);
         let mut progress = Progress::default();
-        if let Pass::Verify { switched_ms } = pass
-            && let Some(reason) =
-                self.source_write(key, &local, history.as_ref(), switched_ms).await?
-        {
-            progress.report(key, FindingKind::SourceWritten, reason);
-        }
+if let Pass::Verify { switched_ms } = pass {
+ progress = self.verify(key, &local, history.as_ref(), switched_ms).await?;
+}
         // Otherwise each copy pass would look up every key that was ever deleted.
         let was_removed = history.is_none() && local.versions.is_empty() && local.mark.revision > 0;
         if local.mark.settled.is_some() || (was_removed && pass == Pass::Copy) {
@@ -204,26 +210,24 @@ impl Context {
         Ok(progress)
     }
 
-    /// Describes a write that the source received after the switch.
-    async fn source_write(
-        &self,
-        key: &str,
-        local: &KeyState,
-        listed: Option<&History>,
-        switched_ms: u64,
-    ) -> Result<Option<&'static str>> {
-        if let Some(settled) = local.mark.settled
-            && listed.is_none_or(|history| history.digest() != settled)
-            && self.history(key).await?.digest() != settled
-        {
-            return Ok(Some(
-                "it changed at the source after the switch, and the change was not copied",
-            ));
-        }
-        let mut entries = listed.iter().flat_map(|history| &history.entries);
-        let is_late = entries.any(|entry| entry.modified_ms > switched_ms);
-        Ok(is_late.then_some(
-            "it was written at the source after the switch; a client may still use the source",
-        ))
-    }
-}
+/// Reports writes to the source since the switch, and repeats the losses that a listing reveals.
+async fn verify(&self, key: &str, local: &KeyState, listed: Option<&History>, switched_ms: u64) -> Result<Progress> {
+ let is_outdated = |history: &History| local.mark.settled.is_some_and(|it| it != history.digest());
+ let history = match listed {
+   Some(history) if !is_outdated(history) => history,
+   _ => &self.history(key).await?,
+ };
+ let mut progress = Progress::default();
+ if is_outdated(history) {
+   let reason = "it changed at the source after the switch; the change was not copied";
+   progress.report(key, FindingKind::SourceWritten, reason);
+ } else if history.entries.iter().any(|entry| entry.modified_ms > switched_ms) {
+   let reason = "it was written at the source after the switch; the write was copied";
+   progress.report(key, FindingKind::SourceWritten, reason);
+ }
+ for entry in history.entries.iter().filter(|entry| !entry.is_marker) {
+   if kept_etag(entry).is_none() { progress.report(key, FindingKind::Altered, ETAG_CHANGED); }
+   if !history.is_listed && self.is_versioned() { progress.report(key, FindingKind::Altered, NOT_LISTED); }
+ }
+ Ok(progress)
+}}

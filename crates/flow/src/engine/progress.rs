@@ -1,5 +1,8 @@
 //! The result of a page of a pass.
 
+pub(super) const ETAG_CHANGED: &str = "its ETag has an unsupported format, and was replaced";
+pub(super) const NOT_LISTED: &str = "the source does not list it, so older versions may be missing";
+
 /// Counts and findings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -64,6 +67,6 @@ pub enum FindingKind {
     Unresolved,
     /// The key changed at the source after the switch.
     SourceWritten,
-    /// The content was copied, but a property was lost. This is reported when the version is copied.
+    /// The content was copied, but a property was lost.
     Altered,
 }

@@ -4,7 +4,7 @@ use super::context::{Context, Outcome};
 use super::error::{EngineError, Result, retry};
 use super::history::{History, source_id};
 use super::layout::has_content;
-use super::progress::{FindingKind, Progress};
+use super::progress::{NOT_LISTED, FindingKind, Progress};
 use super::transfer::{Guard, Transfer};
 use crate::source::{Entry, NULL_VERSION};
 use ashlar_types::migration::{ImportAction, KeyState, Mode, Phase, StoredVersion, UPDATES_MAX};
@@ -193,8 +193,7 @@ impl<'a> Reconciler<'a> {
             && self.context.is_versioned()
             && let Some(last) = wanted.last()
         {
-            let reason = "the source does not list this key, so older versions may be missing";
-            self.progress.report(self.key, FindingKind::Altered, reason);
+            self.progress.report(self.key, FindingKind::Altered, NOT_LISTED);
             // The source hides these versions behind a delete marker that it does not list.
             if known.is_empty() && !last.is_marker && phase == Phase::Switched {
                 let version =

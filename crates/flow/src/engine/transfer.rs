@@ -6,6 +6,7 @@
 use super::context::Context;
 use super::error::{EngineError, Result, retry};
 use super::layout::{Layout, kept_etag};
+use super::progress::ETAG_CHANGED;
 use crate::source::{Body, Entry, Read, SourceError};
 use ashlar_gateway::migration::Staged;
 use ashlar_s3::import::ForeignObject;
@@ -331,7 +332,7 @@ impl Transfer<'_> {
 
     fn etag(&self, object: &mut ForeignObject, digest: Etag) -> Etag {
         kept_etag(self.entry).unwrap_or_else(|| {
-            object.losses.push(format!("the ETag {:?} cannot be kept", self.entry.etag));
+            object.losses.push(ETAG_CHANGED.to_owned());
             Etag { md5: object.stored_md5(digest.md5), ..digest }
         })
     }
