@@ -13,6 +13,8 @@ mod content;
 mod invariants;
 mod losses;
 mod machines;
+#[cfg(test)]
+mod migration;
 mod nemesis;
 mod options;
 mod record;

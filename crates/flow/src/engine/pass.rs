@@ -3,15 +3,15 @@
 use super::context::{Context, Engine};
 use super::error::{EngineError, Result, retry};
 use super::history::{History, PAGE_ENTRIES};
+use super::layout::kept_etag;
 use super::limiter::Limiter;
-use super::progress::{ETAG_CHANGED, NOT_LISTED, FindingKind, Progress};
+use super::progress::{ETAG_CHANGED, FindingKind, NOT_LISTED, Progress};
 use super::reconcile::{Comparison, Reconciler};
 use crate::source::{Entry, ListQuery};
 use ashlar_host::TaskKind;
 use ashlar_types::BucketName;
 use ashlar_types::migration::{KeyState, Mode, Phase};
 use futures::channel::oneshot;
-use super::layout::kept_etag;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,14 +101,14 @@ async fn run_rows(context: Arc<Context>, mode: Mode, pass: Pass, rows: Rows) -> 
     let start = move |(key, row): (String, Row)| {
         let shared = Arc::clone(&context);
         let (mut sender, handle) = oneshot::channel();
-let task = async move {
-    let result = tokio::select! {
+        let task = async move {
+            let result = tokio::select! {
                 biased;
                 () = sender.cancellation() => return,
                 result = shared.run_row(mode, pass, &key, row) => result,
             };
-    sender.send(result).ok();
-};
+            sender.send(result).ok();
+        };
         context.engine.host.tasks.spawn(TaskKind::Request("migrate key"), task.boxed());
         handle
     };
@@ -195,9 +195,9 @@ impl Context {
         };
         let history = row.listed.map(History::listed);
         let mut progress = Progress::default();
-if let Pass::Verify { switched_ms } = pass {
- progress = self.verify(key, &local, history.as_ref(), switched_ms).await?;
-}
+        if let Pass::Verify { switched_ms } = pass {
+            progress = self.verify(key, &local, history.as_ref(), switched_ms).await?;
+        }
         // Otherwise each copy pass would look up every key that was ever deleted.
         let was_removed = history.is_none() && local.versions.is_empty() && local.mark.revision > 0;
         if local.mark.settled.is_some() || (was_removed && pass == Pass::Copy) {
@@ -210,24 +210,36 @@ if let Pass::Verify { switched_ms } = pass {
         Ok(progress)
     }
 
-/// Reports writes to the source since the switch, and repeats the losses that a listing reveals.
-async fn verify(&self, key: &str, local: &KeyState, listed: Option<&History>, switched_ms: u64) -> Result<Progress> {
- let is_outdated = |history: &History| local.mark.settled.is_some_and(|it| it != history.digest());
- let history = match listed {
-   Some(history) if !is_outdated(history) => history,
-   _ => &self.history(key).await?,
- };
- let mut progress = Progress::default();
- if is_outdated(history) {
-   let reason = "it changed at the source after the switch; the change was not copied";
-   progress.report(key, FindingKind::SourceWritten, reason);
- } else if history.entries.iter().any(|entry| entry.modified_ms > switched_ms) {
-   let reason = "it was written at the source after the switch; the write was copied";
-   progress.report(key, FindingKind::SourceWritten, reason);
- }
- for entry in history.entries.iter().filter(|entry| !entry.is_marker) {
-   if kept_etag(entry).is_none() { progress.report(key, FindingKind::Altered, ETAG_CHANGED); }
-   if !history.is_listed && self.is_versioned() { progress.report(key, FindingKind::Altered, NOT_LISTED); }
- }
- Ok(progress)
-}}
+    /// Reports writes to the source since the switch, and repeats the losses that a listing reveals.
+    async fn verify(
+        &self,
+        key: &str,
+        local: &KeyState,
+        listed: Option<&History>,
+        switched_ms: u64,
+    ) -> Result<Progress> {
+        let is_outdated =
+            |history: &History| local.mark.settled.is_some_and(|it| it != history.digest());
+        let history = match listed {
+            Some(history) if !is_outdated(history) => history,
+            _ => &self.history(key).await?,
+        };
+        let mut progress = Progress::default();
+        if is_outdated(history) {
+            let reason = "it changed at the source after the switch; the change was not copied";
+            progress.report(key, FindingKind::SourceWritten, reason);
+        } else if history.entries.iter().any(|entry| entry.modified_ms > switched_ms) {
+            let reason = "it was written at the source after the switch; the write was copied";
+            progress.report(key, FindingKind::SourceWritten, reason);
+        }
+        for entry in history.entries.iter().filter(|entry| !entry.is_marker) {
+            if kept_etag(entry).is_none() {
+                progress.report(key, FindingKind::Altered, ETAG_CHANGED);
+            }
+            if !history.is_listed && self.is_versioned() {
+                progress.report(key, FindingKind::Altered, NOT_LISTED);
+            }
+        }
+        Ok(progress)
+    }
+}

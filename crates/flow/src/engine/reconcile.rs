@@ -4,7 +4,7 @@ use super::context::{Context, Outcome};
 use super::error::{EngineError, Result, retry};
 use super::history::{History, source_id};
 use super::layout::has_content;
-use super::progress::{NOT_LISTED, FindingKind, Progress};
+use super::progress::{FindingKind, NOT_LISTED, Progress};
 use super::transfer::{Guard, Transfer};
 use crate::source::{Entry, NULL_VERSION};
 use ashlar_types::migration::{ImportAction, KeyState, Mode, Phase, StoredVersion, UPDATES_MAX};
