@@ -217,7 +217,8 @@ impl Directory {
             .filter_map(|entry| self.get(&entry.id))
     }
 
-    pub(crate) fn entity(&self, (kind, id): &EntityKey) -> Option<&Entity> {
+    /// The entity of any type that has this key.
+    pub fn entity(&self, (kind, id): &EntityKey) -> Option<&Entity> {
         Some(&self.record(*kind, id)?.entity)
     }
 
@@ -282,6 +283,7 @@ fn index_entries(entity: &Entity) -> Vec<IndexEntry> {
             entries
         }
         Entity::User(user) => vec![name(&user.account, &user.name)],
+        Entity::ImportRecord(record) => vec![name(&record.source, &record.name)],
         Entity::Group(group) => vec![name(&group.account, &group.name)],
         Entity::Role(role) => vec![name(&role.account, &role.name)],
         Entity::ManagedPolicy(policy) => vec![name(&policy.account, &policy.name)],

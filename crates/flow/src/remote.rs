@@ -31,6 +31,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Remote {
     outbound: Arc<Outbound>,
     origin: String,
+    access_key: String,
     signing: Signing,
     /// Set once the store has answered that it does not implement ListObjectVersions.
     lacks_versions: AtomicBool,
@@ -45,8 +46,17 @@ impl Remote {
     ) -> Result<Self, SourceError> {
         let origin = origin(endpoint)
             .ok_or_else(|| invalid("the endpoint must have the form http[s]://HOST[:PORT]"))?;
+        let access_key = credentials.access_key.clone();
         let signing = Signing::new(credentials, None);
-        Ok(Self { outbound, origin, signing, lacks_versions: AtomicBool::new(false) })
+        Ok(Self { outbound, origin, access_key, signing, lacks_versions: AtomicBool::new(false) })
+    }
+
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.origin
+    }
+
+    pub(crate) fn access_key(&self) -> &str {
+        &self.access_key
     }
 
     /// The names of all buckets.

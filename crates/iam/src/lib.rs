@@ -17,4 +17,5 @@ pub use oidc::Token;
 pub use query::{QueryService, execute_form};
 pub use rules::{
     Actor, BucketGrant, Holder, Named, Resource, Tagged, Transaction, accounts, check_key_pair,
+    check_name,
 };

@@ -16,6 +16,6 @@ mod transaction;
 
 pub use actor::Actor;
 pub use grant::BucketGrant;
-pub use limits::check_key_pair;
+pub use limits::{check_key_pair, check_name};
 pub use resource::{Holder, Named, Resource, Tagged};
 pub use transaction::Transaction;

@@ -203,6 +203,40 @@ impl Disabled {
     }
 }
 
+/// Records that a user, group, policy or access key was imported from another store. It remains if
+/// the identity is deleted, so that a later import does not restore it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ImportRecord {
+    /// A hash of the source, the kind and the name.
+    pub id: String,
+    /// The endpoint of the store.
+    pub source: String,
+    /// The name at the source.
+    pub name: String,
+    /// The entity that was created.
+    pub entity: EntityKey,
+    /// A hash of the identity at the source. It is encrypted because it covers the secret.
+    pub sealed_source_digest: Vec<u8>,
+    /// A hash of the entities as they were stored.
+    pub stored_digest: String,
+}
+
+impl ImportRecord {
+    /// A record with empty digests.
+    pub fn new(id: String, source: &str, name: &str, entity: EntityKey) -> Self {
+        let (source, name) = (source.to_owned(), name.to_owned());
+        Self {
+            id,
+            source,
+            name,
+            entity,
+            sealed_source_digest: Vec::new(),
+            stored_digest: String::new(),
+        }
+    }
+}
+
 /// The approximate last use of an access key. The root deletes it with the key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyUse {
@@ -332,6 +366,7 @@ entities!(
     KeyDetails,
     Disabled,
     MigrationRecord,
+    ImportRecord,
 );
 
 impl EntityKind {

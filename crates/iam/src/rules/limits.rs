@@ -33,7 +33,8 @@ pub(crate) fn check_range(what: &str, value: u32, range: RangeInclusive<u32>) ->
     Ok(value)
 }
 
-pub(super) fn check_name(what: &str, name: &str, length: RangeInclusive<usize>) -> Result<()> {
+/// Checks the characters and length of a name. `what` is its kind, such as `user`.
+pub fn check_name(what: &str, name: &str, length: RangeInclusive<usize>) -> Result<()> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_+=,.@-".contains(letter);
     ensure!(
         length.contains(&name.len()) && name.chars().all(is_allowed),
