@@ -46,6 +46,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_encryption.py target/debug/ashlar"),
     (Tier::Deep, "test_external_key.py target/debug/ashlar"),
     (Tier::Deep, "test_vault.py target/debug/ashlar"),
+    (Tier::Deep, "test_minio_rights.py target/debug/ashlar"),
     (Tier::Cluster, "test_deploy.py target/debug/ashlar"),
     (Tier::Cluster, "test_disks.py target/debug/ashlar"),
     (Tier::Cluster, "../operator/operate.py target/debug/ashlar --scripted --seeds 3,73,93,120"),

@@ -27,7 +27,7 @@ pub(super) fn translate(
         }
         (Target::Account | Target::Key, Some(_)) => return None,
         (_, Some(bucket)) => in_bucket_policy(&patterns, target, bucket),
-        (_, None) => in_identity_policy(&patterns, target),
+        (_, None) => in_identity_policy(&patterns, target, statement.allows != *is_negated),
     };
     if names.is_empty() {
         return is_negated.then(everything);
@@ -36,7 +36,7 @@ pub(super) fn translate(
     Some(List { is_negated: *is_negated, values })
 }
 
-fn in_identity_policy(patterns: &[&str], target: Target) -> BTreeSet<String> {
+fn in_identity_policy(patterns: &[&str], target: Target, match_permits: bool) -> BTreeSet<String> {
     let buckets: BTreeSet<_> = patterns.iter().flat_map(|pattern| buckets(pattern)).collect();
     let contents =
         |name: &&str| if name.ends_with('*') { (*name).to_owned() } else { format!("{name}/*") };
@@ -53,7 +53,7 @@ fn in_identity_policy(patterns: &[&str], target: Target) -> BTreeSet<String> {
         // An inner wildcard could match a part of a key in another bucket.
         Target::ObjectAcl => buckets
             .iter()
-            .filter(|name| !name.trim_end_matches('*').contains(['*', '?']))
+            .filter(|name| !match_permits || !name.trim_end_matches('*').contains(['*', '?']))
             .map(contents)
             .collect(),
         _ => objects(patterns),

@@ -66,3 +66,11 @@ fn wildcards_do_not_take_exponential_time() {
         assert!(translate(&text).unwrap_err().to_string().contains("unsupported action"));
     }
 }
+
+#[test]
+fn not_action_also_excludes_versions_and_administration() {
+    let statement = json!({"Effect": "Allow", "NotAction": "s3:DeleteObject", "Resource": "*"});
+    let document = translate(&json!({"Statement": statement}).to_string()).unwrap().document;
+    assert!(document.contains(r#""s3:GetObjectVersion""#));
+    assert!(!document.contains(r#""s3:DeleteObjectVersion""#) && !document.contains("iam:"));
+}
