@@ -1,7 +1,9 @@
 //! The web console's routes. The console has no permissions of its own: it signs each request with the key in the
 //! session cookie, and passes it to the admin API or the S3 service.
 
+mod archive;
 mod assets;
+mod headers;
 mod objects;
 mod session;
 
@@ -10,7 +12,8 @@ pub use objects::LocalGateway;
 use crate::Api;
 use crate::api::{Proof, respond};
 use crate::registry::malformed;
-use ashlar_api::session::WHO_AM_I;
+use archive::{Archive, Archives, Folder, Get};
+use ashlar_api::session::{WHO_AM_I, WhoAmI};
 use ashlar_api::{ApiError, PREFIX, SigningKey};
 use ashlar_auth::Auth;
 use ashlar_types::ClusterId;
@@ -28,31 +31,19 @@ use std::sync::Arc;
 
 /// Browsers let another origin send this header only after a CORS preflight, which is never granted.
 const CSRF_HEADER: &str = "x-ashlar-console";
-/// The request headers that reach the API or the S3 service.
-const FORWARDED: [&str; 10] = [
-    "content-length",
-    "content-type",
-    "if-none-match",
-    "range",
-    "user-agent",
-    "x-amz-bucket-object-lock-enabled",
-    "x-amz-checksum-crc32",
-    "x-amz-copy-source",
-    "x-forwarded-for",
-    "x-forwarded-proto",
-];
 
 /// The web console of a node.
 pub struct Console {
     api: Api,
     sessions: Sessions,
     gateway: Option<LocalGateway>,
+    archives: Archives,
 }
 
 impl Console {
     /// Without a gateway, the pages for buckets and objects refer the user to another node.
     pub fn new(api: Api, cluster: ClusterId, auth: Auth, gateway: Option<LocalGateway>) -> Self {
-        Self { api, sessions: Sessions::new(cluster, auth), gateway }
+        Self { api, sessions: Sessions::new(cluster, auth), gateway, archives: Archives::default() }
     }
 
     /// The routes under `/console/`, and a redirect from `/`.
@@ -66,7 +57,7 @@ impl Console {
             .with_state(Arc::new(self))
     }
 
-    async fn answer(&self, request: Request) -> Result<Response, ApiError> {
+    async fn answer(self: &Arc<Self>, request: Request) -> Result<Response, ApiError> {
         let (head, body) = request.into_parts();
         let (method, uri) = (head.method.clone(), head.uri.clone());
         let path = uri.path().strip_prefix("/console").unwrap_or_default();
@@ -74,7 +65,7 @@ impl Console {
             return Ok(asset);
         }
         // Links and media elements cannot send a header.
-        check_origin(&head, method == Method::GET && path == "/s3")?;
+        check_origin(&head, method == Method::GET && matches!(path, "/s3" | "/archive"))?;
         let key = match (method.as_str(), path) {
             ("POST", "/session") => {
                 return self.sign_in(head, &self.api.read_body(body).await?).await;
@@ -91,6 +82,8 @@ impl Console {
             ("GET", "/session") => {
                 json!({ "s3": self.gateway.as_ref().map(LocalGateway::describe) })
             }
+            ("GET", "/archive") => return Ok(self.archive(head, key).await?.into_response()),
+            ("GET", "/archive/check") => self.archive(head, key).await?.describe(),
             ("POST", "/share") => {
                 self.gateway()?.share(&key, &self.api.read_body(body).await?, self.now_ms())?
             }
@@ -122,6 +115,23 @@ impl Console {
         }
     }
 
+    async fn archive(
+        self: &Arc<Self>,
+        mut head: Parts,
+        key: SigningKey,
+    ) -> Result<Archive, ApiError> {
+        head.headers = headers::of_client(&head.headers);
+        let who_am_i = format!("{PREFIX}{}", WHO_AM_I.spec.path);
+        let caller = self.call_api(head.clone(), &who_am_i, &key, Bytes::new()).await?;
+        let WhoAmI { account, .. } = serde_json::from_slice(&caller).map_err(malformed)?;
+        let (console, query) = (Arc::clone(self), head.uri.query().unwrap_or_default().to_owned());
+        let get: Get = Box::new(move |uri| {
+            let head = console.signed(head.clone(), uri, &key, None)?;
+            Ok((console.gateway()?.call)(Request::from_parts(head, ().into())))
+        });
+        self.archives.open(&account, Folder::new(&query, get, self.api.host.clock.clone())?).await
+    }
+
     async fn call_api(
         &self,
         head: Parts,
@@ -141,8 +151,7 @@ impl Console {
         body: Option<&[u8]>,
     ) -> Result<Parts, ApiError> {
         head.uri = uri.parse().map_err(ApiError::invalid)?;
-        let kept = head.headers.iter().filter(|(name, _)| FORWARDED.contains(&name.as_str()));
-        head.headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        head.headers = headers::forwarded(&head.headers);
         // An IP address selects neither a bucket nor a website.
         head.headers.insert(HOST, HeaderValue::from_static("127.0.0.1"));
         let region =

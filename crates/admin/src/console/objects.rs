@@ -1,6 +1,7 @@
 //! S3 requests and share links for the console. Objects are served from the console's origin, so no response may be
 //! usable as a page, script or style sheet.
 
+use super::headers::returned;
 use crate::registry::malformed;
 use ashlar_api::{ApiError, SigningKey};
 use ashlar_types::BucketName;
@@ -15,9 +16,6 @@ use std::collections::BTreeMap;
 
 /// The limit of Signature Version 4.
 const SHARE_SECONDS_MAX: u32 = 7 * 24 * 3600;
-/// The response headers that reach the browser, in addition to `x-amz-*`.
-const RETURNED: [&str; 5] =
-    ["accept-ranges", "content-length", "content-range", "etag", "last-modified"];
 /// The types that previews need. An SVG image runs no script in an `img` element, and elsewhere it is an attachment.
 const MEDIA_TYPES: [&str; 11] = [
     "audio/mpeg",
@@ -111,10 +109,7 @@ impl Target {
     pub(super) fn contain(&self, mut response: Response) -> Response {
         let headers = response.headers_mut();
         let original = std::mem::take(headers);
-        let kept = original.iter().filter(|(name, _)| {
-            RETURNED.contains(&name.as_str()) || name.as_str().starts_with("x-amz-")
-        });
-        headers.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+        *headers = returned(&original);
         let declared = original.get(CONTENT_TYPE);
         let media =
             MEDIA_TYPES.into_iter().find(|kind| declared.is_some_and(|declared| declared == kind));
@@ -122,9 +117,6 @@ impl Target {
             CONTENT_TYPE,
             HeaderValue::from_static(media.unwrap_or("application/octet-stream")),
         );
-        if let Some(declared) = declared {
-            headers.insert("x-ashlar-content-type", declared.clone());
-        }
         let disposition = format!("attachment; filename*=UTF-8''{}", self.file_name);
         headers
             .insert(CONTENT_DISPOSITION, disposition.parse().expect("the name is percent-encoded"));
