@@ -1,6 +1,6 @@
 //! Bounds the memory and the work that callers of the admin API can cause.
 
-use ashlar_api::{ApiError, Scope, Spec, lifecycle, quotas, usage};
+use ashlar_api::{ApiError, Scope, Spec, lifecycle, quotas, session, usage};
 use ashlar_host::KeyedSemaphore;
 use ashlar_s3::access::Caller;
 use axum::body::Body;
@@ -13,9 +13,13 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 64 << 10;
 const LARGE_BODIES_MAX: usize = 32;
 const CALLS_PER_ACCOUNT: usize = 64;
-/// These read a whole bucket or all of an account's buckets. An account runs one at a time.
-const SCANS: [&str; 3] =
-    [lifecycle::DRY_RUN.spec.path, usage::GET_USAGE.spec.path, quotas::GET_QUOTA.spec.path];
+/// These read a whole bucket, all of an account's buckets or many policies. An account runs one at a time.
+const SCANS: [&str; 4] = [
+    lifecycle::DRY_RUN.spec.path,
+    usage::GET_USAGE.spec.path,
+    quotas::GET_QUOTA.spec.path,
+    session::LISTABLE_PREFIXES.spec.path,
+];
 
 pub(crate) struct Limits {
     large_bodies: Semaphore,

@@ -27,6 +27,7 @@ mod status;
 mod storage_class;
 mod target;
 mod token;
+mod trace;
 mod usage;
 mod user;
 
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     Demo(demo::DemoArgs),
     /// Show health, capacity, fault tolerance, jobs, and problems with their remedies.
     Status(status::StatusArgs),
+    /// Show recent S3 requests and errors from all gateways.
+    Trace(trace::TraceArgs),
     /// Print a one-time token that lets a new node join the cluster.
     Token(token::TokenArgs),
     /// List, join, drain and remove nodes.
@@ -114,6 +117,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Demo(args) => demo::run(host, args).await,
         Command::Status(args) => status::run(host, args).await,
         Command::Completions { shell } => completions(shell),
+        Command::Trace(args) => trace::run(host, args).await,
         Command::Token(args) => token::run(host, args).await,
         Command::Node(args) => node::run(host, args).await,
         Command::Disk(args) => disk::run(host, args).await,

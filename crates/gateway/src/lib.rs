@@ -20,6 +20,7 @@ mod metering;
 pub mod migration;
 mod observer;
 mod paced_body;
+mod recent;
 mod server;
 mod small_buffers;
 mod spool;
@@ -31,6 +32,7 @@ mod upload;
 
 pub use md5_lanes::{BodyMd5, Md5Lanes};
 pub use metering::Meters;
+pub use recent::{RecentRequest, RecentRequests};
 pub use server::{ReloadableTls, TlsConfig, TlsError, serve, serve_reloadable};
 
 use ashlar_auth::Auth;
@@ -108,6 +110,7 @@ pub struct Gateway {
     fairness: Arc<fairness::Fairness>,
     connections_max: u32,
     observer: Option<Arc<observer::Observer>>,
+    recent: Option<Arc<RecentRequests>>,
 }
 
 impl Gateway {
@@ -189,6 +192,7 @@ impl Gateway {
             fairness,
             connections_max,
             observer: None,
+            recent: None,
         }
     }
 
@@ -223,6 +227,12 @@ impl Gateway {
             observer: Some(observer),
             ..self
         }
+    }
+
+    /// Records requests in `recent`.
+    #[must_use]
+    pub fn with_recent_requests(self, recent: Arc<RecentRequests>) -> Self {
+        Self { recent: Some(recent), ..self }
     }
 
     /// See [`S3Service::with_lifecycle_day`].

@@ -237,12 +237,15 @@ async fn answer(
         .await;
     ticket.end_turn();
     let operation = response.extensions().get::<Summary>().map_or("-", |summary| summary.operation);
-    let seconds = (clock.now() - begun).as_secs_f64();
+    let duration = clock.now() - begun;
     let status = response.status().as_str().to_owned();
     metrics::counter!("ashlar_s3_requests_total", "operation" => operation, "status" => status)
         .increment(1);
-    metrics::histogram!("ashlar_s3_request_seconds", "operation" => operation).record(seconds);
+    metrics::histogram!("ashlar_s3_request_seconds", "operation" => operation).record(duration);
     let meter = observed.finish(&response);
+    if let Some(recent) = &gateway.recent {
+        recent.record(&mut response, clock.wall_ms(), duration);
+    }
     // After the audit entry, which a disconnect must not cancel. An evicted stranger has to leave at once.
     if ticket.is_stranger()
         && response.status().is_client_error()

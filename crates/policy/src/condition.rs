@@ -158,8 +158,12 @@ impl Condition {
             && self.operands.iter().all(Operand::is_specific)
     }
 
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.operands.iter().flat_map(Operand::patterns)
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
-        let variables = self.operands.iter().flat_map(Operand::patterns).flat_map(Pattern::keys);
+        let variables = self.patterns().flat_map(Pattern::keys);
         variables.chain([self.key.as_str()])
     }
 }

@@ -10,6 +10,7 @@ mod json;
 mod key_id;
 mod minio;
 mod pattern;
+mod prefixes;
 mod principal;
 mod request;
 mod scope;

@@ -104,6 +104,12 @@ impl Pattern {
         }
     }
 
+    /// Like [`Self::expand`], up to the first wildcard.
+    pub(crate) fn expand_prefix(&self, scope: &Scope<'_>) -> Option<String> {
+        let is_text = |token: &&Token| !matches!(token, Token::AnyText | Token::AnyCharacter);
+        self.0.iter().take_while(is_text).map(|token| token.text(scope)).collect()
+    }
+
     /// Backtracks only to the latest `*`. That can take quadratic time, so each step is counted.
     pub(crate) fn matches(&self, text: &str, scope: &Scope<'_>) -> bool {
         let (mut next, mut rest) = (0, text);

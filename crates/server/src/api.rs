@@ -14,6 +14,7 @@ mod metadata;
 mod policy_review;
 mod problems;
 mod quotas;
+mod requests;
 pub(crate) mod services;
 mod session;
 mod status;
@@ -35,6 +36,7 @@ pub(crate) fn routes() -> Routes {
     storage_classes::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);
+    requests::add(&mut routes);
     session::add(&mut routes);
     encryption::add(&mut routes);
     key_protection::add(&mut routes);

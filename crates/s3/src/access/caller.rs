@@ -248,6 +248,17 @@ impl Caller {
         self.decide_under(question.resource_policy, question)
     }
 
+    /// The results of [`Policy::listing_prefixes`] for all policies that apply to a question about a bucket.
+    pub fn listing_prefixes<'a>(
+        &'a self,
+        question: &'a Question<'a>,
+    ) -> impl Iterator<Item = String> {
+        let own = self.session_policies.iter().chain(&self.policies).map(|policy| &**policy);
+        own.chain(question.resource_policy).flat_map(move |policy| {
+            policy.listing_prefixes(question.resource, &Keys { caller: self, question })
+        })
+    }
+
     /// Like [`Self::decide`] with `policy` as the resource policy. The result outlives `question`.
     pub(super) fn decide_under<'a>(
         &'a self,

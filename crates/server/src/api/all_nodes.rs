@@ -4,6 +4,7 @@ use crate::api::services::Services;
 use ashlar_api::{ApiError, Empty, Method, Operation};
 use ashlar_types::{ClusterMap, Node};
 use futures::future::join_all;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
@@ -15,17 +16,17 @@ pub(super) async fn ask_all<R: DeserializeOwned>(
     map: &ClusterMap,
     operation: &Operation<Empty, R>,
 ) -> Vec<Result<R, ApiError>> {
-    let ask = |node: &Node| {
-        let is_step = operation.spec.method == Method::Get;
-        let api = services.member.beside(&node.address).client(is_step);
-        async move {
-            services
-                .host
-                .clock
-                .timeout(NODE_TIMEOUT, api.call(operation, &Empty {}))
-                .await
-                .map_err(ApiError::unavailable)?
-        }
-    };
-    join_all(map.nodes.values().map(ask)).await
+    join_all(map.nodes.values().map(|node| ask(services, node, operation, &Empty {}))).await
+}
+
+pub(super) async fn ask<Q: Serialize + Sync, R: DeserializeOwned>(
+    services: &Services,
+    node: &Node,
+    operation: &Operation<Q, R>,
+    request: &Q,
+) -> Result<R, ApiError> {
+    let is_step = operation.spec.method == Method::Get;
+    let api = services.member.beside(&node.address).client(is_step);
+    let reply = services.host.clock.timeout(NODE_TIMEOUT, api.call(operation, request)).await;
+    reply.map_err(ApiError::unavailable)?
 }

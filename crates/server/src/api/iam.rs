@@ -3,6 +3,7 @@
 mod accounts;
 pub(super) mod actor;
 mod explain;
+mod groups;
 mod keys;
 mod policies;
 mod users;
@@ -19,6 +20,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::GET_USER, users::get);
     routes.add(&api::CREATE_USER, users::create);
     routes.add(&api::DELETE_USER, users::delete);
+    groups::add(routes);
     routes.add(&api::LIST_KEYS, keys::list);
     routes.add(&api::CREATE_KEY, keys::create);
     routes.add(&api::UPDATE_KEY, keys::update);

@@ -28,6 +28,8 @@ pub(crate) struct Services {
     pub(crate) certificates: Option<crate::member::certificates::Certificates>,
     pub(crate) conversion: crate::external_key::conversion::Outcome,
     pub(crate) traffic: Traffic,
+    pub(crate) recent: Arc<ashlar_gateway::RecentRequests>,
+    pub(crate) incarnation: u64,
     pub(crate) config: NodeConfig,
     pub(crate) node: NodeId,
     pub(crate) operator: Arc<OperatorService>,

@@ -71,6 +71,8 @@ impl Parts {
             usage: UsageReporter::new(&auth, node, enrolled.identity.incarnation),
             data: data.clone(),
             traffic: Traffic::default(),
+            recent: Arc::default(),
+            incarnation: enrolled.identity.incarnation,
             host: host.clone(),
             client: client.clone(),
             config: config.clone(),

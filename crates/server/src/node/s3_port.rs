@@ -48,6 +48,7 @@ fn gateway(Parts { setup, services, .. }: &Parts) -> Result<Gateway> {
     let settings = gateway_config(config, &setup.enrolled.root_key);
     Ok(Gateway::with_spool(host, client.clone(), settings, &config.dir)
         .with_metering(usage.meters.clone(), setup.audit_log())
+        .with_recent_requests(services.recent.clone())
         .with_lifecycle_day(config.s3.lifecycle_day_seconds.saturating_mul(1000))
         .with_fairness_delay(Duration::from_micros(config.s3.fairness_delay_micros))
         .with_access_rules(config.s3.access_rules())
