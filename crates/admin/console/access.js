@@ -13,6 +13,8 @@ import {
   empty,
   facts,
   heading,
+  listCard,
+  nameButton,
   notice,
   refresh,
   region,
@@ -39,24 +41,26 @@ const EXAMPLE_POLICY = {
   ],
 };
 
-const nameButton = (symbol, name, action) => button(name, action, { style: "name", symbol });
 const policyOptions = async () =>
   (await get("/policies").catch(except(403)))?.policies.map(({ arn, name }) => [arn, name]) ?? [];
 
+/** `kind` is "user" or "group". `consequence` describes a deletion. */
+export function principalTable(kind, principals, open, consequence) {
+  const remove = (name) => confirm("Delete", name, consequence, () => post(`/${kind}s/delete`, { name }));
+  const row = ({ name, arn, created_ms, disabled }) => [
+    [nameButton(kind, name, () => open(name)), disabled && badge("disabled")],
+    h("small.mono", arn),
+    date(created_ms),
+    actions(rowButton("Delete", name, () => remove(name))),
+  ];
+  return table(["Name", "ARN", "Created", ""], principals.map(row));
+}
+
 export function usersPage() {
-  const row = ({ name, arn, created_ms }) => {
-    const consequence = "The user's keys stop working immediately, and its inline policies are deleted.";
-    const remove = () => confirm("Delete", name, consequence, () => post("/users/delete", { name }));
-    return [
-      nameButton("user", name, () => showUser(name)),
-      h("small.mono", arn),
-      date(created_ms),
-      actions(rowButton("Delete", name, remove)),
-    ];
-  };
+  const consequence = "The user's keys stop working immediately, and its inline policies are deleted.";
   const render = ({ users }) =>
     users.length
-      ? table(["Name", "ARN", "Created", ""], users.map(row))
+      ? principalTable("user", users, showUser, consequence)
       : empty("user", "No users yet", "Give each person and application its own user.");
   return [
     heading("Users", `People and applications in account ${me.account}`, createButton("Create user", createUser)),
@@ -79,43 +83,35 @@ async function createUser() {
   ask({ title: "Create a user", content, verb: "Create", submit });
 }
 
-function showUser(user) {
-  const attach = async () => {
-    const submit = ({ policy }) => post("/policies/attach", { user, policy });
+/** The policies of a user or group. */
+export function policyCard(kind, holder, { policies, inline_policies }) {
+  const attach = async () =>
     ask({
-      title: `Attach a policy to ${user}`,
+      title: `Attach a policy to ${holder}`,
       content: choice("Policy", "policy", await policyOptions()),
       verb: "Attach",
-      submit,
+      submit: ({ policy }) => post("/policies/attach", { [kind]: holder, policy }),
     });
-  };
   const attached = ({ name, arn }) => {
     const detach = () =>
-      confirm("Detach", name, `It stops applying to ${user} immediately.`, () =>
-        post("/policies/detach", { user, policy: arn }),
+      confirm("Detach", name, `It stops applying to ${holder} immediately.`, () =>
+        post("/policies/detach", { [kind]: holder, policy: arn }),
       );
-    return h(".setting", h("span.name", icon("policy"), name), rowButton("Detach", name, detach));
+    return [h("span.name", icon("policy"), name), rowButton("Detach", name, detach)];
   };
-  const inline = ([name, text]) =>
-    h(
-      ".setting",
-      nameButton("policy", name, () => showDocument(name, text)),
-      badge("inline"),
-    );
-  const render = (details) => {
-    const rows = [...details.policies.map(attached), ...Object.entries(details.inline_policies).map(inline)];
-    return [
-      facts([
-        ["ARN", details.arn],
-        ["Groups", details.groups.join(", ") || "None"],
-      ]),
-      card(
-        "Policies",
-        button("Attach policy", attach),
-        rows.length ? rows : h("p.setting.muted", "No policy is attached."),
-      ),
-    ];
-  };
+  const inline = ([name, text]) => [nameButton("policy", name, () => showDocument(name, text)), badge("inline")];
+  const rows = [...policies.map(attached), ...Object.entries(inline_policies).map(inline)];
+  return listCard("Policies", button("Attach policy", attach), rows, "No policy is attached.");
+}
+
+function showUser(user) {
+  const render = (details) => [
+    facts([
+      ["ARN", details.arn],
+      ["Groups", details.groups.join(", ") || "None"],
+    ]),
+    policyCard("user", user, details),
+  ];
   const keys = region(() => get("/keys", { user }), keyTable);
   const create = () => createKey(`Create a key for ${user}`, null, () => ({ user }));
   show(
@@ -186,16 +182,19 @@ function keyTable({ keys }) {
 function createKey(title, fields, scope) {
   const submit = async (values) => {
     const expires_ms = values.days ? Date.now() + values.days * DAY_MS : null;
-    const { access_key, secret_key, missing_buckets } = await post("/keys/create", { ...scope(values), expires_ms });
-    const content = [
-      notice("Copy the secret key now. It cannot be shown again.", "warn"),
-      copyable("Access key", access_key),
-      copyable("Secret key", secret_key),
-      missing_buckets.length > 0 && h("p.muted", `These buckets do not exist yet: ${missing_buckets.join(", ")}.`),
-    ];
-    return () => show("Key created", content);
+    const key = await post("/keys/create", { ...scope(values), expires_ms });
+    return () => showSecret("Key created", key);
   };
   ask({ title, content: [fields, choice("Expires", "days", LIFETIMES)], verb: "Create", submit });
+}
+
+export function showSecret(title, { access_key, secret_key, missing_buckets = [] }) {
+  show(title, [
+    notice("Copy the secret key now. It cannot be shown again.", "warn"),
+    copyable("Access key", access_key),
+    copyable("Secret key", secret_key),
+    missing_buckets.length > 0 && h("p.muted", `These buckets do not exist yet: ${missing_buckets.join(", ")}.`),
+  ]);
 }
 
 export function policiesPage() {

@@ -30,8 +30,11 @@ export async function json(method, url, body) {
 export const get = (path, parameters = {}) => json("GET", `api/v1${path}?${query(parameters)}`);
 export const post = (path, body = {}) => json("POST", `api/v1${path}`, body);
 
-/** Turns one HTTP status into null: `await get(…).catch(except(403))`. */
-export const except = (status) => (error) => (error.status === status ? null : Promise.reject(error));
+/** Turns some HTTP statuses into null: `await get(…).catch(except(403))`. */
+export const except =
+  (...statuses) =>
+  (error) =>
+    statuses.includes(error.status) ? null : Promise.reject(error);
 
 const xmlPolicy = window.trustedTypes?.createPolicy("xml", { createHTML: (text) => text });
 

@@ -1,14 +1,19 @@
 // The entry point: sign-in, navigation, theme and keyboard shortcuts.
 
 import { keysPage, policiesPage, usersPage } from "./access.js";
+import { accountsPage } from "./accounts.js";
 import { get, json, me } from "./api.js";
 import { bucketsPage } from "./buckets.js";
 import { fill, h, icon } from "./dom.js";
+import { encryptionPage } from "./encryption.js";
 import { field, form, show } from "./forms.js";
+import { groupsPage } from "./groups.js";
 import { jobsPage } from "./jobs.js";
+import { migrationPage } from "./migration.js";
 import { nodesPage } from "./nodes.js";
 import { objectsPage } from "./objects.js";
 import { overviewPage } from "./overview.js";
+import { requestsPage } from "./requests.js";
 import { settingsPage } from "./settings.js";
 import { button, empty, facts, link, notice } from "./ui.js";
 
@@ -16,10 +21,15 @@ const PAGES = [
   { path: "overview", group: "Cluster", title: "Overview", symbol: "overview", render: overviewPage },
   { path: "nodes", group: "Cluster", title: "Nodes and disks", symbol: "node", render: nodesPage },
   { path: "jobs", group: "Cluster", title: "Jobs", symbol: "job", render: jobsPage },
+  { path: "requests", group: "Cluster", title: "Requests", symbol: "list", render: requestsPage },
+  { path: "migration", group: "Cluster", title: "Migration", symbol: "move", render: migrationPage },
   { path: "buckets", group: "Storage", title: "Buckets", symbol: "bucket", render: bucketsPage },
   { path: "buckets/objects", render: objectsPage },
   { path: "buckets/settings", render: settingsPage },
+  { path: "encryption", group: "Storage", title: "KMS keys", symbol: "lock", render: encryptionPage },
+  { path: "accounts", group: "Access", title: "Accounts and usage", symbol: "account", render: accountsPage },
   { path: "users", group: "Access", title: "Users", symbol: "user", render: usersPage },
+  { path: "groups", group: "Access", title: "Groups", symbol: "group", render: groupsPage },
   { path: "keys", group: "Access", title: "Access keys", symbol: "key", render: keysPage },
   { path: "policies", group: "Access", title: "Policies", symbol: "policy", render: policiesPage },
 ];
@@ -40,11 +50,16 @@ async function enter() {
     button("Switch theme", switchTheme, { style: "quiet", symbol: "theme" }),
     button("Sign out", signOut, { style: "quiet", symbol: "exit" }),
   );
+  // Only narrow screens show this button.
+  const expand = (isOpen) => (toggle.ariaExpanded = String(isOpen));
+  const toggle = button("Menu", () => expand(toggle.ariaExpanded === "false"), { style: "menu", symbol: "menu" });
+  expand(false);
   const navigation = h(
     "nav",
+    { onclick: () => expand(false) },
     groups.map(([group, pages]) => [h("small", group), pages.map(entry)]),
   );
-  fill(app, h(".shell", h("aside", brand(), navigation, footer), main));
+  fill(app, h(".shell", h("aside", brand(), toggle, navigation, footer), main));
   route();
 }
 
@@ -97,7 +112,7 @@ function shortcut(event) {
   const isModified = event.ctrlKey || event.metaKey || event.altKey;
   if (isModified || !main.isConnected || event.target.closest("input, textarea, select, dialog")) return;
   const target = previousKey === "g" && menu().find(({ path }) => path[0] === event.key);
-  previousKey = event.key;
+  previousKey = target ? null : event.key;
   if (target) {
     location.hash = link(target.path);
   } else if (event.key === "/") {

@@ -4,6 +4,7 @@ import { allOf, except, get, me, textOf } from "./api.js";
 import { fill, h, icon } from "./dom.js";
 import { NONE, bytes, date } from "./format.js";
 import { ask, checkbox, field } from "./forms.js";
+import { publicBadge } from "./public.js";
 import { s3Xml, xml } from "./s3.js";
 import { actions, badge, button, createButton, empty, heading, link, region, table } from "./ui.js";
 
@@ -24,7 +25,8 @@ export function bucketHeading(bucket, current, ...controls) {
     const href = link(`buckets/${title.toLowerCase()}`, { bucket });
     return h("a", { href, "aria-current": title === current && "page" }, title);
   };
-  return [heading(bucket, `s3://${bucket}`, controls), h(".tabs", ["Objects", "Settings"].map(tab))];
+  const subtitle = [`s3://${bucket} `, publicBadge(bucket)];
+  return [heading(bucket, subtitle, controls), h(".tabs", ["Objects", "Settings"].map(tab))];
 }
 
 export async function usageByName() {
@@ -45,12 +47,13 @@ function bucketList([listing, usage]) {
   const buckets = allOf(listing, "Bucket").map((entry) => ({
     name: textOf(entry, "Name"),
     created: textOf(entry, "CreationDate"),
+    visibility: publicBadge(textOf(entry, "Name")),
   }));
   if (!buckets.length)
     return h(".card", empty("bucket", "No buckets yet", "Create a bucket to start storing objects."));
   const heads = ["Name", ...(usage.size ? ["Objects", "Size", "Versioning"] : []), "Created", ""];
-  const row = ({ name, created }) => [
-    h("a.name", { href: link("buckets/objects", { bucket: name }) }, icon("bucket"), name),
+  const row = ({ name, created, visibility }) => [
+    [h("a.name", { href: link("buckets/objects", { bucket: name }) }, icon("bucket"), name), visibility],
     ...(usage.size ? usageCells(usage.get(name)) : []),
     date(created),
     actions(h("a.button.quiet", { href: link("buckets/settings", { bucket: name }) }, "Settings")),

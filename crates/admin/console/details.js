@@ -1,6 +1,7 @@
 // One object: preview, properties, versions and share links. Content is shown only as text or in a media element.
 
 import { except, json, me } from "./api.js";
+import { lockCard, tagCard } from "./attributes.js";
 import { h, icon } from "./dom.js";
 import { NONE, bytes, date } from "./format.js";
 import { ask, choice, copyable, field, show } from "./forms.js";
@@ -50,6 +51,8 @@ export function showObject(object) {
       button("Share", () => share(object)),
     ),
     region(load, (parts) => parts),
+    tagCard(object),
+    lockCard(object),
     region(loadVersions, (page) => page && versionList(object, page)),
   ];
   show(object.key.split("/").at(-1), content, "drawer");
@@ -97,7 +100,6 @@ async function preview(object, headers) {
 }
 
 function properties({ bucket, key }, headers) {
-  const lockedUntil = headers.get("x-amz-object-lock-retain-until-date");
   return facts([
     ["Location", `s3://${bucket}/${key}`],
     ["Size", bytes(Number(headers.get("content-length")))],
@@ -106,8 +108,7 @@ function properties({ bucket, key }, headers) {
     ["ETag", headers.get("etag")],
     ["Version", headers.get("x-amz-version-id")],
     ["Encryption", headers.get("x-amz-server-side-encryption")],
-    ["Locked until", lockedUntil && date(lockedUntil)],
-    ["Legal hold", headers.get("x-amz-object-lock-legal-hold")],
+    ["KMS key", headers.get("x-amz-server-side-encryption-aws-kms-key-id")],
     ...[...headers].filter(([name]) => name.startsWith("x-amz-meta-")),
   ]);
 }

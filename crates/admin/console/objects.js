@@ -1,23 +1,25 @@
 // The object browser. It holds one page of a listing at a time, so its cost does not depend on the size of the bucket.
 
+import { get, json, query } from "./api.js";
 import { bucketHeading } from "./buckets.js";
 import { downloadLink, share, showObject, versionBadge } from "./details.js";
 import { fill, h, icon } from "./dom.js";
 import { NONE, bytes, count, date } from "./format.js";
 import { ask, checkbox, confirm, field } from "./forms.js";
-import { inParallel, list, s3 } from "./s3.js";
-import { actions, button, empty, link, region, rowButton, table } from "./ui.js";
+import { moveEntries } from "./move.js";
+import { inParallel, list, pages, s3 } from "./s3.js";
+import { actions, button, empty, link, region, rowButton, table, toast } from "./ui.js";
 import { acceptDrops, filePicker } from "./upload.js";
 
 const PAGE_ENTRIES = 100;
 const TYPING_MS = 200;
 
-export function objectsPage({ bucket, prefix = "", versions }) {
+export function objectsPage({ bucket, prefix = "", versions, start }) {
   // The listing parameters of the current page and those before it.
   let cursors = [{}];
   let typing;
-  const turnTo = (pages) => {
-    cursors = pages;
+  const turnTo = (trail) => {
+    cursors = trail;
     return listing.update();
   };
   const oninput = () => {
@@ -26,6 +28,7 @@ export function objectsPage({ bucket, prefix = "", versions }) {
   };
   const filter = h("input", {
     type: "search",
+    value: start,
     placeholder: "Name starts with…",
     "aria-label": "Filter by prefix",
     oninput,
@@ -35,8 +38,9 @@ export function objectsPage({ bucket, prefix = "", versions }) {
     list(
       { bucket, prefix: prefix + filter.value, delimiter: "/", "max-keys": PAGE_ENTRIES, ...cursors.at(-1) },
       versions,
-    );
-  const listing = region(load, ({ entries, next }) => {
+    ).catch((error) => permittedPrefixes(bucket, prefix + filter.value, error));
+  const listing = region(load, ({ entries, next, permitted }) => {
+    if (permitted) return prefixList(bucket, permitted);
     const shown = entries.filter(({ key, size }) => key !== prefix || size > 0);
     if (!shown.length && !next && cursors.length === 1) {
       return filter.value
@@ -55,11 +59,37 @@ export function objectsPage({ bucket, prefix = "", versions }) {
     bucketHeading(
       bucket,
       "Objects",
+      button("Download folder", () => downloadFolder(bucket, prefix)),
       button("New folder", () => newFolder(place)),
       filePicker(place),
     ),
     acceptDrops(h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter)), listing), place),
   ];
+}
+
+/** After a listing was denied, finds the places below it that the key may list. */
+async function permittedPrefixes(bucket, prefix, error) {
+  if (error.code !== "AccessDenied") throw error;
+  const below = (await get("/whoami/prefixes", { bucket })).filter((one) => one.startsWith(prefix) && one !== prefix);
+  if (!below.length) throw error;
+  return { permitted: below.filter((one) => !below.includes(`${one}/`)) };
+}
+
+function prefixList(bucket, prefixes) {
+  const row = (text) => {
+    const prefix = text.slice(0, text.lastIndexOf("/") + 1);
+    const href = link("buckets/objects", { bucket, prefix, start: text.slice(prefix.length) || null });
+    return h(".setting", h("a.name.folder", { href }, icon("folder"), h("bdi", text)));
+  };
+  return [h("p.setting.muted", "Your key can list only these folders."), prefixes.map(row)];
+}
+
+async function downloadFolder(bucket, prefix) {
+  // A browser does not show why a download was refused.
+  const archive = await json("GET", `archive/check?${query({ bucket, prefix })}`);
+  if (!archive.objects) throw new Error("The folder is empty.");
+  h("a", { href: `archive?${query({ bucket, prefix })}`, download: true }).click();
+  toast(`Downloading ${count(archive.objects, "object")} (${bytes(archive.bytes)})`);
 }
 
 function breadcrumbs(place) {
@@ -72,22 +102,25 @@ function breadcrumbs(place) {
 function entryTable(place, entries, pager) {
   const selected = () => entries.filter((_, index) => boxes[index].checked);
   const remove = button("Delete selected", () => deleteEntries(place, selected()), { disabled: true });
+  const move = button("Move selected", () => moveEntries(place, selected()), { disabled: true });
   const onchange = ({ target }) => {
     if (target === all) for (const box of boxes) box.checked = all.checked;
     all.checked = boxes.every((box) => box.checked);
-    remove.disabled = !selected().length;
+    move.disabled = remove.disabled = !selected().length;
   };
   const selector = (name) => h("input", { type: "checkbox", "aria-label": `Select ${name}`, onchange });
   const [all, boxes] = [selector("all"), entries.map(({ key }) => selector(key))];
   const rows = entries.map((entry, index) => [boxes[index], ...entryCells(place, entry)]);
-  return [table([all, "Name", "Size", "Modified", ""], rows), h("footer", remove, actions(pager))];
+  const footer = h("footer", !place.versions && move, remove, actions(pager));
+  return [table([all, "Name", "Size", "Modified", ""], rows), footer];
 }
 
 function entryCells(place, entry) {
   const name = entry.key.slice(place.prefix.length) || entry.key;
   if (entry.isFolder) {
     const href = link("buckets/objects", { ...place, prefix: entry.key });
-    return [h("a.name.folder", { href }, icon("folder"), h("bdi", name)), NONE, NONE, ""];
+    const download = rowButton("Download", name, () => downloadFolder(place.bucket, entry.key));
+    return [h("a.name.folder", { href }, icon("folder"), h("bdi", name)), NONE, NONE, actions(download)];
   }
   const label = [icon("file"), h("bdi", name)];
   if (entry.isMarker) return [[h("span.name", label), versionBadge(entry)], NONE, date(entry.modified), ""];
@@ -129,11 +162,7 @@ function deleteEntries({ bucket, versions }, entries) {
         });
       await deleteAll(entries.filter((entry) => !entry.isFolder));
       for (const folder of folders) {
-        for (let cursor = {}; cursor; ) {
-          const page = await list({ bucket, prefix: folder.key, ...cursor }, versions);
-          await deleteAll(page.entries);
-          cursor = page.next;
-        }
+        for await (const page of pages({ bucket, prefix: folder.key }, versions)) await deleteAll(page);
       }
     },
   );

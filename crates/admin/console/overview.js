@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { h, icon } from "./dom.js";
 import { NONE, bytes, count, sentence } from "./format.js";
 import { diskTone, disksOf, zonesOf } from "./nodes.js";
-import { card, heading, link, meter, prose, region } from "./ui.js";
+import { card, figure, heading, link, meter, prose, region } from "./ui.js";
 
 const TONES = { healthy: "good", degraded: "warn", critical: "bad" };
 const REQUESTS = [
@@ -79,8 +79,7 @@ function health({ health, problems, jobs, removals }) {
 }
 
 function figures({ stored, capacity, tolerance, nodes, disks, profile }) {
-  const figure = (title, value, detail, extra) =>
-    h(".card.figure", h("h2", title), h("strong", value), h("small", detail), extra);
+  const used = capacity.raw_bytes - capacity.raw_free_bytes;
   const survived = ["zone", "node", "disk"]
     .filter((domain) => tolerance?.[`${domain}s`] > 0)
     .map((domain) => count(tolerance[`${domain}s`], domain));
@@ -98,8 +97,8 @@ function figures({ stored, capacity, tolerance, nodes, disks, profile }) {
     figure(
       "Free for objects",
       bytes(capacity.usable_free_bytes),
-      `${bytes(capacity.raw_free_bytes)} of ${bytes(capacity.raw_bytes)} raw`,
-      meter(capacity.raw_free_bytes, capacity.raw_bytes, "Free space"),
+      `${bytes(used)} of ${bytes(capacity.raw_bytes)} raw in use`,
+      meter(used, capacity.raw_bytes, "Space in use"),
     ),
     figure(
       "Survives the loss of",

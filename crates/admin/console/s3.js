@@ -3,6 +3,8 @@
 
 import { allOf, parseXml, query, request, textOf } from "./api.js";
 
+const PARTS_MAX = 10_000;
+
 export const s3Url = (parameters) => `s3?${query(parameters)}`;
 export const s3 = (method, parameters, options) => request(s3Url(parameters), { method, ...options });
 
@@ -14,8 +16,9 @@ export async function s3Xml(method, parameters, content, headers = {}) {
   const text = await (await s3(method, parameters, { body, headers: { ...checksum, ...headers } })).text();
   const root = text ? parseXml(text.trimStart()) : null;
   // A slow request can fail after status 200.
-  if (root?.localName === "Error") throw new Error(textOf(root, "Message"));
-  return root;
+  if (root?.localName !== "Error") return root;
+  const status = textOf(root, "Code") === "PreconditionFailed" ? 412 : 500;
+  throw Object.assign(new Error(textOf(root, "Message")), { status });
 }
 
 /** Creates an XML element. Empty children are skipped. */
@@ -43,6 +46,38 @@ export async function list(parameters, withVersions) {
     ? { "key-marker": name(root, "NextKeyMarker"), "version-id-marker": textOf(root, "NextVersionIdMarker") || null }
     : { "continuation-token": textOf(root, "NextContinuationToken") };
   return { entries: [...folders, ...objects], next: textOf(root, "IsTruncated") === "true" ? next : null };
+}
+
+/** Yields the entries of each page of a listing. */
+export async function* pages(parameters, withVersions) {
+  for (let cursor = {}; cursor; ) {
+    const page = await list({ ...parameters, ...cursor }, withVersions);
+    yield page.entries;
+    cursor = page.next;
+  }
+}
+
+/** Writes an object in parts and returns its ETag. `send(part, start, end)` writes one part and returns the part's. */
+export async function multipart(object, { size, partBytes, headers, condition, signal }, send) {
+  signal.throwIfAborted();
+  const created = await s3Xml("POST", { ...object, uploads: "" }, null, headers);
+  const upload = { ...object, uploadId: textOf(created, "UploadId") };
+  if (!upload.uploadId) throw new Error("The node did not start the upload.");
+  const step = Math.max(partBytes, Math.ceil(size / PARTS_MAX));
+  const parts = new Array(Math.ceil(size / step));
+  try {
+    await inParallel([...parts.keys()], 2, async (index) => {
+      const etag = await send({ ...upload, partNumber: index + 1 }, index * step, Math.min((index + 1) * step, size));
+      parts[index] = xml("Part", xml("PartNumber", index + 1), xml("ETag", etag));
+      signal.throwIfAborted();
+    });
+    const etag = textOf(await s3Xml("POST", upload, xml("CompleteMultipartUpload", parts), condition), "ETag");
+    if (!etag) throw new Error("The node did not confirm the upload.");
+    return etag;
+  } catch (error) {
+    await Promise.allSettled([s3("DELETE", upload)]);
+    throw error;
+  }
 }
 
 /** Runs `task` on each item, `width` at a time. After a failure it waits for running tasks, then throws. */

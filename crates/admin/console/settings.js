@@ -1,10 +1,12 @@
 // The settings of a bucket. Each loads separately, so a key that may read only some of them still sees those.
 
 import { allOf, except, me, post, textOf } from "./api.js";
+import { RETENTION_MODES } from "./attributes.js";
 import { bucketHeading, setVersioning, usageByName } from "./buckets.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
 import { ask, checkbox, choice, confirm, editor, field } from "./forms.js";
+import { publicSwitch } from "./public.js";
 import { RULE_LISTS, ruleList } from "./rules.js";
 import { s3, s3Xml, xml } from "./s3.js";
 import { actions, badge, button, card, link, region } from "./ui.js";
@@ -60,16 +62,7 @@ const LOCK = {
     return period ? `${textOf(root, "Mode")}, ${period.textContent} ${period.localName}`.toLowerCase() : "Enabled";
   },
   fields: (root) => [
-    choice(
-      "Default retention",
-      "mode",
-      [
-        ["", "None"],
-        ["GOVERNANCE", "Governance: privileged users can delete"],
-        ["COMPLIANCE", "Compliance: nobody can delete"],
-      ],
-      textOf(root, "Mode"),
-    ),
+    choice("Default retention", "mode", RETENTION_MODES, textOf(root, "Mode")),
     field("Period", "period", { type: "number", min: 1, value: textOf(root, "Days, Years") ?? 30 }),
     choice(
       "Unit",
@@ -174,12 +167,7 @@ const PROFILE = {
 };
 
 export function settingsPage({ bucket }) {
-  const group = (title, ...settings) =>
-    card(
-      title,
-      null,
-      settings.map((setting) => settingRow(bucket, setting)),
-    );
+  const rows = (...settings) => settings.map((setting) => settingRow(bucket, setting));
   const remove = () =>
     confirm(
       "Delete",
@@ -192,9 +180,9 @@ export function settingsPage({ bucket }) {
     );
   return [
     bucketHeading(bucket, "Settings", button("Delete bucket", remove)),
-    group("Data protection", VERSIONING, LOCK, ENCRYPTION),
-    group("Access", POLICY, PUBLIC_ACCESS, WEBSITE),
-    me.can_view_cluster && group("Capacity", QUOTA, PROFILE),
+    card("Data protection", null, rows(VERSIONING, LOCK, ENCRYPTION)),
+    card("Access", null, publicSwitch(bucket), rows(POLICY, PUBLIC_ACCESS, WEBSITE)),
+    me.can_view_cluster && card("Capacity", null, rows(QUOTA, PROFILE)),
     RULE_LISTS.map((kind) => ruleList(bucket, kind)),
   ];
 }

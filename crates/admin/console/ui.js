@@ -31,6 +31,15 @@ export function card(title, controls, ...content) {
   return h("section.card", { "aria-label": title }, h("header", h("h2", title), actions(controls)), content);
 }
 
+/** A card with one line per row, or the text `none`. */
+export function listCard(title, controls, rows, none) {
+  return card(title, controls, rows.length ? rows.map((row) => h(".setting", row)) : h("p.setting.muted", none));
+}
+
+export function figure(title, value, detail, extra) {
+  return h(".card.figure", h("h2", title), h("strong", value), h("small", detail), extra);
+}
+
 /** `subject` completes the accessible name of a button in a table row. */
 export function button(label, action, { style = "plain", symbol, subject, disabled } = {}) {
   const onclick = async () => {
@@ -49,6 +58,7 @@ export function button(label, action, { style = "plain", symbol, subject, disabl
 }
 
 export const createButton = (label, action) => button(label, action, { style: "primary", symbol: "plus" });
+export const nameButton = (symbol, name, action) => button(name, action, { style: "name", symbol });
 export const rowButton = (label, subject, action) => button(label, action, { style: "quiet", subject });
 
 export function table(heads, rows) {
@@ -127,4 +137,6 @@ export function region(load, render, { live = false } = {}) {
   return element;
 }
 
-addEventListener("refresh", () => document.querySelectorAll(".region").forEach((element) => element.update()));
+addEventListener("refresh", () => {
+  for (const element of document.querySelectorAll(".region")) element.update();
+});

@@ -1,13 +1,11 @@
 // Uploads files, large ones in parts. An upload replaces an existing object only after confirmation.
 
-import { textOf } from "./api.js";
 import { fill, h } from "./dom.js";
 import { bytes, count } from "./format.js";
-import { inParallel, s3, s3Xml, xml } from "./s3.js";
+import { inParallel, multipart, s3 } from "./s3.js";
 import { actions, button, meter, notice, refresh, toast } from "./ui.js";
 
 const PART_BYTES = 8 * 1024 * 1024;
-const PARTS_MAX = 10_000;
 const ATTEMPTS = 3;
 
 export function filePicker(place) {
@@ -57,7 +55,10 @@ async function upload(place, files, replace = false) {
   const { signal } = controller;
   const total = files.reduce((sum, { file }) => sum + file.size, 0);
   const [bar, detail] = [meter(0, total, "Upload progress"), h("small", bytes(total))];
-  const advance = (size) => fill(detail, `${bytes((bar.value += size))} of ${bytes(total)}`);
+  const advance = (size) => {
+    bar.value += size;
+    fill(detail, `${bytes(bar.value)} of ${bytes(total)}`);
+  };
   const progress = panel(
     `Uploading ${describe(files)}`,
     bar,
@@ -131,25 +132,12 @@ async function put(object, file, { signal, advance, condition }) {
     advance(file.size);
     return;
   }
-  signal.throwIfAborted();
-  const target = {
-    ...object,
-    uploadId: textOf(await s3Xml("POST", { ...object, uploads: "" }, null, type), "UploadId"),
-  };
-  const size = Math.max(PART_BYTES, Math.ceil(file.size / PARTS_MAX));
-  const parts = new Array(Math.ceil(file.size / size));
-  try {
-    await inParallel([...parts.keys()], 2, async (index) => {
-      const body = file.slice(index * size, (index + 1) * size);
-      const { headers } = await putPart({ ...target, partNumber: index + 1 }, { body, signal });
-      parts[index] = xml("Part", xml("PartNumber", index + 1), xml("ETag", headers.get("etag")));
-      advance(body.size);
-    });
-    await s3Xml("POST", target, xml("CompleteMultipartUpload", parts), condition);
-  } catch (error) {
-    await Promise.allSettled([s3("DELETE", target)]);
-    throw error;
-  }
+  const plan = { size: file.size, partBytes: PART_BYTES, headers: type, condition, signal };
+  await multipart(object, plan, async (part, start, end) => {
+    const { headers } = await putPart(part, { body: file.slice(start, end), signal });
+    advance(end - start);
+    return headers.get("etag");
+  });
 }
 
 async function putPart(part, options) {
