@@ -8,61 +8,27 @@ import urllib.request
 from pathlib import Path
 
 import browser
+from console import HEADER, MARKUP, click, sign_in, submit, visit, watched_page
 from playwright.sync_api import expect
 from private_demo import running, until
 from suite import check, content, equal, main, refused
 
-HEADER = {"x-ashlar-console": "1"}
-MARKUP = "<img src=x onerror=alert(1)> +&?#%ü"
 SCRIPT = "<script>alert(1)</script>"
-expect.set_options(timeout=30_000)
 
 
 def in_console(function):
-    """A check that starts signed in as root. Script errors, alerts and CSP violations fail it."""
+    """A check that starts signed in as root."""
 
     @functools.wraps(function)
     def run(cluster):
-        faults = []
-        with PAGE.context.browser.new_context() as context:
-            page = context.new_page()
-            page.on("pageerror", lambda error: faults.append(error))
-            page.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
-            page.on("console", lambda line: "Content Security Policy" in line.text and faults.append(line.text))
+        with watched_page(PAGE.context.browser) as page:
             page.goto(cluster.admin[1])
             sign_in(page, cluster.access_key, cluster.secret_key)
             expect(page.get_by_role("heading", name="Overview")).to_be_visible()
             until(lambda: page.request.get(f"{page.url}api/v1/cluster/versions", headers=HEADER).json()["root"] >= 7)
             function(cluster, page)
-        equal(faults, [])
 
     return check(run)
-
-
-def sign_in(page, access_key, secret_key):
-    page.get_by_label("Access key").fill(access_key)
-    page.get_by_label("Secret key").fill(secret_key)
-    page.keyboard.press("Enter")
-
-
-def visit(page, route):
-    page.goto(f"{page.url.split('#')[0]}#/{route}")
-
-
-def click(scope, name):
-    scope.get_by_role("button", name=name, exact=True).click()
-
-
-def submit(page, opener, verb, fields=None):
-    """Opens a dialog, fills it in, submits it and waits for it to close."""
-    if opener:
-        click(page, opener)
-    dialog = page.locator("dialog:has(form)")
-    for label, value in (fields or {}).items():
-        dialog.get_by_label(label).fill(value)
-    title = dialog.get_attribute("aria-label")
-    click(dialog, verb)
-    expect(page.get_by_role("dialog", name=title, exact=True)).to_be_hidden()
 
 
 def upload(page, name, data):
