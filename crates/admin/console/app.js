@@ -6,7 +6,7 @@ import { get, json, me } from "./api.js";
 import { bucketsPage } from "./buckets.js";
 import { fill, h, icon } from "./dom.js";
 import { encryptionPage } from "./encryption.js";
-import { field, form, show } from "./forms.js";
+import { show } from "./forms.js";
 import { groupsPage } from "./groups.js";
 import { jobsPage } from "./jobs.js";
 import { migrationPage } from "./migration.js";
@@ -15,7 +15,8 @@ import { objectsPage } from "./objects.js";
 import { overviewPage } from "./overview.js";
 import { requestsPage } from "./requests.js";
 import { settingsPage } from "./settings.js";
-import { button, empty, facts, link, notice } from "./ui.js";
+import { returnFromProvider, showSignIn } from "./sign-in.js";
+import { button, empty, facts, link } from "./ui.js";
 
 const PAGES = [
   { path: "overview", group: "Cluster", title: "Overview", symbol: "overview", render: overviewPage },
@@ -77,23 +78,8 @@ function route() {
 }
 
 function signIn(message) {
-  const submit = async ({ access_key, secret_key, token }) => {
-    await json("POST", "session", { access_key: access_key.trim(), secret_key, session_token: token.trim() || null });
-    await enter();
-  };
-  const content = [
-    brand(),
-    h("", h("h1", "Sign in"), h("p.muted", "Use the same key as in your S3 client.")),
-    message && notice(message, "warn"),
-    !isSecureContext && notice("This connection is not encrypted. Use HTTPS outside a trusted network.", "warn"),
-    field("Access key", "access_key", { required: true, autocomplete: "username" }),
-    field("Secret key", "secret_key", { required: true, type: "password", autocomplete: "current-password" }),
-    h("details", h("summary", "Temporary credentials"), field("Session token", "token")),
-  ];
   closeDialogs();
-  document.title = "Sign in · Ashlar";
-  fill(app, h("main.sign-in", form(content, h("button.primary", "Sign in"), submit)));
-  app.querySelector("input").focus();
+  showSignIn(app, brand(), message, enter);
 }
 
 async function signOut() {
@@ -132,4 +118,6 @@ document.documentElement.dataset.theme = localStorage.theme ?? "";
 addEventListener("hashchange", route);
 addEventListener("keydown", shortcut);
 addEventListener("session-ended", () => main.isConnected && signIn("Your session has ended. Sign in again."));
-enter().catch((error) => signIn(error.status === 401 ? null : error.message));
+returnFromProvider()
+  .then(enter)
+  .catch((error) => signIn(error.status === 401 ? null : error.message));

@@ -196,8 +196,7 @@ impl Api {
         proof: Proof,
         record: &mut RequestRecord,
     ) -> Result<Call, ApiError> {
-        let now_ms = self.host.clock.wall_ms();
-        let origin = Origin::of(head, &self.rules.trusted_proxies, now_ms);
+        let origin @ Origin { now_ms, .. } = self.origin(head);
         record.source = origin.source;
         let (caller, is_secure) = match proof {
             Proof::Membership => (Arc::new(Caller::first_root()), true),
@@ -220,7 +219,11 @@ impl Api {
         Ok(Call::new(caller, Origin { is_secure, ..origin }))
     }
 
-    fn log(&self, head: &Parts, record: &RequestRecord, error: Option<&ApiError>) {
+    pub(crate) fn origin(&self, head: &Parts) -> Origin {
+        Origin::of(head, &self.rules.trusted_proxies, self.host.clock.wall_ms())
+    }
+
+    pub(crate) fn log(&self, head: &Parts, record: &RequestRecord, error: Option<&ApiError>) {
         let caller = record.caller.as_deref();
         self.audit.record(&Event {
             api: "admin",

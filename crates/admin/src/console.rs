@@ -6,6 +6,7 @@ mod assets;
 mod headers;
 mod objects;
 mod session;
+mod sign_on;
 
 pub use objects::LocalGateway;
 
@@ -16,17 +17,19 @@ use archive::{Archive, Archives, Folder, Get};
 use ashlar_api::session::{WHO_AM_I, WhoAmI};
 use ashlar_api::{ApiError, PREFIX, SigningKey};
 use ashlar_auth::Auth;
+use ashlar_iam::sign_on::SignOn;
 use ashlar_types::ClusterId;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{any, get};
 use bytes::Bytes;
-use http::header::{HOST, ORIGIN, SET_COOKIE};
+use http::header::{HOST, SET_COOKIE};
 use http::request::Parts;
 use http::{HeaderValue, Method};
 use serde_json::json;
-use session::Sessions;
+use session::SealedCookie;
+use sign_on::SignOnRoutes;
 use std::sync::Arc;
 
 /// Browsers let another origin send this header only after a CORS preflight, which is never granted.
@@ -35,7 +38,8 @@ const CSRF_HEADER: &str = "x-ashlar-console";
 /// The web console of a node.
 pub struct Console {
     api: Api,
-    sessions: Sessions,
+    sessions: SealedCookie<SigningKey>,
+    sign_on: SignOnRoutes,
     gateway: Option<LocalGateway>,
     archives: Archives,
 }
@@ -43,7 +47,16 @@ pub struct Console {
 impl Console {
     /// Without a gateway, the pages for buckets and objects refer the user to another node.
     pub fn new(api: Api, cluster: ClusterId, auth: Auth, gateway: Option<LocalGateway>) -> Self {
-        Self { api, sessions: Sessions::new(cluster, auth), gateway, archives: Archives::default() }
+        let sign_on = SignOnRoutes::new(api.clone(), cluster, auth.clone());
+        let sessions = SealedCookie::for_sessions(cluster, auth);
+        Self { api, sessions, sign_on, gateway, archives: Archives::default() }
+    }
+
+    /// Also offers these identity providers on the sign-in page.
+    #[must_use]
+    pub fn with_sign_on(mut self, providers: Arc<SignOn>) -> Self {
+        self.sign_on.providers = providers;
+        self
     }
 
     /// The routes under `/console/`, and a redirect from `/`.
@@ -71,8 +84,15 @@ impl Console {
                 return self.sign_in(head, &self.api.read_body(body).await?).await;
             }
             ("DELETE", "/session") => return Ok(with_cookie(self.sessions.cleared())),
+            ("GET", "/sign-on") => return Ok(self.sign_on.describe()),
+            ("POST", "/sign-on/oidc") => return self.sign_on.begin(&head).await,
+            ("POST", "/sign-on") => {
+                let body = self.api.read_body(body).await?;
+                return self.sign_on.finish(&head, &body, &self.sessions).await;
+            }
             _ => self.sessions.open(&head.headers, self.now_ms()).await?,
         };
+        let key = key.ok_or_else(|| ApiError::new(401, "NotSignedIn", "Sign in to continue."))?;
         let json = match (method.as_str(), path) {
             (_, "/s3") => {
                 let (gateway, target) = (self.gateway()?, objects::Target::parse(uri.query())?);
@@ -99,15 +119,13 @@ impl Console {
 
     async fn sign_in(&self, mut head: Parts, body: &[u8]) -> Result<Response, ApiError> {
         let key: SigningKey = serde_json::from_slice(body).map_err(malformed)?;
-        // The browser's own view, which is also right behind a proxy that terminates TLS.
-        let is_https =
-            head.headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+        let headers = head.headers.clone();
         head.method = Method::GET;
         match self
             .call_api(head, &format!("{PREFIX}{}", WHO_AM_I.spec.path), &key, Bytes::new())
             .await
         {
-            Ok(_) => Ok(with_cookie(self.sessions.start(key, self.now_ms(), is_https).await?)),
+            Ok(_) => Ok(with_cookie(self.sessions.start(key, self.now_ms(), &headers).await?)),
             Err(error) if error.status < 500 => {
                 Err(ApiError::denied("The key is wrong, disabled or expired."))
             }

@@ -7,6 +7,7 @@ mod builtin;
 mod cache;
 mod callers;
 mod directory;
+mod federated;
 mod key_use;
 mod keyring;
 mod lease;

@@ -38,7 +38,7 @@ pub struct Session {
 pub enum Subject {
     /// An assumed role.
     Role {
-        /// The role's unique id.
+        /// The role's unique id, or a [`Directory::federated_role_id`].
         id: String,
         /// The name that the caller chose.
         session_name: String,
@@ -158,6 +158,10 @@ impl Directory {
         let expires_ms = claims.session.expires_ms;
         match &claims.session.subject {
             Subject::Role { id, session_name } => {
+                if let Some(caller) = self.federated_caller(id, session_name) {
+                    self.usable_account(&caller.account.id)?;
+                    return Ok((caller, expires_ms));
+                }
                 let role =
                     self.get::<Role>(id).filter(|role| claims.issued_ms >= role.revoked_before_ms);
                 let role = role.ok_or_else(revoked)?;

@@ -8,6 +8,7 @@ mod error;
 mod oidc;
 mod query;
 mod rules;
+pub mod sign_on;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,6 @@ pub use error::{Code, Error, Result};
 pub use oidc::Token;
 pub use query::{QueryService, execute_form};
 pub use rules::{
-    Actor, BucketGrant, Holder, Named, Resource, Tagged, Transaction, accounts, check_key_pair,
-    check_name,
+    Actor, BucketGrant, FederatedUser, Holder, Named, Resource, Tagged, Transaction, accounts,
+    check_key_pair, check_name,
 };

@@ -15,6 +15,7 @@ mod xml;
 use crate::error::{Code, Error, Result};
 use crate::oidc::Issuers;
 use crate::rules::{Actor, Transaction};
+use crate::sign_on::SignOn;
 use actions::Handler;
 use ashlar_auth::Auth;
 use ashlar_outbound::Outbound;
@@ -27,7 +28,6 @@ use http::request::Parts;
 use http::{HeaderValue, Response};
 use params::Params;
 use std::sync::Arc;
-use sts::StsAction;
 use xml::Xml;
 
 const IAM_NAMESPACE: &str = "https://iam.amazonaws.com/doc/2010-05-08/";
@@ -50,12 +50,20 @@ const TARGETS: &[&str] = &[
 pub struct QueryService {
     auth: Auth,
     issuers: Issuers,
+    sign_on: Arc<SignOn>,
 }
 
 impl QueryService {
     /// `outbound` fetches the keys of OpenID Connect issuers.
     pub fn new(auth: Auth, outbound: Outbound) -> Self {
-        Self { issuers: Issuers::new(Arc::clone(&auth.host().clock), outbound), auth }
+        let issuers = Issuers::new(Arc::clone(&auth.host().clock), outbound);
+        Self { auth, issuers, sign_on: Arc::default() }
+    }
+
+    /// Also accepts the users of these identity providers.
+    #[must_use]
+    pub fn with_sign_on(self, sign_on: Arc<SignOn>) -> Self {
+        Self { sign_on, ..self }
     }
 
     async fn answer(
@@ -72,20 +80,18 @@ impl QueryService {
             record.api = "sts";
         }
         (record.operation, record.resource) = (action, target(params));
-        let caller: Arc<Caller> =
-            if matches!(handler, Handler::Sts(StsAction::AssumeRoleWithWebIdentity)) {
-                // The token is the credential.
-                Arc::default()
-            } else {
-                let signer =
-                    authenticate(&self.auth, parts, body, &[record.api], origin.now_ms, record)
-                        .await;
-                let unsigned = || {
-                    Code::MissingAuthenticationToken
-                        .because("the request must be signed with Signature Version 4")
-                };
-                signer.map_err(unauthenticated)?.ok_or_else(unsigned)?
+        let caller: Arc<Caller> = if matches!(handler, Handler::Sts(action) if action.is_unsigned())
+        {
+            Arc::default()
+        } else {
+            let signer =
+                authenticate(&self.auth, parts, body, &[record.api], origin.now_ms, record).await;
+            let unsigned = || {
+                Code::MissingAuthenticationToken
+                    .because("the request must be signed with Signature Version 4")
             };
+            signer.map_err(unauthenticated)?.ok_or_else(unsigned)?
+        };
         let region =
             parts.extensions.get::<Region>().map_or(ashlar_s3::DEFAULT_REGION, |it| &it.name);
         let caller = Arc::new(caller.for_request(&parts.headers, region));
@@ -96,7 +102,9 @@ impl QueryService {
                 actor.write(|tx| execute(tx, handler, params)).await
             }
             Handler::CreateKey => principals::create_key(&actor, params).await,
-            Handler::Sts(action) => action.run(&actor, &self.issuers, params, record).await,
+            Handler::Sts(action) => {
+                action.run(&actor, &self.issuers, &self.sign_on, params, record).await
+            }
         }
     }
 }

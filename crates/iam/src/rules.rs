@@ -2,6 +2,7 @@
 
 pub mod accounts;
 mod actor;
+mod federated;
 mod grant;
 mod keys;
 pub(crate) mod limits;
@@ -15,6 +16,7 @@ pub(crate) mod sessions;
 mod transaction;
 
 pub use actor::Actor;
+pub use federated::FederatedUser;
 pub use grant::BucketGrant;
 pub use limits::{check_key_pair, check_name};
 pub use resource::{Holder, Named, Resource, Tagged};

@@ -6,7 +6,7 @@ use crate::guard::AddressGuard;
 use crate::pool::{Link, Pool};
 use crate::request::{Body, Options};
 use crate::response::ResponseBody;
-use ashlar_host::Host;
+use ashlar_host::{Connection, Host};
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, HOST, USER_AGENT};
 use http::request::Parts;
@@ -78,6 +78,24 @@ impl Outbound {
             return Err(io::Error::other("the file contains no PEM certificate"));
         }
         Ok(self)
+    }
+
+    /// Opens an unencrypted connection for a protocol other than HTTP. The caller limits their number.
+    pub async fn connect(
+        &self,
+        name: &str,
+        port: u16,
+    ) -> Result<Box<dyn Connection>, OutboundError> {
+        self.connector.connect(&Origin::plain(name, port)).await
+    }
+
+    /// Starts TLS on such a connection, and verifies that the server is `name`. The caller limits the time.
+    pub async fn encrypt(
+        &self,
+        name: &str,
+        stream: Box<dyn Connection>,
+    ) -> io::Result<Box<dyn Connection>> {
+        self.connector.encrypt(name, stream).await
     }
 
     /// Fetches a document of at most `bytes_max` bytes.

@@ -30,6 +30,10 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    pub(crate) fn plain(name: &str, port: u16) -> Self {
+        Self { is_tls: false, name: name.to_owned(), port }
+    }
+
     pub(crate) fn of(uri: &Uri) -> Option<Self> {
         let (is_tls, default_port) = match uri.scheme_str()? {
             "http" => (false, 80),
@@ -91,6 +95,14 @@ impl Connector {
         if !is_tls {
             return Ok(stream);
         }
+        Ok(self.encrypt(name, stream).await?)
+    }
+
+    pub(crate) async fn encrypt(
+        &self,
+        name: &str,
+        stream: Box<dyn Connection>,
+    ) -> io::Result<Box<dyn Connection>> {
         let name = ServerName::try_from(name.trim_matches(['[', ']']).to_owned())
             .map_err(io::Error::other)?;
         let connector = self.tls.get_or_try_init(|| self.tls_connector()).await?;

@@ -186,6 +186,10 @@ impl Checker<'_> {
                     let advice = suggestion(keys::stem(key), keys::names());
                     format!("Policy has an invalid condition key {}{advice}", quoted(key))
                 }),
+                // A session has a provider's other attributes only if its own policies use them.
+                Some(Presence::Never)
+                    if self.policy.kind == Kind::Identity
+                        && (key.starts_with("jwt:") || key == "ldap:groups") => {}
                 Some(Presence::Never) => self.report(FindingKind::Incomplete, || {
                     format!("no request has the condition key {}", quoted(key))
                 }),

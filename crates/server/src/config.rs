@@ -5,9 +5,11 @@ mod master_key;
 pub mod paths;
 mod peers;
 pub mod secrets;
+mod sign_on;
 pub(crate) mod units;
 
 pub use master_key::MasterKeyConfig;
+pub use sign_on::SignOnConfig;
 
 use anyhow::{Context, Result, bail};
 use ashlar_control::data::audit::OrphanPolicy;
@@ -155,6 +157,9 @@ pub struct S3Config {
     /// and at least 128 MiB.
     #[serde(deserialize_with = "units::optional_bytes")]
     pub memory_bytes: Option<u64>,
+    /// [Sign-on](../use/sign-on.md) for the console and STS. Use the same settings on all nodes.
+    #[serde(skip_serializing_if = "SignOnConfig::is_default")]
+    pub sign_on: SignOnConfig,
 }
 
 /// The port for health checks and metrics.
@@ -433,6 +438,7 @@ impl Default for S3Config {
             tls_cert: None,
             tls_key: None,
             memory_bytes: None,
+            sign_on: SignOnConfig::default(),
         }
     }
 }

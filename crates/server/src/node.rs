@@ -15,6 +15,7 @@ mod outbound;
 mod parts;
 mod s3_port;
 mod setup;
+mod sign_on;
 mod storage;
 mod summary;
 
@@ -116,6 +117,7 @@ impl RunningNode {
         copies: Option<Arc<Copies>>,
     ) -> Result<Self> {
         let (best_profile, policy) = (policy.is_some(), policy.unwrap_or(Bootstrap::IfNew));
+        let sign_on = sign_on::providers(&host, &config)?;
         let (setup, internal, conversion) =
             Box::pin(Setup::prepare(host, config, policy, copies)).await?;
         let storage = Box::pin(Storage::start(&setup)).await?;
@@ -124,8 +126,8 @@ impl RunningNode {
         background::monitor_external_key(&mut runner, &parts.services);
         internal_port::start(&mut runner, &parts, internal);
         background::start(&mut runner, &parts, best_profile)?;
-        let mut s3 = s3_port::start(&mut runner, &parts).await?;
-        admin_port::start(&mut runner, &parts, s3.local.take(), s3.tls.clone()).await?;
+        let mut s3 = s3_port::start(&mut runner, &parts, sign_on.clone()).await?;
+        admin_port::start(&mut runner, &parts, s3.local.take(), s3.tls.clone(), sign_on).await?;
         Ok(Self::new(parts, s3, runner))
     }
 

@@ -39,6 +39,7 @@ const FILES: &[(&str, &str)] = embed![
     "rules.js",
     "s3.js",
     "settings.js",
+    "sign-in.js",
     "style.css",
     "ui.js",
     "upload.js",

@@ -1,4 +1,5 @@
-//! Console sessions. The cookie holds the user's key and an expiry time, encrypted so that any node can open it.
+//! The console's cookies. Each holds a value, such as the user's key, and an expiry time. It is encrypted so that any
+//! node can open it.
 //!
 //! During an upgrade or an outage the cluster's key may be unavailable. The cookie is then encrypted with a key that
 //! only this process has, so that the operator can still sign in.
@@ -9,63 +10,84 @@ use ashlar_types::ClusterId;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use http::HeaderMap;
-use http::header::COOKIE;
+use http::header::{COOKIE, ORIGIN};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::marker::PhantomData;
 use std::time::Duration;
 
-const LIFETIME_MS: u64 = 12 * 3600 * 1000;
+pub(super) const SESSION_SECONDS: u32 = 12 * 3600;
 const SEAL_TIMEOUT: Duration = Duration::from_secs(3);
-const BINDING: &str = "console session";
 const ATTRIBUTES: &str = "Path=/console/; HttpOnly; SameSite=Strict";
 /// Browsers drop larger cookies.
 const COOKIE_BYTES_MAX: usize = 4096;
 
 #[derive(Serialize, Deserialize)]
-struct Session {
-    key: SigningKey,
+struct Content<T> {
+    #[serde(rename = "key")]
+    value: T,
     expires_ms: u64,
 }
 
-pub(super) struct Sessions {
+pub(super) struct SealedCookie<T> {
     /// Contains the cluster ID, because all ports of a host share their cookies.
     cookie_name: String,
+    binding: &'static str,
+    lifetime_ms: u64,
     auth: Auth,
     local_key: LessSafeKey,
+    value: PhantomData<T>,
 }
 
-impl Sessions {
-    pub(super) fn new(cluster: ClusterId, auth: Auth) -> Self {
+impl SealedCookie<SigningKey> {
+    /// The session cookie. Whether its key is still valid is checked when it is used.
+    pub(super) fn for_sessions(cluster: ClusterId, auth: Auth) -> Self {
+        Self::new(format!("ashlar-{cluster}"), "console session", SESSION_SECONDS, auth)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> SealedCookie<T> {
+    pub(super) fn new(
+        cookie_name: String,
+        binding: &'static str,
+        seconds: u32,
+        auth: Auth,
+    ) -> Self {
         let bytes = [(); 2].map(|()| auth.host().random.next_u128().to_le_bytes());
         let key =
             UnboundKey::new(&AES_256_GCM, bytes.as_flattened()).expect("the key has 32 bytes");
-        Self { cookie_name: format!("ashlar-{cluster}"), auth, local_key: LessSafeKey::new(key) }
+        let (lifetime_ms, local_key) = (u64::from(seconds) * 1000, LessSafeKey::new(key));
+        Self { cookie_name, binding, lifetime_ms, auth, local_key, value: PhantomData }
     }
 
-    /// The `Set-Cookie` value of a new session.
+    /// The `Set-Cookie` header that stores `value`, in answer to a request with `headers`.
     pub(super) async fn start(
         &self,
-        key: SigningKey,
+        value: T,
         now_ms: u64,
-        is_https: bool,
+        headers: &HeaderMap,
     ) -> Result<String, ApiError> {
-        let plain = serde_json::to_vec(&Session { key, expires_ms: now_ms + LIFETIME_MS })
+        let plain = serde_json::to_vec(&Content { value, expires_ms: now_ms + self.lifetime_ms })
             .map_err(ApiError::invalid)?;
         let (kind, sealed) = match self
             .auth
             .host()
             .clock
-            .timeout(SEAL_TIMEOUT, self.auth.seal(BINDING, &plain))
+            .timeout(SEAL_TIMEOUT, self.auth.seal(self.binding, &plain))
             .await
         {
             Ok(Ok(sealed)) => ("cluster", sealed),
             _ => ("node", self.seal_locally(&plain)),
         };
+        // The browser's own view, which is also right behind a proxy that terminates TLS.
+        let is_https =
+            headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
         let secure = if is_https { "; Secure" } else { "" };
         let cookie =
             format!("{}={kind}.{}; {ATTRIBUTES}{secure}", self.cookie_name, BASE64.encode(sealed));
         if cookie.len() > COOKIE_BYTES_MAX {
             return Err(ApiError::invalid(
-                "The session token is too large for a cookie. Use a shorter session policy.",
+                "The session token is too large for a cookie. Use a shorter session policy, or fewer claims or groups.",
             ));
         }
         Ok(cookie)
@@ -76,12 +98,12 @@ impl Sessions {
         format!("{}=; {ATTRIBUTES}; Max-Age=0", self.cookie_name)
     }
 
-    /// The key of the request's session. Whether the key is still valid is checked when it is used.
+    /// The value in the request's cookie, unless it is absent, forged or expired.
     pub(super) async fn open(
         &self,
         headers: &HeaderMap,
         now_ms: u64,
-    ) -> Result<SigningKey, ApiError> {
+    ) -> Result<Option<T>, ApiError> {
         // A page on another port or subdomain can add a cookie with its own session.
         if self.cookies(headers).count() > 1 {
             let message = "The browser sent several session cookies. Delete this site's cookies and sign in again.";
@@ -89,15 +111,13 @@ impl Sessions {
         }
         let plain = match self.cookie(headers) {
             Some(("cluster", sealed)) => {
-                self.auth.open(BINDING, &sealed).await.map_err(ApiError::unavailable)?
+                self.auth.open(self.binding, &sealed).await.map_err(ApiError::unavailable)?
             }
             Some(("node", sealed)) => self.open_locally(sealed),
             _ => None,
         };
-        match plain.and_then(|plain| serde_json::from_slice(&plain).ok()) {
-            Some(Session { key, expires_ms }) if now_ms < expires_ms => Ok(key),
-            _ => Err(ApiError::new(401, "NotSignedIn", "Sign in to continue.")),
-        }
+        let content = plain.and_then(|plain| serde_json::from_slice::<Content<T>>(&plain).ok());
+        Ok(content.filter(|content| now_ms < content.expires_ms).map(|content| content.value))
     }
 
     fn cookie<'a>(&self, headers: &'a HeaderMap) -> Option<(&'a str, Vec<u8>)> {

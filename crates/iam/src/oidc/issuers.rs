@@ -20,11 +20,12 @@ const STALE: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_secs(5);
 const ISSUERS_MAX: usize = 256;
 const KEYS_MAX: usize = 100;
-const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct Issuers {
     clock: Arc<dyn Clock>,
-    outbound: Outbound,
+    pub(crate) outbound: Outbound,
     cache: Mutex<BTreeMap<String, Arc<Issuer>>>,
 }
 
@@ -98,7 +99,7 @@ impl Issuers {
     }
 
     async fn fetch(&self, issuer: &str) -> Result<Arc<[Jwk]>> {
-        let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+        let url = format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'));
         let discovery: Discovery = self.get(issuer, "discovery document", &url).await?;
         ensure!(
             discovery.issuer == issuer,

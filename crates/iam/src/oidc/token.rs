@@ -149,6 +149,27 @@ impl WebIdentity {
         })
     }
 
+    /// An optional claim. If none has the whole name, dots select members of objects.
+    pub(crate) fn claim(&self, name: &str) -> Option<&Value> {
+        self.0.others.get(name).or_else(|| {
+            let mut path = name.split('.');
+            let top = self.0.others.get(path.next()?)?;
+            path.try_fold(top, |value, member| value.get(member))
+        })
+    }
+
+    /// A claim that is a string. An email address that is marked as unverified counts as absent.
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        match name {
+            "iss" => Some(self.issuer()),
+            "sub" => Some(self.subject()),
+            "email" if self.claim("email_verified").is_some_and(|it| strings(it) != ["true"]) => {
+                None
+            }
+            _ => self.claim(name)?.as_str(),
+        }
+    }
+
     /// The optional claims, as condition keys.
     pub(crate) fn claims(&self, prefix: &str) -> BTreeMap<String, Vec<String>> {
         let key = |name: &str| format!("{prefix}:{}", name.to_ascii_lowercase());
@@ -160,7 +181,7 @@ fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
-fn strings(claim: &Value) -> Vec<String> {
+pub(crate) fn strings(claim: &Value) -> Vec<String> {
     match claim {
         Value::String(text) => vec![text.clone()],
         Value::Bool(_) | Value::Number(_) => vec![claim.to_string()],

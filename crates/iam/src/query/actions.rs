@@ -32,6 +32,7 @@ const ACTIONS: &[(&str, Handler)] = &[
     ("AddClientIDToOpenIDConnectProvider", Change(providers::add_client_id)),
     ("AddUserToGroup", Change(principals::add_member)),
     ("AssumeRole", Sts(StsAction::AssumeRole)),
+    ("AssumeRoleWithLDAPIdentity", Sts(StsAction::AssumeRoleWithLdapIdentity)),
     ("AssumeRoleWithWebIdentity", Sts(StsAction::AssumeRoleWithWebIdentity)),
     ("AttachGroupPolicy", Change(policies::attach::<Group>)),
     ("AttachRolePolicy", Change(policies::attach::<Role>)),

@@ -6,6 +6,7 @@ use crate::error::Result;
 use crate::oidc::{Issuers, Token};
 use crate::rules::Actor;
 use crate::rules::sessions::{RoleRequest, Terms};
+use crate::sign_on::SignOn;
 use ashlar_auth::Session;
 use ashlar_s3::access::{Caller, RequestRecord};
 use std::sync::Arc;
@@ -25,16 +26,23 @@ const UNSUPPORTED: &[&str] = &[
 #[derive(Clone, Copy)]
 pub(super) enum StsAction {
     AssumeRole,
+    AssumeRoleWithLdapIdentity,
     AssumeRoleWithWebIdentity,
     GetCallerIdentity,
     GetSessionToken,
 }
 
 impl StsAction {
+    /// Whether a token or a password takes the place of the signature.
+    pub(super) fn is_unsigned(self) -> bool {
+        matches!(self, Self::AssumeRoleWithLdapIdentity | Self::AssumeRoleWithWebIdentity)
+    }
+
     pub(super) async fn run(
         self,
         actor: &Actor,
         issuers: &Issuers,
+        sign_on: &SignOn,
         params: &Params,
         record: &mut RequestRecord,
     ) -> Result<Xml> {
@@ -43,6 +51,10 @@ impl StsAction {
             (&actor.caller, record.access_key.as_deref().unwrap_or_default());
         match self {
             Self::AssumeRole => assume_role(actor, access_key, params).await,
+            Self::AssumeRoleWithLdapIdentity => ldap_user(actor, sign_on, params, record).await,
+            Self::AssumeRoleWithWebIdentity if has_no_role(params) => {
+                oidc_user(actor, sign_on, params, record).await
+            }
             Self::AssumeRoleWithWebIdentity => web_identity(actor, issuers, params, record).await,
             Self::GetCallerIdentity => Ok(Xml::new()
                 .field("Arn", caller.arn())
@@ -58,7 +70,7 @@ impl StsAction {
 }
 
 async fn assume_role(actor: &Actor, access_key: &str, params: &Params) -> Result<Xml> {
-    if matches!(params.optional("RoleArn"), None | Some("" | NO_ROLE)) {
+    if has_no_role(params) {
         let session = actor.read(|tx| tx.narrow_own_rights(access_key, &terms(params)?)).await?;
         return Ok(with_principal(issue(actor, session).await?, &actor.caller));
     }
@@ -91,6 +103,34 @@ async fn web_identity(
         .field("Audience", audience))
 }
 
+async fn oidc_user(
+    actor: &Actor,
+    sign_on: &SignOn,
+    params: &Params,
+    record: &mut RequestRecord,
+) -> Result<Xml> {
+    let provider = sign_on.oidc()?;
+    let identity = provider.verify(params.text("WebIdentityToken")?).await?;
+    let session =
+        sign_on.session(actor, &provider.user(&identity)?, terms(params)?, record).await?;
+    Ok(issue(actor, session)
+        .await?
+        .field("SubjectFromWebIdentityToken", identity.subject())
+        .field("Provider", identity.issuer()))
+}
+
+async fn ldap_user(
+    actor: &Actor,
+    sign_on: &SignOn,
+    params: &Params,
+    record: &mut RequestRecord,
+) -> Result<Xml> {
+    let (name, password) = (params.text("LDAPUsername")?, params.text("LDAPPassword")?);
+    record.resource = Some(format!("ldap/{name:.256}"));
+    let user = sign_on.ldap()?.authenticate(actor.origin.source, name, password).await?;
+    issue(actor, sign_on.session(actor, &user, terms(params)?, record).await?).await
+}
+
 async fn issue(actor: &Actor, session: Session) -> Result<Xml> {
     let expiration = date(session.expires_ms);
     let issued = actor.auth.issue_session(session).await?;
@@ -105,6 +145,10 @@ async fn issue(actor: &Actor, session: Session) -> Result<Xml> {
 fn with_principal(xml: Xml, principal: &Caller) -> Xml {
     let user = Xml::new().field("Arn", principal.arn()).field("AssumedRoleId", principal.user_id());
     xml.element("AssumedRoleUser", user)
+}
+
+fn has_no_role(params: &Params) -> bool {
+    matches!(params.optional("RoleArn"), None | Some("" | NO_ROLE))
 }
 
 fn role_request(params: &Params) -> Result<RoleRequest<'_>> {

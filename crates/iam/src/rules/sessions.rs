@@ -172,7 +172,7 @@ impl<'a> Transaction<'a> {
         (!account.disabled && !self.directory.is_paused()).then_some(role)
     }
 
-    fn session(
+    pub(super) fn session(
         &self,
         subject: Subject,
         account: &str,

@@ -27,7 +27,8 @@ const KEYS: [(Presence, &str); 7] = [
          aws:username aws:ViaAWSService s3:authType s3:BucketTag/ s3:ResourceAccount
          s3:signatureAge s3:signatureversion s3:TlsVersion s3:x-amz-content-sha256 iam:PolicyARN
          iam:ResourceTag/ kms:CallerAccount kms:EncryptionContextKeys kms:RequestAlias
-         kms:ResourceAliases kms:ViaService sts:ExternalId sts:RoleSessionName",
+         kms:ResourceAliases kms:ViaService sts:ExternalId sts:RoleSessionName jwt:email jwt:iss
+         jwt:preferred_username jwt:sub jwt:upn ldap:user ldap:username",
     ),
     (Presence::Listing, "s3:delimiter s3:max-keys s3:prefix"),
     (Presence::StoredObject, "s3:ExistingObjectTag/"),
@@ -99,14 +100,15 @@ impl Presence {
                 NAMES.iter().find(|row| row.0.eq_ignore_ascii_case(stem)).map(|row| row.1)
             }
             "kms" if key == "kms:encryptioncontext:aws:s3:arn" => Some(Self::Any),
-            "iam" | "kms" | "sts" if !names().any(|name| name.eq_ignore_ascii_case(stem)) => {
+            "iam" | "jwt" | "kms" | "ldap" | "sts"
+                if !names().any(|name| name.eq_ignore_ascii_case(stem)) =>
+            {
                 Some(Self::Never)
             }
-            "jwt" | "ldap" => Some(Self::Never),
             // A known name with a misspelt service.
             service
                 if service.len() <= 4
-                    && !["iam", "kms", "sts"].contains(&service)
+                    && !["iam", "kms", "ldap", "sts"].contains(&service)
                     && has_global_name(stem) =>
             {
                 None

@@ -10,6 +10,7 @@ use anyhow::Result;
 use ashlar_admin::{AdminState, Api, Console, CurrentTls, LocalGateway};
 use ashlar_control::worker::runner::Runner;
 use ashlar_gateway::ReloadableTls;
+use ashlar_iam::sign_on::SignOn;
 use ashlar_types::ClusterId;
 use axum::Router;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub(super) async fn start(
     parts: &Parts,
     gateway: Option<LocalGateway>,
     tls: Option<ReloadableTls>,
+    sign_on: Arc<SignOn>,
 ) -> Result<()> {
     let Services { host, config, readiness, traffic, .. } = &*parts.services;
     if !config.admin.serve {
@@ -27,7 +29,7 @@ pub(super) async fn start(
     let listener = listen(host, "admin", &config.admin.listen).await?;
     let (identity, history) = (&parts.setup.enrolled.identity, config.dir.join("history"));
     let state = AdminState::new(host, &history, readiness.clone(), facts(config, identity))?;
-    let routes = routes(parts.api.clone(), &parts.services, identity.cluster, gateway);
+    let routes = routes(parts.api.clone(), &parts.services, identity.cluster, gateway, sign_on);
     let tls = tls.map(|tls| Arc::new(move || tls.acceptor()) as CurrentTls);
     let serving = ashlar_admin::serve_with(host.clone(), listener, state, routes, tls);
     runner.spawn_graceful("admin port", serving);
@@ -43,12 +45,16 @@ fn routes(
     services: &Services,
     cluster: ClusterId,
     gateway: Option<LocalGateway>,
+    sign_on: Arc<SignOn>,
 ) -> Router {
     let api = api
         .with_access_rules(services.config.s3.access_rules())
         .with_region(&services.config.s3.region);
-    api.signed_router()
-        .merge(Console::new(api, cluster, services.auth.clone(), gateway).into_router())
+    api.signed_router().merge(
+        Console::new(api, cluster, services.auth.clone(), gateway)
+            .with_sign_on(sign_on)
+            .into_router(),
+    )
 }
 
 fn facts(config: &NodeConfig, identity: &Identity) -> ashlar_admin::NodeFacts {

@@ -15,6 +15,12 @@ pub(super) fn client(host: &Host, config: &NodeConfig) -> Result<Outbound> {
     trusting.with_context(|| format!("cannot use s3.outbound_ca_file {}", path.display()))
 }
 
+/// A client for servers that the operator has chosen, which may have private addresses.
+pub(super) fn for_operator(host: &Host, config: &NodeConfig) -> Outbound {
+    let all = ["0.0.0.0/0", "::/0"].into_iter().filter_map(AccessRules::parse_proxy);
+    Outbound::new(host.clone(), AddressGuard::new(all.collect(), cluster_ports(config)))
+}
+
 /// This node's internal and admin ports, and the defaults, which other nodes may use.
 fn cluster_ports(config: &NodeConfig) -> Vec<u16> {
     let defaults = [InternalConfig::default().listen, AdminConfig::default().listen];

@@ -12,6 +12,7 @@ use ashlar_control::worker::runner::Runner;
 use ashlar_gateway::{Gateway, ReloadableTls};
 use ashlar_host::Listener;
 use ashlar_iam::QueryService;
+use ashlar_iam::sign_on::SignOn;
 use ashlar_s3::Backend;
 use ashlar_types::Role;
 use axum::body::Body;
@@ -26,14 +27,18 @@ pub(super) struct S3Port {
     pub(super) local: Option<LocalGateway>,
 }
 
-pub(super) async fn start(runner: &mut Runner, parts: &Parts) -> Result<S3Port> {
+pub(super) async fn start(
+    runner: &mut Runner,
+    parts: &Parts,
+    sign_on: Arc<SignOn>,
+) -> Result<S3Port> {
     let Services { host, config, auth, usage, .. } = &*parts.services;
     if !config.has(Role::Gateway) {
         return Ok(S3Port::default());
     }
     let tls = gateway_tls(host, config)?.as_ref().map(ReloadableTls::new).transpose()?;
     let listener = listen(host, "S3", &config.s3.listen).await?;
-    let gateway = gateway(parts)?;
+    let gateway = gateway(parts, sign_on)?;
     let local = Some(local_gateway(&parts.services, gateway.clone(), &*listener));
     usage.start(runner);
     runner.spawn("preload buckets", auth.clone().preload());
@@ -43,8 +48,9 @@ pub(super) async fn start(runner: &mut Runner, parts: &Parts) -> Result<S3Port> 
     Ok(S3Port { backend, tls, local })
 }
 
-fn gateway(Parts { setup, services, .. }: &Parts) -> Result<Gateway> {
+fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Result<Gateway> {
     let Services { host, config, client, auth, usage, .. } = &**services;
+    let queries = QueryService::new(auth.clone(), outbound::client(host, config)?);
     let settings = gateway_config(config, &setup.enrolled.root_key);
     Ok(Gateway::with_spool(host, client.clone(), settings, &config.dir)
         .with_metering(usage.meters.clone(), setup.audit_log())
@@ -53,7 +59,7 @@ fn gateway(Parts { setup, services, .. }: &Parts) -> Result<Gateway> {
         .with_fairness_delay(Duration::from_micros(config.s3.fairness_delay_micros))
         .with_access_rules(config.s3.access_rules())
         .with_auth(auth.clone())
-        .with_query_api(Arc::new(QueryService::new(auth.clone(), outbound::client(host, config)?)))
+        .with_query_api(Arc::new(queries.with_sign_on(sign_on)))
         .with_website_domains(config.s3.website_domains.clone())
         .with_signature_rules(config.s3.signature_rules()))
 }

@@ -19,6 +19,8 @@ section is present.
 /// Every required key, and no other.
 const MINIMAL: &str = r#"
 dir = "d"
+s3.sign_on.oidc = { issuer = "i", client_id = "c" }
+s3.sign_on.ldap = { url = "u", base_dn = "b", policies = {} }
 join = { seed = "s", token_file = "t" }
 founding = { cluster = "c", nodes = [{ id = 1, name = "n", zone = "z", address = "a", roles = [] }] }
 "#;
@@ -52,7 +54,9 @@ impl Field {
             "PathBuf" => "path",
             other => panic!("add the TOML type of {other} here"),
         };
-        if self.rust_type.contains("Vec<") {
+        if self.rust_type.contains("Map<") {
+            format!("table of arrays of {element}s")
+        } else if self.rust_type.contains("Vec<") {
             format!("array of {element}s")
         } else {
             element.to_owned()
@@ -82,7 +86,9 @@ fn fields(code: &str, name: &str) -> Option<Vec<Field>> {
 
 impl Section {
     fn all() -> Vec<Self> {
-        let code = sources(&repository().join("crates/server/src"));
+        let code = ["crates/server/src", "crates/iam/src/sign_on"]
+            .map(|dir| sources(&repository().join(dir)))
+            .concat();
         Self::below(
             &code,
             Vec::new(),
