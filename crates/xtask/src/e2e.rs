@@ -46,6 +46,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Deep, "test_packaging.py target/debug/ashlar"),
     (Tier::Cluster, "test_encryption.py target/debug/ashlar"),
     (Tier::Deep, "test_external_key.py target/debug/ashlar"),
+    (Tier::Deep, "test_sign_on.py target/debug/ashlar"),
     (Tier::Deep, "test_vault.py target/debug/ashlar"),
     (Tier::Deep, "test_minio_rights.py target/debug/ashlar"),
     (Tier::Cluster, "test_deploy.py target/debug/ashlar"),
@@ -92,7 +93,10 @@ fn run_suites(
             counts.skip(1, &format!("{name} (--{lowest:?})").to_lowercase());
             continue;
         }
-        let mut command = program(name, python);
+        let mut command = match name {
+            "test_sign_on.py" => program(name, &python::for_sign_on()?),
+            _ => program(name, python),
+        };
         counts.add(counts::of_suite(command.args(arguments.split_whitespace()).args(demo))?);
     }
     Ok(counts)

@@ -13,6 +13,8 @@ const CLIENTS: [&str; 6] = [
     "playwright==1.66.1",
     "xxhash==3.6.0",
 ];
+/// What the sign-on suite needs in addition.
+const SIGN_ON: [&str; 3] = ["django==5.2.20", "django-oidc-provider==0.9.0", "minio==7.2.20"];
 const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
 const EXEMPT: [&str; 8] =
@@ -21,6 +23,11 @@ const EXEMPT: [&str; 8] =
 /// An interpreter with the S3 clients installed.
 pub(crate) fn with_clients() -> Result<PathBuf> {
     environment(Path::new("target/e2e/venv"), &CLIENTS)
+}
+
+/// An interpreter that also has an OpenID Connect provider.
+pub(crate) fn for_sign_on() -> Result<PathBuf> {
+    environment(Path::new("target/e2e/venv-sign-on"), &[&CLIENTS[..], &SIGN_ON[..]].concat())
 }
 
 /// Runs ruff on the Python files, and mypy on those outside the client tests.
