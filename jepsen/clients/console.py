@@ -11,7 +11,7 @@ expect.set_options(timeout=30_000)
 
 
 @contextlib.contextmanager
-def watched_page(browser: Browser, timezone_id: str | None = None) -> Iterator[Page]:
+def watched_page(browser: Browser, timezone_id: str | None = None, ignore_https_errors: bool = False) -> Iterator[Page]:
     """A page without cookies. Script errors, alerts and CSP violations fail the test."""
     faults: list[str] = []
     log: list[str] = []
@@ -20,7 +20,7 @@ def watched_page(browser: Browser, timezone_id: str | None = None) -> Iterator[P
         faults.append(dialog.message)
         dialog.dismiss()
 
-    with browser.new_context(timezone_id=timezone_id) as context:
+    with browser.new_context(timezone_id=timezone_id, ignore_https_errors=ignore_https_errors) as context:
         page = context.new_page()
         page.on("pageerror", lambda error: faults.append(str(error)))
         page.on("dialog", dismiss)

@@ -18,6 +18,7 @@ from xml.etree import ElementTree
 
 import boto3
 import browser
+import console
 from botocore.client import Config
 from deployment import TIMEOUT_SECONDS, main, wait
 from identity_providers import BASE, ODD_NAME, PASSWORD, SECRET, OpenId, Slapd
@@ -31,7 +32,6 @@ from suite import check, equal, refused
 
 MANUAL = (Path(__file__).parents[2] / "docs/use/sign-on.md").read_text()
 EXAMPLES = tomllib.loads("".join(re.findall(r"```toml\n(.*?)```", MANUAL, re.DOTALL)))["s3"]["sign_on"]
-expect.set_options(timeout=60_000)
 
 
 def toml(value):
@@ -94,18 +94,13 @@ def with_console(node):
 
 @contextlib.contextmanager
 def tab():
-    faults = []
-    with browser.page() as blank, blank.context.browser.new_context(ignore_https_errors=True) as context:
-        page = context.new_page()
-        page.on("pageerror", lambda error: faults.append(error))
-        page.on("console", lambda line: "Content Security Policy" in line.text and faults.append(line.text))
+    with browser.page() as blank, console.watched_page(blank.context.browser, ignore_https_errors=True) as page:
         yield page
-    equal(faults, [])
 
 
 def click(page, *names):
     for name in names:
-        page.get_by_role("button", name=name, exact=True).click()
+        console.click(page, name)
 
 
 def submit(page, fields):
@@ -326,7 +321,7 @@ def the_console_signs_in_with_either_provider_or_a_key(new):
         click(page, "Sign out", "Continue with Example")
         warns(page, "log has the cause")
         click(page, "Use an access key")
-        submit(page, {"Access key": ROOT["access_key"], "Secret key": ROOT["secret_key"]})
+        console.sign_in(page, **ROOT)
         expect(page.get_by_role("heading", name="Overview")).to_be_visible()
 
 
