@@ -67,8 +67,11 @@ pub(crate) async fn watch_free_space(node: Weak<Inner>) {
         let disk = host.disk.clone();
         let usage = host.tasks.run_blocking(move || disk.usage(&dir)).await;
         // a disk that does not say it is taken to be as before
-        if let (Some(inner), Ok(usage)) = (node.upgrade(), usage) {
-            inner.room.note(usage.free_bytes);
+        if let Some(inner) = node.upgrade() {
+            match usage {
+                Ok(usage) => inner.room.note(usage.free_bytes, room::stored_bytes(&inner.replicas)),
+                Err(_) => inner.room.lift_allowance(),
+            }
         }
         host.clock.sleep(PERIOD).await;
     }

@@ -45,6 +45,8 @@ const OPENINGS_MAX: usize = 2;
 pub(super) struct Opening {
     host: Host,
     pub(super) config: MetaConfig,
+    /// The reserve before it was fitted to the disk.
+    reserve_bytes_max: u64,
     wal: Wal,
     pub(super) nursery: Arc<Nursery>,
     pub(super) breakage: Arc<Breakage>,
@@ -80,6 +82,7 @@ impl Opening {
         host.disk
             .create_dir_all(&snapshots)
             .map_err(|error| MetaError::Directory(snapshots, error))?;
+        let reserve_bytes_max = config.reserve_bytes;
         if let Ok(usage) = host.disk.usage(&config.dir) {
             config.fit_to_disk(usage.total_bytes);
         }
@@ -90,7 +93,16 @@ impl Opening {
         let wal = Wal::open(&host, wal)?;
         let breakage = Arc::new(Breakage::new(&host, config.dir.join("map")));
         let stall_timer = StallTimer::new(host.clock.clone());
-        Ok(Self { host, config, wal, nursery, breakage, stall_timer, turns: Turns::default() })
+        Ok(Self {
+            host,
+            config,
+            reserve_bytes_max,
+            wal,
+            nursery,
+            breakage,
+            stall_timer,
+            turns: Turns::default(),
+        })
     }
 
     fn births(&self, cluster: ClusterId) -> Births {
@@ -232,7 +244,7 @@ impl Opening {
             sender,
             snapshot_log_bytes: config.snapshot_log_bytes,
             journal: super::journal::Journal::default(),
-            room: Room::new(config.dir.clone(), config.reserve_bytes),
+            room: Room::new(config.dir.clone(), config.reserve_bytes, self.reserve_bytes_max),
             map: Mutex::new(Some(map)),
             wal: self.wal.clone(),
             dir: config.dir.clone(),

@@ -35,11 +35,22 @@ const GAIN_MAX: u64 = 128;
 /// Early snapshots are so many times as long apart as they took: where others have room clients write on, and this node
 /// would do nothing else for as long as its disk is short of it.
 const APART_TIMES: u32 = 4;
+/// A snapshot, a compaction and the archive may each rewrite all stored metadata at the same time.
+const CONCURRENT_REWRITES: u64 = 3;
+/// A written byte takes up to this much space: in the log, the store, a snapshot, the archive and the reserve, with a margin.
+const SPACE_PER_BYTE: u64 = 16;
+/// Always allowed between two measurements, so that a nearly full disk fills up instead of delaying writes indefinitely.
+const ALLOWANCE_BYTES_MIN: u64 = 512 << 10;
 
 /// The disk of this node's metadata.
 pub(crate) struct Room {
     dir: PathBuf,
+    /// The configured reserve, reduced to fit a small disk.
     reserve_bytes: u64,
+    /// The configured reserve, up to which a reduced one grows with the stored metadata.
+    reserve_bytes_max: u64,
+    /// The bytes of writes that may be proposed until the next measurement.
+    allowance_bytes: AtomicU64,
     /// What was left at the last look, where that was less than the reserve; otherwise `u64::MAX`.
     left_bytes: AtomicU64,
     /// So many looks of the keeper are to pass without an early snapshot.
@@ -47,9 +58,21 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    pub(crate) fn new(dir: PathBuf, reserve_bytes: u64) -> Self {
+    pub(crate) fn new(dir: PathBuf, reserve_bytes: u64, reserve_bytes_max: u64) -> Self {
         let (left_bytes, looks_to_pass) = (AtomicU64::new(u64::MAX), AtomicU32::new(0));
-        Self { dir, reserve_bytes, left_bytes, looks_to_pass }
+        let allowance_bytes = AtomicU64::new(u64::MAX);
+        Self { dir, reserve_bytes, reserve_bytes_max, allowance_bytes, left_bytes, looks_to_pass }
+    }
+
+    /// Charges a write to the allowance, so that a burst cannot consume the reserve between two measurements.
+    pub(crate) fn admit(&self, bytes: usize) -> bool {
+        let charge = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
+        self.allowance_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charge).is_ok()
+    }
+
+    /// Stops limiting writes, because free space cannot be measured.
+    pub(crate) fn lift_allowance(&self) {
+        self.allowance_bytes.store(u64::MAX, Ordering::Relaxed);
     }
 
     /// What is left; `None`: the reserve at least.
@@ -63,14 +86,18 @@ impl Room {
     }
 
     /// What a look has found.
-    pub(crate) fn note(&self, free_bytes: u64) {
+    pub(crate) fn note(&self, free_bytes: u64, stored_bytes: u64) {
+        let rewrite_bytes = stored_bytes.saturating_mul(CONCURRENT_REWRITES);
+        let reserve_bytes = rewrite_bytes.min(self.reserve_bytes_max).max(self.reserve_bytes);
+        let allowance_bytes = free_bytes.saturating_sub(reserve_bytes) / SPACE_PER_BYTE;
+        self.allowance_bytes.store(allowance_bytes.max(ALLOWANCE_BYTES_MIN), Ordering::Relaxed);
         let was_short = self.is_short();
         // files of the log come and go: an eighth more is wanted before there is room again
-        let margin_bytes = if was_short { self.reserve_bytes / 8 } else { 0 };
-        let is_short = free_bytes < self.reserve_bytes.saturating_add(margin_bytes);
+        let margin_bytes = if was_short { reserve_bytes / 8 } else { 0 };
+        let is_short = free_bytes < reserve_bytes.saturating_add(margin_bytes);
         self.left_bytes.store(if is_short { free_bytes } else { u64::MAX }, Ordering::Relaxed);
         metrics::gauge!("ashlar_raft_short_of_room").set(f64::from(u8::from(is_short)));
-        let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes);
+        let dir = self.dir.display();
         if is_short && !was_short {
             tracing::warn!(%dir, free_bytes, reserve_bytes, "free space on the metadata disk is below the reserve: add space or delete objects");
         } else if was_short && !is_short {
@@ -87,7 +114,16 @@ impl Room {
     }
 }
 
-/// The metadata reserve in effect on a file system of this size.
+/// An upper estimate of this node's metadata: the snapshots, and the log written since.
+pub(crate) fn stored_bytes(replicas: &Replicas) -> u64 {
+    let size = |group: &Group| {
+        let snapshot_bytes = group.state.newest().map_or(0, |file| file.length);
+        snapshot_bytes.saturating_add(group.state.log_bytes.load(Ordering::Relaxed))
+    };
+    replicas.groups().iter().map(|group| size(group)).fold(0, u64::saturating_add)
+}
+
+/// The smallest metadata reserve on a file system of this size.
 pub fn fitted_reserve(reserve_bytes: u64, capacity_bytes: u64) -> u64 {
     let mut config = MetaConfig { reserve_bytes, ..MetaConfig::default() };
     config.fit_to_disk(capacity_bytes);
@@ -240,9 +276,9 @@ mod tests {
 
     #[test]
     fn a_disk_that_was_short_of_room_has_some_again_when_an_eighth_more_is_free() {
-        let room = Room::new(PathBuf::new(), 8000);
+        let room = Room::new(PathBuf::new(), 8000, 8000);
         let is_short = |free_bytes| {
-            room.note(free_bytes);
+            room.note(free_bytes, 0);
             room.is_short()
         };
         assert!(!is_short(8000));
@@ -250,14 +286,34 @@ mod tests {
         assert!(is_short(8999));
         assert!(!is_short(9000));
         assert!(!is_short(8000));
-        let nothing_is_kept = Room::new(PathBuf::new(), 0);
-        nothing_is_kept.note(0);
+        let nothing_is_kept = Room::new(PathBuf::new(), 0, 0);
+        nothing_is_kept.note(0, 0);
         assert!(!nothing_is_kept.is_short());
     }
 
     #[test]
+    fn a_reduced_reserve_grows_with_the_metadata_up_to_the_configured_size() {
+        for (stored_bytes, reserve_bytes) in [(10, 100), (200, 600), (5000, 1000)] {
+            let room = Room::new(PathBuf::new(), 100, 1000);
+            room.note(reserve_bytes, stored_bytes);
+            assert!(!room.is_short());
+            room.note(reserve_bytes - 1, stored_bytes);
+            assert!(room.is_short());
+        }
+    }
+
+    #[test]
+    fn writes_between_two_measurements_are_limited_by_the_free_space() {
+        let room = Room::new(PathBuf::new(), 64 << 20, 64 << 20);
+        for (free_mib, admitted_mib) in [(128, 4), (64, 1), (224, 10)] {
+            room.note(free_mib << 20, 0);
+            assert_eq!((0..100).filter(|_| room.admit(1 << 20)).count(), admitted_mib);
+        }
+    }
+
+    #[test]
     fn early_snapshots_take_a_fifth_of_the_time_at_most() {
-        let room = Room::new(PathBuf::new(), 0);
+        let room = Room::new(PathBuf::new(), 0, 0);
         assert!(!room.is_too_soon(false), "the first one waits for nothing");
         for _ in 0..3 {
             assert!(room.is_too_soon(true), "one at a time");

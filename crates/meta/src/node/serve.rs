@@ -31,6 +31,10 @@ impl Inner {
         if adds_rows(&command.op) && group.is_full() {
             return self.recall(&group, epoch, &command).await;
         }
+        if adds_rows(&command.op) && group.leader() == Some(self.node) && !self.room.admit(bytes) {
+            let reason = "the metadata disk is nearly full".to_owned();
+            return Err(NotDone::Busy { retry_after_ms: 100, reason });
+        }
         if matches!(command.op, RangeOp::CompleteUpload(_) | RangeOp::CompleteUploadWith(..))
             && !group.state.time.is_known()
         {
