@@ -9,7 +9,7 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from email.utils import formatdate
 from http.client import HTTPConnection
 from pathlib import Path
@@ -162,6 +162,22 @@ def deleted_inline_objects_free_their_space(node):
 def a_small_disk_full_of_inline_objects_recovers(node):
     node.add_disk("-t", "tmpfs", "-o", "size=256M", "tmpfs")
     node.refills(8000, slice(50, None))
+
+
+@check
+def a_node_starts_after_a_compaction_has_filled_its_disk(node):
+    node.add_disk("-t", "tmpfs", "-o", "size=256M", "tmpfs")
+    node.start()
+    objects = Objects(node.s3)
+    node.process.kill()
+    node.process.wait()
+    unfinished = node.disks[0] / "node/meta/map/keyspaces/1/tables/999"
+    with suppress(OSError):
+        unfinished.write_bytes(bytes(256 << 20))
+    assert os.statvfs(unfinished).f_bavail == 0
+    node.start()
+    objects.add(node.s3)
+    objects.verify(node.s3)
 
 
 @check

@@ -9,6 +9,7 @@ use super::resync;
 use super::scan::{Found, Scan, Verdict};
 use super::set::CopySet;
 use crate::config::NodeConfig;
+use crate::full_disk;
 use anyhow::{Context, Result};
 use ashlar_host::Host;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) fn open(host: &Host, config: &NodeConfig) -> Result<Opened> {
     let locks = scan.lock()?;
     // Only now is it certain that no other process is changing the records.
     let scan = Scan::read(host, config)?;
+    free_full_disks(&scan, config);
     let state = State { version: scan.next_version(), ..scan.state().cloned().unwrap_or_default() };
     let mut register = Register { host: host.clone(), locations: Vec::new(), primary: None, state };
     if register.is_established() {
@@ -58,6 +60,19 @@ pub(super) fn open(host: &Host, config: &NodeConfig) -> Result<Opened> {
     }
     promote(&set).with_context(unusable)?;
     Ok(Opened::Ready(set, Vec::new()))
+}
+
+fn free_full_disks(scan: &Scan, config: &NodeConfig) {
+    for Found { location, .. } in scan.found.iter().filter(|one| one.files.contains_key(IDENTITY)) {
+        let cleanup = full_disk::cleanup(&scan.host, config, &location.node_dir());
+        let job = move || {
+            cleanup();
+            Ok(())
+        };
+        if let Err(error) = location.run(&scan.host, job) {
+            tracing::warn!(%error, "cannot check the free space of the node directory");
+        }
+    }
 }
 
 /// Only the directory from which the node ran last can have changes.

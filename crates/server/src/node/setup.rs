@@ -50,6 +50,9 @@ impl Setup {
             None => None,
         };
         let dir = Arc::new(NodeDir::open(&host, &config.dir)?.with_keys_of(&config));
+        if copies.is_none() {
+            crate::full_disk::cleanup(&host, &config, &config.dir)();
+        }
         let internal = listen(&host, "internal", &config.internal.listen).await?;
         let address = dialled_address(&config, internal.as_ref())?;
         let conversion = Box::pin(conversion::run(&host, &config, &dir, copies.as_deref())).await?;
