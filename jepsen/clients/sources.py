@@ -85,5 +85,5 @@ class SeaweedFs(Source):
         ports = [f"{name}={port}" for name, port in zip(names, [self.port, *self.other_ports], strict=True)]
         command = [TARGET / "tools-seaweedfs/bin/weed", "server", "-s3", f"-dir={self.dir}", *ports]
         command += ["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-volume.max=100", "-master.volumeSizeLimitMB=256"]
-        command += ["-master.telemetry=false"]
+        command += ["-master.telemetry=false", "-master.peers=none", "-s3.port.iceberg=0"]
         return command, {"AWS_ACCESS_KEY_ID": self.access_key, "AWS_SECRET_ACCESS_KEY": self.secret_key}
