@@ -51,7 +51,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a node on the given directories or from a configuration file.
-    Server(server::ServerArgs),
+    Server(Box<server::ServerArgs>),
     /// Run a trial cluster on this machine: 3 zones, 6 nodes, 12 disks, 2 gateways.
     Demo(demo::DemoArgs),
     /// Show health, capacity, fault tolerance, jobs, and problems with their remedies.
@@ -113,7 +113,7 @@ fn completions(shell: clap_complete::Shell) -> Result<()> {
 pub(crate) async fn run(command: Command) -> Result<()> {
     let host = Host::real();
     match command {
-        Command::Server(args) => server::run(host, args).await,
+        Command::Server(args) => server::run(host, *args).await,
         Command::Demo(args) => demo::run(host, args).await,
         Command::Status(args) => status::run(host, args).await,
         Command::Completions { shell } => completions(shell),

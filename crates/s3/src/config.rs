@@ -91,6 +91,10 @@ pub struct AccessRules {
     pub trusted_proxies: Vec<ipnet::IpNet>,
     /// Whether new buckets have ACLs enabled unless the request sets their object ownership.
     pub acls_in_new_buckets: bool,
+    /// Whether buckets with ACLs disabled ignore `x-amz-acl: public-read` instead of refusing it.
+    pub ignore_public_read: bool,
+    /// The origins that CORS allows where no bucket's rules apply, each with at most one `*`.
+    pub cors_origins: Vec<String>,
 }
 
 impl AccessRules {

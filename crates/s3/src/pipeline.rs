@@ -172,8 +172,10 @@ impl S3Service {
         let body = body.map_err(Into::into).boxed_unsync();
         let cors = self.cors_of(&parts).await;
         let mut answer = self.respond_in_time(parts, body).await;
-        if let Some((request, settings)) = cors {
-            request.set_headers(&mut answer, &settings);
+        if let Some((request, rules)) = cors {
+            request.set_headers(&mut answer, &rules);
+        } else if !self.0.access_rules.cors_origins.is_empty() {
+            crate::resources::cors::set_vary(&mut answer);
         }
         answer
     }

@@ -131,6 +131,12 @@ pub struct S3Config {
     /// Whether new buckets have ACLs enabled. Otherwise their object ownership is `BucketOwnerEnforced`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub acls_in_new_buckets: bool,
+    /// Whether buckets with ACLs disabled ignore `x-amz-acl: public-read` instead of refusing it. Nothing becomes public.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_public_read: bool,
+    /// Origins whose pages may use buckets that have no CORS rules, such as `https://*.example.com` or `*`. Grants no access.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cors_origins: Vec<String>,
     /// How long a node that cannot reach the root range keeps using cached keys and policies. 0 makes revocation strict.
     #[serde(
         skip_serializing_if = "defaults::is_identity_grace",
@@ -149,7 +155,7 @@ pub struct S3Config {
     /// Domains for static websites (`BUCKET.DOMAIN`, or `DOMAIN` for the bucket of that name).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub website_domains: Vec<String>,
-    /// PEM certificate chain. Enables HTTPS; reloaded on SIGHUP.
+    /// PEM certificate chain. Enables HTTPS; reloaded when it changes, and on SIGHUP.
     pub tls_cert: Option<PathBuf>,
     /// PEM private key for `tls_cert`.
     pub tls_key: Option<PathBuf>,
@@ -430,6 +436,8 @@ impl Default for S3Config {
             outbound_allow: Vec::new(),
             outbound_ca_file: None,
             acls_in_new_buckets: false,
+            ignore_public_read: false,
+            cors_origins: Vec::new(),
             identity_grace_seconds: 300,
             lifecycle_day_seconds: 86_400,
             stall_after_min: None,
@@ -477,11 +485,27 @@ impl S3Config {
         Ok(())
     }
 
+    fn check_cors_origins(&self) -> Result<()> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+-._:[]*".contains(&byte);
+        let is_part = |part: &str| !part.is_empty() && part.bytes().all(is_allowed);
+        for origin in self.cors_origins.iter().filter(|origin| *origin != "*") {
+            let (scheme, host) = origin.split_once("://").unwrap_or_default();
+            if !is_part(scheme) || !is_part(host) || origin.matches('*').count() > 1 {
+                bail!(
+                    "s3.cors_origins has {origin:?}: write an origin such as https://app.example.com, with no path or final slash and at most one *"
+                );
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn access_rules(&self) -> ashlar_s3::AccessRules {
         let mut rules = ashlar_s3::AccessRules::default();
         let proxies = self.trusted_proxies.iter().map(String::as_str);
         rules.trusted_proxies = proxies.filter_map(ashlar_s3::AccessRules::parse_proxy).collect();
         rules.acls_in_new_buckets = self.acls_in_new_buckets;
+        rules.ignore_public_read = self.ignore_public_read;
+        rules.cors_origins.clone_from(&self.cors_origins);
         rules
     }
 
@@ -745,6 +769,7 @@ impl NodeConfig {
             bail!("meta.replicas is {}: the maximum is {VOTERS_MAX}", self.meta.replicas);
         }
         self.s3.check_domains()?;
+        self.s3.check_cors_origins()?;
         if self.s3.tls_cert.is_some() != self.s3.tls_key.is_some() {
             bail!("only one of s3.tls_cert and s3.tls_key is set: set both or neither");
         }

@@ -1,5 +1,8 @@
 //! `ashlar server`: runs one node.
 
+mod certificate;
+mod minio;
+
 use crate::cli::external_key::{self, ExternalKeyArgs};
 use crate::cli::signal::stop_signal;
 use crate::logging::announce;
@@ -16,7 +19,7 @@ use clap::Args;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
@@ -26,8 +29,8 @@ pub(crate) struct ServerArgs {
     /// Configuration file to use instead of directories.
     #[arg(long)]
     pub(crate) config: Option<PathBuf>,
-    /// Address of the S3 port, as HOST:PORT (default 127.0.0.1:9000).
-    #[arg(long, env = "ASHLAR_LISTEN")]
+    /// Address of the S3 port, as HOST:PORT (default 127.0.0.1:9000). :PORT means all IPv4 interfaces.
+    #[arg(long, visible_alias = "address", env = "ASHLAR_LISTEN")]
     pub(crate) listen: Option<String>,
     /// Address of the port for traffic between nodes, as HOST:PORT (default 127.0.0.1:7400; with --peers, all interfaces).
     #[arg(long, env = "ASHLAR_INTERNAL_LISTEN")]
@@ -35,8 +38,8 @@ pub(crate) struct ServerArgs {
     /// Address at which other nodes reach this one, if it differs from --internal-listen.
     #[arg(long, env = "ASHLAR_ADVERTISE")]
     pub(crate) advertise: Option<String>,
-    /// Address of the health and metrics port, as HOST:PORT (default 127.0.0.1:7401).
-    #[arg(long, env = "ASHLAR_ADMIN_LISTEN")]
+    /// Address of the console, health and metrics port, as HOST:PORT (default 127.0.0.1:7401).
+    #[arg(long, visible_alias = "console-address", env = "ASHLAR_ADMIN_LISTEN")]
     pub(crate) admin_listen: Option<String>,
     /// Node name (default: the host name; on loopback without --peers, the name of the first directory).
     #[arg(long)]
@@ -56,12 +59,18 @@ pub(crate) struct ServerArgs {
     /// Export traces to the gRPC port of an OpenTelemetry collector, such as `http://localhost:4317`.
     #[arg(long, env = "ASHLAR_OTLP_ENDPOINT", value_name = "URL")]
     pub(crate) otlp_endpoint: Option<String>,
-    /// PEM certificate chain for the S3 port. Reloaded on SIGHUP.
+    /// PEM certificate chain for the S3 port. Reloaded when it changes, and on SIGHUP.
     #[arg(long, requires = "tls_key")]
     pub(crate) tls_cert: Option<PathBuf>,
     /// PEM private key for --tls-cert.
     #[arg(long, requires = "tls_cert")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// Origins whose pages may use buckets that have no CORS rules, separated by commas; `*` allows all.
+    #[arg(long, env = "ASHLAR_CORS_ORIGINS", value_name = "ORIGINS", value_delimiter = ',')]
+    pub(crate) cors_origins: Vec<String>,
+    /// In buckets with ACLs disabled, ignore `x-amz-acl: public-read` instead of refusing it. Nothing becomes public.
+    #[arg(long, env = "ASHLAR_IGNORE_PUBLIC_READ", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) ignore_public_read: bool,
     #[command(flatten)]
     pub(crate) external_key: Box<ExternalKeyArgs>,
     #[command(flatten)]
@@ -115,6 +124,7 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     let (init, policy) = (args.bootstrap.init, args.bootstrap.policy());
     // With a configuration file, standard output is usually a service log.
     let show_secret = args.config.is_none();
+    minio::warn_of_ignored_variables();
     let mut config = server_config(&host, args)?;
     if init {
         return initialise(&host, &config, show_secret).await;
@@ -129,6 +139,7 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     permissions::restrict_existing(&host, &config);
     // Not in the node itself: the nodes of a demo share one process.
     config.s3.memory_bytes = config.s3.memory_bytes.or_else(process::stream_memory);
+    let certificate = certificate::Watcher::new(&host, &config).await;
     // A node may wait for its peers indefinitely, and the first process of a container ignores unhandled signals.
     let mut stop = std::pin::pin!(stop_signal());
     let node = tokio::select! {
@@ -145,9 +156,9 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
             stopped?;
             None
         }
-        why = until_failed(&node) => Some(why),
+        why = until_failed(&host, &node, &config) => Some(why),
         () = node.until_directory_lost() => node.failure().or_else(|| Some("the metadata has been moved or repaired".to_owned())),
-        () = reload_on_hangup(&node, hangups) => None,
+        () = certificate.run(&node, hangups) => None,
     };
     let Some(why) = failure else {
         node.stop().await;
@@ -228,28 +239,22 @@ fn announce_root_key(new_key: Option<&RootKey>, config: &NodeConfig, show_secret
     }
 }
 
-async fn reload_on_hangup(node: &RunningNode, mut hangups: Signal) {
-    while hangups.recv().await.is_some() {
-        match node.reload_certificates() {
-            Ok(true) => tracing::info!("SIGHUP: reloaded the S3 certificate"),
-            Ok(false) => {
-                tracing::info!("SIGHUP: no S3 certificate is configured; nothing to reload");
-            }
-            Err(error) => tracing::error!("SIGHUP: keeping the previous S3 certificate: {error:#}"),
-        }
-    }
-}
-
 /// Announces readiness, then waits for a fatal failure and returns its cause.
-async fn until_failed(node: &RunningNode) -> String {
-    match node.ready().await {
-        Ok(()) => announce(&format!("ashlar is ready: {}", node.describe())),
-        Err(why) => return why.to_string(),
+async fn until_failed(host: &Host, node: &RunningNode, config: &NodeConfig) -> String {
+    if let Err(why) = node.ready().await {
+        return why.to_string();
     }
+    minio::create_buckets(host, node, config).await;
+    announce(&format!("ashlar is ready: {}", node.describe()));
     if let Some(storage) = node.describe_storage().await {
         announce(&storage);
     }
     node.until_failed().await
+}
+
+/// Completes `:PORT`.
+fn with_host(address: String) -> String {
+    if address.rfind(':') == Some(0) { format!("0.0.0.0{address}") } else { address }
 }
 
 pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig> {
@@ -267,10 +272,15 @@ pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig>
             *place = value;
         }
     };
-    set(&mut config.s3.listen, args.listen);
-    set(&mut config.internal.listen, args.internal_listen);
-    set(&mut config.admin.listen, args.admin_listen);
+    set(&mut config.s3.listen, args.listen.map(with_host));
+    set(&mut config.internal.listen, args.internal_listen.map(with_host));
+    set(&mut config.admin.listen, args.admin_listen.map(with_host));
     set(&mut config.zone, args.zone);
+    if !args.cors_origins.is_empty() {
+        let origins = args.cors_origins.iter().map(|origin| origin.trim().to_owned());
+        config.s3.cors_origins = origins.filter(|origin| !origin.is_empty()).collect();
+    }
+    config.s3.ignore_public_read |= args.ignore_public_read;
     args.external_key.apply(&mut config);
     config.data.assume_separate_devices |= args.bootstrap.assume_separate_devices;
     if !args.bootstrap.peers.is_empty() {

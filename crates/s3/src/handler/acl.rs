@@ -77,6 +77,7 @@ impl Handler<'_> {
         self.check_acl_of_other_account()?;
         let in_headers = self.acl_in_headers(owner, state.account())?;
         let acl = match (in_headers, body.trim_ascii().is_empty()) {
+            (Some(_), true) if self.ignores_acl(state.settings.ownership())? => return Ok(None),
             (Some(acl), true) => acl,
             (None, _) => self.acl_in_document(body, owner)?,
             (Some(_), false) => {
@@ -103,9 +104,17 @@ impl Handler<'_> {
         };
         let owner = if goes_to_bucket_owner { state.account() } else { &self.caller.account.id };
         match self.acl_in_headers(owner, state.account())? {
+            Some(_) if self.ignores_acl(state.settings.ownership())? => Ok(None),
             Some(acl) => to_store(acl, state.account(), &state.settings),
             None => Ok((owner != state.account()).then(|| Acl::private(owner))),
         }
+    }
+
+    /// Whether the request's canned ACL is accepted without effect.
+    fn ignores_acl(&self, ownership: Ownership) -> S3Result<bool> {
+        Ok(self.access_rules.ignore_public_read
+            && ownership == Ownership::BucketOwnerEnforced
+            && self.request.header("x-amz-acl")? == Some("public-read"))
     }
 
     /// With ACLs disabled, `private` from the owner's account describes what happens anyway. From
@@ -123,6 +132,7 @@ impl Handler<'_> {
     pub(crate) fn acl_of_new_bucket(&self, ownership: Ownership) -> S3Result<Option<Acl>> {
         let owner = &self.caller.account.id;
         match self.acl_in_headers(owner, owner)?.filter(|acl| !is_default(acl, owner)) {
+            Some(_) if self.ignores_acl(ownership)? => Ok(None),
             Some(_) if ownership == Ownership::BucketOwnerEnforced => {
                 Err(Code::InvalidBucketAclWithObjectOwnership.into())
             }

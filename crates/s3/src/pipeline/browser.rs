@@ -5,12 +5,12 @@ use crate::access::{Origin, RequestRecord, Signer};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{bucket_in_host, host_of, parse_bucket};
 use crate::protocol::response::Answer;
-use crate::resources::cors::CorsRequest;
+use crate::resources::cors::{CorsRequest, CorsRules};
 use crate::signature::Scope;
 use crate::signature::form::FormSignature;
-use crate::storage::bucket::{BucketSettings, BucketState};
+use crate::storage::bucket::BucketState;
 use crate::storage::failure::done;
-use ashlar_types::BucketName;
+use ashlar_types::{BucketName, SettingKind};
 use http::Method;
 use http::request::Parts;
 use std::sync::Arc;
@@ -35,31 +35,43 @@ impl S3Service {
         origin: Origin,
         record: &mut RequestRecord,
     ) -> S3Result<Answer> {
-        let bucket = self.bucket_of(parts)?;
-        record.bucket = Some(bucket.clone());
-        if parts.method == Method::OPTIONS {
+        let bucket = self.bucket_of(parts);
+        record.bucket = bucket.as_ref().ok().cloned();
+        if parts.method == Method::OPTIONS && (bucket.is_ok() || self.server_cors().is_some()) {
             record.operation = "PreflightRequest";
-            let request = CorsRequest::of_preflight(parts)?;
-            return match self.bucket_state(&bucket).await {
-                Err(error) if error.code == Code::NoSuchBucket => {
-                    Err(S3Error { code: Code::AccessForbidden, ..error })
-                }
-                state => request.preflight(&state?.settings),
-            };
+            return CorsRequest::of_preflight(parts)?.preflight(&self.cors_rules(parts).await?);
         }
+        let bucket = bucket?;
         let result = self.serve_website(&bucket, parts, origin, record).await;
         record.operation = website::OPERATION;
         result
     }
 
     /// What is needed to add CORS headers to any response, including errors and early responses.
-    pub(super) async fn cors_of(
-        &self,
-        parts: &Parts,
-    ) -> Option<(CorsRequest, Arc<BucketSettings>)> {
+    pub(super) async fn cors_of(&self, parts: &Parts) -> Option<(CorsRequest, CorsRules)> {
         let request = CorsRequest::of(parts).filter(|_| parts.method != Method::OPTIONS)?;
-        let state = Box::pin(self.bucket_state(&self.bucket_of(parts).ok()?)).await.ok()?;
-        Some((request, state.settings))
+        Some((request, Box::pin(self.cors_rules(parts)).await.ok()?))
+    }
+
+    /// A bucket's rules replace the server's, so neither apply if the bucket cannot be read.
+    async fn cors_rules(&self, parts: &Parts) -> S3Result<CorsRules> {
+        let bucket = match self.bucket_of(parts) {
+            Ok(bucket) => bucket,
+            Err(error) => return self.server_cors().ok_or(error),
+        };
+        let settings = match self.bucket_state(&bucket).await {
+            Err(error) if error.code == Code::NoSuchBucket => {
+                return self.server_cors().ok_or(S3Error { code: Code::AccessForbidden, ..error });
+            }
+            state => state?.settings,
+        };
+        let server = self.server_cors().filter(|_| settings.get(SettingKind::Cors).is_none());
+        Ok(server.unwrap_or(CorsRules::Bucket(settings)))
+    }
+
+    fn server_cors(&self) -> Option<CorsRules> {
+        let origins = &self.0.access_rules.cors_origins;
+        (!origins.is_empty()).then(|| CorsRules::of_server(origins))
     }
 
     pub(crate) async fn bucket_state(&self, name: &BucketName) -> S3Result<BucketState> {

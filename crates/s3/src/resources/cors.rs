@@ -12,6 +12,7 @@ use ashlar_types::{BucketSetting, CorsRule, SettingKind};
 use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
 use http::request::Parts;
 use http::{Method, StatusCode};
+use std::sync::Arc;
 
 pub(crate) const BUCKET: SettingResource = Resource {
     parameter: "cors",
@@ -23,6 +24,38 @@ pub(crate) const BUCKET: SettingResource = Resource {
     },
     put_status: StatusCode::OK,
 };
+
+/// The rules that apply to a request.
+pub(crate) enum CorsRules {
+    /// Those in a bucket's settings, if any.
+    Bucket(Arc<BucketSettings>),
+    /// The server's rule, which exposes every response header.
+    Server(Box<CorsRule>),
+}
+
+impl CorsRules {
+    /// Allows every method and header from `origins`.
+    pub(crate) fn of_server(origins: &[String]) -> Self {
+        Self::Server(Box::new(CorsRule {
+            id: None,
+            origins: origins.to_vec(),
+            methods: config::METHODS.map(str::to_owned).into(),
+            headers: vec!["*".to_owned()],
+            exposed_headers: Vec::new(),
+            max_age_seconds: None,
+        }))
+    }
+
+    fn as_slice(&self) -> &[CorsRule] {
+        match self {
+            Self::Server(rule) => std::slice::from_ref(rule),
+            Self::Bucket(settings) => match settings.get(SettingKind::Cors) {
+                Some(BucketSetting::Cors(rules)) => rules,
+                _ => &[],
+            },
+        }
+    }
+}
 
 /// What a page asks to do.
 pub(crate) struct CorsRequest {
@@ -59,8 +92,8 @@ impl CorsRequest {
     }
 
     /// Answers an OPTIONS request.
-    pub(crate) fn preflight(&self, settings: &BucketSettings) -> S3Result<Answer> {
-        if self.rule(settings).is_none() {
+    pub(crate) fn preflight(&self, rules: &CorsRules) -> S3Result<Answer> {
+        if self.rule(rules).is_none() {
             let Self { origin, method, headers } = self;
             let message = format!(
                 "no CORS rule of the bucket allows {method} from {origin} with the headers [{}]; \
@@ -70,14 +103,20 @@ impl CorsRequest {
             return Err(S3Error::new(Code::AccessForbidden, message).fact("Method", method));
         }
         let mut answer = empty(StatusCode::OK);
-        self.set_headers(&mut answer, settings);
+        self.set_headers(&mut answer, rules);
         Ok(answer)
     }
 
     /// Adds the headers of the first matching rule.
-    pub(crate) fn set_headers(&self, answer: &mut Answer, settings: &BucketSettings) {
-        set_vary(answer, settings);
-        let Some(rule) = self.rule(settings) else { return };
+    pub(crate) fn set_headers(&self, answer: &mut Answer, rules: &CorsRules) {
+        if !rules.as_slice().is_empty() {
+            set_vary(answer);
+        }
+        let Some(rule) = self.rule(rules) else { return };
+        let exposed = match rules {
+            CorsRules::Bucket(_) => &rule.exposed_headers,
+            CorsRules::Server(_) => &answer.headers().keys().map(ToString::to_string).collect(),
+        };
         let is_any = rule.origins.iter().any(|pattern| pattern == "*");
         set(answer, "access-control-allow-origin", if is_any { "*" } else { &self.origin });
         if !is_any {
@@ -86,7 +125,7 @@ impl CorsRequest {
         for (name, values) in [
             ("access-control-allow-methods", &rule.methods),
             ("access-control-allow-headers", &self.headers),
-            ("access-control-expose-headers", &rule.exposed_headers),
+            ("access-control-expose-headers", exposed),
         ] {
             if !values.is_empty() {
                 set(answer, name, values.join(", "));
@@ -97,10 +136,9 @@ impl CorsRequest {
         }
     }
 
-    fn rule<'a>(&self, settings: &'a BucketSettings) -> Option<&'a CorsRule> {
-        let Some(BucketSetting::Cors(rules)) = settings.get(SettingKind::Cors) else { return None };
+    fn rule<'a>(&self, rules: &'a CorsRules) -> Option<&'a CorsRule> {
         let allows = |patterns: &[String], text| patterns.iter().any(|one| matches(one, text));
-        rules.iter().find(|rule| {
+        rules.as_slice().iter().find(|rule| {
             rule.methods.contains(&self.method)
                 && allows(&rule.origins, &self.origin)
                 && self.headers.iter().all(|name| allows(&rule.headers, name))
@@ -110,10 +148,8 @@ impl CorsRequest {
 
 /// Keeps caches from reusing a response for another origin. Responses to requests without an
 /// origin need this too: a browser may load an image first and fetch it from a script later.
-fn set_vary(answer: &mut Answer, settings: &BucketSettings) {
-    if settings.get(SettingKind::Cors).is_some() {
-        set(answer, "vary", VARY);
-    }
+pub(crate) fn set_vary(answer: &mut Answer) {
+    set(answer, "vary", VARY);
 }
 
 /// Applies [`set_vary`] to any result, because caches also keep 304 and 404.
@@ -121,12 +157,10 @@ pub(crate) fn with_vary(
     mut result: S3Result<Answer>,
     settings: &BucketSettings,
 ) -> S3Result<Answer> {
-    match &mut result {
-        Ok(answer) => set_vary(answer, settings),
-        Err(error) => {
-            error
-                .headers
-                .extend(settings.get(SettingKind::Cors).map(|_| ("vary", VARY.to_owned())));
+    if settings.get(SettingKind::Cors).is_some() {
+        match &mut result {
+            Ok(answer) => set_vary(answer),
+            Err(error) => error.headers.push(("vary", VARY.to_owned())),
         }
     }
     result

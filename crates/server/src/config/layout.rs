@@ -37,6 +37,18 @@ impl Located {
         }
     }
 
+    /// Refuses a directory that holds MinIO's data and none of ours.
+    pub(crate) fn check_not_minio(&self, disk: &dyn Disk) -> Result<()> {
+        let has = |name| [&self.real, &self.key].iter().any(|dir| disk.exists(&dir.join(name)));
+        let is_new = self.responds && self.formatted.is_empty() && !has("node/identity.json");
+        ensure!(
+            !(is_new && has(".minio.sys")),
+            "{} holds MinIO's data, which ashlar cannot read and has not changed: use an empty directory, keep MinIO running, and copy the data with `ashlar migrate`",
+            self.path.display()
+        );
+        Ok(())
+    }
+
     /// Whether both are spellings of one disk.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.key == other.key || self.real == other.real
@@ -60,6 +72,7 @@ pub(super) fn resolve_all(
     let all: Vec<Located> = paths.iter().map(|path| Located::at(disk, path)).collect();
     let (mut dirs, mut seen, mut listed) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
     for one in &all {
+        one.check_not_minio(disk)?;
         let (first, times) = listed.entry(&one.key).or_insert((&one.path, 0));
         *times += 1;
         ensure!(

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
 
-const ACCESS_VARIABLE: &str = "ASHLAR_ROOT_ACCESS_KEY";
-const SECRET_VARIABLE: &str = "ASHLAR_ROOT_SECRET_KEY";
+const VARIABLES: [&str; 2] = ["ASHLAR_ROOT_ACCESS_KEY", "ASHLAR_ROOT_SECRET_KEY"];
+/// Not `MINIO_ACCESS_KEY`, which often holds an application's key.
+const MINIO_VARIABLES: [&str; 2] = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"];
 
 /// The credentials that may do everything. `Debug` omits the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,18 +37,26 @@ impl RootKey {
         }
     }
 
-    /// The validated key from `ASHLAR_ROOT_ACCESS_KEY` and `ASHLAR_ROOT_SECRET_KEY`; `None` if neither is set.
+    /// The validated key from `ASHLAR_ROOT_ACCESS_KEY` and `ASHLAR_ROOT_SECRET_KEY`, or else from `MINIO_ROOT_USER` and
+    /// `MINIO_ROOT_PASSWORD`; `None` if none is set.
     pub fn from_env() -> Result<Option<Self>> {
-        let key = match (variable(ACCESS_VARIABLE)?, variable(SECRET_VARIABLE)?) {
+        let [access, secret] = Self::variables();
+        let key = match (variable(access)?, variable(secret)?) {
             (Some(access_key), Some(secret_key)) => Self { access_key, secret_key },
             (None, None) => return Ok(None),
             _ => bail!(
-                "only one of {ACCESS_VARIABLE} and {SECRET_VARIABLE} is set: set both, or neither to generate a key"
+                "only one of {access} and {secret} is set: set both, or neither to generate a key"
             ),
         };
-        check_access_key(&key.access_key).with_context(|| format!("invalid {ACCESS_VARIABLE}"))?;
-        check_secret_key(&key.secret_key).with_context(|| format!("invalid {SECRET_VARIABLE}"))?;
+        check_access_key(&key.access_key).with_context(|| format!("invalid {access}"))?;
+        check_secret_key(&key.secret_key).with_context(|| format!("invalid {secret}"))?;
         Ok(Some(key))
+    }
+
+    /// The names of the variables from which [`Self::from_env`] reads the access key and the secret key.
+    pub fn variables() -> [&'static str; 2] {
+        let is_unset = |name| matches!(variable(name), Ok(None));
+        if VARIABLES.into_iter().all(is_unset) { MINIO_VARIABLES } else { VARIABLES }
     }
 
     /// The validated key from the environment, or a random one if none is set.
@@ -69,7 +78,7 @@ impl RootKey {
             tracing::warn!(%file, "the stored root key is unsafe or unusable: {error}; {REMEDY}");
         }
         for (name, stored) in
-            [(ACCESS_VARIABLE, &self.access_key), (SECRET_VARIABLE, &self.secret_key)]
+            Self::variables().into_iter().zip([&self.access_key, &self.secret_key])
         {
             if !variable(name).is_ok_and(|value| value.is_none_or(|value| value == *stored)) {
                 tracing::warn!(%file, "{name} differs from the stored root key and is ignored; {REMEDY}");

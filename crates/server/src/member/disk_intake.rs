@@ -54,6 +54,7 @@ impl Target {
         if let Some((dir, _)) = given.formatted.first() {
             return Ok(Self { dir: spelled(dir), existing: spelled(dir) });
         }
+        given.check_not_minio(disk)?;
         check_not_nested(disk, &given, own.iter().filter(|one| !one.formatted.is_empty()))?;
         let (inner, before) = (path.join("disk"), own.iter().find(|one| one.is_same(&given)));
         let was_inner = before.is_some_and(|old| old.real == given.real.join("disk"));

@@ -117,6 +117,8 @@ impl From<JoinArgs> for ServerArgs {
             otlp_endpoint: None,
             tls_cert: None,
             tls_key: None,
+            cors_origins: Vec::new(),
+            ignore_public_read: false,
             bootstrap: Default::default(),
         }
     }

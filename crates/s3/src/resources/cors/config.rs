@@ -9,7 +9,7 @@ use http::HeaderName;
 const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
 const RULES_MAX: usize = 100;
 const ID_CHARS_MAX: usize = 255;
-const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
+pub(super) const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 
 pub(super) fn parse(body: &[u8]) -> S3Result<Vec<CorsRule>> {
     let root = xml::parse_setting(body, "CORSConfiguration", DOCUMENT_BYTES_MAX)?;

@@ -1,0 +1,57 @@
+//! What `ashlar server` does in an environment that was written for MinIO.
+
+use ashlar::config::NodeConfig;
+use ashlar::identity::RootKey;
+use ashlar::node::RunningNode;
+use ashlar_host::Host;
+use ashlar_types::BucketName;
+use ashlar_types::identity::FIRST_ACCOUNT;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// Prefixes of variables, and what replaces them.
+const HINTS: &[(&str, &str)] = &[
+    ("MINIO_ACCESS_KEY", "to choose the root key, set MINIO_ROOT_USER"),
+    ("MINIO_SECRET_KEY", "to choose the root key, set MINIO_ROOT_PASSWORD"),
+    ("MINIO_ROOT_", "ASHLAR_ROOT_ACCESS_KEY and ASHLAR_ROOT_SECRET_KEY take precedence"),
+    ("MINIO_ADDRESS", "use --address"),
+    ("MINIO_CONSOLE_ADDRESS", "use --console-address"),
+    ("MINIO_API_CORS_", "use --cors-origins"),
+    ("MINIO_DOMAIN", "use s3.domains"),
+    ("MINIO_REGION", "use s3.region"),
+    ("MINIO_SITE_REGION", "use s3.region"),
+    ("MINIO_VOLUMES", "pass the directories as arguments"),
+];
+
+/// Logs only the names, because the values may be secrets.
+pub(super) fn warn_of_ignored_variables() {
+    let used = RootKey::variables();
+    let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    for name in names.filter(|name| name.starts_with("MINIO_")).collect::<BTreeSet<_>>() {
+        if !used.contains(&name.strip_suffix("_FILE").unwrap_or(&name)) {
+            let hint = HINTS.iter().find(|(prefix, _)| name.starts_with(prefix));
+            let hint = hint.map(|(_, hint)| format!("; {hint}")).unwrap_or_default();
+            tracing::warn!("{} is ignored{hint}", name.escape_debug());
+        }
+    }
+}
+
+/// Scripts create MinIO's buckets with `mkdir /data/NAME`. Does the same for the empty directories beside the node
+/// directory, if this start has taken the root key from MinIO's variables.
+pub(super) async fn create_buckets(host: &Host, node: &RunningNode, config: &NodeConfig) {
+    let is_new = node.new_root_key().is_some()
+        && RootKey::variables()[0].starts_with("MINIO_")
+        && matches!(RootKey::from_env(), Ok(Some(_)));
+    let is_data = |dir: &&Path| config.data.disks.contains(&dir.join("disk"));
+    let Some(data) = config.dir.parent().filter(|dir| is_new && is_data(dir)) else { return };
+    let is_empty = |dir: &PathBuf| host.disk.list(dir).is_ok_and(|entries| entries.is_empty());
+    let dirs = host.disk.list(data).unwrap_or_default().into_iter().filter(is_empty);
+    for name in dirs.filter_map(|dir| BucketName::parse(dir.file_name()?.to_str()?).ok()) {
+        match Box::pin(node.client().create_bucket(&name, FIRST_ACCOUNT)).await {
+            Ok(_) => {
+                tracing::info!("created the bucket {name} for the empty directory of that name")
+            }
+            Err(error) => tracing::warn!("cannot create the bucket {name}: {error}"),
+        }
+    }
+}
