@@ -1,15 +1,21 @@
 """What the tests that start their own servers share."""
 
+import contextlib
 import os
+import random
 import secrets
 import subprocess
 import sys
+import threading
 import time
 import traceback
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 
 import boto3
-from botocore.client import Config
+from botocore.client import BaseClient, Config
 from suite import CHECKS, content
 
 KEYS = {
@@ -26,12 +32,34 @@ SIZES = [100, 20_000, 300_000]
 TIMEOUT_SECONDS = 300
 
 
-def run(*command, **options):
+def run(*command, timeout=TIMEOUT_SECONDS, **options):
     done = subprocess.run(
-        command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False, **options
+        command, capture_output=True, text=True, timeout=timeout, check=False, **options
     )
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
+
+
+def succeeds(*command: str | Path) -> bool:
+    return subprocess.run(command, capture_output=True, timeout=TIMEOUT_SECONDS, check=False).returncode == 0
+
+
+def certificate(stem: Path, ip: str) -> tuple[Path, Path]:
+    """Writes a self-signed certificate and its key."""
+    chain, key = stem.with_suffix(".crt"), stem.with_suffix(".key")
+    subject = "-subj", "/CN=test", "-addext", f"subjectAltName=IP:{ip}"
+    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-keyout", key, "-out", chain)
+    return chain, key
+
+
+@contextlib.contextmanager
+def images(name: str) -> Iterator[None]:
+    """Builds the container images from the binary under test."""
+    run(Path(__file__).resolve().parents[2] / "cluster/docker/build.sh", sys.argv[1], name)
+    try:
+        yield
+    finally:
+        run("docker", "image", "rm", name, f"{name}-root")
 
 
 def wait(what, condition):
@@ -52,11 +80,12 @@ def is_ready(admin):
         connection.close()
 
 
-def client(address):
-    """An S3 client that never retries."""
+def client(address, trusted=None):
+    """An S3 client that never retries. With a `trusted` certificate, it uses HTTPS."""
     return boto3.client(
         "s3",
-        endpoint_url=f"http://{address}",
+        endpoint_url=f"{'https' if trusted else 'http'}://{address}",
+        verify=trusted and str(trusted),
         aws_access_key_id=KEYS["ASHLAR_ROOT_ACCESS_KEY"],
         aws_secret_access_key=KEYS["ASHLAR_ROOT_SECRET_KEY"],
         region_name="us-east-1",
@@ -81,6 +110,28 @@ class Objects:
     def verify(self, s3, which=None):
         for key, size in which or self.written:
             assert s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == content(key, size), key
+
+
+@contextlib.contextmanager
+def load(step: str, objects: Objects, s3: BaseClient) -> Iterator[None]:
+    """Writes and verifies objects during the step and a little longer. Any failed request is fatal."""
+    done, choices = threading.Event(), random.Random(step)
+
+    def work() -> None:
+        remaining = 3
+        while remaining:
+            objects.add(s3)
+            objects.verify(s3, objects.written[-3:] + choices.sample(objects.written, 3))
+            remaining -= done.wait(0.5)
+
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(work)
+        try:
+            yield
+        finally:
+            done.set()
+        working.result()
+    print(f"{step}: no request failed, {len(objects.written)} objects")
 
 
 def main(site):

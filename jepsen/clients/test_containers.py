@@ -4,18 +4,25 @@ import contextlib
 import itertools
 import json
 import os
-import random
 import shutil
 import subprocess
-import sys
 import tempfile
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import yaml
-from deployment import KEYS, Objects, client, is_ready, main, run, wait
+from deployment import (
+    KEYS,
+    Objects,
+    client,
+    images,
+    is_ready,
+    load,
+    main,
+    run,
+    succeeds,
+    wait,
+)
 from suite import check, equal
 
 CLUSTER = Path(__file__).resolve().parents[2] / "cluster"
@@ -65,8 +72,7 @@ class Project:
 
     def wait_until_dispensable(self, node):
         command = "docker", "exec", self.container(node), "ashlar", "node", "can-stop", node
-        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        wait(f"can-stop {node}", lambda: subprocess.call(command, **quiet) == 0)
+        wait(f"can-stop {node}", lambda: succeeds(*command))
 
 
 @contextlib.contextmanager
@@ -80,28 +86,6 @@ def site():
             raise
         finally:
             project.compose("down", "--volumes", "--timeout=1")
-
-
-@contextlib.contextmanager
-def load(step, objects, s3):
-    """Writes and verifies objects during the step and a little longer. Any failed request is fatal."""
-    done, choices = threading.Event(), random.Random(step)
-
-    def work():
-        remaining = 3
-        while remaining:
-            objects.add(s3)
-            objects.verify(s3, objects.written[-3:] + choices.sample(objects.written, 3))
-            remaining -= done.wait(0.5)
-
-    with ThreadPoolExecutor(1) as pool:
-        working = pool.submit(work)
-        try:
-            yield
-        finally:
-            done.set()
-        working.result()
-    print(f"{step}: no request failed, {len(objects.written)} objects")
 
 
 @check
@@ -166,8 +150,25 @@ def four_nodes_serve_through_failure_growth_and_restarts(project):
     objects.verify(project.s3("node1"))
 
 
-run(CLUSTER / "docker/build.sh", sys.argv[1], PROJECT)
-try:
+@check
+def a_file_written_for_minio_needs_only_another_image(project):
+    project.load(Path(__file__).resolve().with_name("minio-compose.yml"))
+    project.file.with_name("user").write_text(KEYS["ASHLAR_ROOT_ACCESS_KEY"] + "\n")
+    project.file.with_name("password").write_text(KEYS["ASHLAR_ROOT_SECRET_KEY"] + "\n")
+    for name, service in project.spec["services"].items():
+        service["image"] = f"{PROJECT}-root"
+        project.compose("up", "-d", name)
+        health = partial(run, "docker", "inspect", "-f", "{{.State.Health.Status}}", project.container(name))
+        wait(f"the health check of {name}", lambda health=health: health() == "healthy\n")
+        Objects(project.s3(name)).verify(project.s3(name))
+        wait("the console's port", partial(is_ready, f"{project.ip(name)}:9001"))
+    project.s3("shell").head_bucket(Bucket="uploads")
+    shell = "docker", "exec", project.container("shell"), "sh", "-c"
+    run(*shell, "mc alias set other http://four-disks:9000 user password && mc ready other")
+    run(*shell, "MC_HOST_own=http://user:password@localhost:9000 mc ready --cluster-read own")
+    for command in "mc mb local/bucket", "mc ready unknown", "MC_HOST_local=http://localhost:9 timeout 2 mc ready local":
+        assert not succeeds(*shell, command), command
+
+
+with images(PROJECT):
     main(site)
-finally:
-    run("docker", "image", "rm", PROJECT)

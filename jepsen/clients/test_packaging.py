@@ -39,10 +39,11 @@ def alerts_and_dashboard_queries_are_valid_and_use_existing_metrics(directory):
 def the_chart_renders_flags_that_the_server_accepts(_):
     chart = ["cluster/helm/ashlar", "--set", "image=a:1,existingSecret=keys,tlsSecret=tls,disks.count=2"]
     run("helm", "lint", "--strict", *chart)
-    specs = {one["kind"]: one["spec"] for one in yaml.safe_load_all(run("helm", "template", "s", "-n", "n", *chart))}
+    specs = {one["kind"]: one.get("spec", one) for one in yaml.safe_load_all(run("helm", "template", "s", "-n", "n", *chart))}
     equal(specs["PodDisruptionBudget"]["selector"], specs["StatefulSet"]["selector"])
     (container,) = specs["StatefulSet"]["template"]["spec"]["containers"]
-    assert {"--peers=s-{0...3}.s-peers.n.svc", "/data/disk2"} < set(container["args"])
+    equal(specs["ConfigMap"]["data"]["peers"], "s-{0...3}.s-peers.n.svc")
+    assert "/data/disk2" in container["args"]
     usage = run(sys.argv[1], *container["args"], "--help")
     for values, variable in [("", "ASHLAR_MASTER_KEY_FILE"), (",vaultKey=https://v", "ASHLAR_VAULT_TOKEN_FILE")]:
         options = "--show-only=templates/statefulset.yaml", f"--set=masterKeySecret=k{values}"

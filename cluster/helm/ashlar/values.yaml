@@ -3,7 +3,7 @@ image: ""
 imagePullSecrets: []
 # Required: a Secret with the keys cluster-secret, root-access-key and root-secret-key.
 existingSecret: ""
-# Optional: a kubernetes.io/tls Secret for the S3 port.
+# Optional: a kubernetes.io/tls Secret for the S3 port. Renewing it needs no restart.
 tlsSecret: ""
 # Optional: a Secret whose entry master-key encrypts the keys on the volumes. See docs/deploy/external-key.md.
 masterKeySecret: ""
@@ -17,6 +17,11 @@ disks:
   count: 1
   size: 100Gi
   storageClass: ""
+
+# How long a pod that is to stop waits for `ashlar node can-stop` to pass. It then stops regardless.
+stopWaitSeconds: 300
+# Runs the pods without the server, for `ashlar recover`. See docs/deploy/kubernetes.md.
+maintenance: false
 
 # Each pod is a failure domain. Turn this off only for tests on fewer machines.
 onePodPerMachine: true

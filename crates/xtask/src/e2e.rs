@@ -53,7 +53,10 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_deploy.py target/debug/ashlar"),
     (Tier::Cluster, "test_disks.py target/debug/ashlar"),
     (Tier::Cluster, "../operator/operate.py target/debug/ashlar --scripted --seeds 3,73,93,120"),
+    (Tier::Cluster, "test_minio_settings.py target/debug/ashlar"),
     (Tier::Deep, "test_containers.py target/debug/ashlar"),
+    (Tier::Deep, "test_systemd.py target/debug/ashlar"),
+    (Tier::Deep, "test_kubernetes.py target/debug/ashlar"),
     (Tier::Deep, "ashlar-powercut --kills 16 --cuts 64 --seconds 24"),
     (Tier::Deep, "ashlar-chaos smoke --seed 1"),
 ];

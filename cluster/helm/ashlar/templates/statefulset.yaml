@@ -1,5 +1,6 @@
 {{- $disks := until (int .Values.disks.count) }}
-{{- $domain := printf "%s-peers.%s.svc" .Release.Name .Release.Namespace }}
+{{- /* `helm upgrade --reuse-values` omits the values that the installed chart lacked. */}}
+{{- $stopWait := int (hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 300) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -20,7 +21,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ add $stopWait 70 }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -42,13 +43,15 @@ spec:
       containers:
         - name: ashlar
           image: {{ required "set image to an image built from cluster/docker/Dockerfile" .Values.image | quote }}
+          {{- if .Values.maintenance }}
+          command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
+          {{- else }}
           args:
             - server
             {{- range $disks }}
             - /data/disk{{ add1 . }}
             {{- end }}
-            - --peers={{ printf "%s-{0...%d}.%s" .Release.Name (sub .Values.replicas 1) $domain }}
-            - --advertise=$(POD_NAME).{{ $domain }}:7400
+            - --advertise=$(POD_NAME).{{ include "ashlar.domain" . }}:7400
             - --secret-file=/secrets/cluster-secret
             - --listen=0.0.0.0:9000
             - --admin-listen=0.0.0.0:7401
@@ -59,8 +62,11 @@ spec:
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          {{- end }}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ASHLAR_PEERS, valueFrom: {configMapKeyRef: {name: {{ .Release.Name }}-peers, key: peers}}}
+            - {name: ASHLAR_MEMBER, value: {{ printf "/data/disk{1...%d}" (len $disks) | quote }}}
             - {name: ASHLAR_ROOT_ACCESS_KEY_FILE, value: /secrets/root-access-key}
             - {name: ASHLAR_ROOT_SECRET_KEY_FILE, value: /secrets/root-secret-key}
             {{- if .Values.vaultKey }}
@@ -78,16 +84,36 @@ spec:
             - {name: s3, containerPort: 9000}
             - {name: internal, containerPort: 7400}
             - {name: admin, containerPort: 7401}
-          # Only the internal port is open while a node waits for its peers.
-          startupProbe: {tcpSocket: {port: internal}, failureThreshold: 180}
+          {{- if not .Values.maintenance }}
+          # A rollout continues only after /health/ready has passed. A pod may wait for its peers indefinitely.
+          startupProbe: {httpGet: {path: /health/ready, port: admin}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 2147483647}
+          # From then on, one unavailable range must not take every pod out of the Service.
+          readinessProbe: {httpGet: {path: /health/serves, port: admin}, periodSeconds: 5, timeoutSeconds: 5}
           livenessProbe: {tcpSocket: {port: internal}, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /health/serves, port: admin}, periodSeconds: 5}
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - |
+                    # Waiting cannot help a cluster that is too small or already unavailable.
+                    while (( (left = {{ $stopWait }} - SECONDS) > 0 && $(</peers/replicas) >= 3 )) &&
+                        curl -sf --max-time 5 --noproxy '*' http://127.0.0.1:7401/health/ready &&
+                        ! timeout $left ashlar node can-stop "$POD_NAME"; do
+                      sleep 2
+                    done
+                    # Lets the Service stop sending new connections.
+                    sleep 5
+          {{- end }}
           resources: {{ toJson .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            - {name: peers, mountPath: /peers, readOnly: true}
             - {name: secrets, mountPath: /secrets, readOnly: true}
             {{- if .Values.masterKeySecret }}
             - {name: master-key, mountPath: /master-key, readOnly: true}
@@ -99,6 +125,8 @@ spec:
             - {name: disk{{ add1 . }}, mountPath: /data/disk{{ add1 . }}}
             {{- end }}
       volumes:
+        - {name: tmp, emptyDir: {}}
+        - {name: peers, configMap: {name: {{ .Release.Name }}-peers}}
         - name: secrets
           secret:
             secretName: {{ required "set existingSecret: there are no default credentials" .Values.existingSecret | quote }}
