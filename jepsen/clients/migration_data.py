@@ -1,8 +1,10 @@
-"""The objects of the migration tests, their comparison, and an application that uses them."""
+"""What the migration tests share: objects, their comparison, the commands and a verifying application."""
 
 import base64
 import hmac
+import json
 import random
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -12,6 +14,7 @@ from http.client import HTTPConnection
 
 from botocore.exceptions import BotoCoreError, ClientError
 from deployment import wait
+from nodes import ASHLAR, ENV
 from suite import content, equal
 
 ODD_KEYS = ["a b", "a+b", "100%", "%2F", "q?x=1&y#z", "<&>\"'", "ünï/日本/🙂", "tab\there", "x" * 200, "end.", "~=;,:@$"]
@@ -133,6 +136,46 @@ def compare(old, new, bucket):
                 here, there = (describe(s3, Bucket=bucket, Key=key, VersionId=version_id) for s3 in (new, old))
                 for name, value in there.items():
                     equal(here[name], value, f"{name} of {bucket}/{key}")
+
+
+class Migration:
+    """The `ashlar migrate` commands of a node."""
+
+    timeout_seconds = 300
+
+    def __init__(self, node, source, url=None):
+        self.node, self.url = node, url or source.url
+        self.environment = ENV | {"ASHLAR_SOURCE_ACCESS_KEY": source.access_key, "ASHLAR_SOURCE_SECRET_KEY": source.secret_key}
+
+    def spawn(self, *words):
+        command = [ASHLAR, "migrate", *words, "--json", "--member", self.node.disks]
+        return subprocess.Popen(command, env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+    def run(self, *words, fails=False):
+        with self.spawn(*words) as process:
+            try:
+                output, errors = process.communicate(timeout=self.timeout_seconds)
+            finally:
+                process.kill()
+        assert bool(process.returncode) == fails, f"{words}: {output}{errors}"
+        return output + errors if fails else json.loads(output)
+
+    def start(self, *flags, **options):
+        return self.run("start", self.url, *flags, **options)
+
+    def until(self, what, condition):
+        try:
+            wait(what, lambda: condition(self.run("status")))
+        except AssertionError:
+            print(self.run("status"))
+            raise
+
+    def pauses(self, cause):
+        self.until(f"a pause for {cause!r}", lambda status: cause in (status["paused"] or ""))
+
+    def complete(self):
+        self.run("switch", "--wait")
+        equal(self.run("finish")["phase"], "finished")
 
 
 class Application:

@@ -9,9 +9,10 @@ from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from deployment import KEYS, main, wait
+from deployment import KEYS, main
 from migration_data import (
     Application,
+    Migration,
     compare,
     enable_versioning,
     in_bulk,
@@ -19,47 +20,11 @@ from migration_data import (
     populate,
     read_numbered,
 )
-from nodes import ASHLAR, ENV, peers, site, start_all
+from nodes import peers, site, start_all
 from sources import Minio, SeaweedFs
 from suite import check, content, equal, refused
 
 OBJECTS = int(sys.argv[3]) if len(sys.argv) > 3 else 100_000
-
-
-class Migration:
-    def __init__(self, node, source, url=None):
-        self.node, self.url = node, url or source.url
-        self.environment = ENV | {"ASHLAR_SOURCE_ACCESS_KEY": source.access_key, "ASHLAR_SOURCE_SECRET_KEY": source.secret_key}
-
-    def spawn(self, *words):
-        command = [ASHLAR, "migrate", *words, "--json", "--member", self.node.disks]
-        return subprocess.Popen(command, env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-
-    def run(self, *words, fails=False):
-        with self.spawn(*words) as process:
-            try:
-                output, errors = process.communicate(timeout=200 + OBJECTS / 50)
-            finally:
-                process.kill()
-        assert bool(process.returncode) == fails, f"{words}: {output}{errors}"
-        return output + errors if fails else json.loads(output)
-
-    def start(self, *flags, **options):
-        return self.run("start", self.url, *flags, **options)
-
-    def until(self, what, condition):
-        try:
-            wait(what, lambda: condition(self.run("status")))
-        except AssertionError:
-            print(self.run("status"))
-            raise
-
-    def pauses(self, cause):
-        self.until(f"a pause for {cause!r}", lambda status: cause in (status["paused"] or ""))
-
-    def complete(self):
-        self.run("switch", "--wait")
-        equal(self.run("finish")["phase"], "finished")
 
 
 class Proxy(BaseHTTPRequestHandler):
@@ -130,6 +95,7 @@ def migrate_with_kills(new_node, source):
     nodes = [new_node() for _ in range(3)]
     start_all(nodes)
     migration, new = Migration(nodes[0], source), nodes[1].s3
+    migration.timeout_seconds += OBJECTS / 50
     with Application(source.s3) as application:
         equal({bucket["name"] for bucket in migration.run("plan", source.url)["buckets"]}, {*buckets, "work"})
         equal(new.list_buckets()["Buckets"], [], "buckets after the plan")
