@@ -9,8 +9,6 @@ use ashlar_types::migration::StoredVersion;
 use md5::{Digest as _, Md5};
 
 pub(super) const PAGE_ENTRIES: u32 = 1000;
-/// Most keys have few versions, and the rest of the page would hold other keys.
-const FIRST_PAGE_ENTRIES: u32 = 16;
 
 /// What the source shows of a key.
 pub(super) struct History {
@@ -45,23 +43,35 @@ impl History {
 
 impl Context {
     pub(super) async fn history(&self, key: &str) -> Result<History> {
-        let (mut entries, mut resume) = (Vec::new(), None);
-        loop {
-            let limit = if resume.is_some() { PAGE_ENTRIES } else { FIRST_PAGE_ENTRIES };
-            let query =
-                ListQuery { prefix: key, resume: resume.as_ref(), limit, ..ListQuery::default() };
-            let page = self.list(query, true).await?;
-            let is_past = page.entries.iter().any(|entry| entry.key != key);
-            entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));
-            resume = page.next;
-            if is_past || resume.is_none() {
-                break;
-            }
-        }
+        let entries = self.listed(key).await?;
         if !entries.is_empty() {
             return Ok(History::listed(entries));
         }
         Ok(History { entries: Vec::from_iter(self.unlisted(key).await?), is_listed: false })
+    }
+
+    /// Requests full pages, because SeaweedFS may fill a short one with longer keys.
+    async fn listed(&self, key: &str) -> Result<Vec<Entry>> {
+        let first = ListQuery { prefix: key, limit: PAGE_ENTRIES, ..ListQuery::default() };
+        let (mut entries, mut resume) = (Vec::new(), None);
+        loop {
+            let page = self.list(ListQuery { resume: resume.as_ref(), ..first }, true).await?;
+            let is_past = page.entries.iter().any(|entry| entry.key.as_str() > key);
+            entries.extend(page.entries.into_iter().filter(|entry| entry.key == key));
+            resume = page.next;
+            if is_past || resume.is_none() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    async fn is_below_object(&self, key: &str) -> Result<bool> {
+        for (end, _) in key.trim_end_matches('/').match_indices('/') {
+            if !self.listed(&key[..end]).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The current version of a key that listings omit, as MinIO's omit `a/b` while `a` exists.
@@ -70,10 +80,7 @@ impl Context {
             return Ok(None);
         }
         match self.head(self.read(key, None)).await {
-            // Stores that are built on directories answer for a directory, or for `a` in place of `a/`.
-            Ok(object)
-                if object.etag.is_empty() || (key.ends_with('/') && object.length != Some(0)) =>
-            {
+            Ok(object) if may_be_path(key, &object) && !self.is_below_object(key).await? => {
                 Ok(None)
             }
             Ok(object) => Ok(Some(Entry { is_latest: true, ..entry_of(key, object)? })),
@@ -125,4 +132,10 @@ fn may_be_alias(key: &str) -> bool {
     segments.any(str::is_empty)
         || key.split(['/', '\\']).any(|segment| matches!(segment.trim(), "." | ".."))
         || key.ends_with("__XLDIR__")
+}
+
+/// SeaweedFS answers for directories as if they were objects, and reads a backslash as a slash.
+fn may_be_path(key: &str, object: &ForeignObject) -> bool {
+    let has_id = object.version.as_ref().is_some_and(|id| id != NULL_VERSION);
+    (object.length == Some(0) && !has_id) || key.ends_with('/') || key.contains('\\')
 }

@@ -13,7 +13,7 @@ use ashlar_types::BucketName;
 use ashlar_types::migration::{KeyState, Mode, Phase};
 use futures::channel::oneshot;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Enough for many small imports to share each log sync.
@@ -57,7 +57,13 @@ impl Engine {
         let (context, mode) = self.begin(bucket, pass, limiter).await?;
         let (mut rows, end) = context.source_rows(after).await?;
         let next = context.add_local_rows(&mut rows, after, end).await?;
-        Ok(Progress { next, ..run_rows(context, mode, pass, rows).await? })
+        let known = rows.keys().cloned().collect();
+        let mut progress = run_rows(Arc::clone(&context), mode, pass, rows).await?;
+        if pass != Pass::Copy {
+            progress
+                .add(run_skipped(&context, mode, pass, (after, next.as_deref()), &known).await?);
+        }
+        Ok(Progress { next, ..progress })
     }
 
     /// Processes the given keys, whether or not the source lists them.
@@ -87,6 +93,33 @@ impl Engine {
         let mode =
             self.key_state(&bucket, "").await?.0.filter(is_ready).ok_or(EngineError::Phase)?;
         Ok((Arc::new(context), mode))
+    }
+}
+
+/// Processes the current objects that the version listing has skipped. SeaweedFS walks `a/` before `a.txt`,
+/// and omits the latter from its version listing if a page ends in between.
+async fn run_skipped(
+    context: &Arc<Context>,
+    mode: Mode,
+    pass: Pass,
+    (after, end): (&str, Option<&str>),
+    known: &BTreeSet<String>,
+) -> Result<Progress> {
+    let first = ListQuery { after, limit: PAGE_ENTRIES, ..ListQuery::default() };
+    let is_past = |key: &str| end.is_some_and(|end| key > end);
+    let (mut progress, mut resume) = (Progress::default(), None);
+    loop {
+        let page = context.list(ListQuery { resume: resume.as_ref(), ..first }, false).await?;
+        resume = page.next.filter(|_| !page.entries.iter().any(|entry| is_past(&entry.key)));
+        let keys = page.entries.into_iter().map(|entry| entry.key);
+        let rows = keys
+            .filter(|key| !is_past(key) && !known.contains(key))
+            .map(|key| (key, Row::default()))
+            .collect();
+        progress.add(run_rows(Arc::clone(context), mode, pass, rows).await?);
+        if resume.is_none() {
+            return Ok(progress);
+        }
     }
 }
 
