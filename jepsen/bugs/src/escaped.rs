@@ -219,6 +219,24 @@ pub const TESTED: &[Tested] = &[
         target: "-p ashlar-control --lib",
         test: "failures_double_the_delay_up_to_the_limit_and_success_resets_it",
     },
+    Tested {
+        id: "import-reads-the-current-version",
+        what: "a migration reads an object without its version id and ETag",
+        target: "-p ashlar-sim --bin ashlar-sim",
+        test: "a_version_that_is_superseded_during_its_transfer_keeps_its_content",
+    },
+    Tested {
+        id: "source-error-counts-as-absent",
+        what: "a migration takes an error from the source for an absent key",
+        target: "-p ashlar-sim --bin ashlar-sim",
+        test: "only_a_404_means_that_a_key_is_absent",
+    },
+    Tested {
+        id: "settling-trusts-copied-attributes",
+        what: "a migrated key is settled without rereading tags and locks",
+        target: "-p ashlar-sim --bin ashlar-sim",
+        test: "settling_rereads_tags_and_applies_locks",
+    },
 ];
 
 /// Bugs that were tried, and that no test is known to catch. They have no `bug!` site.

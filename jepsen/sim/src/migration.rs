@@ -164,12 +164,13 @@ fn damaged_transfers_are_never_committed() {
         ));
         it.old().faults.extend([0, 1, 2].map(Fault::Flip));
         assert!(matches!(it.pass(Pass::Copy).await, Err(EngineError::Damaged(_))));
-        it.old().faults.extend([Fault::Flip(0); 2]);
-        assert_eq!(it.pass(Pass::Copy).await.unwrap(), [("key".into(), FindingKind::Unresolved)]);
         assert!(it.is_absent("key").await);
+        it.enter(Phase::Switched).await;
+        it.old().faults.extend([Fault::Flip(0); 2]);
+        assert_eq!(it.pass(Pass::Settle).await.unwrap(), [("key".into(), FindingKind::Unresolved)]);
         it.old().current("key").entry.etag = "opaque".into();
         it.old().faults.push_back(Fault::Flip(0));
-        assert_eq!(it.pass(Pass::Copy).await.unwrap(), [("key".into(), FindingKind::Altered)]);
+        assert_eq!(it.pass(Pass::Settle).await.unwrap(), [("key".into(), FindingKind::Altered)]);
         assert_eq!(it.get("key").await.unwrap(), "text");
     });
 }

@@ -29,8 +29,8 @@ pub enum EngineError {
     /// The migration's source is not known.
     #[error("cannot open the source: {0}")]
     Origin(String),
-    /// Repeated transfers of the key returned different bytes.
-    #[error("the content of {0:?} was damaged in transfer: it does not match its ETag or checksum")]
+    /// Repeated transfers of the key failed verification.
+    #[error("the content of {0:?} does not match its ETag or checksum")]
     Damaged(String),
     /// The bucket is in another phase.
     #[error("the migration of the bucket is not in the required phase")]

@@ -111,7 +111,10 @@ impl Transfer<'_> {
             };
             match attempt {
                 Attempt::Committed(losses) => return Ok(losses),
-                Attempt::Unverified(digest) if previous == Some(digest) => {
+                // One corrupt object must not prevent the other keys from being settled.
+                Attempt::Unverified(digest)
+                    if previous == Some(digest) && self.guard.mode.phase == Phase::Switched =>
+                {
                     let reason =
                         "the source returns content that does not match its ETag or checksum";
                     return Err(EngineError::Uncopyable(reason.to_owned()));
