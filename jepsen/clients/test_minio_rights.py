@@ -12,8 +12,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from deployment import KEYS, main, run
 from nodes import site
-from sources import TARGET, Minio
-from suite import check, equal
+from sources import TARGET, Minio, SeaweedFs
+from suite import check, equal, refused
 from migration_data import Migration
 
 SECRET = "a secret+/=key"
@@ -258,6 +258,25 @@ def keys_whose_rights_cannot_be_kept_are_disabled_and_reported(new_node):
         for report in plan, migration.run("status"):
             subjects = " ".join(finding["subject"] for finding in report["findings"])
             equal([name for name in [*old.keys, "odd", "shared"] if f'"{name}"' not in subjects], ["fine"])
+
+
+@check
+def an_object_is_imported_only_under_its_own_key(new_node):
+    keys = ["a +%41\x01&<", "empty/", "folder/", "folder/file", "home/file", "secret"]
+    for kind in Minio, SeaweedFs:
+        node = new_node().start()
+        with kind() as source:
+            source.s3.create_bucket(Bucket="data")
+            for key in keys:
+                source.s3.put_object(Bucket="data", Key=key, Body=b"" if key.endswith("/") else b"content")
+            node.ready()
+            migration = Migration(node, source)
+            migration.start("--wait")
+            migration.run("switch")
+            for alias in "/secret", "home/../secret", "home//file", "home\\file", "home", "home/", "empty":
+                refused(404, "NoSuchKey", node.s3.get_object, Bucket="data", Key=alias)
+            migration.complete()
+            equal([entry["Key"] for entry in node.s3.list_objects_v2(Bucket="data")["Contents"]], keys)
 
 
 if __name__ == "__main__":

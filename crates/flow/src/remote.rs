@@ -1,6 +1,7 @@
 //! A read-only S3 client. It sends only GET and HEAD requests, in path style.
 
 mod documents;
+mod keys;
 mod refusal;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use documents::invalid;
 use futures::{StreamExt, TryStreamExt};
-use http::header::{CONTENT_RANGE, IF_MATCH, RANGE, SERVER};
+use http::header::{CONTENT_RANGE, IF_MATCH, RANGE};
 use http::request::Builder;
 use http::{HeaderMap, Method, Response, Uri};
 use std::io;
@@ -80,14 +81,20 @@ impl Remote {
         document.map_or(Ok(Vec::new()), |bytes| documents::uploads(&bytes))
     }
 
-    /// Whether the store is MinIO. A proxy may replace the `Server` header, so MinIO's error header also counts.
+    /// Whether the store is MinIO. A proxy may replace the `Server` header, so MinIO's refusal of
+    /// its reserved bucket name also counts.
     pub async fn is_minio(&self) -> Result<bool, SourceError> {
-        let response = self.exchange(self.request("/minio", &[]).method(Method::HEAD)).await?;
-        let (status, headers) = (response.status(), response.headers());
-        match refusal::classify(status, headers, &[]) {
+        let request = self.on_bucket("minio", &[("location", "")]);
+        let (head, body) = Box::pin(self.exchange(request)).await?.into_parts();
+        match refusal::classify(head.status, &head.headers, &collect(body, ERROR_BYTES_MAX).await?)
+        {
             error @ (SourceError::Unreachable(_) | SourceError::Throttled(_)) => Err(error),
-            _ => Ok(headers.contains_key(refusal::MINIO_CODE)
-                || headers.get(SERVER).is_some_and(|name| name.as_bytes().starts_with(b"MinIO"))),
+            SourceError::Denied(cause)
+                if cause.starts_with("AllAccessDisabled: All access to this resource") =>
+            {
+                Ok(true)
+            }
+            _ => Ok(keys::is_from_minio(&head.headers)),
         }
     }
 
@@ -157,14 +164,16 @@ impl Remote {
         if let Some(etag) = read.if_match {
             request = request.header(IF_MATCH, format!("\"{etag}\""));
         }
-        self.send(request).await.map_err(|error| match error {
+        let (headers, body) = self.send(request).await.map_err(|error| match error {
             SourceError::Refused { status: 405, code, .. }
                 if code == "MethodNotAllowed" && read.version.is_some() =>
             {
                 SourceError::DeleteMarker
             }
             other => other,
-        })
+        })?;
+        keys::confirm(self, read, &headers).await?;
+        Ok((headers, body))
     }
 
     /// Parameters in `position` are omitted if they are empty.
@@ -192,7 +201,14 @@ impl Source for Remote {
         match self.list(list, ("versions", ""), &position).await {
             Ok(bytes) => match documents::versions(&bytes, list.resume) {
                 Err(_) if documents::is_object_listing(&bytes) => {}
-                result => return result,
+                Err(error) => return Err(error),
+                Ok(mut page) => {
+                    // A listing that is URL-encoded contains only ASCII.
+                    if !bytes.is_ascii() {
+                        keys::restore(self, list, &mut page).await?;
+                    }
+                    return Ok(page);
+                }
             },
             Err(SourceError::NotImplemented) => {}
             Err(error) => return Err(error),

@@ -5,7 +5,7 @@ use ashlar_s3::xml;
 use http::{HeaderMap, StatusCode};
 
 /// MinIO sends this header in error responses to HEAD.
-pub(super) const MINIO_CODE: &str = "x-minio-error-code";
+const MINIO_CODE: &str = "x-minio-error-code";
 const TEXT_CHARACTERS_MAX: usize = 300;
 
 pub(super) fn classify(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> SourceError {
