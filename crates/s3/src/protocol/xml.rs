@@ -109,7 +109,7 @@ pub fn parse(bytes: &[u8]) -> S3Result<Element> {
     }
 }
 
-fn named(name: impl AsRef<[u8]>) -> Element {
+pub(crate) fn named(name: impl AsRef<[u8]>) -> Element {
     Element { name: String::from_utf8_lossy(name.as_ref()).into_owned(), ..Element::default() }
 }
 

@@ -1,5 +1,6 @@
 //! The lifecycle configuration. A background job applies the rules.
 
+pub(crate) mod foreign;
 mod parse;
 mod render;
 mod tag_order;

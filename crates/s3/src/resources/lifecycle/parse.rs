@@ -17,7 +17,10 @@ const FILTERS: [&str; 3] = ["Prefix", "ObjectSizeGreaterThan", "ObjectSizeLessTh
 
 /// Parses the body of PutBucketLifecycleConfiguration.
 pub fn parse_lifecycle(body: &[u8]) -> S3Result<Lifecycle> {
-    let root = root_of(body)?;
+    lifecycle_of(&root_of(body)?)
+}
+
+pub(super) fn lifecycle_of(root: &Element) -> S3Result<Lifecycle> {
     root.check_children(&[], &["Rule"])?;
     check(
         (1..=RULES_MAX).contains(&root.children.len()),
@@ -46,11 +49,11 @@ pub(super) fn root_of(body: &[u8]) -> S3Result<Element> {
     parse_setting(body, "LifecycleConfiguration", BYTES_MAX)
 }
 
-fn id_of(rule: &Element) -> Option<String> {
+pub(super) fn id_of(rule: &Element) -> Option<String> {
     rule.raw_text("ID").filter(|id| !id.trim().is_empty()).map(str::to_owned)
 }
 
-fn rule(element: &Element, id: String) -> S3Result<Rule> {
+pub(super) fn rule(element: &Element, id: String) -> S3Result<Rule> {
     element.check_children(
         &[
             "ID",
