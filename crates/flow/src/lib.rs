@@ -2,5 +2,6 @@
 
 pub mod engine;
 pub mod identities;
+pub mod job;
 pub mod remote;
 pub mod source;

@@ -62,7 +62,12 @@ impl Remote {
 
     /// The names of all buckets.
     pub async fn buckets(&self) -> Result<Vec<String>, SourceError> {
-        documents::buckets(&self.document(self.request("/", &[])).await?)
+        documents::buckets(&self.bucket_list().await?)
+    }
+
+    /// The response of ListBuckets.
+    pub(crate) async fn bucket_list(&self) -> Result<Bytes, SourceError> {
+        self.document(self.request("/", &[])).await
     }
 
     /// A bucket's setting, such as `lifecycle`; `None` if it is not set or not implemented.

@@ -11,6 +11,7 @@ mod jobs;
 mod key_protection;
 mod lifecycle;
 mod metadata;
+mod migration;
 mod policy_review;
 mod problems;
 mod quotas;
@@ -29,6 +30,7 @@ pub(crate) fn routes() -> Routes {
     status::add(&mut routes);
     topology::add(&mut routes);
     lifecycle::add(&mut routes);
+    migration::add(&mut routes);
     usage::add(&mut routes);
     quotas::add(&mut routes);
     jobs::add(&mut routes);

@@ -30,7 +30,7 @@ impl Work {
     }
 
     /// All that a duty has to do, in place of what it has shown before.
-    pub(crate) fn show(&self, duty: &'static str, jobs: Vec<Job>) {
+    pub fn show(&self, duty: &'static str, jobs: Vec<Job>) {
         self.shown().insert(duty, jobs);
     }
 
@@ -50,7 +50,7 @@ impl Work {
     }
 
     /// Whether work has to stand still.
-    pub(crate) fn is_paused(&self, kind: WorkKind, margin: Margin) -> bool {
+    pub fn is_paused(&self, kind: WorkKind, margin: Margin) -> bool {
         self.pauses.borrow().as_ref().is_none_or(|pauses| pauses.hold(kind, margin))
     }
 

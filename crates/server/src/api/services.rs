@@ -20,6 +20,7 @@ pub(crate) struct Services {
     pub(crate) client: Client,
     pub(crate) data: Option<Arc<ashlar_node::DataNode>>,
     pub(crate) auth: ashlar_auth::Auth,
+    pub(crate) migrations: ashlar_flow::job::Migrations,
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) readiness: Readiness,
     pub(crate) usage: crate::usage::UsageReporter,

@@ -17,8 +17,12 @@ pub(super) fn client(host: &Host, config: &NodeConfig) -> Result<Outbound> {
 
 /// A client for servers that the operator has chosen, which may have private addresses.
 pub(super) fn for_operator(host: &Host, config: &NodeConfig) -> Outbound {
-    let all = ["0.0.0.0/0", "::/0"].into_iter().filter_map(AccessRules::parse_proxy);
-    Outbound::new(host.clone(), AddressGuard::new(all.collect(), cluster_ports(config)))
+    Outbound::new(host.clone(), operator_guard(config))
+}
+
+pub(super) fn operator_guard(config: &NodeConfig) -> AddressGuard {
+    let everywhere = ["0.0.0.0/0", "::/0"].into_iter().filter_map(AccessRules::parse_proxy);
+    AddressGuard::new(everywhere.collect(), cluster_ports(config))
 }
 
 /// This node's internal and admin ports, and the defaults, which other nodes may use.

@@ -1,8 +1,8 @@
 //! Builds the components that the ports and the background work share. Starts no task.
 
-use super::access;
 use super::setup::Setup;
 use super::storage::Storage;
+use super::{access, outbound};
 use crate::api::services::Services;
 use crate::external_key::conversion;
 use crate::master_keys::MasterKeys;
@@ -20,6 +20,7 @@ use ashlar_control::archive::Archive;
 use ashlar_control::data::audit::Auditor;
 use ashlar_control::worker::leading::Leading;
 use ashlar_control::worker::work::Work;
+use ashlar_flow::job::{Migrations, Sources};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -60,7 +61,10 @@ impl Parts {
             work: work.clone(),
             intake: disk_intake(&setup, &storage),
         });
+        let sources = Sources::new(auth.clone(), outbound::operator_guard(config));
+        let day_ms = config.s3.lifecycle_day_seconds.saturating_mul(1000);
         let services = Arc::new(Services {
+            migrations: Migrations::new(sources, day_ms),
             certificates,
             conversion,
             copies: setup.copies.clone(),

@@ -9,6 +9,8 @@ use crate::identity::RootKey;
 use anyhow::Result;
 use ashlar_admin::LocalGateway;
 use ashlar_control::worker::runner::Runner;
+use ashlar_flow::engine::Engine;
+use ashlar_flow::job::MigrationWorker;
 use ashlar_gateway::{Gateway, ReloadableTls};
 use ashlar_host::Listener;
 use ashlar_iam::QueryService;
@@ -34,11 +36,16 @@ pub(super) async fn start(
 ) -> Result<S3Port> {
     let Services { host, config, auth, usage, .. } = &*parts.services;
     if !config.has(Role::Gateway) {
+        if config.has(Role::Meta) {
+            start_migration(runner, parts, &gateway(parts, sign_on)?);
+        }
         return Ok(S3Port::default());
     }
     let tls = gateway_tls(host, config)?.as_ref().map(ReloadableTls::new).transpose()?;
     let listener = listen(host, "S3", &config.s3.listen).await?;
     let gateway = gateway(parts, sign_on)?;
+    let engine = start_migration(runner, parts, &gateway);
+    let gateway = gateway.with_settler(Arc::new(engine));
     let local = Some(local_gateway(&parts.services, gateway.clone(), &*listener));
     usage.start(runner);
     runner.spawn("preload buckets", auth.clone().preload());
@@ -62,6 +69,17 @@ fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Resul
         .with_query_api(Arc::new(queries.with_sign_on(sign_on)))
         .with_website_domains(config.s3.website_domains.clone())
         .with_signature_rules(config.s3.signature_rules()))
+}
+
+/// The migration job writes through a gateway, even on a metadata node that does not serve S3.
+fn start_migration(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Engine {
+    let Services { host, client, migrations, .. } = &*parts.services;
+    let engine = Engine::new(host, client.clone(), gateway.importer(), migrations.sources());
+    if let Some(leading) = parts.leading() {
+        let work = parts.work.clone();
+        runner.start(MigrationWorker::new(migrations.clone(), engine.clone(), leading, work));
+    }
+    engine
 }
 
 fn gateway_config(config: &NodeConfig, root_key: &RootKey) -> ashlar_gateway::GatewayConfig {
