@@ -14,6 +14,7 @@ mod kms;
 mod lifecycle;
 mod master_key;
 mod meta;
+mod migrate;
 mod node;
 mod output;
 mod path;
@@ -84,6 +85,8 @@ pub(crate) enum Command {
     MasterKey(master_key::MasterKeyArgs),
     /// List, pause and resume background jobs.
     Job(job::JobArgs),
+    /// Move buckets and users here from MinIO or another S3 store.
+    Migrate(migrate::MigrateArgs),
     /// Preview lifecycle rules.
     Lifecycle(lifecycle::LifecycleArgs),
     /// Verify metadata replicas and show metadata versions.
@@ -133,6 +136,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Job(args) => job::run(host, args).await,
         Command::Lifecycle(args) => lifecycle::run(host, args).await,
         Command::Meta(args) => meta::run(host, args).await,
+        Command::Migrate(args) => migrate::run(host, args).await,
         Command::Recover(args) => recover::run(host, args).await,
         Command::Cluster(args) => cluster::run(host, args).await,
     }
