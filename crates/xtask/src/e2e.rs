@@ -44,6 +44,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Deep, "test_migration.py target/debug/ashlar"),
     (Tier::Deep, "test_migration_objects.py target/debug/ashlar"),
     (Tier::Deep, "test_space.py target/debug/ashlar"),
+    (Tier::Deep, "test_migration_job.py target/debug/ashlar"),
     (Tier::Deep, "test_opentofu.py target/debug/ashlar"),
     (Tier::Deep, "test_packaging.py target/debug/ashlar"),
     (Tier::Cluster, "test_encryption.py target/debug/ashlar"),
