@@ -85,7 +85,7 @@ impl<'a> Call<'a> {
     }
 
     /// Sets the one additional header that the signature covers.
-    pub(crate) fn signed_header(mut self, name: &'static str, value: &'a str) -> Self {
+    pub fn signed_header(mut self, name: &'static str, value: &'a str) -> Self {
         self.signed_header = Some((name, value));
         self
     }

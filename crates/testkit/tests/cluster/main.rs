@@ -12,6 +12,7 @@ mod disks;
 mod flips;
 mod garbage;
 mod images;
+mod imports;
 mod jobs;
 mod joining;
 mod moves;
