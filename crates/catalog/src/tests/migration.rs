@@ -10,6 +10,7 @@ use ashlar_types::identity::{Entity, MigrationRecord};
 use ashlar_types::lifecycle::{Action, LifecycleBatch, Scanned};
 use ashlar_types::migration::*;
 use ashlar_types::*;
+use std::collections::BTreeSet;
 
 const DONE: Outcome = Outcome::Applied(Applied::Done);
 const STALE: Outcome = Outcome::Refused(Refusal::StaleImport);
@@ -434,8 +435,13 @@ fn one_staged_upload_wins_and_the_others_are_freed() {
     assert_eq!(bucket.range.garbage(), [1, 3]);
     bucket.end();
     assert_eq!((bucket.range.garbage().len(), bucket.range.count(family::UPLOAD_STATE)), (18, 0));
-    let inventory = bucket.range.inventory(None, 100).0;
-    assert_eq!(inventory.iter().flat_map(extents_in).count(), 19);
+    let page = |after| bucket.range.inventory(after, 100);
+    let pages = std::iter::successors(Some(page(None)), |(_, next)| {
+        next.is_some().then(|| page(next.clone()))
+    });
+    let named = pages.flat_map(|page| page.0).flat_map(|entry| extents_in(&entry));
+    let counters: BTreeSet<u64> = named.map(|extent| extent.id.counter).collect();
+    assert_eq!(counters, BTreeSet::from_iter(1..20));
 }
 
 #[test]
