@@ -11,10 +11,10 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from deployment import KEYS, main, run
+from migration_data import Migration
 from nodes import site
 from sources import TARGET, Minio, SeaweedFs
 from suite import check, equal, refused
-from migration_data import Migration
 
 SECRET = "a secret+/=key"
 BUCKETS = "data", "app-logs", "public"
