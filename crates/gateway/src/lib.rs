@@ -247,6 +247,12 @@ impl Gateway {
         Self { service: self.service.with_signature_rules(rules), ..self }
     }
 
+    /// Serves another API under its own paths.
+    #[must_use]
+    pub fn with_path_api(self, api: Arc<dyn ashlar_s3::access::PathApi>) -> Self {
+        Self { service: self.service.with_path_api(api), ..self }
+    }
+
     /// Serves the IAM and STS APIs too.
     #[must_use]
     pub fn with_query_api(self, api: Arc<dyn ashlar_s3::access::QueryApi>) -> Self {

@@ -1,4 +1,6 @@
 //! MinIO's administration protocol and document formats.
 
+pub mod admin;
 pub mod archive;
 pub mod policy;
+mod sealed;

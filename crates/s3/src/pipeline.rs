@@ -9,7 +9,7 @@ mod query_api;
 mod website;
 
 use crate::access::{
-    Authority, Authorizer, Identities, Origin, QueryApi, Region, RequestRecord, Signer,
+    Authority, Authorizer, Identities, Origin, PathApi, QueryApi, Region, RequestRecord, Signer,
     StaticIdentities, Throttle, schedule,
 };
 use crate::config::{AccessRules, DEFAULT_REGION, S3Config, SignatureRules, WallClock};
@@ -51,6 +51,7 @@ struct Inner {
     access_rules: AccessRules,
     throttle: Option<Arc<dyn Throttle>>,
     query_api: Option<Arc<dyn QueryApi>>,
+    path_api: Option<Arc<dyn PathApi>>,
     website_domains: Vec<String>,
     lifecycle_day_ms: u64,
 }
@@ -101,6 +102,7 @@ impl S3Service {
             throttle: None,
             lifecycle_day_ms: ashlar_types::metering::DAY_MS,
             query_api: None,
+            path_api: None,
         }))
     }
 
@@ -129,6 +131,13 @@ impl S3Service {
     #[must_use]
     pub fn with_query_api(mut self, api: Arc<dyn QueryApi>) -> Self {
         Arc::make_mut(&mut self.0).query_api = Some(api);
+        self
+    }
+
+    /// Serves another API under its own paths, in path style only.
+    #[must_use]
+    pub fn with_path_api(mut self, api: Arc<dyn PathApi>) -> Self {
+        Arc::make_mut(&mut self.0).path_api = Some(api);
         self
     }
 
@@ -263,9 +272,7 @@ impl S3Service {
             return Box::pin(self.answer_browser(&parts, origin, record)).await;
         }
         let domains = &self.0.config.domains;
-        if let Some(api) = &self.0.query_api
-            && query_api::is_addressed(&parts, domains)
-        {
+        if let Some(api) = self.other_api(&parts).await {
             let (body, _share) = query_api::read(body, &*self.0.authority.storage).await?;
             parts.extensions.insert(Region { name: Arc::clone(&self.0.authority.region) });
             let noted = NoteOnDrop(self.0.throttle.as_deref(), record, parts.extensions.clone());
@@ -284,6 +291,17 @@ impl S3Service {
         }
         let call = self.authenticate(request, origin, record).await?;
         self.run(call, body, record).await
+    }
+
+    /// The API that a request is for, unless that is S3.
+    async fn other_api(&self, parts: &Parts) -> Option<&dyn QueryApi> {
+        let domains = &self.0.config.domains;
+        if query_api::is_addressed(parts, domains) {
+            return self.0.query_api.as_deref();
+        }
+        let api = self.0.path_api.as_deref()?;
+        let is_addressed = api.matches(parts) && query_api::is_path_style(parts, domains);
+        if is_addressed && !api.is_shadowed().await { Some(api) } else { None }
     }
 
     /// A request with any part of a signature is never treated as anonymous.

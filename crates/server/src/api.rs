@@ -12,6 +12,7 @@ mod key_protection;
 mod lifecycle;
 mod metadata;
 mod migration;
+pub(crate) mod minio;
 mod policy_review;
 mod problems;
 mod quotas;

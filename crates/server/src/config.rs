@@ -116,6 +116,9 @@ pub struct S3Config {
     // Older releases reject unknown keys, so the default is not written.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub signature_v2: bool,
+    /// Whether to serve MinIO's health checks and admin API under `/minio/` on the S3 port.
+    #[serde(skip_serializing_if = "Clone::clone")]
+    pub minio_api: bool,
     /// While tasks wait longer than this for a processor, the busiest accounts are slowed down in favour of other active
     /// accounts. A higher value gives them more throughput; 0 never slows them down.
     #[serde(skip_serializing_if = "defaults::is_fairness_delay")]
@@ -431,6 +434,7 @@ impl Default for S3Config {
             region: ashlar_s3::DEFAULT_REGION.to_owned(),
             strict_region: None,
             signature_v2: true,
+            minio_api: true,
             fairness_delay_micros: 300,
             trusted_proxies: Vec::new(),
             outbound_allow: Vec::new(),

@@ -8,6 +8,7 @@ use super::fan_out::keys_of;
 use crate::cluster::deadline::{Deadline, note_progress};
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
+use ashlar_types::identity::{FIRST_ACCOUNT, account_of_owner};
 use ashlar_types::{
     ApplyVersions, Bucket, BucketId, BucketName, BucketSetting, BucketState, Epoch, KeyPoint,
     REFUSED_BUCKETS_APPLY_VERSION, RangeAnswer, RangeOp, RangeQuery, Refusal, RootAnswer,
@@ -149,8 +150,11 @@ impl Client {
         &self,
         name: &BucketName,
         owner: &str,
-        settings: Vec<BucketSetting>,
+        mut settings: Vec<BucketSetting>,
     ) -> Result<Bucket, Failure> {
+        if name.as_str() == "minio" && account_of_owner(owner) != FIRST_ACCOUNT {
+            settings.push(BucketSetting::MinioPathsReserved(()));
+        }
         let (bucket, owner) = (BucketId(self.0.host.random.next_u64()), owner.to_owned());
         let created_ms = self.0.host.clock.wall_ms();
         let op = match settings.iter().map(|setting| setting.kind().apply_version()).max() {

@@ -49,26 +49,36 @@ impl<'a> Transaction<'a> {
 
     /// Attaches a managed policy, unless it is attached already.
     pub fn attach<T: Holder>(&mut self, holder: &str, arn: &str) -> Result<()> {
-        let (mut holder, arn) = self.attachment::<T>("Attach", holder, arn)?;
-        let attached = &mut holder.permissions_mut().attached;
-        attached.insert(arn);
-        check_count("attached policies", attached.len(), ATTACHED_POLICIES)?;
-        self.save(holder);
-        Ok(())
+        self.set_attached::<T>(holder, arn, true).map(drop)
     }
 
     /// Detaches a managed policy.
     pub fn detach<T: Holder>(&mut self, name: &str, arn: &str) -> Result<()> {
-        let (mut holder, arn) = self.attachment::<T>("Detach", name, arn)?;
-        let was_attached = holder.permissions_mut().attached.remove(&arn);
         ensure!(
-            was_attached,
+            self.set_attached::<T>(name, arn, false)?,
             NoSuchEntity,
             "the policy {arn:?} is not attached to the {} {name:?}",
             T::LABEL
         );
-        self.save(holder);
         Ok(())
+    }
+
+    /// Attaches or detaches a managed policy, and returns whether that changed anything.
+    pub fn set_attached<T: Holder>(
+        &mut self,
+        holder: &str,
+        arn: &str,
+        attach: bool,
+    ) -> Result<bool> {
+        let verb = if attach { "Attach" } else { "Detach" };
+        let (mut holder, arn) = self.attachment::<T>(verb, holder, arn)?;
+        let attached = &mut holder.permissions_mut().attached;
+        let is_changed = if attach { attached.insert(arn) } else { attached.remove(&arn) };
+        if attach {
+            check_count("attached policies", attached.len(), ATTACHED_POLICIES)?;
+        }
+        self.save(holder);
+        Ok(is_changed)
     }
 
     /// The attached policies.

@@ -153,13 +153,13 @@ impl<'a> Transaction<'a> {
         counts
     }
 
-    /// The users, groups or roles that a policy is attached to. It checks no permission.
-    pub fn holders<T: Holder>(&self, policy: &ManagedPolicy) -> Vec<&'a T> {
+    pub(crate) fn holders<T: Holder>(&self, policy: &ManagedPolicy) -> Vec<&'a T> {
         let arn = policy.arn();
         self.all::<T>().filter(|holder| holder.permissions().attached.contains(&arn)).collect()
     }
 
-    fn check_detached<T: Holder>(&self, policy: &ManagedPolicy) -> Result<()> {
+    /// Fails if the policy is attached to a holder of this type. It checks no permission.
+    pub fn check_detached<T: Holder>(&self, policy: &ManagedPolicy) -> Result<()> {
         let holders = self.holders::<T>(policy);
         ensure!(
             holders.is_empty(),

@@ -129,7 +129,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Fails once the policies have caused too much work, so that a listing is never silently cut short.
-    pub(super) fn check_budget(&self) -> Result<()> {
+    pub fn check_budget(&self) -> Result<()> {
         ensure!(
             !self.budget.is_spent(),
             AccessDenied,

@@ -82,3 +82,13 @@ pub trait QueryApi: Send + Sync {
         record: &mut RequestRecord,
     ) -> Response<Bytes>;
 }
+
+/// An API whose paths would otherwise be read as a bucket and a key. [`QueryApi::call`] answers its requests.
+#[async_trait]
+pub trait PathApi: QueryApi {
+    /// Whether the request has one of the API's paths.
+    fn matches(&self, parts: &Parts) -> bool;
+
+    /// Whether a bucket takes precedence over the API.
+    async fn is_shadowed(&self) -> bool;
+}

@@ -18,11 +18,15 @@ pub(crate) fn is_addressed(parts: &Parts, domains: &[String]) -> bool {
     if parts.uri.path() != "/" {
         return false;
     }
-    let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
-    let host = host.or_else(|| parts.uri.host()).unwrap_or_default().to_ascii_lowercase();
     let mut pairs = parts.uri.query().unwrap_or_default().split('&');
     let has_action = parts.method == Method::GET && pairs.any(|pair| pair.starts_with("Action="));
-    (has_action || parts.method == Method::POST) && bucket_in_host(&host, domains).is_none()
+    (has_action || parts.method == Method::POST) && is_path_style(parts, domains)
+}
+
+pub(crate) fn is_path_style(parts: &Parts, domains: &[String]) -> bool {
+    let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
+    let host = host.or_else(|| parts.uri.host()).unwrap_or_default().to_ascii_lowercase();
+    bucket_in_host(&host, domains).is_none()
 }
 
 /// Whether the action changes nothing. The HTTP method does not tell.

@@ -45,7 +45,10 @@ pub(super) async fn start(
     let listener = listen(host, "S3", &config.s3.listen).await?;
     let gateway = gateway(parts, sign_on)?;
     let engine = start_migration(runner, parts, &gateway);
-    let gateway = gateway.with_settler(Arc::new(engine));
+    let mut gateway = gateway.with_settler(Arc::new(engine));
+    if config.s3.minio_api {
+        gateway = gateway.with_path_api(Arc::new(crate::api::minio::service(&parts.services)));
+    }
     let local = Some(local_gateway(&parts.services, gateway.clone(), &*listener));
     usage.start(runner);
     runner.spawn("preload buckets", auth.clone().preload());
