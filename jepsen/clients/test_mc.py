@@ -1,0 +1,189 @@
+"""Runs the same mc commands against MinIO and ashlar: test_mc.py BINARY [NAME]."""
+
+import functools
+import json
+import os
+import shlex
+import subprocess
+
+import nodes
+import urllib3
+from deployment import KEYS, TIMEOUT_SECONDS, main, wait
+from sources import TARGET, Minio
+from suite import check, equal
+
+SECRET = "secret-key"
+
+
+class Mc:
+    """The alias `s` signs as the root, and the aliases `ann` and `app` with those keys."""
+
+    def __init__(self, directory, address, access_key, secret_key):
+        self.dir, self.address = directory, address
+        keys = {"s": f"{access_key}:{secret_key}", "ann": f"ann:{SECRET}", "app": f"app:{SECRET}"}
+        self.env = os.environ | {f"MC_HOST_{alias}": f"http://{key}@{address}" for alias, key in keys.items()}
+        (directory / "file").write_text("text")
+        statement = {"Effect": "Allow", "Action": ["s3:Get*", "s3:ListBucket"], "Resource": ["arn:aws:s3:::data/*"]}
+        (directory / "read.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+
+    def __call__(self, line, prints="", fails=False):
+        command = [TARGET / "tools/bin/mc", "--config-dir", "mc", *shlex.split(line)]
+        done = subprocess.run(command, cwd=self.dir, env=self.env, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        output = done.stdout + done.stderr
+        assert done.returncode == fails and prints in output, f"mc {line} on {self.address}: {output}"
+        return done.stdout
+
+    def json(self, line):
+        return json.loads(self(f"--json {line}"))
+
+    def unsigned(self, path, method="GET"):
+        return urllib3.request(method, f"http://{self.address}/{path}", retries=False, timeout=60).status
+
+
+def mc_of(node):
+    return Mc(node.dir, node.public, KEYS["ASHLAR_ROOT_ACCESS_KEY"], KEYS["ASHLAR_ROOT_SECRET_KEY"])
+
+
+def on_both(script):
+    @functools.wraps(script)
+    def run(new_node):
+        with Minio(MINIO_KMS_SECRET_KEY=f"default:{'A' * 43}=") as minio:
+            for mc in [Mc(minio.dir, minio.address, minio.access_key, minio.secret_key), mc_of(new_node().start())]:
+                mc("ready s", "is ready")
+                mc("mb s/data")
+                mc("cp file s/data/file")
+                script(mc)
+
+    return check(run)
+
+
+@on_both
+def users_groups_and_policies(mc):
+    mc(f"admin user add s ann {SECRET}")
+    mc("cat ann/data/file", fails=True)
+    mc("admin policy create s read read.json")
+    mc("admin policy info s read --policy-file copy.json")
+    mc("admin policy create s read copy.json")
+    assert {"read", "consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"} <= set(mc("admin policy ls s").split())
+    for _ in range(2):
+        mc("admin policy attach s read --user ann")
+    mc("ls ann/data", "file")
+    mc("cp file ann/data/new", fails=True)
+    equal(mc("admin user ls s").split(), ["enabled", "ann", "read"])
+    mc("admin group add s staff ann")
+    mc("admin policy attach s consoleAdmin --group staff")
+    equal(mc.json("admin user info s ann")["memberOf"], [{"name": "staff", "policies": ["consoleAdmin"]}])
+    equal(mc.json("admin group info s staff")["members"], ["ann"])
+    equal(mc.json("admin policy entities s --policy read")["result"]["policyMappings"][0]["users"], ["ann"])
+    mc("admin policy entities s --user ann", "consoleAdmin")
+    mc("admin policy entities s", "staff")
+    mc("admin user policy s ann", "arn:aws:s3:::data/*")
+    mc("admin group ls ann", "staff")
+    for kind, name in [("user", "ann"), ("group", "staff")]:
+        mc(f"admin {kind} disable s {name}")
+        mc(f"admin {kind} info s {name}", "disabled")
+        mc("cat ann/data/file", fails=True)
+        mc(f"admin {kind} enable s {name}")
+        mc("cp file ann/data/new")
+    mc("admin group rm s staff", fails=True)
+    mc("admin group rm s staff ann")
+    mc("admin group rm s staff")
+    mc("admin policy rm s read", fails=True)
+    mc("admin policy detach s read --user ann")
+    mc("admin policy rm s read")
+    mc("admin user rm s ann")
+    for kind, name in [("User", "ann"), ("Group", "staff"), ("Policy", "read")]:
+        mc(f"--json admin {kind.lower()} info s {name}", f"XMinioAdminNoSuch{kind}", fails=True)
+
+
+@on_both
+def service_accounts(mc):
+    mc(f"admin user add s ann {SECRET}")
+    mc("admin policy attach s readwrite --user ann")
+    for family, create, owner in [("user svcacct", "add", "s ann"), ("accesskey", "create", "ann"), ("accesskey", "create", "s")]:
+        admin, alias = f"admin {family}", owner.split()[0]
+        mc(f"{admin} {create} {owner} --access-key app --secret-key {SECRET} --name label")
+        mc("cp file app/data/new")
+        mc(f"admin user svcacct info {alias} app", "implied")
+        mc(f"{admin} edit {alias} app --policy read.json --description words")
+        mc("cp file app/data/new", fails=True)
+        mc(f"admin user svcacct info {alias} app --policy", "arn:aws:s3:::data/*")
+        mc(f"{admin} ls {owner}", "app")
+        mc(f"{admin} disable {alias} app")
+        mc("cat app/data/file", fails=True)
+        mc(f"{admin} enable {alias} app")
+        mc("cat app/data/file", "text")
+        mc(f"{admin} edit {alias} app --secret-key another-secret")
+        mc("cat app/data/file", fails=True)
+        mc(f"{admin} rm {alias} app")
+    created = mc.json("admin accesskey create s ann --expiry-duration 24h")
+    equal(mc.json(f"admin user svcacct info s {created['accessKey']}")["expiration"], created["expiration"])
+
+
+@on_both
+def bucket_settings(mc):
+    for mode, statuses in [("download", [200, 403]), ("upload", [403, 200]), ("public", [200, 200]), ("private", [403, 403])]:
+        for place in ["s/data", "s/data/f"]:
+            mc(f"anonymous set {mode} {place}")
+            equal(mc.json(f"anonymous get {place}")["permission"], mode)
+            equal([mc.unsigned("data/file"), mc.unsigned("data/fresh", "PUT")], statuses, mode)
+            mc(f"anonymous set none {place}")
+    mc("version enable s/data")
+    mc("version info s/data", "enabled")
+    rules = ["--expire-days 9", "--noncurrent-expire-days 7 --noncurrent-expire-newer 2", "--expire-delete-marker"]
+    rules += ["--prefix a/ --tags 'a=b&c=d' --size-gt 1MiB --expire-days 3", "--tags a=b --expire-days 3", "--size-lt 1KiB --expire-days 3"]
+    rules += ["--noncurrent-expire-newer 2", "--prefix b/ --noncurrent-expire-days 1 --expire-delete-marker"]
+    ids = [mc.json(f"ilm rule add s/data {rule}")["id"] for rule in rules]
+    mc(f"ilm rule edit s/data --id {ids[0]} --expire-days 10")
+    equal([rule["ID"] for rule in mc.json("ilm rule ls s/data")["config"]["Rules"]], ids)
+    mc("ilm rule rm s/data --all --force")
+    mc("version suspend s/data")
+    for place in ["s/data", "s/data/file"]:
+        mc(f"tag set {place} 'a=b&c=d e'")
+        equal(mc.json(f"tag list {place}")["tagset"], {"a": "b", "c": "d e"})
+        mc(f"tag remove {place}")
+    for kind, algorithm in [("sse-s3", "AES256"), ("sse-kms default", "aws:kms")]:
+        mc(f"encrypt set {kind} s/data")
+        equal(mc.json("encrypt info s/data")["encryption"]["algorithm"], algorithm)
+    mc("encrypt clear s/data")
+    mc("mb --with-lock s/locked")
+    mc("retention set --default governance 1d s/locked")
+    mc("cp file s/locked/file")
+    mc("retention set governance 2d s/locked/file")
+    mc("retention info s/locked/file", "GOVERNANCE")
+    mc("retention clear s/locked/file")
+    mc("retention clear --default s/locked")
+    mc("legalhold set s/locked/file")
+    mc("legalhold info s/locked/file", "ON")
+    mc("quota set s/data --size 2")
+    equal(mc.json("quota info s/data")["quota"], 2)
+    mc("cp file s/data/more", fails=True)
+    mc("quota clear s/data")
+    mc("cp file s/data/more")
+
+
+@check
+def health_and_info_follow_the_cluster(new_node):
+    cluster = [new_node() for _ in range(3)]
+    nodes.start_all(cluster)
+    mc = mc_of(cluster[0])
+
+    def becomes(probe, status):
+        wait(f"{probe} to give {status}", lambda: mc.unsigned(f"minio/health/{probe}") == status)
+
+    becomes("cluster?maintenance=true", 200)
+    mc("admin info s", "3 drives online, 0 drives offline")
+    mc("admin config get s region", "configuration file of `ashlar server`", fails=True)
+    mc(f"admin accesskey create s --access-key app --secret-key {SECRET} --name label")
+    mc_of(cluster[1])("admin accesskey info app app", "label")
+    cluster[2].kill()
+    becomes("cluster?maintenance=true", 412)
+    mc("ready s", "is ready")
+    mc("admin info s", "2 drives online, 1 drive offline")
+    cluster[1].kill()
+    becomes("cluster", 503)
+    equal(mc.unsigned("minio/health/live"), 200)
+
+
+if __name__ == "__main__":
+    main(nodes.site)
