@@ -103,11 +103,9 @@ def a_service_account_has_the_rights_that_all_its_policies_allow(root):
     session = app.session(reading(*"acd"))
     keys = [ann, app, app.session(), session]
     equal([key.readable() for key in keys], ["abc", "bc", "bc", "c"])
-    assert "access key app" in root.ashlar("policy explain --key app s3:GetObject data/a") or "no session policy" in root.ashlar(
-        "policy explain --key app s3:GetObject data/a"
-    )
-    ann.update_service_account(access_key="app", policy=reading(*"ab"))
-    ann.update_service_account(access_key="app", name="label")
+    assert "no session policy" in root.ashlar("policy explain --key app s3:GetObject data/a")
+    root.update_service_account(access_key="app", policy=reading(*"ab"))
+    root.update_service_account(access_key="app", name="label")
     root.group_add("staff", ["ann"])
     for name, disable, enable in [("ann", root.user_disable, root.user_enable), ("staff", root.group_disable, root.group_enable)]:
         disable(name)

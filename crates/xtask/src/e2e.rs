@@ -43,6 +43,8 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_quotas.py target/debug/ashlar"),
     (Tier::Deep, "test_migration.py target/debug/ashlar"),
     (Tier::Deep, "test_migration_objects.py target/debug/ashlar"),
+    (Tier::Cluster, "test_minio_api.py target/debug/ashlar"),
+    (Tier::Deep, "test_mc.py target/debug/ashlar"),
     (Tier::Deep, "test_space.py target/debug/ashlar"),
     (Tier::Deep, "test_migration_job.py target/debug/ashlar"),
     (Tier::Deep, "test_opentofu.py target/debug/ashlar"),

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Pinned, so that a new release of a package cannot fail an old commit.
-const CLIENTS: [&str; 6] = [
+const CLIENTS: [&str; 7] = [
+    "minio==7.2.20",
     "boto3==1.44.3",
     "awscli==1.46.3",
     "pyarrow==26.0.1",

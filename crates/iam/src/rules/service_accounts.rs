@@ -95,11 +95,13 @@ impl<'a> Transaction<'a> {
         Ok(keys.into_iter().filter_map(|key| Some((key, self.directory.get(&key.id)?))).collect())
     }
 
-    /// A user who signs with a permanent login key manages its own service accounts unless a policy denies it.
+    /// As in MinIO, a user who signs with a permanent login key may create, list and delete its own
+    /// service accounts unless a policy denies it.
     fn service_account_owner(&self, action: &str, user: Option<&str>) -> Result<Option<User>> {
         let Self { caller, directory, .. } = *self;
         let own = directory.get::<User>(&caller.user_id()).filter(|own| {
             caller.is_login()
+                && action != "UpdateAccessKey"
                 && user.is_none_or(|name| name == own.name)
                 && directory.get::<AccessKey>(&own.name).is_some_and(|key| key.expires_ms.is_none())
         });

@@ -99,12 +99,13 @@ fn a_user_cannot_take_over_a_key_or_reach_those_of_the_root() {
     let admin = world.admin(&allow("*", "*"));
     assert_eq!(world.call(&admin, "DeleteAccessKey&AccessKeyId=ROOT"), Err(NoSuchEntity));
     assert_eq!(world.run(&admin, |tx| Ok(tx.visible_keys()?.len())), Ok(1));
-    let mut add = |id| world.run(&admin, |tx| Ok(tx.add_key(None, &key(id))?.1.unwrap().name));
+    let mut add =
+        |id: &str| world.run(&admin, |tx| Ok(tx.add_key(None, &key(id))?.1.unwrap().name));
     assert_eq!([add("ROOT"), add("KEY")], [Err(EntityAlreadyExists), Err(EntityAlreadyExists)]);
-    assert_eq!(
-        [add("A"), add("B"), add("C")],
-        [Ok("admin".into()), Ok("admin".into()), Err(LimitExceeded)]
-    );
+    for number in 0..100 {
+        assert_eq!(add(&format!("KEY{number}")), Ok("admin".into()));
+    }
+    assert_eq!(add("LAST"), Err(LimitExceeded));
 }
 
 #[test]
