@@ -26,9 +26,9 @@ class Mc:
         statement = {"Effect": "Allow", "Action": ["s3:Get*", "s3:ListBucket"], "Resource": ["arn:aws:s3:::data/*"]}
         (directory / "read.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
-    def __call__(self, line, prints="", fails=False):
+    def __call__(self, line, prints="", fails=False, stdin=""):
         command = [TARGET / "tools/bin/mc", "--config-dir", "mc", *shlex.split(line)]
-        done = subprocess.run(command, cwd=self.dir, env=self.env, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        done = subprocess.run(command, input=stdin, cwd=self.dir, env=self.env, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
         output = done.stdout + done.stderr
         assert done.returncode == fails and prints in output, f"mc {line} on {self.address}: {output}"
         return done.stdout
@@ -137,6 +137,10 @@ def bucket_settings(mc):
     ids = [mc.json(f"ilm rule add s/data {rule}")["id"] for rule in rules]
     mc(f"ilm rule edit s/data --id {ids[0]} --expire-days 10")
     equal([rule["ID"] for rule in mc.json("ilm rule ls s/data")["config"]["Rules"]], ids)
+    for selection in [{}, {"Prefix": "a/"}]:
+        rule = {"ID": "one", "Status": "Enabled", "Expiration": {"Days": 1}} | selection
+        mc("ilm rule import s/data", stdin=json.dumps({"Rules": [rule]}))
+        equal('"a/"' in mc("ilm rule export s/data"), bool(selection))
     mc("ilm rule rm s/data --all --force")
     mc("version suspend s/data")
     for place in ["s/data", "s/data/file"]:

@@ -145,6 +145,13 @@ def restricted_credentials_cannot_obtain_more_rights(root):
     denied(ann.add_service_account)
 
 
+@check
+def a_lifecycle_rule_needs_no_filter(root):
+    rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}
+    root.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+    equal(root.s3.get_bucket_lifecycle_configuration(Bucket="data")["Rules"], [rule | {"Filter": {}}])
+
+
 def sealed(scheme, plain, password):
     """The SDK writes only scheme 0."""
     salt, nonce = bytes(32), bytes(8)

@@ -84,8 +84,12 @@ mod tests {
     #[test]
     fn a_malformed_filter_does_not_select_everything() {
         let nested = "<Prefix><Value>logs/</Value></Prefix>";
-        for filter in ["", "<Filter>logs/</Filter>", nested, &format!("<Filter>{nested}</Filter>")]
-        {
+        for filter in [
+            "<Prefix/><Filter><Prefix>a</Prefix></Filter>",
+            "<Filter>logs/</Filter>",
+            nested,
+            &format!("<Filter>{nested}</Filter>"),
+        ] {
             let xml = format!(
                 "<LifecycleConfiguration><Rule><Status>Enabled</Status>{filter}\
                  <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>"

@@ -147,13 +147,17 @@ fn filter(rule: &Element) -> S3Result<Filter> {
         element.child("Prefix").map_or(Ok(()), |prefix| prefix.check_children(&[], &[]))?;
         Ok(element.raw_text("Prefix").map(str::to_owned))
     };
-    check(
-        rule.child("Filter").is_some() != rule.child("Prefix").is_some(),
-        Code::MalformedXML,
-        "either <Filter> or <Prefix> is required; an empty filter selects all objects",
-    )?;
-    let Some(outer) = rule.child("Filter") else {
+    if rule.child("Prefix").is_some() {
+        // MinIO's tools add an empty filter to such rules, and may omit it from rules for all objects.
+        check(
+            rule.child("Filter").is_none_or(Element::is_empty),
+            Code::MalformedXML,
+            "give either <Filter> or <Prefix>, not both",
+        )?;
         return Ok(Filter { form: FilterForm::Legacy, prefix: prefix(rule)?, ..Filter::default() });
+    }
+    let Some(outer) = rule.child("Filter") else {
+        return Ok(Filter { form: FilterForm::Single, ..Filter::default() });
     };
     check(outer.children.len() <= 1, Code::MalformedXML, "put several conditions in <And>")?;
     let (form, element) =
