@@ -15,7 +15,7 @@ const CLIENTS: [&str; 7] = [
     "xxhash==3.6.0",
 ];
 /// What the sign-on suite needs in addition.
-const SIGN_ON: [&str; 3] = ["django==5.2.20", "django-oidc-provider==0.9.0", "minio==7.2.20"];
+const SIGN_ON: [&str; 2] = ["django==5.2.20", "django-oidc-provider==0.9.0"];
 const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
 const EXEMPT: [&str; 8] =

@@ -41,7 +41,11 @@ impl From<ashlar_iam::Error> for Error {
     fn from(ashlar_iam::Error { code, message }: ashlar_iam::Error) -> Self {
         let missing =
             MISSING.iter().find(|row| code == Code::NoSuchEntity && message.starts_with(row.0));
-        Self { status: code.status(), code: missing.map_or(code.as_str(), |row| row.1), message }
+        Self {
+            status: code.status(),
+            code: missing.map_or_else(|| code.as_str(), |row| row.1),
+            message,
+        }
     }
 }
 
