@@ -154,7 +154,9 @@ def keys_that_seaweedfs_skips_between_pages_arrive(new_node):
     def write(request, number):
         equal(request("PUT", f"/data/{names[number]}", b"text")[0], 200)
 
-    with stores(new_node, source) as (_, new, migration):
+    with stores(new_node, source) as (old, new, migration):
+        # Concurrent writes fail while SeaweedFS creates the first volume.
+        old.put_object(**DATA, Key=names[0], Body=b"text")
         in_bulk(source.address, source.access_key, source.secret_key, len(names), write)
         migration.start()
         migration.complete()

@@ -124,9 +124,11 @@ impl Context {
         Read { bucket: &self.origin.bucket, key, version, ..Read::default() }
     }
 
-    /// A read that fails if the version is no longer the listed one.
+    /// A read of the listed version. Only a current version without an id gets `If-Match`, which SeaweedFS
+    /// always compares with the current version.
     pub(super) fn read_exactly<'a>(&'a self, entry: &'a Entry) -> Read<'a> {
-        let if_match = Some(entry.etag.as_str()).filter(|etag| !etag.is_empty());
+        let can_change = entry.is_latest && entry.version == NULL_VERSION;
+        let if_match = Some(entry.etag.as_str()).filter(|etag| can_change && !etag.is_empty());
         Read { if_match, ..self.read(&entry.key, Some(&entry.version)) }
     }
 

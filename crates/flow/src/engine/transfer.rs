@@ -286,8 +286,7 @@ impl Transfer<'_> {
         let response = context.origin.source.get(Read { range, ..read }).await;
         let (headers, body) = response.map_err(EngineError::of_read)?;
         let object = ForeignObject::parse(&headers);
-        // Not every store evaluates `If-Match`.
-        let is_same = read.if_match.is_none_or(|etag| etag == object.etag);
+        let is_same = !is_pinned || entry.etag.is_empty() || entry.etag == object.etag;
         if !is_same || object.offset != offset || object.length.is_some_and(|it| it != length) {
             return Err(SourceError::Changed.into());
         }
