@@ -11,7 +11,6 @@ mod federated;
 mod key_use;
 mod keyring;
 mod lease;
-mod migration;
 mod mirror;
 mod object_keys;
 mod operator;
