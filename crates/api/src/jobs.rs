@@ -71,7 +71,7 @@ pub struct PauseInfo {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PauseJobs {
-    /// `rebuild`, `repair`, `drain`, `rebalance`, `recode`, `scrub`, `lifecycle`, `garbage` or `audit`.
+    /// `rebuild`, `repair`, `drain`, `rebalance`, `recode`, `scrub`, `lifecycle`, `migration`, `garbage` or `audit`.
     pub kind: String,
     /// Resume automatically after this time.
     pub for_seconds: Option<std::num::NonZeroU64>,

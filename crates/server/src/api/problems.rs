@@ -6,7 +6,7 @@ use ashlar_api::status::Health::{self, Critical, Degraded};
 use ashlar_api::status::{NodeStatus, Problem, Status};
 use ashlar_api::topology::DiskInfo;
 use ashlar_control::data::audit::Assessment;
-use ashlar_types::Profile;
+use ashlar_types::{Profile, WorkKind};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -207,6 +207,10 @@ fn of_job(job: &JobInfo) -> Option<Problem> {
             format!("{kind} jobs are paused"),
             format!("run `ashlar job resume {kind}`"),
         ));
+    }
+    if let Some(cause) = job.held_up.as_ref().filter(|_| kind == WorkKind::Migration.word()) {
+        let summary = format!("the migration is paused: {cause}");
+        return Some(problem(Degraded, summary, "see `ashlar migrate status`"));
     }
     let summary = format!("some data awaits {kind} and can lose {} more shards", job.margin?);
     Some(problem(
