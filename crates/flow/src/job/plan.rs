@@ -71,8 +71,8 @@ impl Migrations {
             let found = remote.subresource(name, "versioning").await;
             found.with_context(|| format!("bucket {name:.64}"))?;
         }
-        ensure!(!self.is_this_cluster(&remote).await?, "the source is this cluster");
         let is_minio = remote.is_minio().await?;
+        ensure!(is_minio || !self.is_this_cluster(&remote).await?, "the source is this cluster");
         let are_wanted =
             is_minio && !request.no_identities && !previous.adopted_sources.contains(&endpoint.url);
         let job = Job {
@@ -106,14 +106,20 @@ impl Migrations {
         }
     }
 
-    /// Addresses prove nothing behind a load balancer, but a bucket that was created in the same millisecond does.
+    /// Addresses prove nothing behind a load balancer, so this looks for our own key and bucket creation times.
     async fn is_this_cluster(&self, remote: &Remote) -> Result<bool> {
+        if !self.auth.last_known().is_key_taken(remote.access_key()) {
+            return Ok(false);
+        }
         let theirs = match remote.bucket_list().await {
             Err(SourceError::Denied(_)) => return Ok(false),
             list => ashlar_s3::foreign::creation_times(&list?)?,
         };
         let ours = self.client.buckets().await?;
-        Ok(ours.iter().any(|bucket| theirs.get(bucket.name.as_str()) == Some(&bucket.created_ms)))
+        // ListBuckets reports whole seconds.
+        Ok(ours.iter().any(|bucket| {
+            theirs.get(bucket.name.as_str()).is_some_and(|ms| ms / 1000 == bucket.created_ms / 1000)
+        }))
     }
 
     async fn count_versions(
