@@ -160,7 +160,8 @@ def errors_pause_only_the_affected_buckets_until_they_are_resolved(at):
     equal(at.start("--objects-per-second", "50")["objects_per_second"], 50)
     at.until_paused_by("quota")
     wait("the other bucket", lambda: at.buckets()["photos"]["passes"])
-    wait("the job list", lambda: "quota" in at.node.ask("job", "ls", "--json"))
+    status = f"{ASHLAR} status --member '{at.node.disks}'"
+    wait("the cluster's status", lambda: "the migration is paused: bucket full" in subprocess.getoutput(status))
     at.node.ask("bucket", "quota", "full", "none")
     equal(at.migrate("status", "--wait")["objects"], 2)
     at.minio.stop()
