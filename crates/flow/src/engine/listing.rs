@@ -139,7 +139,7 @@ impl Lister {
             for (entry, _) in &listed.entries {
                 match entry {
                     ListEntry::Key { key, summary } => {
-                        page.add(key, Some((VersionName::Null, facts(summary))))
+                        page.add(key, Some((VersionName::Null, facts(summary))));
                     }
                     ListEntry::CommonPrefix(prefix) => page.add(prefix, None),
                 }
@@ -150,10 +150,10 @@ impl Lister {
         for (entry, _) in &listed.entries {
             match entry {
                 VersionEntry::Object { key, version, summary, .. } => {
-                    page.add(key, Some((*version, facts(summary))))
+                    page.add(key, Some((*version, facts(summary))));
                 }
                 VersionEntry::Marker { key, version, modified_ms, .. } => {
-                    page.add(key, Some((*version, (*modified_ms, None))))
+                    page.add(key, Some((*version, (*modified_ms, None))));
                 }
                 VersionEntry::CommonPrefix(prefix) => page.add(prefix, None),
             }

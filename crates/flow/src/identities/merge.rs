@@ -262,7 +262,7 @@ async fn commit(auth: &Auth, steps: &[Step]) -> Result<(), Failure> {
 }
 
 fn digest(rows: &[Entity]) -> String {
-    ashlar_sign::sha256(&rows.iter().flat_map(encode).collect::<Vec<u8>>())
+    ashlar_sign::sha256(rows.iter().flat_map(encode).collect::<Vec<u8>>())
 }
 
 /// Part of the stored id of a record.

@@ -61,7 +61,7 @@ fn listing(
     for child in &root.children {
         match child.name.as_str() {
             "Version" | "DeleteMarker" | "Contents" => {
-                listing.entries.push(entry(child, is_encoded)?)
+                listing.entries.push(entry(child, is_encoded)?);
             }
             "CommonPrefixes" => listing.prefixes.push(key(child, "Prefix", is_encoded)?),
             _ => {}

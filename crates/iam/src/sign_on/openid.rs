@@ -240,7 +240,7 @@ impl OpenId {
         match self.client_secret.as_deref() {
             None => fields.push(("client_id", id)),
             Some(secret) if needs_post => {
-                fields.extend([("client_id", id), ("client_secret", secret)])
+                fields.extend([("client_id", id), ("client_secret", secret)]);
             }
             Some(secret) => {
                 let pair = [id, secret].map(|text| {

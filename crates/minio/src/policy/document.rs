@@ -144,7 +144,7 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
                 (pattern, name) = (rest, tail);
             }
             (_, _, Some((rest, [_, tail @ ..]))) => {
-                (pattern, name, retry) = (rest, tail, Some((rest, tail)))
+                (pattern, name, retry) = (rest, tail, Some((rest, tail)));
             }
             _ => return false,
         }

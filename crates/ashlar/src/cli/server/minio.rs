@@ -49,7 +49,7 @@ pub(super) async fn create_buckets(host: &Host, node: &RunningNode, config: &Nod
     for name in dirs.filter_map(|dir| BucketName::parse(dir.file_name()?.to_str()?).ok()) {
         match Box::pin(node.client().create_bucket(&name, FIRST_ACCOUNT)).await {
             Ok(_) => {
-                tracing::info!("created the bucket {name} for the empty directory of that name")
+                tracing::info!("created the bucket {name} for the empty directory of that name");
             }
             Err(error) => tracing::warn!("cannot create the bucket {name}: {error}"),
         }

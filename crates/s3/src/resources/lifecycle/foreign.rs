@@ -23,7 +23,7 @@ pub(crate) fn parse(body: &[u8], notes: &mut Vec<String>) -> S3Result<Option<Lif
         }
         rule(element, String::new())
             .inspect_err(|error| {
-                notes.push(format!("rule {id:?} is not copied: {}", error.message))
+                notes.push(format!("rule {id:?} is not copied: {}", error.message));
             })
             .is_ok()
     });
