@@ -40,7 +40,7 @@ def toml(value):
     return "{" + ", ".join(f"{toml(key)} = {toml(item)}" for key, item in value.items() if item is not None) + "}"
 
 
-def launch(node, *flags, allow=(), log="info", **sign_on):
+def launch(node, *flags, allow=(), log="info,openraft=off", **sign_on):
     sign_on |= {name: example | sign_on[name] for name, example in EXAMPLES.items() if name in sign_on}
     s3 = toml({"sign_on": sign_on, "outbound_allow": allow})
     (node.dir / "node.toml").write_text(f'dir = "d1/node"\ndata.disks = ["d1/disk"]\nadmin.audit_log.file = "audit"\ns3 = {s3}')
@@ -237,7 +237,7 @@ def a_token_without_a_role_gets_policies_of_the_providers_account(new):
         node.s3.create_bucket(Bucket="foreign")
         client(ROOT, "iam", node.public).create_policy(PolicyName="foreign", PolicyDocument=allowing("*"))
         token = provider.token(policy="unknown, AdministratorAccess")
-        credentials = WebIdentityProvider(lambda: {"id_token": token, "expires_in": 600}, f"http://{node.public}")
+        credentials = WebIdentityProvider(jwt_provider_func=lambda: {"id_token": token, "expires_in": 600}, sts_endpoint=f"http://{node.public}")
         Minio(node.public, credentials=credentials, secure=False).make_bucket("files")
         admin = by_token(node, token, RoleArn="arn:xxx:xxx:xxx:xxxx")
         refused(403, "AccessDenied", using(node, admin).list_objects_v2, Bucket="foreign")
