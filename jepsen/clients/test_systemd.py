@@ -40,7 +40,8 @@ class System:
     @contextlib.contextmanager
     def booted(self):
         command = "systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=passive", "--boot"
-        with subprocess.Popen([*command, "--link-journal=no", "--directory", self.root]) as nspawn:
+        command += "--link-journal=no", "--directory", self.root
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as nspawn:
             try:
                 find = "pgrep", "--parent", str(nspawn.pid), "--exact", "systemd"
                 wait("systemd", lambda: nspawn.poll() is not None or succeeds(*find))
