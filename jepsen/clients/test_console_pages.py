@@ -183,7 +183,7 @@ def kms_keys_rotate_and_disable(_, page):
     submit(page, "Rotate payroll", "Rotate")
     expect(page.get_by_role("cell", name="2", exact=True)).to_be_visible()
     submit(page, "Disable payroll", "Disable")
-    refused(400, "KMS.DisabledException", S3.get_object, **target)
+    refused(403, "AccessDenied", S3.get_object, **target)
     click(page, "Enable payroll")
     expect(page.get_by_label("Disable payroll")).to_be_visible()
     equal(stored("secret"), {"k": b"x"})
