@@ -219,6 +219,7 @@ def wrong_settings_stop_the_node_before_it_writes(new):
         ("ldap", "policies", [None, {"storage": ["readwrite"]}]),
         ("oidc", "issuer", [None, "127.0.0.1", "https://127.0.0.1/.well-known/openid-configuration"]),
         ("oidc", "client_id", [None]),
+        ("oidc", "display_name", [""]),
         ("oidc", "ca_file", ["empty"]),
     ]:
         for value in values:

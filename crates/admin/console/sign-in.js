@@ -42,7 +42,7 @@ export async function showSignIn(app, brand, message, enter) {
       h("h1", "Sign in"),
       warning && notice(warning, "warn"),
       !isSecureContext && notice("This connection is not encrypted. Use HTTPS outside a trusted network.", "warn"),
-      typeof oidc === "string" && button(`Continue with ${oidc}`, redirect, { style: "primary" }),
+      oidc && button(`Continue with ${oidc}`, redirect, { style: "primary" }),
       h("p.muted", method.hint),
       method.fields(),
     ];

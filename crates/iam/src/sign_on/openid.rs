@@ -68,6 +68,7 @@ impl OpenId {
         for (key, value) in [
             ("issuer", issuer),
             ("client_id", client_id),
+            ("display_name", &settings.display_name),
             ("username_claim", username_claim),
             ("policy_claim", policy_claim),
         ] {
