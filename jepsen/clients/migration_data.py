@@ -113,6 +113,8 @@ def listing(s3, bucket):
     for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
         for kind in ["Versions", "DeleteMarkers"]:
             for entry in page.get(kind, []):
+                # Like AWS, and unlike MinIO, ashlar lists whole seconds.
+                entry["LastModified"] = entry["LastModified"].replace(microsecond=0)
                 found.setdefault((entry["Key"], kind), []).append([entry.get(field) for field in fields])
     return found
 
