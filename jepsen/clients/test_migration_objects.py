@@ -5,7 +5,7 @@ import secrets
 from contextlib import contextmanager
 
 from deployment import main
-from migration_data import Migration, compare, enable_versioning, in_bulk, put_parts
+from migration_data import Migration, compare, enable_versioning, put_parts
 from nodes import site
 from sources import Minio, SeaweedFs
 from suite import check, content, equal, refused
@@ -27,19 +27,11 @@ def read(s3, key):
 
 
 def keys(s3):
-    return [
-        entry["Key"]
-        for page in s3.get_paginator("list_objects_v2").paginate(**DATA)
-        for entry in page["Contents"]
-    ]
+    return [entry["Key"] for page in s3.get_paginator("list_objects_v2").paginate(**DATA) for entry in page["Contents"]]
 
 
 def put_numbered_parts(s3, key, sizes, **options):
-    upload = {
-        **DATA,
-        "Key": key,
-        "UploadId": s3.create_multipart_upload(**DATA, Key=key, **options)["UploadId"],
-    }
+    upload = {**DATA, "Key": key, "UploadId": s3.create_multipart_upload(**DATA, Key=key, **options)["UploadId"]}
     fields = ["ETag", "ChecksumCRC32"] if "ChecksumAlgorithm" in options else ["ETag"]
     parts = []
     for number, size in sizes.items():
@@ -50,50 +42,22 @@ def put_numbered_parts(s3, key, sizes, **options):
 
 @check
 def encryption_checksums_and_unusual_parts_are_kept(new_node):
-    source = Minio(
-        MINIO_KMS_SECRET_KEY="default:"
-        + base64.b64encode(secrets.token_bytes(32)).decode()
-    )
+    source = Minio(MINIO_KMS_SECRET_KEY="default:" + base64.b64encode(secrets.token_bytes(32)).decode())
     with stores(new_node, source) as (old, new, migration):
         migration.node.ask("master-key", "export", migration.node.dir / "master.key")
         for scheme in ["AES256", "aws:kms"]:
-            old.put_object(
-                **DATA,
-                Key=scheme,
-                Body=content(0, 200_000),
-                ServerSideEncryption=scheme,
-            )
+            old.put_object(**DATA, Key=scheme, Body=content(0, 200_000), ServerSideEncryption=scheme)
             old.put_object(**DATA, Key=f"{scheme}-empty", ServerSideEncryption=scheme)
-            put_numbered_parts(
-                old, f"{scheme}-parts", {1: 5 << 20, 2: 9}, ServerSideEncryption=scheme
-            )
-        put_numbered_parts(
-            old, "empty-last", {1: 5 << 20, 2: 0}, ChecksumAlgorithm="CRC32"
-        )
-        put_numbered_parts(
-            old, "gaps", {2: 5 << 20, 5: 5 << 20, 7: 9}, ChecksumAlgorithm="CRC32"
-        )
-        old.put_object(
-            **DATA,
-            Key="class",
-            Body=b"text",
-            StorageClass="REDUCED_REDUNDANCY",
-            ChecksumAlgorithm="SHA256",
-        )
+            put_numbered_parts(old, f"{scheme}-parts", {1: 5 << 20, 2: 9}, ServerSideEncryption=scheme)
+        put_numbered_parts(old, "empty-last", {1: 5 << 20, 2: 0}, ChecksumAlgorithm="CRC32")
+        put_numbered_parts(old, "gaps", {2: 5 << 20, 5: 5 << 20, 7: 9}, ChecksumAlgorithm="CRC32")
+        old.put_object(**DATA, Key="class", Body=b"text", StorageClass="REDUCED_REDUNDANCY", ChecksumAlgorithm="SHA256")
         migration.start("--wait")
         migration.complete()
         compare(old, new, "data")
         for key in keys(old):
-            here, there = (
-                s3.head_object(**DATA, Key=key, ChecksumMode="ENABLED")
-                for s3 in (new, old)
-            )
-            for field in [
-                "ServerSideEncryption",
-                "StorageClass",
-                "ChecksumCRC32",
-                "ChecksumSHA256",
-            ]:
+            here, there = (s3.head_object(**DATA, Key=key, ChecksumMode="ENABLED") for s3 in (new, old))
+            for field in ["ServerSideEncryption", "StorageClass", "ChecksumCRC32", "ChecksumSHA256"]:
                 equal(here.get(field), there.get(field), f"{field} of {key}")
 
 
@@ -106,29 +70,14 @@ def settle_on_demand(old, new, migration):
     migration.run("switch")
     new.copy_object(**DATA, Key="copy", CopySource="data/copied")
     new.delete_objects(**DATA, Delete={"Objects": [{"Key": "deleted"}]})
-    refused(
-        412, "PreconditionFailed", new.put_object, **DATA, Key="exists", IfNoneMatch="*"
-    )
+    refused(412, "PreconditionFailed", new.put_object, **DATA, Key="exists", IfNoneMatch="*")
     put_parts(new, "data", "replaced", [9])
-    new.put_object_tagging(
-        **DATA, Key="tagged", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}
-    )
-    aliases = [
-        "/exists",
-        "exists/",
-        "folder",
-        "folder/",
-        "folder//key",
-        "folder/./key",
-        "folder\\key",
-        "x" * 300,
-    ]
+    new.put_object_tagging(**DATA, Key="tagged", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    aliases = ["/exists", "exists/", "folder", "folder/", "folder//key", "folder/./key", "folder\\key", "x" * 300]
     for key in aliases:
         refused(404, "NoSuchKey", read, new, key)
         new.put_object(**DATA, Key=key, IfNoneMatch="*")
-    expected = sorted(
-        [*aliases, "copied", "copy", "exists", "folder/key", "replaced", "tagged"]
-    )
+    expected = sorted([*aliases, "copied", "copy", "exists", "folder/key", "replaced", "tagged"])
     equal(keys(new), expected)
     migration.node.ask("job", "resume", "migration")
     migration.complete()
@@ -145,19 +94,10 @@ def requests_settle_their_keys_and_never_get_an_alias(new_node):
 
 @check
 def keys_that_seaweedfs_skips_between_pages_arrive(new_node):
-    source, names = (
-        SeaweedFs(),
-        [f"logs/{number}" for number in range(1100)]
-        + ["logs-old/1", "logs.zip", "more"],
-    )
-
-    def write(request, number):
-        equal(request("PUT", f"/data/{names[number]}", b"text")[0], 200)
-
-    with stores(new_node, source) as (old, new, migration):
-        # Concurrent writes fail while SeaweedFS creates the first volume.
-        old.put_object(**DATA, Key=names[0], Body=b"text")
-        in_bulk(source.address, source.access_key, source.secret_key, len(names), write)
+    names = [f"logs/{number}" for number in range(1100)] + ["logs-old/1", "logs.zip", "more"]
+    with stores(new_node, SeaweedFs()) as (old, new, migration):
+        for name in names:
+            old.put_object(**DATA, Key=name, Body=b"text")
         migration.start()
         migration.complete()
         equal(set(keys(new)) ^ set(names), set())
@@ -167,20 +107,11 @@ def keys_that_seaweedfs_skips_between_pages_arrive(new_node):
 def versions_and_markers_of_one_second_keep_their_order(new_node):
     with stores(new_node, SeaweedFs()) as (old, new, migration):
         enable_versioning(old, "data")
-        ids = [
-            write(**DATA, Key="key")["VersionId"]
-            for write in [old.put_object, old.delete_object] * 4
-        ]
+        ids = [write(**DATA, Key="key")["VersionId"] for write in [old.put_object, old.delete_object] * 4]
         migration.start()
         migration.complete()
         pages = new.get_paginator("list_object_versions").paginate(**DATA, MaxKeys=1)
-        equal(
-            [
-                (page.get("Versions") or page["DeleteMarkers"])[0]["VersionId"]
-                for page in pages
-            ],
-            ids[::-1],
-        )
+        equal([(page.get("Versions") or page["DeleteMarkers"])[0]["VersionId"] for page in pages], ids[::-1])
 
 
 if __name__ == "__main__":

@@ -22,8 +22,8 @@ pub struct ForeignObject {
     pub version: Option<String>,
     /// The length of the response body.
     pub length: Option<u64>,
-    /// The offset of the response body in the object.
-    pub offset: u64,
+    /// The offset of the response body in the object; `None` if the response is not a range.
+    pub offset: Option<u64>,
     /// The modification time in milliseconds since 1970, rounded down to a second.
     pub modified_ms: u64,
     /// Content headers and user metadata.
@@ -55,7 +55,7 @@ impl ForeignObject {
             etag: text("etag").unwrap_or_default().trim_matches('"').to_owned(),
             version: text("x-amz-version-id").map(str::to_owned),
             length: text("content-length").and_then(|length| length.parse().ok()),
-            offset: range.and_then(|range| range.split('-').next()?.parse().ok()).unwrap_or(0),
+            offset: range.and_then(|range| range.split('-').next()?.parse().ok()),
             modified_ms: u64::try_from(seconds).unwrap_or(0) * 1000,
             description: description::of_response(headers),
             checksum: parse_checksum(headers),

@@ -47,7 +47,11 @@ impl Context {
         for number in (1..).take_while(|number| u64::from(*number) < count) {
             let length =
                 match self.head(Read { part: Some(number), ..self.read_exactly(entry) }).await {
-                    Ok(part) => part.length.filter(|_| part.offset == entry.size - rest),
+                    // A store that ignores `partNumber` describes the whole object.
+                    Ok(part) => part.length.filter(|length| {
+                        part.offset
+                            .map_or(*length < entry.size, |offset| offset == entry.size - rest)
+                    }),
                     Err(
                         EngineError::Uncopyable(_)
                         | EngineError::Source(
@@ -57,9 +61,7 @@ impl Context {
                     ) => None,
                     Err(error) => return Err(error),
                 };
-            // A store that ignores `partNumber` returns the whole object.
-            let Some(length) = length.filter(|length| *length <= rest && *length < entry.size)
-            else {
+            let Some(length) = length.filter(|length| *length <= rest) else {
                 return Ok(Some(guess(entry.size, count, sizes.first().copied())));
             };
             sizes.push(length);

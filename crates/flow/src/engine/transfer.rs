@@ -287,7 +287,10 @@ impl Transfer<'_> {
         let (headers, body) = response.map_err(EngineError::of_read)?;
         let object = ForeignObject::parse(&headers);
         let is_same = !is_pinned || entry.etag.is_empty() || entry.etag == object.etag;
-        if !is_same || object.offset != offset || object.length.is_some_and(|it| it != length) {
+        if !is_same
+            || object.offset.unwrap_or(0) != offset
+            || object.length.is_some_and(|it| it != length)
+        {
             return Err(SourceError::Changed.into());
         }
         Ok((object, context.limiter.pace(body)))
