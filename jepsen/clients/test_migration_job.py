@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import subprocess
 
 from botocore import UNSIGNED
@@ -232,6 +233,21 @@ def cancelling_keeps_writes_and_a_later_migration_keeps_changed_identities(at):
     assert "earlier migration" in str(at.migrate("finish")["findings"])
     equal(at.keys("second"), ["a", "a/b"])
     refused(403, "InvalidAccessKeyId", client(APP, address=at.node.public).list_buckets)
+
+
+@check
+def a_restored_cluster_resumes_only_after_confirmation(at):
+    at.start("--wait")
+    at.node.ask("cluster", "snapshot", "save", "backup")
+    at.node.kill()
+    shutil.rmtree(at.node.dir / "d1/node/meta")
+    at.node.ask("cluster", "snapshot", "restore", "backup")
+    at.old.put_object(Bucket="photos", Key="k")
+    at.node.start().ready()
+    at.until_paused_by("confirm-restore")
+    equal(at.keys(), [])
+    at.node.ask("cluster", "confirm-restore")
+    wait("the copy", at.keys)
 
 
 if __name__ == "__main__":
