@@ -37,7 +37,8 @@ class Mc:
         return json.loads(self(f"--json {line}"))
 
     def unsigned(self, path, method="GET"):
-        return urllib3.request(method, f"http://{self.address}/{path}", retries=False, timeout=60).status
+        with urllib3.PoolManager() as http:
+            return http.request(method, f"http://{self.address}/{path}", retries=False, timeout=60).status
 
 
 def mc_of(node):
@@ -48,7 +49,7 @@ def on_both(script):
     @functools.wraps(script)
     def run(new_node):
         with Minio(MINIO_KMS_SECRET_KEY=f"default:{'A' * 43}=") as minio:
-            for mc in [Mc(minio.dir, minio.address, minio.access_key, minio.secret_key), mc_of(new_node().start())]:
+            for mc in [mc_of(new_node().start()), Mc(minio.dir, minio.address, minio.access_key, minio.secret_key)]:
                 mc("ready s", "is ready")
                 mc("mb s/data")
                 mc("cp file s/data/file")
@@ -137,10 +138,8 @@ def bucket_settings(mc):
     ids = [mc.json(f"ilm rule add s/data {rule}")["id"] for rule in rules]
     mc(f"ilm rule edit s/data --id {ids[0]} --expire-days 10")
     equal([rule["ID"] for rule in mc.json("ilm rule ls s/data")["config"]["Rules"]], ids)
-    for selection in [{}, {"Prefix": "a/"}]:
-        rule = {"ID": "one", "Status": "Enabled", "Expiration": {"Days": 1}} | selection
-        mc("ilm rule import s/data", stdin=json.dumps({"Rules": [rule]}))
-        equal('"a/"' in mc("ilm rule export s/data"), bool(selection))
+    mc("ilm rule import s/data", stdin=json.dumps({"Rules": [{"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}]}))
+    mc("ilm rule export s/data", '"all"')
     mc("ilm rule rm s/data --all --force")
     mc("version suspend s/data")
     for place in ["s/data", "s/data/file"]:

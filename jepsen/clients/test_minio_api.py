@@ -69,7 +69,8 @@ class Key(MinioAdmin):
         return Key(self.node, name)
 
     def session(self, policy=None):
-        issued = AssumeRoleProvider(self.url, *self.keys[:2], policy=policy and json.dumps(policy)).retrieve()
+        keys = {"access_key": self.keys[0], "secret_key": self.keys[1]}
+        issued = AssumeRoleProvider(sts_endpoint=self.url, **keys, policy=policy and json.dumps(policy)).retrieve()
         return Key(self.node, issued.access_key, issued.secret_key, issued.session_token)
 
     def readable(self):
@@ -148,8 +149,9 @@ def restricted_credentials_cannot_obtain_more_rights(root):
 @check
 def a_lifecycle_rule_needs_no_filter(root):
     rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}
-    root.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
-    equal(root.s3.get_bucket_lifecycle_configuration(Bucket="data")["Rules"], [rule | {"Filter": {}}])
+    for sent, stored in [({}, {"Filter": {}}), ({"Prefix": "a/", "Filter": {}}, {"Prefix": "a/"})]:
+        root.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule | sent]})
+        equal(root.s3.get_bucket_lifecycle_configuration(Bucket="data")["Rules"], [rule | stored])
 
 
 def sealed(scheme, plain, password):
@@ -179,8 +181,8 @@ def bodies_are_decrypted_and_bad_input_is_refused(root):
     fails("8 to 256 bytes", root.user_add, "short", "7 bytes")
     fails("already exists", root.user_add, "LONG", SECRET)
     equal(sorted(json.loads(root.user_list())), ["chacha", "long", "pbkdf2"])
-    root.service_account("large", policy=reading(*(letter * 850 for letter in "abcdefghijklmnopqrst")))
-    assert "t" * 850 in root.get_service_account("large")
+    root.service_account("large", policy=reading(*(letter * 430 for letter in "abcdefghijklmnopqrst")))
+    assert len(root.get_service_account("large")) > 16384, "the response must have two fragments"
     fails("in the future", root.add_service_account, expiration="2001-01-01T00:00:00Z")
     fails("XMinioMalformedIAMPolicy", root.add_service_account, policy={"Statement": "all"})
     fails("XMinioAdminNoSuchUser", root.group_add, "staff", ["long", "nobody"])
