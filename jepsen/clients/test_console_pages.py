@@ -256,6 +256,16 @@ def an_archive_spans_listing_pages(_, page):
 
 
 @as_root
+def a_rate_limit_only_slows_an_archive(cluster, page):
+    key, objects = post(page, "/accounts/create", name="slow"), dict.fromkeys("abcdefghijkl", b"x")
+    create("slow", objects, client(cluster, key))
+    with session(key) as tenant:
+        post(page, "/accounts/update", account="slow", limits={"requests_per_second": 2})
+        equal(unzipped(get(tenant, "archive?bucket=slow").body()), objects)
+    assert "SlowDown" in NODE.ask("trace", "--errors", "--bucket", "slow")
+
+
+@as_root
 def an_archive_fails_visibly_and_each_account_has_a_share(cluster, page):
     key = post(page, "/accounts/create", name="busy")
     s3 = client(cluster, key)

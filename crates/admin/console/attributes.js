@@ -33,7 +33,7 @@ export function tagCard(object) {
       submit: (tag) => replace(key, [tag.key, tag.value]),
     });
   const row = ([key, value]) => [
-    h("p", h("strong", key), " ", value),
+    h("p", h("strong", key), value && ` = ${value}`),
     actions(
       rowButton("Edit", key, () => edit(key, value)),
       rowButton("Remove", key, () =>

@@ -6,7 +6,18 @@ import { NONE, bytes, count, duration, sentence } from "./format.js";
 import { ask, choice, show } from "./forms.js";
 import { actions, badge, button, card, empty, facts, heading, meter, refresh, region, rowButton, table } from "./ui.js";
 
-const KINDS = ["rebalance", "drain", "rebuild", "repair", "recode", "scrub", "lifecycle", "garbage", "audit"];
+const KINDS = [
+  "rebalance",
+  "drain",
+  "rebuild",
+  "repair",
+  "recode",
+  "scrub",
+  "lifecycle",
+  "garbage",
+  "audit",
+  "migration",
+];
 const PERIODS = [
   [3600, "1 hour"],
   [8 * 3600, "8 hours"],

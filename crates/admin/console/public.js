@@ -2,7 +2,7 @@
 
 import { allOf, except, textOf } from "./api.js";
 import { h } from "./dom.js";
-import { confirm } from "./forms.js";
+import { ask } from "./forms.js";
 import { s3, s3Xml, xml } from "./s3.js";
 import { actions, badge, button, region } from "./ui.js";
 
@@ -22,16 +22,19 @@ export function publicBadge(bucket) {
 }
 
 export function publicSwitch(bucket) {
-  const control = (verb, consequence, change) =>
-    button(verb, () => confirm(verb, `the bucket ${bucket}`, consequence, () => change(bucket)));
+  const control = (state, consequence, change) => {
+    const [title, verb] = [`Make ${bucket} ${state}?`, `Make ${state}`];
+    const submit = () => change(bucket);
+    return button(verb, () => ask({ title, content: h("p", consequence), verb, danger: true, submit }));
+  };
   const opening = "Anyone who can reach the cluster can then download its objects without a key, but not list them.";
   const closing =
     "If other statements or ACLs grant public access, a public access block disables them. " +
     "That block also stops the policy's grants to other accounts.";
   const render = (state) =>
     state
-      ? actions(badge("Public", "warn"), control("Make private", closing, makePrivate))
-      : actions(badge("Private"), control("Make public", opening, makePublic));
+      ? actions(badge("Public", "warn"), control("private", closing, makePrivate))
+      : actions(badge("Private"), control("public", opening, makePublic));
   return h(
     ".setting",
     h("", h("h3", "Visibility"), h("p.muted", "Whether the bucket's policy or ACL grants access to everyone.")),
