@@ -48,9 +48,11 @@ def mc_of(node):
 def on_both(script):
     @functools.wraps(script)
     def run(new_node):
+        node = new_node().start()
+        mc_of(node)("ready s", "is ready")
+        node.ask("master-key", "export", "master.key")
         with Minio(MINIO_KMS_SECRET_KEY=f"default:{'A' * 43}=") as minio:
-            for mc in [mc_of(new_node().start()), Mc(minio.dir, minio.address, minio.access_key, minio.secret_key)]:
-                mc("ready s", "is ready")
+            for mc in [mc_of(node), Mc(minio.dir, minio.address, minio.access_key, minio.secret_key)]:
                 mc("mb s/data")
                 mc("cp file s/data/file")
                 script(mc)
