@@ -100,6 +100,7 @@ def site():
 @check
 def a_service_account_has_the_rights_that_all_its_policies_allow(root):
     ann = root.user("ann", reading(*"abc"))
+    equal(json.loads(root.policy_info("ann")), reading(*"abc"))
     app = ann.service_account("app", policy=reading(*"bcd"))
     session = app.session(reading(*"acd"))
     keys = [ann, app, app.session(), session]

@@ -2,6 +2,7 @@
 
 mod call;
 mod cluster;
+mod documents;
 mod error;
 mod groups;
 mod info;

@@ -1,7 +1,8 @@
 //! `mc admin policy`.
 
 use super::call::{Call, Reply, date, plain_reply};
-use super::error::{self, Error, unless_denied};
+use super::documents::{as_json, as_submitted, to_stored};
+use super::error::{Error, unless_denied};
 use ashlar_iam::{Holder, Result, Transaction};
 use ashlar_types::identity::{Group, ManagedPolicy, User};
 use http::{Response, StatusCode};
@@ -17,15 +18,9 @@ struct Association {
     group: String,
 }
 
-/// Rewrites a document so that it has the meaning that it has in MinIO.
-pub(super) fn translate(text: &str) -> error::Result<String> {
-    let malformed = |error| Error::new(StatusCode::BAD_REQUEST, "XMinioMalformedIAMPolicy", error);
-    Ok(crate::policy::translate(text).map_err(malformed)?.document)
-}
-
 pub(super) async fn put(call: &Call<'_>) -> Reply {
     let name = call.param("name")?;
-    let document = translate(str::from_utf8(&call.body).map_err(Error::invalid)?)?;
+    let document = to_stored(str::from_utf8(&call.body).map_err(Error::invalid)?)?;
     let written = call.actor.write(|tx| {
         let old = tx.directory().managed_policy(&tx.policy_arn(name));
         let new = tx.put_own_policy(name, &document)?;
@@ -48,7 +43,7 @@ pub(super) async fn get(call: &Call<'_>) -> Reply {
     let name = call.param("name")?;
     let (policy, version) =
         call.actor.read(|tx| tx.policy_version(&tx.policy_arn(name), None)).await?;
-    let document = as_json(&version.document);
+    let document = as_submitted(&version.document);
     Ok(plain_reply(&match call.optional("v") {
         None => document,
         Some(_) => json!({
@@ -196,8 +191,4 @@ fn holders<'a, T: Holder>(tx: &Transaction<'a>) -> BTreeMap<&'a str, Vec<&'a str
         }
     }
     names
-}
-
-fn as_json(document: &str) -> Value {
-    serde_json::from_str(document).unwrap_or_default()
 }

@@ -1,8 +1,8 @@
 //! `mc admin accesskey` and `mc admin user svcacct`.
 
 use super::call::{Call, Reply, date, empty, is_enabled};
+use super::documents::{as_submitted, to_stored};
 use super::error::{Error, Result};
-use super::policies::translate;
 use ashlar_iam::Transaction;
 use ashlar_s3::access::CallerKind;
 use ashlar_types::identity::{AccessKey, EntityKind, KeyDetails, User};
@@ -99,7 +99,8 @@ pub(super) async fn get(call: &Call<'_>) -> Reply {
     let found = call.actor.read(|tx| {
         let (key, details) = tx.service_account("ListAccessKeys", id)?;
         let mut view = view(call, tx, key, details);
-        view["policy"] = details.policy.clone().unwrap_or_default().into();
+        let policy = details.policy.as_deref().map(|text| as_submitted(text).to_string());
+        view["policy"] = policy.unwrap_or_default().into();
         view["expiration"] = key.expires_ms.map(date).into();
         view["userType"] = "Service Account".into();
         view["userProvider"] = "builtin".into();
@@ -194,6 +195,6 @@ fn key_policy(text: &str) -> Result<Option<String>> {
     let is_blank = |value: &Value| value.is_null() || value == "" || *value == json!([]);
     match serde_json::from_str(text) {
         Ok(Value::Object(fields)) if fields.values().all(is_blank) => Ok(None),
-        _ => translate(text).map(Some),
+        _ => to_stored(text).map(Some),
     }
 }
