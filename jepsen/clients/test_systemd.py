@@ -93,8 +93,10 @@ def install(system):
     issue_certificate(system)
     system.shell(PREPARE + "systemctl start ashlar")
     wait("the refusal to create a cluster", lambda: "--no-bootstrap is set" in system.shell("journalctl -u ashlar"))
-    system.shell("systemctl stop ashlar\n" + START)
+    start, status = START.strip().rsplit("\n", 1)
+    system.shell("systemctl stop ashlar\n" + start)
     ready()
+    system.shell(status)
     key = json.loads((system.root / "var/lib/ashlar/node/root.json").read_text())
     KEYS.update(ASHLAR_ROOT_ACCESS_KEY=key["access_key"], ASHLAR_ROOT_SECRET_KEY=key["secret_key"])
 
