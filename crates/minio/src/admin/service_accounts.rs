@@ -2,7 +2,7 @@
 
 use super::call::{Call, Reply, date, empty, is_enabled};
 use super::documents::{as_submitted, to_stored};
-use super::error::{Error, Result};
+use super::error::{Error, Result, unless_denied};
 use ashlar_iam::Transaction;
 use ashlar_s3::access::CallerKind;
 use ashlar_types::identity::{AccessKey, EntityKind, KeyDetails, User};
@@ -123,7 +123,9 @@ pub(super) async fn list_by_user(call: &Call<'_>) -> Reply {
             users.extend(own_name(call, tx));
         }
         if call.optional("all") == Some("true") {
-            users.extend(tx.list::<User>()?.iter().map(|user| user.name.as_str()));
+            // `mc` asks for all users by default, also when the caller may see only itself.
+            let all = unless_denied(tx, tx.list::<User>())?;
+            users.extend(all.into_iter().map(|user| user.name.as_str()));
         }
         let mut listed = json!({});
         for user in users {
