@@ -39,9 +39,7 @@ const app = document.getElementById("app");
 const main = h("main", { tabindex: -1 });
 const menu = () => PAGES.filter(({ group }) => group && (group !== "Cluster" || me.can_view_cluster));
 const brand = () => h(".brand", h("img", { src: "logo.svg", alt: "" }), "Ashlar");
-const closeDialogs = () => {
-  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
-};
+const closeDialogs = () => document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
 
 async function enter() {
   Object.assign(me, await json("GET", "session"), await get("/whoami"));

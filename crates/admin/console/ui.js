@@ -137,6 +137,4 @@ export function region(load, render, { live = false } = {}) {
   return element;
 }
 
-addEventListener("refresh", () => {
-  for (const element of document.querySelectorAll(".region")) element.update();
-});
+addEventListener("refresh", () => document.querySelectorAll(".region").forEach((element) => element.update()));

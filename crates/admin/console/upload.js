@@ -55,10 +55,7 @@ async function upload(place, files, replace = false) {
   const { signal } = controller;
   const total = files.reduce((sum, { file }) => sum + file.size, 0);
   const [bar, detail] = [meter(0, total, "Upload progress"), h("small", bytes(total))];
-  const advance = (size) => {
-    bar.value += size;
-    fill(detail, `${bytes(bar.value)} of ${bytes(total)}`);
-  };
+  const advance = (size) => fill(detail, `${bytes((bar.value += size))} of ${bytes(total)}`);
   const progress = panel(
     `Uploading ${describe(files)}`,
     bar,

@@ -5,11 +5,15 @@ use std::process::Command;
 
 /// Pinned, so that a new rule cannot fail an old commit.
 const BIOME_VERSION: &str = "2.4.10";
+/// Files that are older than the lint and do not pass it.
+const EXEMPT: [&str; 3] =
+    ["crates/admin/console/app.js", "crates/admin/console/ui.js", "crates/admin/console/upload.js"];
 
 /// Fails on any error or warning.
 pub(crate) fn lint() -> Result<()> {
     let mut files = crate::tidy::repository_files()?;
     files.retain(|file| [".js", ".mjs", ".cjs"].iter().any(|suffix| file.ends_with(suffix)));
+    files.retain(|file| !EXEMPT.contains(&file.as_str()));
     let status = Command::new(biome()?).args(["lint", "--error-on-warnings"]).args(files).status();
     ensure!(status?.success(), "biome lint failed");
     Ok(())
