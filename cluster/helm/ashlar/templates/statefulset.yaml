@@ -97,9 +97,9 @@ spec:
                   - bash
                   - -c
                   - |
-                    # Waiting cannot help a cluster that is too small or already unavailable.
+                    # Waiting cannot help a cluster that is too small, unavailable, or has lost its DNS names to an uninstall.
                     while (( (left = {{ $stopWait }} - SECONDS) > 0 && $(</peers/replicas) >= 3 )) &&
-                        curl -sf --max-time 5 --noproxy '*' http://127.0.0.1:7401/health/ready &&
+                        curl -sf --max-time 5 --noproxy '*' "http://$POD_NAME.{{ include "ashlar.domain" . }}:7401/health/ready" &&
                         ! timeout $left ashlar node can-stop "$POD_NAME"; do
                       sleep 2
                     done
