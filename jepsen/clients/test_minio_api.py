@@ -148,6 +148,21 @@ def restricted_credentials_cannot_obtain_more_rights(root):
 
 
 @check
+def a_name_in_another_case_changes_nothing(root):
+    ann, conflicts = root.user("ann", reading("a")), partial(fails, "differs only in case")
+    root.group_add("staff", [])
+    root.policy_set("readwrite", group="staff")
+    conflicts(root.policy_add, "ANN", policy=reading("b"))
+    conflicts(root.policy_set, "readwrite", user="ANN")
+    conflicts(root.attach_policy, ["ANN"], group="staff")
+    conflicts(root.group_add, "Staff", ["ann"])
+    conflicts(root.group_add, "staff", ["ANN"])
+    conflicts(root.user_disable, "ANN")
+    conflicts(root.user_remove, "ANN")
+    equal(ann.readable(), "a")
+
+
+@check
 def a_lifecycle_rule_needs_no_filter(root):
     rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}
     for sent, stored in [({}, {"Filter": {}}), ({"Prefix": "a/", "Filter": {}}, {"Prefix": "a/"})]:

@@ -6,6 +6,7 @@ mod documents;
 mod error;
 mod groups;
 mod info;
+mod names;
 mod policies;
 mod routes;
 mod service_accounts;

@@ -2,10 +2,11 @@
 
 use super::call::{Call, Reply, date, parse, plain_reply};
 use super::error::{Error, unless_denied};
+use super::names::check_case;
 use super::policies::attached_names;
 use super::users::status;
 use ashlar_iam::{Result, Transaction};
-use ashlar_types::identity::Group;
+use ashlar_types::identity::{Group, User};
 use ashlar_types::journal::CHANGES_MAX;
 use http::Response;
 use serde::Deserialize;
@@ -29,7 +30,7 @@ pub(super) async fn update(call: &mut Call<'_>) -> Reply {
     if members.len() >= CHANGES_MAX {
         return Err(Error::invalid(format!("give fewer than {CHANGES_MAX} members at a time")));
     }
-    let written = call.actor.write(|tx| match is_remove {
+    let change = |tx: &mut Transaction<'_>| match is_remove {
         true if members.is_empty() => delete(tx, &group),
         true => members.iter().try_for_each(|user| tx.remove_member(&group, user)),
         false => {
@@ -39,6 +40,11 @@ pub(super) async fn update(call: &mut Call<'_>) -> Reply {
             tx.open::<Group>("AddUserToGroup", &group)?;
             members.iter().try_for_each(|user| tx.add_member(&group, user))
         }
+    };
+    let written = call.actor.write(|tx| {
+        change(tx)?;
+        members.iter().try_for_each(|user| check_case::<User>(tx, user))?;
+        check_case::<Group>(tx, &group)
     });
     written.await?;
     Ok(Response::default())

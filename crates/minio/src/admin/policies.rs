@@ -3,6 +3,7 @@
 use super::call::{Call, Reply, date, plain_reply};
 use super::documents::{as_json, as_submitted, to_stored};
 use super::error::{Error, unless_denied};
+use super::names::check_case;
 use ashlar_iam::{Holder, Result, Transaction};
 use ashlar_types::identity::{Group, ManagedPolicy, User};
 use http::{Response, StatusCode};
@@ -24,6 +25,7 @@ pub(super) async fn put(call: &Call<'_>) -> Reply {
     let written = call.actor.write(|tx| {
         let old = tx.directory().managed_policy(&tx.policy_arn(name));
         let new = tx.put_own_policy(name, &document)?;
+        check_case::<ManagedPolicy>(tx, name)?;
         // Holders of a built-in policy would silently keep the old definition.
         let Some(built_in) = old.filter(|old| old.id != new.id) else { return Ok(()) };
         tx.check_detached::<User>(built_in)?;
@@ -35,7 +37,11 @@ pub(super) async fn put(call: &Call<'_>) -> Reply {
 
 pub(super) async fn delete(call: &Call<'_>) -> Reply {
     let name = call.param("name")?;
-    call.actor.write(|tx| tx.purge_policy(&tx.policy_arn(name))).await?;
+    let written = call.actor.write(|tx| {
+        tx.purge_policy(&tx.policy_arn(name))?;
+        check_case::<ManagedPolicy>(tx, name)
+    });
+    written.await?;
     Ok(Response::default())
 }
 
@@ -136,20 +142,24 @@ fn change<T: Holder>(
         if tx.set_attached::<T>(holder, &arn, attach)? {
             changed.push(name.clone());
         }
+        check_case::<ManagedPolicy>(tx, name)?;
     }
+    check_case::<T>(tx, holder)?;
     Ok(changed)
 }
 
 fn set<T: Holder>(tx: &mut Transaction<'_>, holder: &str, names: &str) -> Result<()> {
-    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let wanted: BTreeSet<_> = names.map(|name| tx.policy_arn(name)).collect();
+    let mut names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let wanted: BTreeSet<_> = names.clone().map(|name| tx.policy_arn(name)).collect();
     if wanted.is_empty() {
         tx.open::<T>(&format!("Detach{}Policy", T::NOUN), holder)?;
     }
     for arn in attached_arns::<T>(tx, holder).difference(&wanted) {
         tx.detach::<T>(holder, arn)?;
     }
-    wanted.iter().try_for_each(|arn| tx.attach::<T>(holder, arn))
+    wanted.iter().try_for_each(|arn| tx.attach::<T>(holder, arn))?;
+    names.try_for_each(|name| check_case::<ManagedPolicy>(tx, name))?;
+    check_case::<T>(tx, holder)
 }
 
 /// Checks no permission.

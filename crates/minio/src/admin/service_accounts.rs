@@ -3,6 +3,7 @@
 use super::call::{Call, Reply, date, empty, is_enabled};
 use super::documents::{as_submitted, to_stored};
 use super::error::{Error, Result, unless_denied};
+use super::names::check_case;
 use ashlar_iam::Transaction;
 use ashlar_s3::access::CallerKind;
 use ashlar_types::identity::{AccessKey, EntityKind, KeyDetails, User};
@@ -63,7 +64,11 @@ pub(super) async fn create(call: &mut Call<'_>) -> Reply {
     call.audit("user", user.unwrap_or_default());
     let (mut key, mut details) = (call.new_key(id, secret).await?, KeyDetails::default());
     fields.change()?(&mut key, &mut details);
-    call.actor.write(|tx| tx.add_service_account(owner(call, tx, user), &key, &details)).await?;
+    let written = call.actor.write(|tx| {
+        tx.add_service_account(owner(call, tx, user), &key, &details)?;
+        user.map_or(Ok(()), |name| check_case::<User>(tx, name))
+    });
+    written.await?;
     let expiration = date(key.expires_ms.unwrap_or_default());
     let credentials = json!({"accessKey": id, "secretKey": secret, "expiration": expiration});
     call.sealed_reply(json!({"credentials": credentials})).await

@@ -2,6 +2,7 @@
 
 use super::call::{Call, Reply, date, is_enabled, plain_reply};
 use super::error::unless_denied;
+use super::names::check_case;
 use super::policies::attached_names;
 use ashlar_iam::{Holder, Result, Transaction};
 use ashlar_types::identity::User;
@@ -32,7 +33,7 @@ pub(super) async fn put(call: &Call<'_>) -> Reply {
 
 pub(super) async fn delete(call: &Call<'_>) -> Reply {
     let name = call.param("accessKey")?;
-    call.actor.write(|tx| tx.purge_user(name)).await?;
+    call.actor.write(|tx| tx.purge_user(name).and_then(|()| check_case::<User>(tx, name))).await?;
     Ok(Response::default())
 }
 
@@ -51,7 +52,11 @@ pub(super) async fn list(call: &Call<'_>) -> Reply {
 /// Enables or disables the user or group that `parameter` names.
 pub(super) async fn set_status<T: Holder>(call: &Call<'_>, parameter: &str) -> Reply {
     let (name, enable) = (call.param(parameter)?, is_enabled(call.param("status")?)?);
-    call.actor.write(|tx| tx.set_enabled::<T>(name, enable)).await?;
+    let written = call.actor.write(|tx| {
+        tx.set_enabled::<T>(name, enable)?;
+        check_case::<T>(tx, name)
+    });
+    written.await?;
     Ok(Response::default())
 }
 
