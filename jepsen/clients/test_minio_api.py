@@ -163,6 +163,17 @@ def a_name_in_another_case_changes_nothing(root):
 
 
 @check
+def an_account_can_define_its_own_diagnostics_policy(root):
+    ann, file = root.user("ann", reading("a")), root.node.dir / "policy.json"
+    for key in "bc":
+        file.write_text(json.dumps(reading(key)))
+        root.ashlar(f"policy put diagnostics {file}")
+        root.ashlar("policy attach diagnostics --user ann")
+        equal(ann.readable(), f"a{key}")
+    denied(ann.info)
+
+
+@check
 def a_lifecycle_rule_needs_no_filter(root):
     rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}
     for sent, stored in [({}, {"Filter": {}}), ({"Prefix": "a/", "Filter": {}}, {"Prefix": "a/"})]:

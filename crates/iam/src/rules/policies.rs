@@ -9,6 +9,13 @@ use ashlar_types::Tags;
 use ashlar_types::identity::{Group, ManagedPolicy, PolicyVersion, Role, User};
 use std::collections::BTreeMap;
 
+/// These became built in after release 0.2, so scripts may use the names for policies of their own.
+const UNRESERVED: [&str; 2] = ["consoleAdmin", "diagnostics"];
+
+fn is_unreserved(name: &str) -> bool {
+    UNRESERVED.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
 impl<'a> Transaction<'a> {
     /// The account's policies, followed by the built-in ones.
     pub fn policies(&self) -> Result<Vec<&'a ManagedPolicy>> {
@@ -32,7 +39,7 @@ impl<'a> Transaction<'a> {
     pub fn unambiguous_policy_arn(&self, name: &str) -> Result<String> {
         let exists = |account| self.directory.named::<ManagedPolicy>(account, name).is_some();
         ensure!(
-            !(exists(self.account()) && exists(BUILT_IN)),
+            is_unreserved(name) || !(exists(self.account()) && exists(BUILT_IN)),
             InvalidInput,
             "{name:?} names both a built-in policy and one of this account; give its ARN"
         );
@@ -42,7 +49,8 @@ impl<'a> Transaction<'a> {
     /// Creates a policy, or gives it a new default version. The oldest unused version makes room.
     pub fn put_policy(&mut self, name: &str, document: &str) -> Result<ManagedPolicy> {
         let arn = self.policy_arn(name);
-        if self.find::<ManagedPolicy>(&arn).is_none() {
+        let found = self.find::<ManagedPolicy>(&arn);
+        if found.is_none_or(|policy| policy.account == BUILT_IN && is_unreserved(name)) {
             return self.create_policy(name, "/", Tags::new(), document, None);
         }
         let mut policy = self.edit_policy("CreatePolicyVersion", &arn)?;
