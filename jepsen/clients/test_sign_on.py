@@ -158,6 +158,17 @@ def ldap_users_get_the_policies_of_their_entries_and_groups(new):
 
 
 @check
+def creating_a_policy_does_not_replace_a_built_in_one(new):
+    with Slapd(new().dir) as directory:
+        name = "AmazonS3ReadOnlyAccess"
+        node = launch(new(), ldap=directory.settings() | {"policies": {f"cn=bob,{BASE}": [name]}})
+        node.ready()
+        using(node, by_password(node, "bob")).list_buckets()
+        client(ROOT, "iam", node.public).create_policy(PolicyName=name, PolicyDocument=allowing("*"))
+        equal(by_password(node, "bob").get("Code"), "AccessDenied")
+
+
+@check
 def ldap_failures_are_explained_in_the_log(new):
     node, directory = new(), Slapd(new().dir)
 

@@ -14,6 +14,10 @@ const POLICIES_MAX: usize = 30;
 const NAME_BYTES_MAX: usize = 255;
 const KEY_BYTES_MAX: usize = 3072;
 
+/// MinIO's built-in policies, which `mc` and migrations replace with policies of the account.
+const REPLACEABLE: [&str; 5] =
+    ["consoleAdmin", "diagnostics", "readonly", "readwrite", "writeonly"];
+
 /// An authenticated user of an identity provider.
 #[derive(Debug)]
 pub struct FederatedUser {
@@ -68,6 +72,14 @@ impl<'a> Transaction<'a> {
         let mut policies = Vec::new();
         for name in &user.policies {
             let named = |owner| self.directory.named::<ManagedPolicy>(owner, name);
+            // Anyone who can create policies could have redefined a built-in name.
+            ensure!(
+                named(account).is_none()
+                    || named("aws").is_none()
+                    || REPLACEABLE.iter().any(|known| known.eq_ignore_ascii_case(name)),
+                AccessDenied,
+                "{name:?} names both a built-in policy and one of account {account}; ask an administrator"
+            );
             let policy =
                 named(account).or_else(|| named("aws")).filter(|policy| policy.name == *name);
             ensure!(
