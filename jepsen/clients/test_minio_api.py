@@ -174,6 +174,15 @@ def an_account_can_define_its_own_diagnostics_policy(root):
 
 
 @check
+def a_denial_limits_a_built_in_policy(root):
+    ann = root.user("ann", document(["admin:ServerTrace", "admin:ImportIAM"], effect="Deny"))
+    root.policy_set("ann,consoleAdmin", user="ann")
+    ann.info()
+    fails("not allowed admin:ViewRequests", ann.ashlar, "trace")
+    fails("not allowed admin:Migrate", ann.ashlar, "migrate switch")
+
+
+@check
 def a_lifecycle_rule_needs_no_filter(root):
     rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}
     for sent, stored in [({}, {"Filter": {}}), ({"Prefix": "a/", "Filter": {}}, {"Prefix": "a/"})]:
@@ -216,6 +225,8 @@ def bodies_are_decrypted_and_bad_input_is_refused(root):
     equal(json.loads(root.group_list()), [])
     root.policy_set("readonly", user="long")
     fails("detach it first", root.policy_add, "readonly", policy=reading("a"))
+    wide = [{"Effect": "Allow", "Action": "*", "Resource": "*", "Sid": str(n)} for n in range(250)]
+    fails("the translation exceeds", root.policy_add, "wide", policy={"Statement": wide})
     fails("NoSuchBucket", root.bucket_quota_set, "absent", 1)
     fails("`ashlar account usage`", root.get_data_usage_info)
     fails("SignatureDoesNotMatch", Key(root.node, root.keys[0]).info)

@@ -42,6 +42,7 @@ pub fn translate_bucket(text: &str, bucket: &str) -> Result<Translation, Transla
 
 fn translate_document(text: &str, bucket: Option<&str>) -> Result<Translation, TranslateError> {
     let (mut output, mut notes) = (Vec::new(), Vec::new());
+    let (mut bytes, bytes_max) = (0, Kind::Identity.max_bytes());
     for (number, json) in (1..).zip(document::statements(text)?) {
         let parts = Statement::parse(json, bucket.is_some())
             .and_then(|statement| translate_statement(&statement, bucket))
@@ -51,8 +52,15 @@ fn translate_document(text: &str, bucket: Option<&str>) -> Result<Translation, T
         }
         for part in parts {
             if !output.contains(&part) {
+                bytes += part.to_string().len();
                 output.push(part);
             }
+        }
+        // A statement can grow many times over, and the caller may not be authorised yet.
+        if bytes > bytes_max {
+            return Err(TranslateError::new(format!(
+                "statement {number}: the translation exceeds {bytes_max} bytes"
+            )));
         }
     }
     if output.is_empty() {

@@ -64,10 +64,14 @@ pub(super) fn translate(
     }
     if !statement.allows && !statement.actions.is_negated {
         // These also limit the built-in policies, which are not translations.
-        for (name, denied) in
-            [("admin:*", "admin:*"), ("admin:*", "iam:*"), ("sts:AssumeRole", "sts:AssumeRole")]
-        {
-            if covers(statement, name) {
+        for (name, denied) in [
+            ("admin:*", "admin:*"),
+            ("admin:*", "iam:*"),
+            ("admin:ImportIAM", "admin:Migrate"),
+            ("admin:ServerTrace", "admin:ViewRequests"),
+            ("sts:AssumeRole", "sts:AssumeRole"),
+        ] {
+            if covers(statement, name) || patterns.contains(denied) {
                 found.entry(Target::Account).or_default().push(denied);
             }
         }
