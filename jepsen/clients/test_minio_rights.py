@@ -233,6 +233,20 @@ def the_switch_applies_changes_at_the_source_and_keeps_those_made_here(new_node)
 
 
 @check
+def a_user_removed_at_the_source_loses_the_keys_that_it_created_here(new_node):
+    with servers(new_node) as (source, node, old, _):
+        old.user("leaver", "readwrite")
+        old("user add", "leaver", "plain-secret")
+        migration = Migration(node, source)
+        migration.start("--wait")
+        Admin(source, node.public, "leaver", "plain-secret").key("spare", "leaver")
+        assert is_allowed(node.public, "spare", path="/")
+        old("user rm", "leaver")
+        migration.complete()
+        assert not is_allowed(node.public, "spare")
+
+
+@check
 def keys_whose_rights_cannot_be_kept_are_disabled_and_reported(new_node):
     with servers(new_node) as (source, node, old, new):
         old.policy("odd", UNTRANSLATABLE)

@@ -6,7 +6,7 @@ use ashlar_client::Failure;
 use ashlar_s3::SecretKey;
 use ashlar_types::encode;
 use ashlar_types::identity::{
-    Entity, EntityKey, EntityKind, FIRST_ACCOUNT, Group, IdentityChange, ImportRecord,
+    Disabled, Entity, EntityKey, EntityKind, FIRST_ACCOUNT, Group, IdentityChange, ImportRecord,
     ManagedPolicy, Role, User,
 };
 use ashlar_types::journal::{CHANGE_BYTES_MAX, CHANGES_MAX};
@@ -167,8 +167,17 @@ impl<'a> Merge<'a> {
             && (digest(&expected.rows) != record.stored_digest
                 || is_in_use(&self.directory, entity))
         {
-            let reason = "kept although it is no longer imported: it was changed or is in use here";
+            // A user can create its own service accounts here, and must not outlast its removal with them.
+            let is_user = record.entity.0 == EntityKind::User;
+            let fate = if is_user { "disabled but kept" } else { "kept" };
+            let reason = format!(
+                "{fate} although it is no longer imported: it was changed or is in use here"
+            );
             self.report(record.entity.0, &record.name, reason);
+            if is_user && !self.directory.is_disabled(&record.entity.1) {
+                let changes = vec![IdentityChange::Put(Disabled::new(&record.entity.1).into())];
+                self.push(Step { record, expected, changes });
+            }
             return;
         }
         let keys = expected.rows.iter().rev().map(Entity::key);
