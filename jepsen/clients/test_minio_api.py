@@ -183,6 +183,13 @@ def a_denial_limits_a_built_in_policy(root):
 
 
 @check
+def the_policy_checker_knows_the_migration_actions(root):
+    file = root.node.dir / "policy.json"
+    file.write_text(json.dumps(document(["admin:Migrate", "admin:ViewMigration"])))
+    assert "invalid action" not in run("sh", "-c", '"$0" policy check "$1" 2>&1', nodes.ASHLAR, file)
+
+
+@check
 def a_lifecycle_rule_needs_no_filter(root):
     rule = {"ID": "all", "Status": "Enabled", "Expiration": {"Days": 1}}
     for sent, stored in [({}, {"Filter": {}}), ({"Prefix": "a/", "Filter": {}}, {"Prefix": "a/"})]:
