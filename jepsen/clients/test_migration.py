@@ -253,6 +253,21 @@ def keys_that_minio_omits_from_listings_arrive_by_request_or_key_list(new_node):
 
 
 @check
+def an_unlisted_key_that_cannot_be_read_can_be_waived(new_node):
+    # MinIO accepts SSE-C only over TLS, so the proxy gives its answer.
+    refusal = 400, [("Content-Length", "0"), ("x-minio-error-code", "InvalidRequest")], b""
+    with small(new_node) as (_, _, migration, proxy):
+        proxy.fault = lambda *_: refusal
+        key_list = migration.node.dir / "keys"
+        key_list.write_text("data/faulty/hidden\n")
+        migration.start("--keys", key_list)
+        migration.run("switch")
+        report = migration.run("finish", "--accept")
+        equal(report["phase"], "finished")
+        equal([finding["subject"] for finding in report["findings"] if finding["blocking"]], ["faulty/hidden"])
+
+
+@check
 def a_write_to_the_source_after_the_switch_blocks_the_finish(new_node):
     with small(new_node) as (old, new, migration, _):
         migration.start("--wait")

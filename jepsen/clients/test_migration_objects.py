@@ -93,6 +93,34 @@ def requests_settle_their_keys_and_never_get_an_alias(new_node):
 
 
 @check
+def listings_are_complete_if_minio_refuses_their_prefix_or_marker(new_node):
+    with stores(new_node, Minio()) as (old, new, migration):
+        migration.start("--wait")
+        migration.node.ask("job", "pause", "migration")
+        for key in ["a/-", "a/b", "c/-", "c/.hidden", "c/d", "e"]:
+            old.put_object(**DATA, Key=key)
+        migration.run("switch")
+        cases = [("a/", "a/.", ["a/b"]), ("c/.", "", ["c/.hidden"]), ("", "c/../x", ["c/.hidden", "c/d", "e"])]
+        for prefix, after, expected in cases:
+            page = new.list_objects_v2(**DATA, Prefix=prefix, StartAfter=after)
+            equal([entry["Key"] for entry in page.get("Contents", [])], expected)
+
+
+@check
+def a_pause_names_the_object_that_the_source_cannot_read(new_node):
+    source = Minio()
+    with stores(new_node, source) as (old, new, migration):
+        for key in ["damaged", "intact"]:
+            old.put_object(**DATA, Key=key, Body=content(0, 500_000))
+        next(source.dir.glob("data/data/damaged/*/part.1")).unlink()
+        migration.start()
+        migration.pauses('key "damaged"')
+        old.delete_object(**DATA, Key="damaged")
+        migration.complete()
+        equal(keys(new), ["intact"])
+
+
+@check
 def keys_that_seaweedfs_skips_between_pages_arrive(new_node):
     names = [f"logs/{number}" for number in range(1100)] + ["logs-old/1", "logs.zip", "more"]
     with stores(new_node, SeaweedFs()) as (old, new, migration):

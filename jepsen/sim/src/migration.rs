@@ -102,7 +102,7 @@ fn settling_rereads_tags_and_applies_locks() {
         it.old().denies_locks = true;
         assert!(matches!(
             it.pass(Pass::Settle).await,
-            Err(EngineError::Source(SourceError::Denied(_)))
+            Err(EngineError::Key(_, SourceError::Denied(_)))
         ));
         it.old().denies_locks = false;
         let settled = attributes().await;
@@ -160,7 +160,7 @@ fn damaged_transfers_are_never_committed() {
         it.old().faults.extend([Fault::Truncate; 4]);
         assert!(matches!(
             it.pass(Pass::Copy).await,
-            Err(EngineError::Source(SourceError::Truncated(_)))
+            Err(EngineError::Key(_, SourceError::Truncated(_)))
         ));
         it.old().faults.extend([0, 1, 2].map(Fault::Flip));
         assert!(matches!(it.pass(Pass::Copy).await, Err(EngineError::Damaged(_))));

@@ -137,8 +137,30 @@ impl Context {
         Ok(ForeignObject::parse(&retry(&self.engine.host, head).await?))
     }
 
-    /// A page of the source's bucket.
+    /// A page of the source's bucket. It may include keys outside the requested interval.
     pub(super) async fn list(&self, query: ListQuery<'_>, all_versions: bool) -> Result<Listing> {
+        match self.list_exactly(query, all_versions).await {
+            Err(EngineError::Source(SourceError::InvalidName)) => {}
+            listing => return listing,
+        }
+        // MinIO refuses `a/.` as a prefix or marker, although keys such as `a/.b` follow it.
+        let (prefix, after) = (before_dot_segment(query.prefix), before_dot_segment(query.after));
+        let mut page =
+            match self.list_exactly(ListQuery { prefix, after, ..query }, all_versions).await {
+                Err(EngineError::Source(SourceError::InvalidName)) if !prefix.is_empty() => {
+                    Listing::default()
+                }
+                page => page?,
+            };
+        let is_past =
+            |name: &String| name.as_str() > query.prefix && !name.starts_with(query.prefix);
+        if page.entries.iter().map(|entry| &entry.key).chain(&page.prefixes).any(is_past) {
+            page.next = None;
+        }
+        Ok(page)
+    }
+
+    async fn list_exactly(&self, query: ListQuery<'_>, all_versions: bool) -> Result<Listing> {
         let (source, query) =
             (&self.origin.source, ListQuery { bucket: &self.origin.bucket, ..query });
         let list = || async {
@@ -151,13 +173,22 @@ impl Context {
             source.list_objects(query).await
         };
         match retry(&self.engine.host, list).await {
-            Err(EngineError::Source(SourceError::InvalidName)) if !query.prefix.is_empty() => {
-                Ok(Listing::default())
-            }
             Ok(page) if page.next.is_some() && page.next.as_ref() == query.resume => {
                 Err(SourceError::Invalid("the listing does not advance".to_owned()).into())
             }
             listing => listing,
         }
     }
+}
+
+/// The start of `name`, up to its first path segment that is `.` or `..`.
+fn before_dot_segment(name: &str) -> &str {
+    let mut start = 0;
+    for segment in name.split(['/', '\\']) {
+        if matches!(segment.trim(), "." | "..") {
+            return &name[..start + segment.len() - segment.trim_start().len()];
+        }
+        start += segment.len() + 1;
+    }
+    name
 }

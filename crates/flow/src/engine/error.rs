@@ -17,6 +17,9 @@ pub enum EngineError {
     /// A request to the source failed.
     #[error(transparent)]
     Source(#[from] SourceError),
+    /// A request to the source failed while a pass worked on this key.
+    #[error("key {0:?}: {1}")]
+    Key(String, SourceError),
     /// The disks or a quota have no room.
     #[error("the destination is full: {0}")]
     Full(String),
@@ -68,6 +71,14 @@ impl EngineError {
                 Self::Uncopyable("it is archived; restore it at the source".to_owned())
             }
             _ => Self::Source(error),
+        }
+    }
+
+    /// Names the key, because one damaged object can look like a failure of the whole source.
+    pub(super) fn at_key(self, key: &str) -> Self {
+        match self {
+            Self::Source(error) => Self::Key(key.to_owned(), error),
+            other => other,
         }
     }
 

@@ -140,7 +140,7 @@ async fn run_rows(context: Arc<Context>, mode: Mode, pass: Pass, rows: Rows) -> 
                 () = sender.cancellation() => return,
                 result = shared.run_row(mode, pass, &key, row) => result,
             };
-            sender.send(result).ok();
+            sender.send(result.map_err(|error| error.at_key(&key))).ok();
         };
         context.engine.host.tasks.spawn(TaskKind::Request("migrate key"), task.boxed());
         handle
@@ -229,7 +229,13 @@ impl Context {
         let history = row.listed.map(History::listed);
         let mut progress = Progress::default();
         if let Pass::Verify { switched_ms } = pass {
-            progress = self.verify(key, &local, history.as_ref(), switched_ms).await?;
+            match self.verify(key, &local, history.as_ref(), switched_ms).await {
+                Err(EngineError::Uncopyable(reason)) => {
+                    progress.report(key, FindingKind::Unresolved, reason);
+                    return Ok(progress);
+                }
+                verified => progress = verified?,
+            }
         }
         // Otherwise each copy pass would look up every key that was ever deleted.
         let was_removed = history.is_none() && local.versions.is_empty() && local.mark.revision > 0;
