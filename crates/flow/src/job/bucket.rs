@@ -49,13 +49,21 @@ pub(super) struct BucketTask<'a> {
     state: BucketJob,
     saved: BucketJob,
     has_fresh_settings: bool,
+    has_confirmed_mode: bool,
 }
 
 impl<'a> BucketTask<'a> {
     /// Retries failed steps. Fails only if it cannot store its state.
     pub(super) async fn run(run: &'a Run<'a>, name: String) -> Result<()> {
         let saved = BucketJob::load(&run.context.auth.last_known(), &name)?;
-        let mut task = Self { run, name, state: saved.clone(), saved, has_fresh_settings: false };
+        let mut task = Self {
+            run,
+            name,
+            state: saved.clone(),
+            saved,
+            has_fresh_settings: false,
+            has_confirmed_mode: false,
+        };
         let (clock, mut delay) = (&run.context.host.clock, RETRY_MIN);
         while let Some(action) = task.next_action() {
             if run.is_paused && matches!(action, Action::Page(_)) {
@@ -184,7 +192,20 @@ impl<'a> BucketTask<'a> {
         Ok(())
     }
 
+    /// `ashlar recover` can leave a range in an earlier phase than the job's record.
+    async fn confirm_mode(&mut self) -> Result<()> {
+        if !self.has_confirmed_mode {
+            self.set_mode(RangePhase::Copy).await?;
+            if self.state.stage != Stage::Copying {
+                self.set_mode(RangePhase::Switched).await?;
+            }
+            self.has_confirmed_mode = true;
+        }
+        Ok(())
+    }
+
     async fn page(&mut self, pass: Pass) -> Result<()> {
+        self.confirm_mode().await?;
         if self.state.stage == Stage::Copying {
             self.refresh_settings().await?;
         }
