@@ -61,6 +61,21 @@ def encryption_checksums_and_unusual_parts_are_kept(new_node):
                 equal(here.get(field), there.get(field), f"{field} of {key}")
 
 
+@check
+def the_report_includes_a_loss_from_a_copy_on_demand(new_node):
+    source = Minio(MINIO_KMS_SECRET_KEY="payroll:" + base64.b64encode(secrets.token_bytes(32)).decode())
+    with stores(new_node, source) as (old, new, migration):
+        migration.node.ask("master-key", "export", migration.node.dir / "master.key")
+        migration.start("--wait")
+        migration.node.ask("job", "pause", "migration")
+        old.put_object(**DATA, Key="key", ServerSideEncryption="aws:kms")
+        migration.run("switch")
+        equal(new.head_object(**DATA, Key="key")["ServerSideEncryption"], "AES256")
+        migration.node.ask("job", "resume", "migration")
+        findings = migration.run("finish")["findings"]
+        assert any("payroll" in finding["reason"] for finding in findings), findings
+
+
 def settle_on_demand(old, new, migration):
     migration.start("--wait")
     migration.node.ask("job", "pause", "migration")

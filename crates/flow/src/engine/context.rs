@@ -25,6 +25,10 @@ pub trait Origins: Send + Sync + 'static {
     fn is_migrating(&self, bucket: &Bucket) -> bool;
     /// The source, or the reason why it cannot be used.
     async fn origin(&self, bucket: &Bucket) -> Result<Origin, String>;
+    /// Durably records the properties that an import is about to lose.
+    async fn record_losses(&self, _bucket: &Bucket, _losses: &[String]) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// A bucket in another store.

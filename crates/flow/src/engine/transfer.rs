@@ -155,6 +155,7 @@ impl Transfer<'_> {
             content: staged.content.clone(),
             token: None,
         };
+        self.record_losses(&object.losses).await?;
         context
             .commit(guard, ImportAction::Object(Box::new(put), attributes), Some(staged))
             .await?;
@@ -229,6 +230,7 @@ impl Transfer<'_> {
             checksums: Vec::from_iter(object.stored_checksum(checksum)),
             token: None,
         };
+        self.record_losses(&object.losses).await?;
         let complete = ImportAction::CompleteUpload(Box::new(complete));
         retry(&context.engine.host, || context.commit(guard, complete.clone(), None)).await?;
         Ok(Attempt::Committed(object.losses))
@@ -361,6 +363,15 @@ impl Transfer<'_> {
             attributes.extend(self.context.mutable_attributes(self.entry, phase).await?);
         }
         Ok(attributes.into_iter().chain(self.id.clone()).collect())
+    }
+
+    /// Findings about single keys reach the report only from a page that completes.
+    async fn record_losses(&self, losses: &[String]) -> Result<()> {
+        if losses.is_empty() {
+            return Ok(());
+        }
+        let Context { engine, bucket, .. } = self.context;
+        engine.origins.record_losses(bucket, losses).await.map_err(EngineError::Unavailable)
     }
 
     fn random(&self) -> u128 {

@@ -1,4 +1,4 @@
-//! The job's state, stored as JSON in root entities: `job`, `bucket/NAME` and `keys/NAME`.
+//! The job's state, stored as JSON in root entities: `job`, `bucket/NAME`, `keys/NAME` and `losses/NAME`.
 //!
 //! A field that is added later needs a default.
 
@@ -16,6 +16,7 @@ pub(super) const BUCKETS_MAX: usize = 2000;
 const JOB: &str = "job";
 /// Every node mirrors the records, so the buckets share this much for each of their lists.
 const FINDINGS_BYTES_MAX: usize = 4 << 20;
+const LOSSES_MAX: usize = 16;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Job {
@@ -170,7 +171,26 @@ pub(super) fn with_keys(
     record(directory, &keys_id(bucket), &keys)
 }
 
+/// The distinct ways in which objects of a bucket were altered.
+pub(super) fn load_losses(directory: &Directory, bucket: &str) -> Result<BTreeSet<String>> {
+    load(directory, &losses_id(bucket))
+}
+
+/// `None` if the record already has these losses, or is full.
+pub(super) fn with_losses(
+    directory: &Directory,
+    bucket: &str,
+    new: &[String],
+) -> Result<Option<MigrationRecord>> {
+    let mut losses = load_losses(directory, bucket)?;
+    let known = losses.len();
+    losses.extend(new.iter().map(|loss| format!("{loss:.300}")));
+    let has_grown = known < LOSSES_MAX && losses.len() > known;
+    has_grown.then(|| record(directory, &losses_id(bucket), &losses)).transpose()
+}
+
 pub(super) fn delete_bucket(changes: &mut Changes, name: &str) {
+    changes.delete(EntityKind::MigrationRecord, &losses_id(name));
     changes.delete(EntityKind::MigrationRecord, &bucket_id(name));
     changes.delete(EntityKind::MigrationRecord, &keys_id(name));
 }
@@ -182,6 +202,10 @@ pub(super) fn cause(error: &anyhow::Error) -> String {
 
 fn bucket_id(name: &str) -> String {
     format!("bucket/{name}")
+}
+
+fn losses_id(name: &str) -> String {
+    format!("losses/{name}")
 }
 
 fn keys_id(name: &str) -> String {

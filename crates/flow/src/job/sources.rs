@@ -87,4 +87,18 @@ impl Origins for Sources {
         let remote = self.current().await.map_err(|error| record::cause(&error))?;
         Ok(Origin::new(remote, bucket.name.as_str()))
     }
+
+    async fn record_losses(&self, bucket: &Bucket, losses: &[String]) -> Result<(), String> {
+        let name = bucket.name.as_str();
+        if matches!(record::with_losses(&self.auth.last_known(), name, losses), Ok(None)) {
+            return Ok(());
+        }
+        let update = self.auth.update(|directory, changes| {
+            if let Some(record) = record::with_losses(directory, name, losses)? {
+                changes.put(record);
+            }
+            anyhow::Ok(())
+        });
+        Box::pin(update).await.map_err(|error| record::cause(&error))
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::context::{Migrations, api_error};
 use super::findings::Findings;
-use super::record::{BucketJob, Job};
+use super::record::{BucketJob, Job, load_losses};
 use anyhow::Result;
 use ashlar_api::ApiError;
 use ashlar_api::migration::{BucketProgress, Finding, Migration, Phase, Stage};
@@ -62,6 +62,9 @@ pub(super) fn recorded(directory: &Directory) -> Result<Migration> {
         let bucket = BucketJob::load(directory, name)?;
         for findings in [&bucket.findings, bucket.unresolved(), &bucket.altered] {
             add_findings(&mut status, findings);
+        }
+        for loss in load_losses(directory, name)? {
+            status.findings.push(Finding::new(Some(name), "one or more objects", loss));
         }
         if let Some(error) = &bucket.error {
             status.paused.get_or_insert_with(|| format!("bucket {name}: {error}"));
