@@ -3,8 +3,9 @@
 import base64
 import secrets
 from contextlib import contextmanager
+from types import SimpleNamespace
 
-from deployment import main
+from deployment import KEYS, main
 from migration_data import Migration, compare, enable_versioning, put_parts
 from nodes import site
 from sources import Minio, SeaweedFs
@@ -74,6 +75,26 @@ def the_report_includes_a_loss_from_a_copy_on_demand(new_node):
         migration.node.ask("job", "resume", "migration")
         findings = migration.run("finish")["findings"]
         assert any("payroll" in finding["reason"] for finding in findings), findings
+
+
+@check
+def an_object_waits_for_the_kms_key_that_restricts_its_readers(new_node):
+    old, new = new_node().start(), new_node().start()
+    for node in (old, new):
+        node.ready()
+        node.ask("master-key", "export", node.dir / "master.key")
+    old.ask("kms", "create", "payroll")
+    old.s3.create_bucket(**DATA)
+    old.s3.put_object(**DATA, Key="key", ServerSideEncryption="aws:kms", SSEKMSKeyId="payroll")
+    root = SimpleNamespace(access_key=KEYS["ASHLAR_ROOT_ACCESS_KEY"], secret_key=KEYS["ASHLAR_ROOT_SECRET_KEY"])
+    migration = Migration(new, root, f"http://{old.public}")
+    migration.start()
+    migration.run("switch")
+    refused(503, "ServiceUnavailable", read, new.s3, "key")
+    assert "payroll" in migration.run("finish", fails=True)
+    new.ask("kms", "create", "payroll")
+    equal(migration.run("finish")["phase"], "finished")
+    equal(new.s3.head_object(**DATA, Key="key")["ServerSideEncryption"], "aws:kms")
 
 
 def settle_on_demand(old, new, migration):

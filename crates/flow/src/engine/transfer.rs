@@ -11,6 +11,7 @@ use crate::source::{Body, Entry, Read, SourceError};
 use ashlar_gateway::migration::Staged;
 use ashlar_s3::import::ForeignObject;
 use ashlar_s3::{Code, Failure};
+use ashlar_types::encryption::Scheme;
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::migration::{Import, ImportAction, Mode, Phase};
 use ashlar_types::{
@@ -344,7 +345,7 @@ impl Transfer<'_> {
         })
     }
 
-    async fn encrypt(&self, object: &mut ForeignObject) -> Result<(), Failure> {
+    async fn encrypt(&self, object: &mut ForeignObject) -> Result<()> {
         let Context { engine, bucket, settings, .. } = self.context;
         let setting = settings.get(SettingKind::Encryption);
         if object.is_encrypted
@@ -352,9 +353,16 @@ impl Transfer<'_> {
         {
             object
                 .encrypt(engine.importer.storage().key_service(), account_of_owner(&bucket.owner))
-                .await?;
+                .await
+                .map_err(Failure::from)?;
         }
-        Ok(())
+        let is_managed = |attribute: &Attribute| matches!(attribute, Attribute::Encryption(it) if matches!(it.scheme, Scheme::Managed));
+        match object.kms_key.as_deref().filter(|id| restricts_readers(id)) {
+            Some(id) if object.attributes.iter().any(is_managed) => Err(EngineError::Uncopyable(
+                format!("its KMS key {id} is not available here; see `ashlar kms create`"),
+            )),
+            _ => Ok(()),
+        }
     }
 
     async fn attributes(&self, object: &ForeignObject) -> Result<Attributes> {
@@ -377,4 +385,9 @@ impl Transfer<'_> {
     fn random(&self) -> u128 {
         self.context.engine.host.random.next_u128()
     }
+}
+
+/// Whether readers need permission to use this KMS key. They do not in MinIO, whose ids are `arn:aws:kms:NAME`.
+fn restricts_readers(key_id: &str) -> bool {
+    key_id.strip_prefix("arn:aws:kms:").is_none_or(|name| name.contains(':'))
 }

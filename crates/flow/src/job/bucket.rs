@@ -122,7 +122,7 @@ impl<'a> BucketTask<'a> {
         };
         match result {
             Err(error) if error.downcast_ref() == Some(&SourceError::NoSuchBucket) => {
-                self.skip("the source no longer has it; objects that were copied remain here");
+                self.skip("the source no longer has it; objects that were copied remain here, as does any public access");
                 Ok(())
             }
             other => other,
@@ -181,7 +181,8 @@ impl<'a> BucketTask<'a> {
     fn skip(&mut self, reason: &str) {
         let finding = Finding::new(Some(&self.name), "bucket", format!("skipped: {reason}"));
         let findings = Findings::of(vec![finding.blocking()], self.run.job.list_bytes_max());
-        self.state = BucketJob { findings, claim: self.state.claim, ..BucketJob::default() };
+        let BucketJob { claim, stored, .. } = self.state;
+        self.state = BucketJob { claim, findings, stored, ..BucketJob::default() };
         self.enter(Stage::Skipped);
     }
 

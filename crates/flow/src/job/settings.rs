@@ -61,7 +61,7 @@ impl Settings {
             }
             settings.note(name, notes);
         }
-        settings.check_encryption(context).await?;
+        settings.check_encryption(context, is_minio).await?;
         if is_minio {
             settings.quota = settings.readable("quota", remote.quota(bucket).await)?;
         }
@@ -130,7 +130,7 @@ impl Settings {
     }
 
     /// Falls back to SSE-S3 if the KMS key is missing, so that objects are still encrypted.
-    async fn check_encryption(&mut self, context: &Migrations) -> Result<()> {
+    async fn check_encryption(&mut self, context: &Migrations, is_minio: bool) -> Result<()> {
         if let Some(BucketSetting::Encryption(rule)) = self.values.get_mut("encryption")
             && let Some(default) = &mut rule.default
             && let Err(error) =
@@ -140,7 +140,15 @@ impl Settings {
                 return Err(error.into());
             }
             *default = DefaultEncryption::Managed;
-            self.note("encryption", [format!("SSE-S3 replaces the KMS key: {}", error.message)]);
+            let reason = format!("SSE-S3 replaces the KMS key: {}", error.message);
+            if is_minio {
+                self.note("encryption", [reason]);
+            } else {
+                self.lose(
+                    "encryption",
+                    &format!("{reason}; new objects can be read without KMS permissions"),
+                );
+            }
         }
         Ok(())
     }
