@@ -201,9 +201,13 @@ def a_skipped_bucket_and_a_late_write_block_the_finish(at):
 
 @check
 def a_bucket_that_is_deleted_at_the_source_does_not_hold_up_the_switch(at):
+    at.minio.mc("anonymous", "set", "download", "old/photos")
     at.start("--wait")
+    anonymous = client(APP, address=at.node.public, signature_version=UNSIGNED)
+    anonymous.list_objects_v2(Bucket="photos")
     at.old.delete_bucket(Bucket="photos")
     equal(at.migrate("switch")["buckets"][0]["state"], "skipped")
+    refused(403, "AccessDenied", anonymous.list_objects_v2, Bucket="photos")
     at.new.delete_bucket(Bucket="photos")
     assert "no longer has it" in at.fails("--accept", "finish")
 

@@ -11,8 +11,9 @@ use anyhow::{Context, Result, ensure};
 use ashlar_api::migration::{Finding, Phase, Stage};
 use ashlar_client::Failure;
 use ashlar_gateway::GatewayConfig;
+use ashlar_types::access::PublicAccessBlock;
 use ashlar_types::migration::{MigrationId, Mode, Phase as RangePhase};
-use ashlar_types::{Bucket, BucketName, Refusal};
+use ashlar_types::{Bucket, BucketName, BucketSetting, Refusal, SettingChange};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -122,11 +123,25 @@ impl<'a> BucketTask<'a> {
         };
         match result {
             Err(error) if error.downcast_ref() == Some(&SourceError::NoSuchBucket) => {
-                self.skip("the source no longer has it; objects that were copied remain here, as does any public access");
+                self.block_public_access().await?;
+                self.skip("the source no longer has it; objects that were copied remain here, without public access");
                 Ok(())
             }
             other => other,
         }
+    }
+
+    async fn block_public_access(&self) -> Result<()> {
+        let is_copied = self.state.settings.contains("policy");
+        let Some(bucket) = self.claimed().await?.filter(|_| is_copied) else { return Ok(()) };
+        let block = BucketSetting::PublicAccessBlock(PublicAccessBlock {
+            block_public_acls: true,
+            ignore_public_acls: true,
+            block_public_policy: true,
+            restrict_public_buckets: true,
+        });
+        self.run.context.client.change_bucket_setting(&bucket, SettingChange::Put(block)).await?;
+        Ok(())
     }
 
     async fn record(&mut self, result: Result<()>) -> Result<()> {
