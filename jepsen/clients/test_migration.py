@@ -235,6 +235,7 @@ def changes_just_before_the_switch_arrive(new_node):
         migration.node.ask("job", "resume", "migration")
         migration.complete()
         compare(old, new, "data")
+        assert "the deletion was copied" in str(migration.run("status")["findings"])
 
 
 @check

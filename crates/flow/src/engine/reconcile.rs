@@ -4,7 +4,7 @@ use super::context::{Context, Outcome};
 use super::error::{EngineError, Result, retry};
 use super::history::{History, source_id};
 use super::layout::has_content;
-use super::progress::{FindingKind, NOT_LISTED, Progress};
+use super::progress::{FindingKind, LATE_DELETION, NOT_LISTED, Progress};
 use super::transfer::{Guard, Transfer};
 use crate::source::{Entry, NULL_VERSION};
 use ashlar_types::migration::{ImportAction, KeyState, Mode, Phase, StoredVersion, UPDATES_MAX};
@@ -54,6 +54,13 @@ impl<'a> Plan<'a> {
             }
         }
         plan
+    }
+
+    /// Whether a version is removed and not imported again.
+    fn drops_a_version(&self) -> bool {
+        let imported: BTreeSet<_> =
+            self.missing.iter().map(|entry| entry.version.as_str()).collect();
+        self.removed.iter().any(|version| !imported.contains(source_id(version)))
     }
 }
 
@@ -145,6 +152,9 @@ impl<'a> Reconciler<'a> {
             // Frees the quota that an interrupted transfer holds. After the switch, a gateway may still be running it.
             self.commit(&mut guard, ImportAction::Update(Vec::new())).await?;
         }
+        if settle.is_some() && plan.drops_a_version() {
+            self.report_late_deletion().await?;
+        }
         self.remove(&mut guard, &plan).await?;
         if settle.is_some() && !bug!("settling-trusts-copied-attributes") {
             self.reread(&mut guard, &plan).await?;
@@ -227,6 +237,15 @@ impl<'a> Reconciler<'a> {
     fn skip(&mut self, entry: &Entry, error: EngineError) -> Result<()> {
         let EngineError::Uncopyable(reason) = error else { return Err(error) };
         self.skipped = Some(format!("version {} was not copied: {reason}", entry.version));
+        Ok(())
+    }
+
+    /// A deletion leaves no time at the source, so one after the switch looks like one just before it.
+    async fn report_late_deletion(&mut self) -> Result<()> {
+        let Context { engine, bucket, .. } = self.context;
+        let recorded = engine.origins.record_losses(bucket, &[LATE_DELETION.to_owned()]).await;
+        recorded.map_err(EngineError::Unavailable)?;
+        self.progress.report(self.key, FindingKind::Altered, LATE_DELETION);
         Ok(())
     }
 
