@@ -44,7 +44,7 @@ pub(super) fn status(migration: &Migration) -> String {
         + &table(&heads, rows)
         + &identities(&migration.identities)
         + &findings(&migration.findings, migration.findings_omitted)
-        + next_step(migration.phase)
+        + next_step(migration)
 }
 
 pub(super) fn summary(migration: &Migration) -> String {
@@ -95,8 +95,12 @@ fn findings(all: &[Finding], omitted: u64) -> String {
     text
 }
 
-fn next_step(phase: Phase) -> &'static str {
-    match phase {
+fn next_step(migration: &Migration) -> &'static str {
+    match migration.phase {
+        _ if migration.paused.is_some() => "\nNext: remove the cause of the pause.\n",
+        Phase::Switched if migration.findings.iter().any(|finding| finding.blocking) => {
+            "\nNext: with clients on this cluster, resolve or accept the blocking findings, and run `ashlar migrate finish`.\n"
+        }
         Phase::Copying => "\nNext: stop writes to the source, and run `ashlar migrate switch`.\n",
         Phase::Switched => {
             "\nNext: point clients at this cluster, and run `ashlar migrate finish`.\n"
