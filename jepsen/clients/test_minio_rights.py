@@ -18,7 +18,7 @@ from suite import check, equal, refused
 
 SECRET = "a secret+/=key"
 BUCKETS = "data", "app-logs", "public"
-OBJECTS = "data/top", "data/home/own/file", "data/private/file", "app-logs/top", "public/top", "public/private/file"
+OBJECTS = "data/top", "data/people/own/file", "data/private/file", "app-logs/top", "public/top", "public/private/file"
 TAGS = "<Tagging><TagSet><Tag><Key>team</Key><Value>red</Value></Tag></TagSet></Tagging>"
 
 
@@ -34,14 +34,14 @@ UNTRANSLATABLE = deny("GetObject", StringEquals={"aws:groups": "guests"})
 SINGLE_ACTIONS = """GetObject GetObjectVersion PutObject DeleteObject DeleteObjectVersion ListBucket ListBucketVersions GetObjectTagging
 GetObjectVersionTagging PutObjectTagging PutObjectVersionTagging GetBucketPolicy GetBucketLocation ListAllMyBuckets Get* List*"""
 DENIED_ACTIONS = "GetObject GetObjectVersion PutObject DeleteObject DeleteObjectVersion GetObjectVersionTagging GetBucketPolicy"
-PATTERNS = "data", "data/*", "data/", "dat*", "data/home/*", "*-logs", "*-logs/*", "d?ta/*", "*/top", "data/*/file"
+PATTERNS = "data", "data/*", "data/", "dat*", "data/people/*", "*-logs", "*-logs/*", "d?ta/*", "*/top", "data/*/file"
 # Each policy has a user of the same name.
 POLICIES = {
     **{f"only-{name.strip('*')}": [allow(name)] for name in SINGLE_ACTIONS.split()},
     **{f"except-{name}": [ALL, deny(name, "data/*")] for name in DENIED_ACTIONS.split()},
     **{f"inside-{n}": [allow("*", pattern)] for n, pattern in enumerate(PATTERNS)},
     **{f"outside-{n}": [ALL, deny("*", pattern)] for n, pattern in enumerate(PATTERNS)},
-    "own": [allow("*", "data/home/${aws:userid}/*"), allow("ListBucket", "data", StringLike={"s3:prefix": "home/${aws:username}/*"})],
+    "own": [allow("*", "data/people/${aws:userid}/*"), allow("ListBucket", "data", StringLike={"s3:prefix": "people/${aws:username}/*"})],
     "current": [ALL, deny("DeleteObject", StringNotEquals={"s3:versionid": ""})],
     "any-referer": [ALL, deny("GetObject", StringLike={"aws:Referer": "*"})],
     "null-referer": [allow("GetObject", Null={"aws:Referer": True})],
@@ -61,7 +61,7 @@ def requests():
     yield from (("GET", f"/minio/admin/v3/{route}") for route in ("groups", "list-canned-policies", "info"))
     for bucket in BUCKETS:
         yield "HEAD", f"/{bucket}"
-        queries = "list-type=2 prefix=home%2Fown%2F max-keys=5 versions uploads location policy acl tagging lifecycle versioning"
+        queries = "list-type=2 prefix=people%2Fown%2F max-keys=5 versions uploads location policy acl tagging lifecycle versioning"
         yield from (("GET", f"/{bucket}?{query}") for query in queries.split())
     for path in OBJECTS:
         yield from (("GET", f"/{path}{query}") for query in ("", "?versionId=null", "?tagging", "?tagging&versionId=null"))
