@@ -28,6 +28,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("ASHLAR_RESTART_KEYS", "Set by the server when it restarts itself. Do not set it."),
     ("ASHLAR_ROOT_ACCESS_KEY", "Root access key of a new cluster. Generated if unset."),
     ("ASHLAR_ROOT_SECRET_KEY", "Root secret key of a new cluster. Set both keys or neither."),
+    ("ASHLAR_SOURCE_SECRET_KEY", "Secret key of the store that `ashlar migrate` copies from."),
     ("ASHLAR_VAULT_TOKEN", "Token for `--vault-key`, in place of `--vault-token-file`."),
 ];
 
