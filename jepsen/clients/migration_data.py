@@ -107,6 +107,10 @@ def populate(source, count):
     return ["plain", "versioned", "locked"]
 
 
+def is_seaweedfs(response):
+    return response["ResponseMetadata"]["HTTPHeaders"].get("server", "").startswith("SeaweedFS")
+
+
 def listing(s3, bucket):
     """The versions and the delete markers of each key, in listed order."""
     found, fields = {}, ["VersionId", "IsLatest", "LastModified", "ETag", "Size"]
@@ -115,6 +119,11 @@ def listing(s3, bucket):
             for entry in page.get(kind, []):
                 # Like AWS, and unlike MinIO, ashlar lists whole seconds.
                 entry["LastModified"] = entry["LastModified"].replace(microsecond=0)
+                if is_seaweedfs(page) and entry["VersionId"] == "null" and not entry["Key"].startswith("bulk/"):
+                    # Its version listing contradicts its own HEAD responses here.
+                    at = {"Bucket": bucket, "Key": entry["Key"]}
+                    entry["ETag"] = s3.head_object(**at, VersionId="null")["ETag"]
+                    entry["IsLatest"] = s3.head_object(**at).get("VersionId", "null") == "null"
                 found.setdefault((entry["Key"], kind), []).append([entry.get(field) for field in fields])
     return found
 

@@ -126,7 +126,9 @@ def migrate_with_kills(new_node, source):
     in_bulk(nodes[2].public, KEYS["ASHLAR_ROOT_ACCESS_KEY"], KEYS["ASHLAR_ROOT_SECRET_KEY"], OBJECTS, read_numbered)
     for version in new.list_object_versions(Bucket="locked")["Versions"]:
         refused(403, "AccessDenied", new.delete_object, Bucket="locked", Key=version["Key"], VersionId=version["VersionId"])
-    equal(new.head_object(Bucket="plain", Key="parts", PartNumber=2)["ContentLength"], 6 << 20)
+    # SeaweedFS does not report part sizes.
+    if isinstance(source, Minio):
+        equal(new.head_object(Bucket="plain", Key="parts", PartNumber=2)["ContentLength"], 6 << 20)
 
 
 def root_leader(nodes):

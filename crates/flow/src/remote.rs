@@ -3,6 +3,7 @@
 mod documents;
 mod keys;
 mod refusal;
+mod seaweedfs;
 #[cfg(test)]
 mod tests;
 
@@ -187,13 +188,14 @@ impl Remote {
         list: ListQuery<'_>,
         kind: (&str, &str),
         position: &[(&str, &str)],
-    ) -> Result<Bytes, SourceError> {
+    ) -> Result<(HeaderMap, Bytes), SourceError> {
         let limit = list.limit.to_string();
         let mut query = vec![kind, ("encoding-type", "url"), ("max-keys", &limit)];
         let selection =
             [("prefix", list.prefix), ("delimiter", list.delimiter.unwrap_or_default())];
         query.extend(selection.iter().chain(position).filter(|(_, value)| !value.is_empty()));
-        self.document(self.on_bucket(list.bucket, &query)).await
+        let (headers, body) = self.send(self.on_bucket(list.bucket, &query)).await?;
+        Ok((headers, collect(body, DOCUMENT_BYTES_MAX).await?))
     }
 }
 
@@ -204,13 +206,16 @@ impl Source for Remote {
         let version = list.resume.and_then(|marker| marker.version.as_deref());
         let position = [("key-marker", key), ("version-id-marker", version.unwrap_or_default())];
         match self.list(list, ("versions", ""), &position).await {
-            Ok(bytes) => match documents::versions(&bytes, list.resume) {
+            Ok((headers, bytes)) => match documents::versions(&bytes, list.resume) {
                 Err(_) if documents::is_object_listing(&bytes) => {}
                 Err(error) => return Err(error),
                 Ok(mut page) => {
                     // A listing that is URL-encoded contains only ASCII.
                     if !bytes.is_ascii() {
                         keys::restore(self, list, &mut page).await?;
+                    }
+                    if seaweedfs::is_server(&headers) {
+                        seaweedfs::correct(self, list, &mut page).await?;
                     }
                     return Ok(page);
                 }
@@ -233,7 +238,7 @@ impl Source for Remote {
             Some(marker) => ("continuation-token", marker.key.as_str()),
             None => ("start-after", list.after),
         };
-        documents::objects(&self.list(list, ("list-type", "2"), &[position]).await?, list.resume)
+        documents::objects(&self.list(list, ("list-type", "2"), &[position]).await?.1, list.resume)
     }
 
     async fn head(&self, read: Read<'_>) -> Result<HeaderMap, SourceError> {
