@@ -132,6 +132,7 @@ def describe(s3, **version):
     response = s3.get_object(**version)
     tags = {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(**version)["TagSet"]}
     response["Metadata"] = {name.lower(): value for name, value in response["Metadata"].items()}
+    response.setdefault("ObjectLockLegalHoldStatus", "OFF")
     return {name: response.get(name) for name in HEADERS} | {"tags": tags, "body": response["Body"].read()}
 
 
