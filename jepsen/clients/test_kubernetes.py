@@ -135,6 +135,8 @@ def the_chart_installs_scales_upgrades_and_recovers(cluster):
     equal([pod["spec"]["containers"][0]["image"] for pod in pods(cluster).values()], [os.environ["IMAGE"]] * 5)
 
     recover(cluster)
+    # kube-proxy adds pods to the Service some time after they become ready.
+    wait("the Service", lambda: succeeds("curl", "--insecure", s3.meta.endpoint_url))
     objects.add(s3)
     objects.verify(s3)
     run("helm", "uninstall", "ashlar")
