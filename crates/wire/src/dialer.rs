@@ -29,9 +29,16 @@ use tower::service_fn;
 
 /// How long making a connection may take.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// A channel whose peer does not answer a ping for this long is broken: an old one must not outlive a healed partition.
+/// A channel with open calls sends a ping after receiving nothing for this long.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
-const KEEP_ALIVE_PATIENCE: Duration = Duration::from_secs(2);
+/// Raft resends whatever a closed connection loses, and must resume soon after a partition.
+const RAFT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Other calls fail with their connection, so it has to survive the pauses of an overloaded peer.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Unused channels send no pings. After this long the peer may have dropped them unnoticed, so they are closed.
+const CHANNEL_UNUSED_MAX: Duration = Duration::from_secs(45);
+/// Gives a slow peer time to complete a handshake before [`Dialer::timed_out`] starts another.
+const CHANNEL_AGE_MIN: Duration = Duration::from_secs(4);
 /// Measured to be worth it for large frames.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
@@ -112,9 +119,15 @@ struct Inner {
 /// The connections to one address.
 #[derive(Default)]
 struct Peer {
-    /// The channels of a class are used in turn.
-    channels: Mutex<BTreeMap<Class, VecDeque<Channel>>>,
+    channels: Mutex<BTreeMap<Class, Channels>>,
     idle: Mutex<Vec<Idle>>,
+}
+
+/// The channels of one class, which are used in turn.
+struct Channels {
+    lanes: VecDeque<Channel>,
+    created: Monotonic,
+    used: Monotonic,
 }
 
 /// An HTTP/1.1 connection that waits for its next request.
@@ -188,20 +201,50 @@ impl Dialer {
         };
         let peer = self.peer(address);
         let mut classes = peer.channels.lock();
-        let open = || (0..lanes).map(|_| self.new_channel(address)).collect();
-        let channels = classes.entry(class).or_insert_with(open);
-        channels.rotate_left(1);
-        channels[0].clone()
+        let now = self.0.host.clock.now();
+        let channels = classes.entry(class).or_insert_with(|| Channels {
+            lanes: (0..lanes).map(|_| self.new_channel(address, class)).collect(),
+            created: now,
+            used: now,
+        });
+        channels.used = now;
+        channels.lanes.rotate_left(1);
+        channels.lanes[0].clone()
     }
 
-    fn new_channel(&self, address: &str) -> Channel {
+    /// Closes the channels that no call has used for a while, once their open calls have ended.
+    pub fn close_unused(&self) {
+        let now = self.0.host.clock.now();
+        for peer in self.0.peers.load().values() {
+            peer.channels.lock().retain(|_, channels| now - channels.used < CHANNEL_UNUSED_MAX);
+        }
+    }
+
+    /// Reports that a trivial call got no answer. Later calls use a new connection, which works as soon as a partition ends,
+    /// while TCP may still be backing off on the old one. Open calls continue.
+    pub fn timed_out(&self, address: &str, class: Class) {
+        let (peer, now) = (self.peer(address), self.0.host.clock.now());
+        let mut classes = peer.channels.lock();
+        classes.retain(|of, channels| *of != class || now - channels.created < CHANNEL_AGE_MIN);
+    }
+
+    /// Reports that a node has restarted. Later calls use new channels, because a power loss does not close the old ones.
+    pub fn restarted(&self, address: &str) {
+        self.peer(address).channels.lock().clear();
+    }
+
+    fn new_channel(&self, address: &str, class: Class) -> Channel {
+        let keep_alive_timeout = match class {
+            Class::Heartbeats | Class::Raft => RAFT_KEEP_ALIVE_TIMEOUT,
+            Class::Metadata | Class::Snapshots | Class::Bulk => KEEP_ALIVE_TIMEOUT,
+        };
         let endpoint = Endpoint::from_static("http://ashlar.internal")
             .connect_timeout(CONNECT_PATIENCE)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
-            .keep_alive_timeout(KEEP_ALIVE_PATIENCE)
-            .keep_alive_while_idle(true)
+            .keep_alive_timeout(keep_alive_timeout)
+            .keep_alive_while_idle(false)
             .executor(ChannelExecutor(self.0.host.clone()));
         let (dialer, address) = (self.clone(), address.to_owned());
         endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
