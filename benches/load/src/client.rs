@@ -10,8 +10,11 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::{ClientConfig, RootCertStore};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -195,26 +198,62 @@ pub struct Client {
 }
 
 struct Inner {
-    hosts: Vec<String>,
+    /// The scheme and authority of each endpoint.
+    hosts: Vec<(&'static str, String)>,
     credentials: Credentials,
     /// For the day on which the client was created.
     key: DayKey,
-    http: legacy::Client<HttpConnector, Stream>,
+    http: legacy::Client<HttpsConnector<HttpConnector>, Stream>,
     next: AtomicUsize,
 }
 
 impl Client {
     /// A client of these endpoints, each `http://host:port`.
     pub fn new(endpoints: &[String], credentials: Credentials) -> Self {
+        Self::build(endpoints, credentials, RootCertStore::empty())
+    }
+
+    /// A client of `https://` endpoints that trusts only the certificates in `pem`.
+    pub fn https(
+        endpoints: &[String],
+        credentials: Credentials,
+        pem: &[u8],
+    ) -> anyhow::Result<Self> {
+        let mut roots = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(pem) {
+            roots.add(certificate?)?;
+        }
+        anyhow::ensure!(!roots.is_empty(), "no PEM certificate was found");
+        Ok(Self::build(endpoints, credentials, roots))
+    }
+
+    fn build(endpoints: &[String], credentials: Credentials, roots: RootCertStore) -> Self {
+        let tls = ClientConfig::builder_with_provider(Arc::new(
+            rustls::crypto::aws_lc_rs::default_provider(),
+        ))
+        .with_safe_default_protocol_versions()
+        .expect("the default provider supports the default versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
         let mut connector = HttpConnector::new();
+        connector.enforce_http(false);
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(Duration::from_secs(5)));
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(connector);
         // A request is one attempt: hyper's own retry of a request that a closed connection refused stays on, because
         // it happens only while nothing was sent.
         let http = legacy::Client::builder(TokioExecutor::new()).build(connector);
         let hosts = endpoints
             .iter()
-            .map(|endpoint| endpoint.trim_start_matches("http://").trim_end_matches('/').to_owned())
+            .map(|endpoint| endpoint.trim_end_matches('/'))
+            .map(|endpoint| match endpoint.strip_prefix("https://") {
+                Some(host) => ("https", host.to_owned()),
+                None => ("http", endpoint.trim_start_matches("http://").to_owned()),
+            })
             .collect();
         let key = DayKey::new(&credentials, &amz_date());
         Self { inner: Arc::new(Inner { hosts, credentials, key, http, next: AtomicUsize::new(0) }) }
@@ -292,8 +331,8 @@ impl Client {
 
     async fn open(&self, call: Call<'_>) -> Result<Response<Incoming>, Trouble> {
         let turn = call.gateway.unwrap_or_else(|| self.inner.next.fetch_add(1, Ordering::Relaxed));
-        let host = &self.inner.hosts[turn % self.inner.hosts.len()];
-        let request = signed(host, &self.inner, call);
+        let (scheme, host) = &self.inner.hosts[turn % self.inner.hosts.len()];
+        let request = signed(scheme, host, &self.inner, call);
         self.inner.http.request(request).await.map_err(|error| trouble(&error))
     }
 
@@ -370,7 +409,7 @@ fn amz_date() -> String {
     jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
-fn signed(host: &str, client: &Inner, call: Call<'_>) -> Request<Stream> {
+fn signed(scheme: &str, host: &str, client: &Inner, call: Call<'_>) -> Request<Stream> {
     let amz_date = amz_date();
     let path = sign::path(call.bucket, call.key);
     let query = sign::query(&call.query);
@@ -385,9 +424,9 @@ fn signed(host: &str, client: &Inner, call: Call<'_>) -> Request<Stream> {
         .unwrap_or_else(|| Signer::new(&client.credentials, &amz_date))
         .authorization(&head, &query);
     let uri = if query.is_empty() {
-        format!("http://{host}{path}")
+        format!("{scheme}://{host}{path}")
     } else {
-        format!("http://{host}{path}?{query}")
+        format!("{scheme}://{host}{path}?{query}")
     };
     let mut request =
         Request::builder().method(call.method).uri(uri).header("authorization", authorization);

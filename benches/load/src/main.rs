@@ -24,6 +24,9 @@ struct Args {
     /// An endpoint, http://host:port; give several to spread requests over them in turn.
     #[arg(long)]
     endpoint: Vec<String>,
+    /// PEM certificates to trust, for HTTPS endpoints.
+    #[arg(long, conflicts_with = "demo_json")]
+    ca_file: Option<PathBuf>,
     /// Access key, when there is no --demo-json.
     #[arg(long, env = "AWS_ACCESS_KEY_ID")]
     access_key: Option<String>,
@@ -153,11 +156,14 @@ fn target(args: &Args) -> Result<Target> {
             .context("no secret key: give --secret-key or AWS_SECRET_ACCESS_KEY")?,
         region: args.region.clone(),
     };
-    Ok(Target {
-        client: Client::new(&args.endpoint, credentials),
-        pids: args.pids.clone(),
-        admin: args.admin.clone(),
-    })
+    let client = match &args.ca_file {
+        Some(path) => {
+            let pem = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+            Client::https(&args.endpoint, credentials, &pem).context("invalid --ca-file")?
+        }
+        None => Client::new(&args.endpoint, credentials),
+    };
+    Ok(Target { client, pids: args.pids.clone(), admin: args.admin.clone() })
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
