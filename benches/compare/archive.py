@@ -31,7 +31,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("--rows", nargs="+", choices=[row.name for row in ROWS if row.mode == "put"], default=["put-4k", "put-64k"])
-    add("--topology", choices=list(TOPOLOGIES), default="one")
+    add("--topology", choices=["one", "six"], default="one")
     add("--rounds", type=int, default=5)
     add("--seconds", type=float, default=8, help="length of a sample; the archive writes every three seconds")
     for program in ["ashlar", "ashlar-load"]:
@@ -51,7 +51,7 @@ def main() -> None:
         with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
             server = Configured(program, TOPOLOGIES[arguments.topology], Path(data))
             server.archive = archive
-            [sample] = run_server(Bench(load, arguments.seconds, arguments.topology, server), [row])
+            [sample] = run_server(Bench(load, arguments.seconds, arguments.topology, server), [each for each in ROWS if each.name == row])
             if sample.errors or any(server.directory.glob("**/archive/*/*.log")) != archive:
                 raise server.failure(0, "requests failed, or meta.archive had no effect")
             return sample.rate

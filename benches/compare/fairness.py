@@ -16,7 +16,7 @@ import machine
 import pages
 from compare import find_program
 from servers import ACCESS_KEY, SECRET_KEY, Ashlar
-from workloads import KIB, ROWS, Row
+from workloads import KIB, ROWS, TOPOLOGIES, Row
 
 RATIO_MAX = 3
 PROBE = Row("probe", "GET 4 KiB", "get", 4 * KIB, 1)
@@ -104,7 +104,7 @@ def main() -> None:
     arguments.dir.mkdir(parents=True, exist_ok=True)
     machine.isolate_network()
     with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
-        server = Configured(program, 1, Path(data))
+        server = Configured(program, TOPOLOGIES["one"], Path(data))
         if arguments.delay_micros is not None:
             server.settings = f"s3.fairness_delay_micros = {arguments.delay_micros}"
         try:

@@ -1,21 +1,26 @@
 """Runs ashlar-load against a server."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import counts
 import machine
 from results import Sample
 from servers import ACCESS_KEY, SECRET_KEY, START_SECONDS, Minio, Server
-from workloads import MIB, OBJECTS, Row
+from workloads import MIB, Row
 
 FREE_GIB_MIN = 8
+# Samples with a node down start after this time, so that they do not measure the failover.
+FAILOVER_SECONDS = 3
 
 
 @dataclass
@@ -24,12 +29,30 @@ class Bench:
     seconds: float
     topology: str
     server: Server
+    perf: bool = False
     prepared_sizes: set[int] = field(default_factory=set)
 
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        server = self.server
+        try:
+            server.start()
+            server.wait_until_ready()
+            if isinstance(server, Minio) and server.nodes > 1:
+                self.wait_for_drives(server)
+            yield
+        finally:
+            server.stop()
+
     def samples(self, rows: list[Row]) -> Iterator[Sample]:
-        """Measure each row once on the server, which has just started."""
-        if isinstance(self.server, Minio):
-            self.wait_for_drives(self.server)
+        """Measure each row once on the server, which has just started. The first round writes the objects to be read."""
+        for row in rows:
+            if row.mode != "put" and row.size not in self.prepared_sizes:
+                self.prepared_sizes.add(row.size)
+                self.load([*row.arguments(), "--count=1"])
+        if self.server.topology.node_down:
+            self.server.kill_last_node()
+            time.sleep(FAILOVER_SECONDS)
         warm = set()
         for row in rows:
             if (row.mode, row.size) not in warm:
@@ -49,27 +72,30 @@ class Bench:
         raise server.failure(0, "some drives stay offline")
 
     def warm_up(self, row: Row) -> None:
-        """Open internal connections and fill the caches. The first round also writes the objects to be read."""
+        """Open internal connections and fill the caches."""
         if row.mode == "put":
             self.load([*replace(row, size=min(row.size, MIB)).arguments(), f"--count={row.clients}"])
             return
-        count = 1 if row.mode == "list" else OBJECTS[row.size]
-        prepared = ["--prepared"] if row.size in self.prepared_sizes else []
-        self.load([*replace(row, range_size=None).arguments(), f"--count={count}", *prepared])
-        self.prepared_sizes.add(row.size)
+        count = 1 if row.mode == "list" or row.cold else row.objects
+        self.load([*replace(row, range_size=None).arguments(), f"--count={count}", "--prepared"])
 
     def sample(self, row: Row) -> Sample:
         server = self.server
         # No sample should pay for writes that an earlier one left in the page cache.
-        machine.flush(server.directory)
+        for disk in server.disks(0):
+            machine.flush(Path(disk))
+        arguments = [*row.arguments(), f"--seconds={self.seconds}"]
         if row.cold:
-            machine.evict(server.directory)
-        arguments = [*row.arguments(), f"--count={OBJECTS[row.size]}" if row.cold else f"--seconds={self.seconds}"]
+            for node in range(server.nodes):
+                for disk in server.disks(node):
+                    machine.evict(Path(disk))
+            arguments.append(f"--count={row.objects}")
         if row.mode != "put":
             arguments.append("--prepared")
         machine.reset_peak_memory(server.pids)
         read = machine.disk_read_mib(server.pids)
-        report = self.load(arguments)
+        meter, perf_output = counts.Meter(server.pids, server.disks(0)), server.directory / "perf.csv"
+        report = self.load(arguments, counts.perf_command(server.pids, perf_output) if self.perf else ())
         return Sample(
             topology=self.topology,
             row=row.name,
@@ -81,19 +107,22 @@ class Bench:
             cpu_seconds=round(report["server_cpu_seconds"], 2),
             memory_mib=round(machine.peak_memory_mib(server.pids)),
             disk_read_mib=round(machine.disk_read_mib(server.pids) - read),
+            counts=meter.counts() | (counts.parse_perf(perf_output.read_text()) if self.perf else {}),
         )
 
-    def execute(self, arguments: list[str]) -> subprocess.CompletedProcess[str]:
+    def execute(self, arguments: list[str], wrapper: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
         server = self.server
         if shutil.disk_usage(server.directory).free < FREE_GIB_MIN * 2**30:
             raise RuntimeError(f"less than {FREE_GIB_MIN} GiB of disk space is left; reduce --seconds or change --dir")
         if "--prepared" not in arguments:
             server.wait_until_writable()
-        endpoints = [f"--endpoint=http://{machine.ADDRESS}:{port}" for port in server.s3_ports]
+        endpoints = [f"--endpoint={server.origin}:{port}" for port in server.s3_ports]
+        if server.topology.tls:
+            endpoints.append(f"--ca-file={server.certificate}")
         pids = [f"--pids={pid}" for pid in server.pids]
         done = subprocess.run(
-            [self.program, *arguments, *endpoints, *pids, "--verify", "--json"],
-            env={"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY},
+            [*wrapper, self.program, *arguments, *endpoints, *pids, "--verify", "--json"],
+            env={"PATH": os.environ["PATH"], "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY},
             capture_output=True,
             text=True,
             check=False,
@@ -101,8 +130,8 @@ class Bench:
         server.check_running()
         return done
 
-    def load(self, arguments: list[str]) -> dict[str, Any]:
-        server, done = self.server, self.execute(arguments)
+    def load(self, arguments: list[str], wrapper: Sequence[str] = ()) -> dict[str, Any]:
+        server, done = self.server, self.execute(arguments, wrapper)
         report: dict[str, Any] = json.loads(done.stdout or "{}")
         if not report.get("operations"):
             raise server.failure(0, f"ashlar-load {' '.join(arguments)} failed: {done.stderr}")

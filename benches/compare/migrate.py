@@ -15,6 +15,7 @@ import pages
 from compare import find_program, log
 from measure import Bench
 from servers import ACCESS_KEY, SECRET_KEY, Ashlar, Minio
+from workloads import TOPOLOGIES
 
 # The number of objects and their size.
 ROWS = {"small": (10_000, 4096), "small-10x": (100_000, 4096), "large": (32, 64 << 20)}
@@ -29,7 +30,7 @@ class Copy:
 
 def copy(programs: dict[str, Path], parent: Path, row: str, tool: str) -> Copy:
     with tempfile.TemporaryDirectory(dir=parent) as data:
-        server = Ashlar(programs["ashlar"], 1, Path(data))
+        server = Ashlar(programs["ashlar"], TOPOLOGIES["one"], Path(data))
         environment = {
             "HOME": data,
             "MC_CONFIG_DIR": f"{data}/mc",
@@ -68,7 +69,7 @@ def spread(values: list[float]) -> str:
 
 
 def measure(programs: dict[str, Path], parent: Path, row: str, rounds: int) -> None:
-    source, (count, size) = Minio(programs["minio"], 1, parent), ROWS[row]
+    source, (count, size) = Minio(programs["minio"], TOPOLOGIES["one"], parent), ROWS[row]
     copies: dict[str, list[Copy]] = {"migrate": [], "mc": []}
     try:
         source.start()

@@ -4,8 +4,9 @@ from pathlib import Path
 from statistics import median
 
 import chart
-from results import Results, Sample, figure, heading
-from workloads import MIB, Row
+import counts
+from results import Results, Sample, figure
+from workloads import MIB, TOPOLOGIES, Row
 
 ROOT = Path(__file__).resolve().parents[2]
 PUBLISHED = ROOT / "benches/compare/results.jsonl"
@@ -28,14 +29,14 @@ def summary(results: Results) -> str:
     lines = [f"![{CHART_TEXT}](docs/{CHART})", "", f"Measured on {results.setup.machine}:", ""]
     for topology in results.topologies:
         rows, wins, memory = results.rows(topology), [], []
-        for rival in results.rivals:
+        for rival in results.rivals(topology):
             count = sum(results.ratio(topology, row, rival) > 1 for row in rows)
             wins.append(f"{rival} in {count}")
-        for server in results.servers:
+        for server in results.servers(topology):
             peak = max(sample.memory_mib for row in rows for sample in results.select(topology, row, server))
             memory.append(f"{server} {peak:,.0f} MiB")
         lines.append(
-            f"- **{heading(topology)}:** ashlar's median is ahead of {' and '.join(wins)} of {len(rows)} workloads. "
+            f"- **{TOPOLOGIES[topology].title}:** ashlar's median is ahead of {' and '.join(wins)} of {len(rows)} workloads. "
             f"Peak memory: {', '.join(memory)}."
         )
     return "\n".join(lines)
@@ -54,24 +55,29 @@ def details(results: Results) -> str:
 def tables(results: Results) -> str:
     sections = []
     for topology in results.topologies:
-        speeds = [["Workload", "Unit", *results.servers, *(f"ashlar / {rival}" for rival in results.rivals)]]
-        costs = [["Workload", "Server CPU time", "Peak memory, MiB", "p99 latency, ms"]]
+        speeds = [["Workload", "Unit", *results.servers(topology), *(f"ashlar / {rival}" for rival in results.rivals(topology))]]
+        counted = [name for name in counts.TITLES if all(name in s.counts for s in results.samples if s.topology == topology)]
+        costs = [["Workload", "Server CPU time", "Peak memory, MiB", "p99 latency, ms", *(counts.TITLES[name] for name in counted)]]
         for row in results.rows(topology):
-            series = [results.select(topology, row, server) for server in results.servers]
-            ratios = [results.ratio(topology, row, rival) for rival in results.rivals]
+            series = [results.select(topology, row, server) for server in results.servers(topology)]
+            ratios = [results.ratio(topology, row, rival) for rival in results.rivals(topology)]
             speeds.append(
                 [row.title, "MiB/s" if row.is_bulk else "op/s"]
                 + [throughput(row, samples) for samples in series]
                 + [f"**{figure(ratio)}**" if ratio < 1 else figure(ratio) for ratio in ratios]
             )
-            costs.append([row.title, *resources(row, series)])
+            costs.append([row.title, *resources(row, series), *(per_operation(name, series) for name in counted)])
         sections += [
-            f"### {heading(topology)}",
+            f"### {TOPOLOGIES[topology].title}",
             "Median throughput, with the slowest and fastest round. Losses are in bold.",
             table(speeds),
-            f"Resources and latency, as {' / '.join(results.servers)}:",
+            f"<details><summary>Resources, latency and counts per operation, as {' / '.join(results.servers(topology))}</summary>",
             table(costs),
+            "</details>",
         ]
+        if TOPOLOGIES[topology].hard_disks:
+            write, read = results.setup.dd_mib_per_second
+            sections.append(f"On the same disks, `dd` writes {write * 4 / 6:,.0f} MiB/s net of 4+2 parity and reads {read:,} MiB/s.")
     return "\n\n".join(sections)
 
 
@@ -88,6 +94,10 @@ def resources(row: Row, series: list[list[Sample]]) -> list[str]:
     memory = (f"{max(s.memory_mib for s in samples):,.0f}" for samples in series)
     latency = (figure(median(s.p99_ms for s in samples)) for samples in series)
     return [f"{' / '.join(cpu)} {unit}", " / ".join(memory), " / ".join(latency)]
+
+
+def per_operation(name: str, series: list[list[Sample]]) -> str:
+    return " / ".join(figure(median(s.counts[name] / s.operations for s in samples)) for samples in series)
 
 
 def table(rows: list[list[str]]) -> str:

@@ -1,11 +1,11 @@
 """The results of a run. They are stored as JSON lines: the setup, then one line per sample."""
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import median
 
-from workloads import ROWS, TOPOLOGIES, Row
+from workloads import TOPOLOGIES, Row
 
 
 @dataclass
@@ -16,6 +16,8 @@ class Setup:
     rounds: int
     seconds: float
     versions: dict[str, str]
+    # Writing and reading all hard disks at once.
+    dd_mib_per_second: list[int] = field(default_factory=list)
 
 
 @dataclass
@@ -30,6 +32,7 @@ class Sample:
     cpu_seconds: float
     memory_mib: float
     disk_read_mib: float
+    counts: dict[str, int] = field(default_factory=dict)
 
     @property
     def rate(self) -> float:
@@ -52,25 +55,25 @@ class Results:
         temporary.write_text("".join(json.dumps(record) + "\n" for record in records))
         temporary.replace(path)
 
-    @property
-    def servers(self) -> list[str]:
-        return list(self.setup.versions)
+    def servers(self, topology: str) -> list[str]:
+        return list(dict.fromkeys(sample.server for sample in self.samples if sample.topology == topology))
 
-    @property
-    def rivals(self) -> list[str]:
-        return [server for server in self.servers if server != "ashlar"] if "ashlar" in self.servers else []
+    def rivals(self, topology: str) -> list[str]:
+        servers = self.servers(topology)
+        return [server for server in servers if server != "ashlar"] if "ashlar" in servers else []
 
     @property
     def topologies(self) -> list[str]:
         return [topology for topology in TOPOLOGIES if self.rows(topology)]
 
     def rows(self, topology: str) -> list[Row]:
-        """The rows for which every server has completed all rounds."""
-        return [
-            row
-            for row in ROWS
-            if all(len(self.select(topology, row, server)) == self.setup.rounds for server in self.servers)
-        ]
+        """The rows for which every server has completed the same number of rounds."""
+
+        def is_complete(row: Row) -> bool:
+            rounds = {len(self.select(topology, row, server)) for server in self.servers(topology)}
+            return len(rounds) == 1 and 0 not in rounds
+
+        return list(filter(is_complete, TOPOLOGIES[topology].rows))
 
     def select(self, topology: str, row: Row, server: str) -> list[Sample]:
         return [s for s in self.samples if (s.topology, s.row, s.server) == (topology, row.name, server)]
@@ -79,10 +82,6 @@ class Results:
         """ashlar's median throughput divided by the rival's."""
         ours, theirs = (median(s.rate for s in self.select(topology, row, name)) for name in ("ashlar", rival))
         return ours / theirs
-
-
-def heading(topology: str) -> str:
-    return f"{topology.capitalize()} node{'s' if TOPOLOGIES[topology] > 1 else ''}"
 
 
 def figure(value: float) -> str:

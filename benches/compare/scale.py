@@ -33,7 +33,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--objects", type=int, nargs=2, default=[10**6, 10**7], metavar="N", help="two counts (default: %(default)s)")
     add("--size", default="100", help="bytes per object (default: %(default)s)")
-    add("--topology", choices=list(TOPOLOGIES), default="one", help="number of nodes (default: %(default)s)")
+    add("--topology", choices=["one", "six"], default="one", help="number of nodes (default: %(default)s)")
     add("--rounds", type=int, default=3, help="samples per figure (default: %(default)s)")
     add("--seconds", type=float, default=2, help="length of a sample (default: %(default)s)")
     for program in ["ashlar", "ashlar-load"]:

@@ -2,6 +2,8 @@
 
 import json
 import secrets
+import shutil
+import ssl
 import subprocess
 import time
 import urllib.request
@@ -9,29 +11,40 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 
 from machine import ADDRESS
+from workloads import Topology
 
 ACCESS_KEY = "benchmark"
 SECRET_KEY = secrets.token_hex(20)
 START_SECONDS = 180
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def get(port: int, path: str) -> bytes:
-    with HTTP.open(f"http://{ADDRESS}:{port}{path}", timeout=10) as response:
-        return bytes(response.read())
+def create_certificate(directory: Path) -> None:
+    """A self-signed certificate, with the file names that MinIO expects."""
+    (directory / "CAs").mkdir(parents=True)
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    command += ["-subj", "/CN=benchmark", "-addext", f"subjectAltName=IP:{ADDRESS}", "-addext", "basicConstraints=CA:FALSE"]
+    subprocess.run([*command, "-keyout", "private.key", "-out", "public.crt"], cwd=directory, check=True, capture_output=True)
+    shutil.copy(directory / "public.crt", directory / "CAs")
 
 
 class Server(ABC):
-    """One product, running as one process on one directory or as several on two directories each."""
+    """One product, running as one process per node."""
 
     name: str
     program_name: str
     version_argument = "--version"
 
-    def __init__(self, program: Path, nodes: int, parent: Path) -> None:
+    def __init__(self, program: Path, topology: Topology, parent: Path) -> None:
         self.program = program
-        self.nodes = nodes
-        self.directory = parent / f"{self.name}-{nodes}"
+        self.topology = topology
+        self.nodes = topology.nodes
+        self.directory = parent / f"{self.name}-{self.nodes}"
+        self.certificate = self.directory / "certs/public.crt"
+        self.origin = f"{'https' if topology.tls else 'http'}://{ADDRESS}"
+        if topology.tls:
+            create_certificate(self.certificate.parent)
+        context = ssl.create_default_context(cafile=self.certificate if topology.tls else None)
+        self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
         self.processes: list[subprocess.Popen[bytes]] = []
         self.s3_ports: list[int] = []
         self.writable_at = 0.0
@@ -53,7 +66,11 @@ class Server(ABC):
         return done.stdout.splitlines()[0]
 
     def disks(self, node: int) -> list[str]:
-        return [f"{self.directory}/node{node}-disk{disk}" for disk in range(1 if self.nodes == 1 else 2)]
+        return [f"{self.directory}/node{node}-disk{disk}" for disk in range(self.topology.disks)]
+
+    def get(self, port: int, path: str) -> bytes:
+        with self.http.open(f"{self.origin}:{port}{path}", timeout=10) as response:
+            return bytes(response.read())
 
     def log(self, node: int) -> Path:
         return self.directory / f"node{node}.log"
@@ -99,6 +116,11 @@ class Server(ABC):
     def wait_until_writable(self) -> None:
         time.sleep(max(0, self.writable_at - time.monotonic()))
 
+    def kill_last_node(self) -> None:
+        with self.processes.pop() as process:
+            process.kill()
+        self.s3_ports.pop()
+
     def stop(self) -> None:
         for process in self.processes:
             process.kill()
@@ -115,23 +137,41 @@ class Ashlar(Server):
 
     def start_node(self, node: int) -> None:
         self.s3_ports.append(self.S3 + node)
+        # Internal TLS can be disabled only on a loopback address, and only in a configuration file.
+        plain = self.topology.tls is False
+        internal = "127.0.0.1" if plain else ADDRESS
         arguments = [
             "server",
-            *self.disks(node),
+            *([f"--config={self.plain_config(node)}"] if plain else self.disks(node)),
             f"--name=node{node}",
             f"--listen={ADDRESS}:{self.S3 + node}",
-            f"--internal-listen={ADDRESS}:{self.INTERNAL + node}",
+            f"--internal-listen={internal}:{self.INTERNAL + node}",
             f"--admin-listen={ADDRESS}:{self.ADMIN + node}",
         ]
+        if self.topology.tls:
+            arguments += [f"--tls-cert={self.certificate}", f"--tls-key={self.certificate.with_name('private.key')}"]
         environment = {"ASHLAR_ROOT_ACCESS_KEY": ACCESS_KEY, "ASHLAR_ROOT_SECRET_KEY": SECRET_KEY}
         if self.nodes > 1:
-            peers = ",".join(f"{ADDRESS}:{self.INTERNAL + peer}" for peer in range(self.nodes))
+            peers = ",".join(f"{internal}:{self.INTERNAL + peer}" for peer in range(self.nodes))
             environment |= {"ASHLAR_PEERS": peers, "ASHLAR_CLUSTER_SECRET": f"cluster-{SECRET_KEY}"}
         self.spawn(node, arguments, environment)
 
+    def plain_config(self, node: int) -> Path:
+        settings = {"dir": f"{self.directory}/node{node}", "data.disks": self.disks(node), "internal.tls": False}
+        config = self.directory / f"node{node}.toml"
+        config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
+        return config
+
     def probe(self) -> None:
         for node in range(self.nodes):
-            get(self.ADMIN + node, "/health/ready")
+            self.get(self.ADMIN + node, "/health/ready")
+
+
+class Baseline(Ashlar):
+    """Another build of ashlar, to measure a change."""
+
+    name = "baseline"
+    program_name = "baseline"
 
 
 class Minio(Server):
@@ -152,20 +192,22 @@ class Minio(Server):
         if self.nodes > 1:
             # In this order, each erasure set has one drive of every node.
             drives = [
-                f"http://{ADDRESS}:{self.S3 + peer}{self.disks(peer)[disk]}"
+                f"{self.origin}:{self.S3 + peer}{self.disks(peer)[disk]}"
                 for disk in range(len(drives))
                 for peer in range(self.nodes)
             ]
+        if len(drives) > 1:
             environment |= {
-                "MINIO_ERASURE_SET_DRIVE_COUNT": str(self.nodes),
+                "MINIO_ERASURE_SET_DRIVE_COUNT": "6",
                 "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
                 "MINIO_CI_CD": "on",  # Allows drives on the root file system.
             }
-        self.spawn(node, ["server", f"--address={ADDRESS}:{self.S3 + node}", *drives], environment)
+        options = [f"--address={ADDRESS}:{self.S3 + node}", f"--certs-dir={self.certificate.parent}"]
+        self.spawn(node, ["server", *options, *drives], environment)
 
     def probe(self) -> None:
         for port in self.s3_ports:
-            get(port, "/minio/health/cluster")
+            self.get(port, "/minio/health/cluster")
 
     def shards(self, prefix: str) -> int:
         """The number of shards on all drives for the objects below a prefix."""
@@ -177,8 +219,8 @@ class Seaweed(Server):
     program_name = "weed"
     version_argument = "version"
 
-    def __init__(self, program: Path, nodes: int, parent: Path) -> None:
-        super().__init__(program, nodes, parent)
+    def __init__(self, program: Path, topology: Topology, parent: Path) -> None:
+        super().__init__(program, topology, parent)
         # SeaweedFS creates sockets in /tmp that are named after its ports, and the namespace does not isolate them.
         while True:
             self.master = 10000 + 10 * secrets.randbelow(800)
@@ -220,8 +262,8 @@ class Seaweed(Server):
         self.spawn(node, arguments, {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY})
 
     def probe(self) -> None:
-        get(self.s3, "/healthz")
-        centers = json.loads(get(self.master, "/dir/status"))["Topology"]["DataCenters"] or []
+        self.get(self.s3, "/healthz")
+        centers = json.loads(self.get(self.master, "/dir/status"))["Topology"]["DataCenters"] or []
         joined = sum(len(rack["DataNodes"] or []) for center in centers for rack in center["Racks"] or [])
         if joined < self.nodes:
             raise OSError(f"only {joined} volume servers have joined")

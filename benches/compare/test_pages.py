@@ -4,6 +4,7 @@ import unittest
 from xml.etree import ElementTree
 
 import chart
+import counts
 import pages
 from results import Results, Sample, Setup
 
@@ -28,6 +29,14 @@ class Pages(unittest.TestCase):
         self.assertIn("| **0.50** | 2.00 |", tables)
         self.assertIn("| 1.00 / 1.00 / 1.00 s/GiB | 1,800 / 800 / 200 |", tables)
         self.assertIn("MinIO in 0 and SeaweedFS in 1 of 1", pages.summary(results))
+
+    def test_counts_are_per_operation_and_omit_what_perf_cannot_count(self) -> None:
+        results = example()
+        for sample in results.samples:
+            sample.counts = counts.parse_perf("# started\n\n800,,raw_syscalls:sys_enter,1,100,,\n<not supported>,,instructions,0,100,,\n")
+        tables = pages.tables(results)
+        self.assertIn("| p99 latency, ms | System calls |\n", tables)
+        self.assertIn("| 2.00 / 1.00 / 4.00 |\n", tables)
 
     def test_an_interrupted_row_is_omitted(self) -> None:
         results = example()
