@@ -12,7 +12,7 @@
 use crate::pace::{Pace, PaceLimits, PacedWrites, TooSlow};
 use crate::places::{Place, Places};
 use crate::{Clock, Connection, Host, Listener, Monotonic, Shutdown, TaskKind};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Executor, Sleep, Timer};
 use hyper::service::Service;
@@ -56,7 +56,7 @@ pub struct HttpPort {
     pub writes: Option<PaceLimits>,
     /// How long open requests get when the node stops.
     pub drain: Duration,
-    /// HTTP/2 beside HTTP/1.1. Its answers have no `date`.
+    /// HTTP/2 beside HTTP/1.1. Its answers have no `date`. Such a port also allows HTTP/1.1 upgrades.
     pub http2: Option<Http2>,
 }
 
@@ -265,14 +265,21 @@ where
         first_request.request();
         service.call(request)
     });
-    let connection = builder.serve_connection(io, service);
+    // With upgrades, hyper-util ignores `http1_only`.
+    let connection = match port.http2 {
+        Some(_) => Either::Left(builder.serve_connection_with_upgrades(io, service)),
+        None => Either::Right(builder.serve_connection(io, service)),
+    };
     tokio::pin!(connection);
     let ended = tokio::select! {
         biased;
         ended = connection.as_mut() => ended,
         () = unused => return count_late(port, place, "head"),
         () = host.shutdown.requested() => {
-            connection.as_mut().graceful_shutdown();
+            match connection.as_mut().as_pin_mut() {
+                Either::Left(connection) => connection.graceful_shutdown(),
+                Either::Right(connection) => connection.graceful_shutdown(),
+            }
             connection.await
         }
     };

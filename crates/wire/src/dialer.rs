@@ -312,7 +312,7 @@ impl Dialer {
         let (sender, connection) = handshake
             .map_err(|source| DialError::Broken { address: address.to_owned(), source })?;
         let pump = Box::pin(async move {
-            if let Err(error) = connection.await {
+            if let Err(error) = connection.with_upgrades().await {
                 tracing::debug!(%error, "a shard connection ended");
             }
         });
