@@ -5,8 +5,6 @@ import os
 from collections import Counter
 from pathlib import Path
 
-import machine
-
 TITLES = {
     "syscalls": "System calls",
     "instructions": "Instructions",
@@ -20,6 +18,7 @@ TITLES = {
 PERF_EVENTS = {"raw_syscalls:sys_enter": "syscalls", "instructions": "instructions"}
 # Columns of /sys/block/*/stat.
 DEVICE_COLUMNS = {"reads": 0, "writes": 4, "flushes": 15}
+SECTORS_WRITTEN = 6
 
 
 class Meter:
@@ -35,7 +34,6 @@ class Meter:
         interfaces = Path("/proc/self/net/dev").read_text()
         values = {("packets", 0): int(interfaces.partition(" lo:")[2].split()[1])}
         for pid in self.pids:
-            values["written_kib", pid] = int(machine.proc_field(f"{pid}/io", "write_bytes")) // 1024
             for thread in Path(f"/proc/{pid}/task").iterdir():
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                     lines = (thread / "status").read_text().splitlines()
@@ -45,6 +43,7 @@ class Meter:
             if stat.exists():
                 columns = stat.read_text().split()
                 values |= {(name, device): int(columns[column]) for name, column in DEVICE_COLUMNS.items()}
+                values["written_kib", device] = int(columns[SECTORS_WRITTEN]) // 2
         return values
 
     def counts(self) -> dict[str, int]:

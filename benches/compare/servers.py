@@ -137,7 +137,7 @@ class Ashlar(Server):
 
     def start_node(self, node: int) -> None:
         self.s3_ports.append(self.S3 + node)
-        # Internal TLS can be disabled only on a loopback address, and only in a configuration file.
+        # Internal TLS can be disabled only on a loopback address, with a fixed list of members.
         plain = self.topology.tls is False
         internal = "127.0.0.1" if plain else ADDRESS
         arguments = [
@@ -151,15 +151,19 @@ class Ashlar(Server):
         if self.topology.tls:
             arguments += [f"--tls-cert={self.certificate}", f"--tls-key={self.certificate.with_name('private.key')}"]
         environment = {"ASHLAR_ROOT_ACCESS_KEY": ACCESS_KEY, "ASHLAR_ROOT_SECRET_KEY": SECRET_KEY}
-        if self.nodes > 1:
+        if self.nodes > 1 and not plain:
             peers = ",".join(f"{internal}:{self.INTERNAL + peer}" for peer in range(self.nodes))
             environment |= {"ASHLAR_PEERS": peers, "ASHLAR_CLUSTER_SECRET": f"cluster-{SECRET_KEY}"}
         self.spawn(node, arguments, environment)
 
     def plain_config(self, node: int) -> Path:
-        settings = {"dir": f"{self.directory}/node{node}", "data.disks": self.disks(node), "internal.tls": False}
+        lines = [f'dir = "{self.directory}/node{node}"', f"data.disks = {json.dumps(self.disks(node))}"]
+        lines += ["internal.tls = false", "[founding]", f'cluster = "{"1" * 32}"']
+        for peer in range(self.nodes):
+            lines += ["[[founding.nodes]]", f"id = {peer + 1}", f'name = "node{peer}"', 'zone = "zone-1"']
+            lines += [f'address = "127.0.0.1:{self.INTERNAL + peer}"', 'roles = ["meta", "data", "gateway"]']
         config = self.directory / f"node{node}.toml"
-        config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
+        config.write_text("\n".join(lines))
         return config
 
     def probe(self) -> None:
