@@ -3,10 +3,12 @@
 //! gRPC (tonic) carries everything but shard bytes, which are HTTP/1.1 bodies on the same port: measured at a third of
 //! the CPU. This crate is the door between roles: no role uses another one.
 
+mod admission;
 pub mod devices;
 mod dialer;
 mod foreign;
 mod local;
+pub mod metadata_stream;
 mod read_ahead;
 pub mod relay;
 mod security;
@@ -14,6 +16,7 @@ mod server;
 pub mod shard;
 mod stream;
 
+pub use admission::Admission;
 pub use dialer::{Class, DialError, Dialer, ShardBody};
 pub use foreign::wait_for_member;
 pub use local::{LocalMetadata, LocalNode};

@@ -1,5 +1,6 @@
 //! The internal port: gRPC and shard bytes on one listener, told apart by HTTP version; members only.
 
+use crate::admission::{Admission, STREAM_PATHS};
 use crate::foreign::HandshakeFailures;
 use crate::read_ahead::ReadAhead;
 use crate::security::peer_key::{PEERS_NAME, PeerKey};
@@ -61,6 +62,8 @@ pub struct Port {
     members: Members,
     peers: Option<(Security, Router)>,
     gate: Option<Arc<dyn Gate>>,
+    /// Set while the port serves.
+    host: Option<Host>,
 }
 
 enum Members {
@@ -77,12 +80,12 @@ impl std::fmt::Debug for Port {
 impl Port {
     /// Serves `router` to members.
     pub fn new(security: Security, router: Router) -> Self {
-        Self { members: Members::Served(security, router), peers: None, gate: None }
+        Self { members: Members::Served(security, router), peers: None, gate: None, host: None }
     }
 
     /// Serves no member, and calls `report` whenever a member of any cluster connects.
     pub fn before_start(report: impl Fn() + Send + Sync + 'static) -> Self {
-        Self { members: Members::Reported(Box::new(report)), peers: None, gate: None }
+        Self { members: Members::Reported(Box::new(report)), peers: None, gate: None, host: None }
     }
 
     /// Also serves `router`, and nothing else, to holders of the cluster secret. Needs TLS.
@@ -98,7 +101,8 @@ impl Port {
     }
 
     /// Serves until shutdown is requested.
-    pub async fn serve(self, host: Host, listener: Box<dyn Listener>) {
+    pub async fn serve(mut self, host: Host, listener: Box<dyn Listener>) {
+        self.host = Some(host.clone());
         let (port, failures) =
             (Arc::new(self), Arc::new(HandshakeFailures::new(host.clock.clone())));
         let greet = move |stream, _| {
@@ -167,6 +171,11 @@ impl Port {
                 return Ok(removed(&request));
             }
             request.extensions_mut().insert(node);
+        }
+        if STREAM_PATHS.contains(&request.uri().path())
+            && let Some(host) = self.host.clone()
+        {
+            request.extensions_mut().insert(Admission { host, gate: self.gate.clone().zip(node) });
         }
         router.oneshot(request).await
     }
