@@ -23,7 +23,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             queue_bytes: 32 << 20,
-            cache_bytes: 64 << 20,
+            cache_bytes: 16 << 20,
             pinned_files: 8,
             move_bytes: 1 << 20,
             unindexed_bytes: 16 << 20,

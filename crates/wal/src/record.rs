@@ -10,7 +10,7 @@ pub struct WalConfig {
     pub dir: PathBuf,
     /// Size of a file. 128 MiB: a switch of files every few seconds at full load; the demo takes 8 MiB.
     pub file_bytes: u64,
-    /// How many zeroed or recycled files lie ready.
+    /// The most files that are kept for reuse. A new one is zeroed only when there is none.
     pub spare_files: usize,
 }
 

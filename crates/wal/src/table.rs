@@ -20,7 +20,7 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-/// An entry.
+/// An entry. There may be millions, so the few payloads in memory are kept in the [`Cache`].
 #[derive(Debug, Clone)]
 pub(crate) struct Slot {
     pub(crate) term: u64,
@@ -29,10 +29,9 @@ pub(crate) struct Slot {
     /// Tells an entry from another that later took its index.
     pub(crate) sequence: u64,
     pub(crate) place: Option<Place>,
-    pub(crate) payload: Option<Bytes>,
 }
 
-/// An entry as recovery finds it. Less than half the size of a [`Slot`].
+/// An entry as recovery finds it. Smaller than a [`Slot`].
 pub(crate) struct Stored {
     pub(crate) term: u64,
     pub(crate) bytes: u32,
@@ -71,9 +70,23 @@ pub(crate) struct Table {
     notes: BTreeMap<u64, Note>,
     files: Files,
     next_sequence: u64,
-    cached_bytes: u64,
-    /// Entries whose payload may be in memory, oldest first; some are gone already.
-    cached: VecDeque<(RangeId, u64, u64)>,
+    cache: Cache,
+}
+
+/// The payloads in memory.
+#[derive(Debug, Default)]
+struct Cache {
+    /// Group, index and payload by sequence, and therefore oldest first.
+    entries: BTreeMap<u64, (RangeId, u64, Bytes)>,
+    bytes: u64,
+}
+
+impl Cache {
+    fn remove(&mut self, slot: &Slot) {
+        if self.entries.remove(&slot.sequence).is_some() {
+            self.bytes -= u64::from(slot.bytes);
+        }
+    }
 }
 
 /// An entry as a reader finds it.
@@ -268,7 +281,7 @@ impl Table {
         let mut group = Group { state, first, slots, live_bytes: 0 };
         for Stored { term, bytes, place } in entries.into_values() {
             let sequence = self.next_sequence;
-            let slot = Slot { term, bytes, sequence, place: Some(place), payload: None };
+            let slot = Slot { term, bytes, sequence, place: Some(place) };
             self.next_sequence += 1;
             group.live_bytes += slot.record_bytes();
             self.files.count_in(id, place, &slot);
@@ -344,9 +357,9 @@ impl Table {
         (from..to)
             .map(|index| {
                 let slot = group.slot(index).ok_or_else(missing)?;
-                Ok(match (&slot.payload, slot.place) {
+                Ok(match (self.payload(slot), slot.place) {
                     (Some(payload), _) => {
-                        Found::InMemory(Entry { index, term: slot.term, payload: payload.clone() })
+                        Found::InMemory(Entry { index, term: slot.term, payload })
                     }
                     (None, Some(place)) => {
                         Found::OnDisk { index, term: slot.term, bytes: slot.bytes, place }
@@ -357,6 +370,11 @@ impl Table {
             .collect()
     }
 
+    /// The entry's payload, if it is in memory.
+    pub(crate) fn payload(&self, slot: &Slot) -> Option<Bytes> {
+        self.cache.entries.get(&slot.sequence).map(|(_, _, payload)| payload.clone())
+    }
+
     /// Whether an entry is still where a reader looked for it.
     pub(crate) fn is_at(&self, id: RangeId, index: u64, place: Place) -> bool {
         let slot = self.groups.get(&id).and_then(|group| group.slot(index));
@@ -365,19 +383,12 @@ impl Table {
 
     /// Forgets the oldest payloads that are on disk until no more than `bytes_max` are in memory.
     pub(crate) fn evict(&mut self, bytes_max: u64) {
-        while self.cached_bytes > bytes_max {
-            let Some(&(id, index, sequence)) = self.cached.front() else { return };
-            if let Some(slot) = self.groups.get_mut(&id).and_then(|group| group.slot_mut(index))
-                && slot.sequence == sequence
-            {
-                if slot.place.is_none() {
-                    return;
-                }
-                if slot.payload.take().is_some() {
-                    self.cached_bytes -= u64::from(slot.bytes);
-                }
-            }
-            self.cached.pop_front();
+        while self.cache.bytes > bytes_max
+            && let Some((id, index, _)) = self.cache.entries.values().next()
+            && let Some(slot) = self.groups.get(id).and_then(|group| group.slot(*index))
+            && slot.place.is_some()
+        {
+            self.cache.remove(slot);
         }
     }
 
@@ -397,11 +408,10 @@ impl Table {
                 bytes: u32::try_from(entry.payload.len()).expect("records are at most 1 GiB"),
                 sequence: self.next_sequence,
                 place: None,
-                payload: Some(entry.payload.clone()),
             };
-            self.cached.push_back((id, entry.index, self.next_sequence));
+            self.cache.entries.insert(slot.sequence, (id, entry.index, entry.payload.clone()));
             self.next_sequence += 1;
-            self.cached_bytes += u64::from(slot.bytes);
+            self.cache.bytes += u64::from(slot.bytes);
             group.live_bytes += slot.record_bytes();
             group.slots.push_back(slot);
         }
@@ -417,12 +427,11 @@ impl Table {
             let Some(slot) = group.slots.pop_front() else { break };
             group.first += 1;
             group.live_bytes -= slot.record_bytes();
-            forget(&mut self.files, &mut self.cached_bytes, id, &slot);
+            forget(&mut self.files, &mut self.cache, id, &slot);
         }
         if group.slots.len() < group.slots.capacity() / 4 {
             group.slots.shrink_to_fit();
         }
-        self.trim_cached();
     }
 
     /// Removes the entries from `from` on.
@@ -431,32 +440,16 @@ impl Table {
         while group.last().is_some_and(|(last, _)| last >= from) {
             let Some(slot) = group.slots.pop_back() else { break };
             group.live_bytes -= slot.record_bytes();
-            forget(&mut self.files, &mut self.cached_bytes, id, &slot);
+            forget(&mut self.files, &mut self.cache, id, &slot);
         }
-        self.trim_cached();
-    }
-
-    /// Keeps the queue of payloads in proportion: entries that were purged or truncated leave it here.
-    fn trim_cached(&mut self) {
-        let live: usize = self.groups.values().map(|group| group.slots.len()).sum();
-        if self.cached.len() <= 2 * live + 1024 {
-            return;
-        }
-        let groups = &self.groups;
-        self.cached.retain(|(id, index, sequence)| {
-            let slot = groups.get(id).and_then(|group| group.slot(*index));
-            slot.is_some_and(|slot| slot.sequence == *sequence && slot.payload.is_some())
-        });
     }
 }
 
-fn forget(files: &mut Files, cached_bytes: &mut u64, id: RangeId, slot: &Slot) {
+fn forget(files: &mut Files, cache: &mut Cache, id: RangeId, slot: &Slot) {
     if let Some(place) = slot.place {
         files.count_out(id, place, slot);
     }
-    if slot.payload.is_some() {
-        *cached_bytes -= u64::from(slot.bytes);
-    }
+    cache.remove(slot);
 }
 
 fn largest_payload(record: &Record) -> u64 {
@@ -477,6 +470,22 @@ fn largest_payload(record: &Record) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cache_drops_the_oldest_written_payloads_and_those_of_removed_entries() {
+        let (mut table, id) = (Table::default(), RangeId(1));
+        let entry = |index| Entry { index, term: 1, payload: Bytes::from_static(b"entry") };
+        table.submit(id, &Record::Append((0..6).map(entry).collect()));
+        (0..3).for_each(|index| table.place(id, index, index, Place { generation: 1, offset: 0 }));
+        table.submit(id, &Record::Purge { upto: 0, id: Bytes::new() });
+        table.submit(id, &Record::Truncate { after: Some(4) });
+        for (bytes_max, cached) in [(100, 1..5), (15, 2..5), (0, 3..5)] {
+            table.evict(bytes_max);
+            assert_eq!(table.cache.bytes, 5 * (cached.end - cached.start));
+            assert!(table.cache.entries.keys().copied().eq(cached));
+        }
+        assert_eq!(size_of::<Slot>(), 48);
+    }
 
     /// With hundreds of groups that took longer than the batch itself.
     #[test]

@@ -308,8 +308,8 @@ impl Writer {
     }
 
     fn payload_of(&self, group: RangeId, index: u64, slot: &Slot) -> io::Result<Bytes> {
-        if let Some(payload) = &slot.payload {
-            return Ok(payload.clone());
+        if let Some(payload) = self.shared.lock().table.payload(slot) {
+            return Ok(payload);
         }
         let place = slot.place.expect("an entry without payload in memory has a place");
         let file = self.shared.lock().files.get(&place.generation).cloned();
@@ -388,7 +388,7 @@ impl Writer {
     }
 }
 
-/// The zeroing worker: keeps the spares complete, once the writer has used a part of its file. It tries that once for each file.
+/// The zeroing worker: provides the next file, once the writer has used a part of its file. It tries that once for each file.
 pub(crate) async fn zero_spares(shared: Arc<Shared>) {
     let stop = || shared.lock().closing;
     while !stop() {
@@ -412,10 +412,10 @@ pub(crate) async fn zero_spares(shared: Arc<Shared>) {
     shared.running.send_modify(|running| *running -= 1);
 }
 
-/// The number of the spare to be made, where one is wanted.
+/// The number of the spare to be made, where one is wanted. A second one would take the place of a recycled file, which costs no writes.
 fn wanted_spare(shared: &Shared) -> Option<u64> {
     let mut state = shared.lock();
-    let is_wanted = state.prepare && state.spares.len() < shared.config.spare_files;
+    let is_wanted = state.prepare && state.spares.is_empty() && shared.config.spare_files > 0;
     is_wanted.then(|| state.take_file_number())
 }
 
