@@ -203,9 +203,12 @@ def a_damaged_store_is_rebuilt_before_it_serves(node):
         ("terminate", "keyspaces/1/tables/*", flip),
         ("terminate", "keyspaces/1/v*", flip),
         ("terminate", "*.jnl", Path.unlink),
+        ("terminate", "values/*", flip),
+        ("terminate", "values/*", Path.unlink),
         ("kill", "keyspaces/1/current", lambda path: os.truncate(path, 3)),
     ]:
         objects.add(node.s3)
+        objects.add(node.s3, [4096])
         getattr(node.process, stop)()
         node.process.wait()
         damage(max((node.disks[0] / "node/meta/map").glob(pattern)))

@@ -116,6 +116,11 @@ pub fn is_scanned(row: &[u8]) -> bool {
     row.first() != Some(&family::RESULT)
 }
 
+/// Whether the row holds the content of an inline object.
+pub fn is_inline_content(row: &[u8]) -> bool {
+    row.first() == Some(&family::INLINE)
+}
+
 /// Where all rows lie that are not scanned: [`is_scanned`].
 pub fn unscanned_rows() -> KeySpan {
     let start = vec![family::RESULT];

@@ -49,8 +49,8 @@ mod versions;
 mod weigh;
 
 pub use ashlar_types::KNOWN_VERSIONS;
-pub use key::{KeySpan, is_scanned, system_key, unscanned_rows};
-pub use map::{MapError, OrderedMap, View, Visit, Writes};
+pub use key::{KeySpan, is_inline_content, is_scanned, system_key, unscanned_rows};
+pub use map::{MapError, OrderedMap, View, Visit, VisitSize, Writes};
 pub use merge::{ended_intervals, joined_row, object_intervals};
 pub use range::{
     AppliedEntry, Range, descriptor_in, descriptor_row, export, leave_out, owned_intervals,

@@ -20,6 +20,9 @@ pub enum MapError {
 /// What a scan calls with each row's key and value.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
+/// What [`View::scan_sizes`] calls with each row's key and the length of its value.
+pub type VisitSize<'a> = &'a mut dyn FnMut(&[u8], usize) -> ControlFlow<()>;
+
 /// One state of the map: it does not change while it is held.
 pub trait View: Send {
     /// The value under `key`.
@@ -27,6 +30,16 @@ pub trait View: Send {
 
     /// Visits the rows from `from` up to and without `to` (`None`: to the end), in byte order, until the visitor breaks.
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError>;
+
+    /// Like [`View::scan`], but does not read values that are stored separately.
+    fn scan_sizes(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: VisitSize<'_>,
+    ) -> Result<(), MapError> {
+        self.scan(from, to, &mut |key, value| visit(key, value.len()))
+    }
 }
 
 /// Rows to write (`Some`) or remove (`None`), each key once.

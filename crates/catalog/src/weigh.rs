@@ -26,8 +26,8 @@ pub fn weigh(
     let (mut weight, bytes_a_mark) = (Weight::default(), bytes_a_mark.max(1));
     for (from, to) in object_intervals(&range.interval) {
         let mut added = Ok(());
-        view.scan(&from, to.as_deref(), &mut |row, value| {
-            added = weight.add(row, value, bytes_a_mark);
+        view.scan_sizes(&from, to.as_deref(), &mut |row, value_bytes| {
+            added = weight.add(row, value_bytes, bytes_a_mark);
             if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         added?;
@@ -37,9 +37,14 @@ pub fn weigh(
 }
 
 impl Weight {
-    fn add(&mut self, row: &[u8], value: &[u8], bytes_a_mark: u64) -> Result<(), CatalogError> {
+    fn add(
+        &mut self,
+        row: &[u8],
+        value_bytes: usize,
+        bytes_a_mark: u64,
+    ) -> Result<(), CatalogError> {
         let marks = self.bytes / bytes_a_mark;
-        self.bytes += (row.len() + value.len()) as u64;
+        self.bytes += (row.len() + value_bytes) as u64;
         for _ in marks..self.bytes / bytes_a_mark {
             self.marks.push(key::point_of(row)?.0);
         }

@@ -56,7 +56,10 @@ impl Author {
         self.count += 1;
         let mut writes = Writes::default();
         for _ in 0..self.roll(ROWS_A_BATCH_MAX) {
-            let key = self.roll(KEYS).to_be_bytes().to_vec();
+            let number = self.roll(KEYS);
+            // Half of the rows are inline content, which goes to the value log.
+            let family = if number.is_multiple_of(2) { b"c" } else { b"d" };
+            let key = [&family[..], &number.to_be_bytes()].concat();
             if self.roll(4) == 0 {
                 writes.remove(key);
             } else {

@@ -14,6 +14,7 @@ mod on_sled;
 mod overlay;
 mod snapshots;
 mod stall;
+mod value_log;
 mod watched;
 
 pub use conformance::conformance;
@@ -27,6 +28,11 @@ use ashlar_catalog::{MapError, OrderedMap};
 use ashlar_host::{Disk, RealDisk};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use value_log::{Files, Limits, ValueLog};
+
+/// The content of the discard mark of a healthy store with a value log. Older releases would misread its pointers, but they
+/// rebuild a store that has any mark.
+const VALUE_LOG_MARK: &[u8] = b"it has a value log of format 1, which this release cannot read";
 
 /// Which engine holds a map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,11 +83,11 @@ impl Engine {
         }
     }
 
-    /// Whether removed rows stay in the way of scans until the map is tidied ([`OrderedMap::tidy`]).
+    /// Whether removed rows stay in the way of scans, or keep their space, until the map is tidied ([`OrderedMap::tidy`]).
     pub fn leaves_dead_rows(self) -> bool {
         match self {
-            Self::Fjall => true,
-            Self::Sled | Self::Memory | Self::Journal => false,
+            Self::Fjall | Self::Journal => true,
+            Self::Sled | Self::Memory => false,
         }
     }
 }
@@ -103,7 +109,11 @@ pub fn discard(disk: &(dyn Disk + 'static), dir: &Path) -> std::io::Result<()> {
 /// Whether what lies in `dir` is to be discarded before anything is opened there: a crash has cut a [`discard`] short, so that
 /// it may be a part of a map, or it was condemned.
 pub fn is_half_discarded(disk: &(dyn Disk + 'static), dir: &Path) -> bool {
-    disk.exists(&discard_mark(dir))
+    disk.exists(&discard_mark(dir)) && !has_value_log_mark(disk, dir)
+}
+
+fn has_value_log_mark(disk: &(dyn Disk + 'static), dir: &Path) -> bool {
+    disk.read(&discard_mark(dir)).is_ok_and(|mark| mark == VALUE_LOG_MARK)
 }
 
 /// Says, durably, that the map in `dir` is not to be opened again, and why. It may still be in use.
@@ -116,7 +126,7 @@ pub fn condemn(disk: &(dyn Disk + 'static), dir: &Path, why: &str) -> std::io::R
 /// Why the map in `dir` was condemned, until its [`discard`] has begun.
 pub fn condemned(disk: &(dyn Disk + 'static), dir: &Path) -> Option<String> {
     let why = disk.read(&discard_mark(dir)).ok()?;
-    (!why.is_empty()).then(|| String::from_utf8_lossy(&why).into_owned())
+    (!why.is_empty() && why != VALUE_LOG_MARK).then(|| String::from_utf8_lossy(&why).into_owned())
 }
 
 fn discard_mark(dir: &Path) -> PathBuf {
@@ -183,11 +193,49 @@ pub fn open_on(
     dir: &Path,
 ) -> Result<Arc<dyn OrderedMap>, MapError> {
     Ok(match engine {
-        Engine::Fjall => Arc::new(on_fjall::FjallMap::open(dir)?),
+        Engine::Fjall => open_fjall(dir, has_value_log_mark(disk, dir))?,
         Engine::Sled => Arc::new(on_sled::SledMap::open(dir)?),
         Engine::Memory => Arc::new(MemMap::default()),
         Engine::Journal => Arc::new(on_journal::JournalMap::open(disk, dir)?),
     })
+}
+
+/// Opens or creates a node's store, which keeps inline objects in a value log if the engine is fjall or its simulated twin. Writes
+/// a mark beside `dir`. The twin's value log can only be read through this function. Blocking.
+pub fn open_store(
+    disk: Arc<dyn Disk>,
+    engine: Engine,
+    dir: &Path,
+) -> Result<Arc<dyn OrderedMap>, MapError> {
+    match engine {
+        Engine::Fjall => open_fjall(dir, mark_value_log(&*disk, dir)),
+        Engine::Journal => {
+            let limits = Limits::SIMULATED.appending_if(mark_value_log(&*disk, dir));
+            let rows = on_journal::JournalMap::open(&*disk, dir)?;
+            let files = Files::new(disk, dir, 2);
+            Ok(Arc::new(ValueLog::open(rows.syncing_first(files.clone()), files, limits)?))
+        }
+        Engine::Sled | Engine::Memory => open_on(&*disk, engine, dir),
+    }
+}
+
+/// Returns whether the store has a mark that keeps older releases out.
+fn mark_value_log(disk: &(dyn Disk + 'static), dir: &Path) -> bool {
+    let mark = discard_mark(dir);
+    if !disk.exists(&mark)
+        && let Err(error) = disk.replace(&mark, VALUE_LOG_MARK)
+    {
+        tracing::warn!(%error, "cannot enable the value log; the next start retries");
+        return false;
+    }
+    true
+}
+
+fn open_fjall(dir: &Path, may_append: bool) -> Result<Arc<dyn OrderedMap>, MapError> {
+    let files = Files::new(Arc::new(RealDisk), dir, on_fjall::cached_files() / 2);
+    let rows = on_fjall::FjallMap::open(dir)?.syncing_first(files.clone());
+    let limits = Limits::for_disk(RealDisk.usage(dir).map_or(u64::MAX, |usage| usage.total_bytes));
+    Ok(Arc::new(ValueLog::open(rows, files, limits.appending_if(may_append))?))
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ pub(crate) use sizing::seal_bytes;
 
 use crate::dead_rows::{DeadRows, Due, Size};
 use crate::is_loss;
+use crate::value_log::Files;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes, is_scanned, unscanned_rows};
 use ashlar_host::{Disk, Network, RealDisk, RealNetwork};
 use fjall::{AbstractTree, Database, Keyspace, UserKey, UserValue};
@@ -76,7 +77,7 @@ fn has_free_space(dir: &Path, bytes: u64) -> bool {
 }
 
 /// How many table files stay open: an eighth of the process's limit, and at most fjall's default.
-fn cached_files() -> usize {
+pub(crate) fn cached_files() -> usize {
     let limit = RealNetwork.descriptor_limit().and_then(|limit| usize::try_from(limit).ok());
     (limit.unwrap_or(usize::MAX) / 8).clamp(16, 900)
 }
@@ -121,6 +122,12 @@ fn dead_in_tables(rows: &Keyspace) -> Result<u64, fjall::Error> {
 impl FjallMap {
     pub(crate) fn open(dir: &Path) -> Result<Self, MapError> {
         Self::open_sized(dir, Sizing::of_this_machine())
+    }
+
+    /// Syncs `values` before any batch can reach the disk.
+    pub(crate) fn syncing_first(self, values: Arc<Files>) -> Self {
+        self.writer.lock().values = Some(values);
+        self
     }
 
     fn open_sized(dir: &Path, sizing: Sizing) -> Result<Self, MapError> {

@@ -5,11 +5,13 @@
 //! to the first record that is not whole, and cuts off what follows. It only grows: a simulation is short.
 
 use crate::MemMap;
+use crate::value_log::Files;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
 use ashlar_host::{Disk, File, OpenMode};
 use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 const NAME: &str = "journal";
 
@@ -17,6 +19,7 @@ pub(crate) struct JournalMap {
     map: MemMap,
     /// Held while a batch is written to both, so that both have them in one order.
     journal: Mutex<Journal>,
+    values: Option<Arc<Files>>,
 }
 
 struct Journal {
@@ -31,7 +34,12 @@ impl JournalMap {
     pub(crate) fn open(disk: &(dyn Disk + 'static), dir: &Path) -> Result<Self, MapError> {
         let map = MemMap::default();
         let journal = Journal::open(disk, dir, &map).map_err(|error| broken(&error))?;
-        Ok(Self { map, journal: Mutex::new(journal) })
+        Ok(Self { map, journal: Mutex::new(journal), values: None })
+    }
+
+    /// Syncs `values` before any batch can reach the disk.
+    pub(crate) fn syncing_first(self, values: Arc<Files>) -> Self {
+        Self { values: Some(values), ..self }
     }
 
     fn journal(&self) -> MutexGuard<'_, Journal> {
@@ -49,6 +57,7 @@ impl OrderedMap for JournalMap {
             return Ok(());
         }
         let mut journal = self.journal();
+        self.values.as_deref().map_or(Ok(()), Files::sync).map_err(|error| broken(&error))?;
         journal.append(&record(&writes))?;
         self.map.write(writes)
     }

@@ -3,7 +3,7 @@
 //! Everybody who reads or writes rows may be the first to meet that: a request, an entry that is applied, a snapshot. Each
 //! gets the error as before; what follows from it is told to one who can do something about it.
 
-use ashlar_catalog::{MapError, OrderedMap, View, Visit, Writes};
+use ashlar_catalog::{MapError, OrderedMap, View, Visit, VisitSize, Writes};
 use std::sync::Arc;
 
 type Tell = dyn Fn(&str) + Send + Sync;
@@ -58,6 +58,15 @@ impl View for WatchedView {
 
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError> {
         told(self.view.scan(from, to, visit), &*self.tell)
+    }
+
+    fn scan_sizes(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: VisitSize<'_>,
+    ) -> Result<(), MapError> {
+        told(self.view.scan_sizes(from, to, visit), &*self.tell)
     }
 }
 

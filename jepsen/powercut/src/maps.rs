@@ -9,9 +9,10 @@ use crate::victim::{Orders, say};
 use anyhow::{Context, Result};
 use ashlar_host::{Disk, RealDisk};
 use ashlar_map::crash::{Author, Life, judge};
-use ashlar_map::{Engine, discard, is_half_discarded, open};
+use ashlar_map::{Engine, discard, is_half_discarded, open_store};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 
 /// One batch in so many is followed by a sync.
 const BATCHES_A_SYNC: u64 = 12;
@@ -40,7 +41,7 @@ pub(crate) fn live(orders: &Orders, engine: Engine, dir: &Path, script: &Script)
         say("anew")?;
     }
     RealDisk.create_dir_all(dir)?;
-    let map = match open(engine, dir) {
+    let map = match open_store(Arc::new(RealDisk), engine, dir) {
         Ok(map) => map,
         Err(error) => return say(&format!("broken {engine:?} does not open: {error}")),
     };
@@ -112,7 +113,7 @@ fn settle(engine: Engine, dir: &Path, lives: &[Life]) -> Result<bool> {
 }
 
 fn find(engine: Engine, dir: &Path, lives: &[Life]) -> Found {
-    match open(engine, dir) {
+    match open_store(Arc::new(RealDisk), engine, dir) {
         Ok(map) => judge(&*map, lives).map_or_else(Found::Wrong, Found::Kept),
         Err(error) => Found::Refused(error.to_string()),
     }

@@ -6,8 +6,10 @@
 
 use super::compactors::Compactors;
 use super::seal_bytes;
+use crate::value_log::Files;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A write flushes first when this many memtables are sealed.
@@ -27,6 +29,8 @@ pub(super) struct Flusher {
     memtable_bytes: u64,
     /// Recomputed at each seal, because that visits every table.
     seal_bytes: Cell<u64>,
+    /// Synced before each seal, because rows point into it.
+    pub(super) values: Option<Arc<Files>>,
 }
 
 /// Whether the worker is halfway to the backlog at which writes block.
@@ -43,7 +47,14 @@ impl Flusher {
     ) -> fjall::Result<Self> {
         let compactors = Compactors::start(compactors, db, rows)?;
         let seal_bytes = Cell::new(seal_bytes(memtable_bytes, rows.disk_space()));
-        Ok(Self { compactors, rows: rows.clone(), db: db.clone(), memtable_bytes, seal_bytes })
+        Ok(Self {
+            compactors,
+            rows: rows.clone(),
+            db: db.clone(),
+            memtable_bytes,
+            seal_bytes,
+            values: None,
+        })
     }
 
     /// Blocks until one more memtable may be sealed.
@@ -80,6 +91,7 @@ impl Flusher {
     pub(super) fn seal(&self) -> fjall::Result<()> {
         // Fails once the worker has died.
         self.db.persist(PersistMode::Buffer)?;
+        self.values.as_deref().map_or(Ok(()), Files::sync)?;
         self.rows.rotate_memtable()?;
         self.seal_bytes.set(seal_bytes(self.memtable_bytes, self.rows.disk_space()));
         self.compactors.request()

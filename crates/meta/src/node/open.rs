@@ -570,7 +570,7 @@ impl Opening {
         tracing::warn!("rebuilding the metadata store from snapshots and logs");
         ashlar_map::discard(&**disk, &dir).map_err(at)?;
         disk.create_dir_all(&dir).map_err(at)?;
-        ashlar_map::open_on(&**disk, self.config.engine, &dir)
+        ashlar_map::open_store(disk.clone(), self.config.engine, &dir)
             .map_err(|error| MetaError::Map(error.to_string()))
     }
 
@@ -593,7 +593,7 @@ impl Opening {
 
     fn open_engine(&self, dir: &std::path::Path) -> Result<Arc<dyn OrderedMap>, MapError> {
         let (engine, disk) = (self.config.engine, &*self.host.disk);
-        let open = || ashlar_map::open_on(disk, engine, dir);
+        let open = || ashlar_map::open_store(self.host.disk.clone(), engine, dir);
         if engine.reads_files() { ashlar_map::open_noted(disk, dir, open) } else { open() }
     }
 

@@ -203,7 +203,7 @@ fn remove_rows(map: &dyn OrderedMap, mut from: Vec<u8>, to: Option<&[u8]>) -> io
     loop {
         let mut writes = Writes::default();
         let view = map.view();
-        let scanned = view.scan(&from, to, &mut |key, _| {
+        let scanned = view.scan_sizes(&from, to, &mut |key, _| {
             writes.remove(key.to_vec());
             if writes.0.len() < REMOVE_STEP {
                 ControlFlow::Continue(())
@@ -500,8 +500,8 @@ impl State {
         const FRAMING_BYTES: usize = 16;
         let (view, mut bytes) = (self.map.view(), 0);
         for (from, to) in spans(&*view, &self.first).map_err(failed)? {
-            let scanned = view.scan(&from, to.as_deref(), &mut |key, value| {
-                bytes += (FRAMING_BYTES + key.len() + value.len()) as u64;
+            let scanned = view.scan_sizes(&from, to.as_deref(), &mut |key, value_bytes| {
+                bytes += (FRAMING_BYTES + key.len() + value_bytes) as u64;
                 if bytes < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
             scanned.map_err(failed)?;

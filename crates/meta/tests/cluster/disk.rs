@@ -414,9 +414,9 @@ async fn read_until_it_fails(cluster: &Cluster, objects: u64) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_map_that_breaks_ends_the_node_and_is_rebuilt_by_the_next_start() {
-    let mut cluster = Cluster::start(1).await;
+    // Inline content does not fill a memtable, so a snapshot must cause the flush.
+    let mut cluster = Cluster::start_with(1, 8 << 20).await;
     cluster.open_bucket().await;
-    // more than the engine keeps in memory before it writes a table
     let objects = 1200;
     let content = Content { extents: Vec::new(), tail: Bytes::from(vec![7; INLINE_BYTES_MAX]) };
     let meta = cluster.nodes[&ONLY].meta.clone();
