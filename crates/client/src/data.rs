@@ -1,5 +1,6 @@
 //! Writes, reads and reconstructs content on the data nodes.
 
+mod cell;
 mod choose;
 pub(crate) mod column;
 mod extent;

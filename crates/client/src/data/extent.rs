@@ -11,10 +11,10 @@
 //! Where fewer than `acks_min` slots are left, the extent has failed (D1). That is noticed behind a stripe, when all
 //! slots that are left have it: there the extent can be sealed, shorter than it was announced.
 
-use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append, whole};
-use super::stripe;
+use super::cell::Cell;
+use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append};
+use super::stripe::Stripe;
 use crate::cluster::inner::Inner;
-use crate::state::pool::PooledBuffer;
 use ashlar_erasure::{Codec, Geometry};
 use ashlar_host::Monotonic;
 use ashlar_types::{
@@ -84,9 +84,11 @@ pub(crate) struct ExtentWriter {
     slots: Vec<SlotWriter>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
     room: Arc<Notify>,
+    /// Of the complete stripes.
     crc64: Digest,
     stripe: u64,
-    buffer: Option<PooledBuffer>,
+    /// The stripe that is being filled, and `crc64` continued over its content.
+    begun: Option<Box<(Stripe, Digest)>>,
     filled: usize,
     last_error: Option<String>,
     /// When stalled homes were last looked for.
@@ -108,7 +110,7 @@ type Answer = (usize, Result<u32, ShardError>);
 struct SlotWriter {
     state: SlotState,
     disk: Option<DiskId>,
-    cells: Option<mpsc::Sender<Bytes>>,
+    cells: Option<mpsc::Sender<Cell>>,
     /// Of what was sent so far.
     crc: u32,
     end: ShardEnd,
@@ -169,7 +171,7 @@ impl ExtentWriter {
             room: Arc::default(),
             crc64: Digest::new(CrcAlgorithm::Crc64Nvme),
             stripe: 0,
-            buffer: None,
+            begun: None,
             filled: 0,
             last_error: None,
             looked: now,
@@ -298,25 +300,24 @@ impl ExtentWriter {
     }
 
     /// Takes back the content of the stripe that is being filled: what it has then are whole stripes.
-    pub(crate) fn take_begun(&mut self) -> Bytes {
-        let filled = std::mem::take(&mut self.filled);
-        let begun = self.buffer.take().map(|buffer| Bytes::copy_from_slice(&buffer[..filled]));
-        begun.unwrap_or_default()
+    pub(crate) fn take_begun(&mut self) -> Vec<Bytes> {
+        self.filled = 0;
+        self.begun.take().map(|begun| Vec::from(begun.0.into_pieces())).unwrap_or_default()
     }
 
     /// Takes content, as much of `bytes` as it has room for. It waits while the homes are busy. After an error it has
     /// taken whole stripes only, and what is left of `bytes` is not its.
     pub(crate) async fn write(&mut self, bytes: &mut Bytes) -> Result<(), ExtentFailed> {
         while bytes.has_remaining() && self.left() > 0 {
-            let content = in_memory(self.geometry.content_len(self.stripe));
-            let cell = in_memory(self.geometry.cell_len(self.stripe));
-            let length = stripe::buffer_bytes(self.geometry.profile(), cell);
-            let buffer = self.buffer.get_or_insert_with(|| self.inner.pool.take(length));
-            let count = bytes.len().min(content - self.filled);
-            bytes.copy_to_slice(&mut buffer[self.filled..self.filled + count]);
-            self.filled += count;
-            if self.filled == content {
-                self.flush_stripe(content, cell).await;
+            let begin = || Box::new((Stripe::new(&self.geometry, self.stripe), self.crc64));
+            let (stripe, crc64) = &mut **self.begun.get_or_insert_with(begin);
+            let piece = bytes.split_to(bytes.len().min(stripe.missing()));
+            // The piece has just arrived, so it is still in the processor's cache.
+            crc64.update(&piece);
+            self.filled += piece.len();
+            stripe.push(piece);
+            if stripe.missing() == 0 {
+                self.flush_stripe().await;
                 if self.stripe >= UNACCEPTED_STRIPES && self.left() > 0 {
                     self.await_acceptance().await;
                 }
@@ -353,15 +354,14 @@ impl ExtentWriter {
         }
     }
 
-    async fn flush_stripe(&mut self, content: usize, cell: usize) {
-        let Some(buffer) = self.buffer.take() else {
+    async fn flush_stripe(&mut self) {
+        let Some(begun) = self.begun.take() else {
             return;
         };
-        self.crc64.update(&buffer[..content]);
-        let cells = stripe::cells(&self.codec, buffer, content, cell);
+        self.crc64 = begun.1;
+        let cells = self.encode(begun.0);
         self.stripe += 1;
         self.filled = 0;
-        self.checksum(&cells);
         if self.geometry.stripes() == 1 {
             self.send_whole(&cells);
             self.take_answers();
@@ -370,17 +370,19 @@ impl ExtentWriter {
         }
     }
 
-    /// Adds a stripe to the checksums of the shards. Copies share one computation.
-    fn checksum(&mut self, cells: &[Bytes]) {
-        let mut shared = None;
-        for (slot, cell) in self.slots.iter_mut().zip(cells) {
-            slot.crc = shared.unwrap_or_else(|| crc_append(slot.crc, cell));
-            shared = (self.group.profile.data == 1).then_some(slot.crc);
-        }
+    /// Encodes a stripe and adds it to the checksums of the shards. Copies share one computation.
+    fn encode(&mut self, stripe: Stripe) -> Vec<Cell> {
+        stripe.encode(&self.codec, &self.inner.pool, |band| {
+            let mut crc = 0;
+            for (index, slot) in self.slots.iter_mut().enumerate() {
+                crc = band.get(index).map_or(crc, |bytes| crc_append(slot.crc, bytes));
+                slot.crc = crc;
+            }
+        })
     }
 
     /// Sends the only cells of a short extent.
-    fn send_whole(&mut self, cells: &[Bytes]) {
+    fn send_whole(&mut self, cells: &[Cell]) {
         let map = self.inner.map.load_full();
         let facts = self.facts();
         for (index, cell) in cells.iter().enumerate() {
@@ -398,8 +400,9 @@ impl ExtentWriter {
             let (inner, cell) = (self.inner.clone(), cell.clone());
             let sending = async move {
                 let sent = inner.host.clock.now();
-                let put =
-                    |cell| inner.put_shard(&home, path, facts, ShardCrc::InHead(crc), whole(cell));
+                let put = |cell: Cell| {
+                    inner.put_shard(&home, path, facts, ShardCrc::InHead(crc), BodyExt::boxed(cell))
+                };
                 let stored = match put(cell.clone()).await {
                     // a pooled connection may have been closed just now; the same shard again is the same shard
                     Err(ShardError::Broken(_)) => put(cell).await,
@@ -419,8 +422,8 @@ impl ExtentWriter {
     }
 
     /// Queues one cell for each open slot, and waits until all have room.
-    async fn send_cells(&mut self, cells: Vec<Bytes>) {
-        let mut waiting: Vec<(usize, Bytes)> = Vec::with_capacity(cells.len());
+    async fn send_cells(&mut self, cells: Vec<Cell>) {
+        let mut waiting: Vec<(usize, Cell)> = Vec::with_capacity(cells.len());
         for (index, cell) in cells.into_iter().enumerate() {
             if self.slots[index].state == SlotState::Open {
                 waiting.push((index, cell));
@@ -755,10 +758,6 @@ impl ExtentWriter {
     }
 }
 
-fn in_memory(bytes: u64) -> usize {
-    usize::try_from(bytes).expect("a stripe fits into memory")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -769,7 +768,7 @@ mod tests {
         let progress = Progress::new(Host::real().clock, Arc::default());
         let end = ShardEnd::default();
         let body = CellBody::new(queue, end.clone(), progress.clone());
-        cells.try_send(Bytes::from_static(b"cell")).expect("there is room");
+        cells.try_send(Cell(["ce", "ll"].map(Bytes::from).into())).expect("there is room");
         let (disk, late, abort) = (None, Duration::ZERO, None);
         (SlotWriter { state, disk, cells: Some(cells), crc: 7, end, progress, late, abort }, body)
     }

@@ -5,8 +5,9 @@
 //! ever whole (D5). The record is told by one command, which is refused where the extent has ended meanwhile (D4:
 //! nothing that was there is touched before or after).
 
-use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
-use super::stripe;
+use super::cell::Cell;
+use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append};
+use super::stripe::Stripe;
 use super::window::geometry;
 use crate::cluster::inner::{Inner, Turn};
 use crate::{Client, Failure};
@@ -16,7 +17,6 @@ use ashlar_types::{
     RangeOp, RangeQuery, Refusal, Slot, SlotSet, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath};
-use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::future::join_all;
 use http_body_util::BodyExt;
@@ -33,7 +33,7 @@ const MEMORY_BYTES: u64 = 4 << 20;
 struct Column {
     slot: Slot,
     /// `None`: its home takes no more, and is given up.
-    cells: Option<mpsc::Sender<Bytes>>,
+    cells: Option<mpsc::Sender<Cell>>,
     crc: u32,
     /// Set when all of it was sent and is what it must be: before that its body breaks off.
     end: ShardEnd,
@@ -186,18 +186,14 @@ impl Inner {
         let codec = Codec::new(extent.profile);
         let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
         for stripe in 0..geometry.stripes() {
-            let content = in_memory(geometry.content_len(stripe));
-            let cell = in_memory(geometry.cell_len(stripe));
-            let mut buffer = self.pool.take(stripe::buffer_bytes(extent.profile, cell));
+            let mut content = Stripe::new(geometry, stripe);
             let from = stripe * geometry.stripe_bytes();
-            let mut filled = 0;
-            for frame in self.read_window(extent, from, from + content as u64).await? {
-                buffer[filled..filled + frame.len()].copy_from_slice(&frame);
-                filled += frame.len();
+            for frame in self.read_window(extent, from, from + content.missing() as u64).await? {
+                digest.update(&frame);
+                content.push(frame);
             }
-            digest.update(&buffer[..content]);
-            let cells = stripe::cells(&codec, buffer, content, cell);
-            turn.sends(cell as u64);
+            let cells = content.encode(&codec, &self.pool, |_| ());
+            turn.sends(geometry.cell_len(stripe));
             self.feed(&mut columns, &cells).await?;
         }
         if digest.finalize() != extent.crc64 {
@@ -215,7 +211,7 @@ impl Inner {
     }
 
     /// Gives each column its next cell.
-    async fn feed(&self, columns: &mut [Column], cells: &[Bytes]) -> Result<(), Failure> {
+    async fn feed(&self, columns: &mut [Column], cells: &[Cell]) -> Result<(), Failure> {
         let feeding = columns.iter_mut().map(|column| {
             let cell = &cells[usize::from(column.slot.0)];
             self.feed_one(column, cell)
@@ -228,8 +224,8 @@ impl Inner {
     }
 
     /// Whether its home still takes it. One that hangs is given up, and the others get theirs.
-    async fn feed_one(&self, column: &mut Column, cell: &Bytes) -> bool {
-        column.crc = crate::data::shard::crc_append(column.crc, cell);
+    async fn feed_one(&self, column: &mut Column, cell: &Cell) -> bool {
+        column.crc = cell.0.iter().fold(column.crc, |crc, piece| crc_append(crc, piece));
         let Some(cells) = &column.cells else { return false };
         let sent = self.host.clock.timeout(self.config.patience, cells.send(cell.clone())).await;
         if sent.is_err() {
@@ -238,8 +234,4 @@ impl Inner {
         // closed: its home has refused, and its answer says why
         matches!(sent, Ok(Ok(())))
     }
-}
-
-fn in_memory(bytes: u64) -> usize {
-    usize::try_from(bytes).expect("a stripe fits into memory")
 }

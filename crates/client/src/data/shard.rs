@@ -1,5 +1,6 @@
 //! Shards on the wire: HTTP/1.1 bodies to and from data nodes. The only file that knows how they are asked for.
 
+use super::cell::Cell;
 use crate::cluster::inner::Inner;
 use ashlar_host::Clock;
 use ashlar_types::{ClusterMap, DiskId, NodeId};
@@ -138,19 +139,17 @@ pub(crate) type ShardEnd = Arc<OnceLock<u32>>;
 /// connection takes is progress. Where the queue closes, the shard ends, with its checksum in the trailer: that may be
 /// earlier than its length said.
 pub(crate) struct CellBody {
-    cells: mpsc::Receiver<Bytes>,
+    cells: mpsc::Receiver<Cell>,
     end: ShardEnd,
     progress: Arc<Progress>,
+    /// The rest of the cell that is being sent.
+    current: Cell,
     has_ended: bool,
 }
 
 impl CellBody {
-    pub(crate) fn new(
-        cells: mpsc::Receiver<Bytes>,
-        end: ShardEnd,
-        progress: Arc<Progress>,
-    ) -> Self {
-        Self { cells, end, progress, has_ended: false }
+    pub(crate) fn new(cells: mpsc::Receiver<Cell>, end: ShardEnd, progress: Arc<Progress>) -> Self {
+        Self { cells, end, progress, current: Cell::default(), has_ended: false }
     }
 }
 
@@ -165,11 +164,17 @@ impl Body for CellBody {
         if self.has_ended {
             return Poll::Ready(None);
         }
+        if let Some(piece) = self.current.0.pop_front() {
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
         let Poll::Ready(cell) = self.cells.poll_recv(cx) else {
             return Poll::Pending;
         };
         let frame = match (cell, self.end.get().copied()) {
-            (Some(cell), _) => Ok(Frame::data(cell)),
+            (Some(cell), _) => {
+                self.current = cell;
+                Ok(Frame::data(self.current.0.pop_front().unwrap_or_default()))
+            }
             (None, Some(crc)) => {
                 self.has_ended = true;
                 Ok(Frame::trailers(crc_trailer(crc)))
@@ -382,9 +387,4 @@ async fn drain(response: Response<ResponseBody>) {
 
 fn empty() -> ShardBody {
     http_body_util::Empty::new().map_err(|never| match never {}).boxed()
-}
-
-/// A body that is there already.
-pub(crate) fn whole(bytes: Bytes) -> ShardBody {
-    http_body_util::Full::new(bytes).map_err(|never| match never {}).boxed()
 }

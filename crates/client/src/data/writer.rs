@@ -196,9 +196,9 @@ impl ObjectWriter {
             return Ok(parts);
         }
         let begun = writer.take_begun();
-        self.written -= begun.len() as u64;
+        self.written -= begun.iter().map(|piece| piece.len() as u64).sum::<u64>();
         self.end_streamed(writer).await?;
-        Ok(vec![begun])
+        Ok(begun)
     }
 
     async fn write_all(&mut self, mut bytes: Bytes) -> Result<(), Failure> {

@@ -221,7 +221,7 @@ impl Client {
             while let Some(piece) = content.next().await {
                 let piece = piece.map_err(|error| ShardError::Broken(error.to_string()))?;
                 turn.sends(piece.len() as u64);
-                if pieces.send(piece).await.is_err() {
+                if pieces.send(piece.into()).await.is_err() {
                     // the disk has refused, and its answer says why
                     return Ok(());
                 }
