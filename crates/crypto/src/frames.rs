@@ -4,9 +4,8 @@
 //! Every attempt to write an object or part has its own salt, and so its own key. Each frame repeats
 //! the salt, so a range can be read without fetching the start of its part.
 
-use crate::{Key, Salt};
+use crate::{AesGcm, AesLibrary, Key, Salt};
 use ashlar_types::encryption::{OVERHEAD_BYTES, PAYLOAD_BYTES, Segment};
-use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 
@@ -14,7 +13,7 @@ const SALT_BYTES: usize = size_of::<Salt>();
 
 /// Turns the plaintext of one object or part into frames.
 pub struct Encryptor {
-    cipher: LessSafeKey,
+    cipher: AesGcm,
     salt: Salt,
     index: u64,
     capacity: usize,
@@ -47,15 +46,8 @@ impl Encryptor {
 
     fn seal(&mut self, is_last: bool) -> Bytes {
         let mut frame = std::mem::take(&mut self.frame);
-        let tag = self
-            .cipher
-            .seal_in_place_separate_tag(
-                nonce(self.index, is_last),
-                Aad::empty(),
-                &mut frame[SALT_BYTES..],
-            )
-            .expect("a frame is far below the size limit of AES-GCM");
-        frame.extend(tag.as_ref());
+        let tag = self.cipher.seal(nonce(self.index, is_last), &[], &mut frame[SALT_BYTES..]);
+        frame.extend(tag);
         self.index += 1;
         frame.into()
     }
@@ -75,7 +67,7 @@ pub struct Decryptor {
     /// What remains to be returned.
     segments: VecDeque<Segment>,
     /// Of the first frame that was read in the current part.
-    cipher: Option<(Salt, LessSafeKey)>,
+    cipher: Option<(Salt, AesGcm)>,
     frame: Vec<u8>,
 }
 
@@ -114,7 +106,7 @@ impl Decryptor {
         Ok(Some(plain.slice(in_frame(from - start)..in_frame(to.min(end) - start))))
     }
 
-    fn open(&mut self, part: u16, nonce: Nonce) -> Option<Bytes> {
+    fn open(&mut self, part: u16, nonce: [u8; 12]) -> Option<Bytes> {
         let mut frame = std::mem::take(&mut self.frame);
         let (salt, sealed) = frame.split_first_chunk_mut::<SALT_BYTES>()?;
         let (first_salt, cipher) =
@@ -122,7 +114,7 @@ impl Decryptor {
         if salt != first_salt {
             return None;
         }
-        let length = cipher.open_in_place(nonce, Aad::empty(), sealed).ok()?.len();
+        let length = cipher.open(nonce, &[], sealed)?.len();
         Some(Bytes::from(frame).slice(SALT_BYTES..SALT_BYTES + length))
     }
 }
@@ -133,15 +125,15 @@ fn fill(frame: &mut Vec<u8>, length: usize, input: &mut Bytes) {
     input.advance(count);
 }
 
-fn cipher(data_key: &Key, salt: &Salt, part: u16) -> LessSafeKey {
-    data_key.cipher(salt, "frames", &part.to_le_bytes())
+fn cipher(data_key: &Key, salt: &Salt, part: u16) -> AesGcm {
+    data_key.cipher(AesLibrary::for_this_cpu(), salt, "frames", &part.to_le_bytes())
 }
 
-fn nonce(index: u64, is_last: bool) -> Nonce {
+fn nonce(index: u64, is_last: bool) -> [u8; 12] {
     let mut nonce = [0; 12];
     nonce[..8].copy_from_slice(&index.to_le_bytes());
     nonce[8] = u8::from(is_last);
-    Nonce::assume_unique_for_key(nonce)
+    nonce
 }
 
 fn in_frame(bytes: u64) -> usize {

@@ -1,6 +1,6 @@
 //! A 256-bit key. It is only ever used as input to HKDF-SHA256, with one label per purpose.
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use crate::{AesGcm, AesLibrary};
 use aws_lc_rs::hkdf;
 use zeroize::Zeroizing;
 
@@ -43,11 +43,12 @@ impl Key {
     /// Encrypts `plain` so that it opens only with this key and the same `binding`.
     pub fn seal(&self, salt: Salt, binding: &str, plain: &[u8]) -> Vec<u8> {
         let mut sealed = [&salt, plain].concat();
-        let tag = self
-            .cipher(&salt, "seal", &[])
-            .seal_in_place_separate_tag(zero_nonce(), Aad::from(binding), &mut sealed[salt.len()..])
-            .expect("secrets are far below the size limit of AES-GCM");
-        sealed.extend(tag.as_ref());
+        let tag = self.sealing_cipher(&salt).seal(
+            ZERO_NONCE,
+            binding.as_bytes(),
+            &mut sealed[salt.len()..],
+        );
+        sealed.extend(tag);
         sealed
     }
 
@@ -55,8 +56,8 @@ impl Key {
     pub fn open(&self, binding: &str, sealed: &[u8]) -> Option<Vec<u8>> {
         let (salt, rest) = sealed.split_first_chunk()?;
         let mut bytes = rest.to_vec();
-        let cipher = self.cipher(salt, "seal", &[]);
-        let length = cipher.open_in_place(zero_nonce(), Aad::from(binding), &mut bytes).ok()?.len();
+        let cipher = self.sealing_cipher(salt);
+        let length = cipher.open(ZERO_NONCE, binding.as_bytes(), &mut bytes)?.len();
         bytes.truncate(length);
         Some(bytes)
     }
@@ -66,9 +67,20 @@ impl Key {
         Self::from_bytes(&Zeroizing::new(self.open(binding, sealed)?))
     }
 
-    pub(crate) fn cipher(&self, salt: &Salt, label: &str, detail: &[u8]) -> LessSafeKey {
-        let key = UnboundKey::new(&AES_256_GCM, self.derive(salt, label, detail).expose());
-        LessSafeKey::new(key.expect("the key has 32 bytes"))
+    pub(crate) fn cipher(
+        &self,
+        library: AesLibrary,
+        salt: &Salt,
+        label: &str,
+        detail: &[u8],
+    ) -> AesGcm {
+        AesGcm::new(library, self.derive(salt, label, detail).expose())
+            .expect("the key has 32 bytes")
+    }
+
+    /// Secrets are too short for speed to matter, and only aws-lc erases its keys.
+    fn sealing_cipher(&self, salt: &Salt) -> AesGcm {
+        self.cipher(AesLibrary::AwsLc, salt, "seal", &[])
     }
 
     fn derive(&self, salt: &[u8], label: &str, detail: &[u8]) -> Self {
@@ -88,6 +100,4 @@ impl std::fmt::Debug for Key {
 }
 
 /// Each salt gives a new key, so a constant nonce is never reused.
-fn zero_nonce() -> Nonce {
-    Nonce::assume_unique_for_key([0; 12])
-}
+const ZERO_NONCE: [u8; 12] = [0; 12];
