@@ -3,12 +3,12 @@
 //! A gRPC channel connects when it is first used, and again when it breaks. A pooled HTTP/1.1 connection is reused
 //! only after its answer was read to the end. Deadlines are the caller's; only connecting has one here.
 
-use crate::read_ahead::ReadAhead;
 use crate::security::peer_key::{PEERS_NAME, PeerKey};
 use crate::stream::InternalStream;
 use crate::{INTERNAL_NAME, LocalNode, Security};
 use arc_swap::ArcSwap;
 use ashlar_host::{Host, Monotonic, TaskKind};
+use ashlar_tls::ReadAhead;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::combinators::BoxBody;

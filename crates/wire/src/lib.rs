@@ -9,7 +9,6 @@ mod dialer;
 mod foreign;
 mod local;
 pub mod metadata_stream;
-mod read_ahead;
 pub mod relay;
 mod security;
 mod server;

@@ -8,6 +8,7 @@ pub(crate) mod lifetime;
 pub(crate) mod peer_key;
 pub(crate) mod trust;
 
+use ashlar_tls::provider;
 use lifetime::CurrentCertificate;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer,
@@ -187,14 +188,6 @@ impl fmt::Debug for Security {
             Self::Mutual { .. } => "Mutual",
         })
     }
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-    // It has ten rounds instead of AES-256's fourteen, and is as strong as the certificates' P-256 keys.
-    let preferred = rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
-    provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
-    Arc::new(provider)
 }
 
 fn private_key(pem: &KeyPem) -> Result<PrivateKeyDer<'static>, SecurityError> {

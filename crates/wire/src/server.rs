@@ -2,11 +2,11 @@
 
 use crate::admission::{Admission, STREAM_PATHS};
 use crate::foreign::HandshakeFailures;
-use crate::read_ahead::ReadAhead;
 use crate::security::peer_key::{PEERS_NAME, PeerKey};
 use crate::stream::InternalStream;
 use crate::{INTERNAL_NAME, Security};
 use ashlar_host::{Connection, Greeted, Host, Http2, HttpPort, Listener, serve_http};
+use ashlar_tls::ReadAhead;
 use ashlar_types::NodeId;
 use axum::Router;
 use axum::body::Body;

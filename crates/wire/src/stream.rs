@@ -1,7 +1,7 @@
 //! A connection of the internal port: plain or TLS, one type for both ends.
 
-use crate::read_ahead::ReadAhead;
 use ashlar_host::Connection;
+use ashlar_tls::ReadAhead;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -4,23 +4,34 @@ use ashlar_host::Connection;
 use bytes::{Buf, BytesMut};
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Eight full records with their overhead.
 const BUFFER_BYTES: usize = 130 << 10;
 
 /// A connection that reads ahead. It holds no buffer while it waits for data.
-pub(crate) struct ReadAhead {
+pub struct ReadAhead {
     stream: Box<dyn Connection>,
     buffer: BytesMut,
     /// The last read returned as much as the caller could take, so more is likely to follow.
     is_bulk: bool,
+    /// Limits the number of buffers of several connections.
+    limit: Option<Arc<Semaphore>>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ReadAhead {
-    pub(crate) fn new(stream: Box<dyn Connection>) -> Self {
-        Self { stream, buffer: BytesMut::new(), is_bulk: false }
+    /// Reads ahead whenever data arrives in bulk.
+    pub fn new(stream: Box<dyn Connection>) -> Self {
+        Self { stream, buffer: BytesMut::new(), is_bulk: false, limit: None, permit: None }
+    }
+
+    /// Reads ahead only while it gets a permit from `limit`.
+    pub(crate) fn limited(stream: Box<dyn Connection>, limit: Arc<Semaphore>) -> Self {
+        Self { limit: Some(limit), ..Self::new(stream) }
     }
 }
 
@@ -30,22 +41,23 @@ impl AsyncRead for ReadAhead {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, buffer, is_bulk } = self.get_mut();
+        let Self { stream, buffer, is_bulk, limit, permit } = self.get_mut();
         if buffer.is_empty() {
-            if !*is_bulk {
+            let acquire = || limit.clone().map(Semaphore::try_acquire_owned).transpose();
+            let Some(Ok(acquired)) = is_bulk.then(acquire) else {
                 ready!(Pin::new(stream).poll_read(cx, out))?;
                 *is_bulk = out.remaining() == 0;
                 return Poll::Ready(Ok(()));
-            }
+            };
             let mut fresh = BytesMut::with_capacity(BUFFER_BYTES);
             let count = ready!(tokio_util::io::poll_read_buf(Pin::new(stream), cx, &mut fresh))?;
-            (*buffer, *is_bulk) = (fresh, count >= out.remaining());
+            (*buffer, *permit, *is_bulk) = (fresh, acquired, count >= out.remaining());
         }
         let count = buffer.len().min(out.remaining());
         out.put_slice(&buffer[..count]);
         buffer.advance(count);
         if buffer.is_empty() {
-            *buffer = BytesMut::new();
+            (*buffer, *permit) = (BytesMut::new(), None);
         }
         Poll::Ready(Ok(()))
     }

@@ -1,0 +1,128 @@
+//! The aws-lc provider of rustls, with AES-GCM for TLS 1.3 from `ring` where that is faster.
+//!
+//! Only the cipher is replaced. rustls still derives keys and nonces, counts records and updates keys.
+
+use ashlar_crypto::{AesGcm, AesLibrary};
+use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::crypto::cipher::{
+    AeadKey, InboundOpaqueMessage, InboundPlainMessage, Iv, MessageDecrypter, MessageEncrypter,
+    Nonce, OutboundOpaqueMessage, OutboundPlainMessage, PrefixedPayload, Tls13AeadAlgorithm,
+    UnsupportedOperationError, make_tls13_aad,
+};
+use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
+use rustls::{
+    CipherSuite, ConnectionTrafficSecrets, ContentType, Error, ProtocolVersion,
+    SupportedCipherSuite, Tls13CipherSuite,
+};
+use std::sync::{Arc, LazyLock};
+
+static RING_SUITES: LazyLock<[Tls13CipherSuite; 2]> = LazyLock::new(|| {
+    [
+        replace_cipher(cipher_suite::TLS13_AES_128_GCM_SHA256, &RingGcm { key_bytes: 16 }),
+        replace_cipher(cipher_suite::TLS13_AES_256_GCM_SHA384, &RingGcm { key_bytes: 32 }),
+    ]
+});
+
+/// The provider for this processor. Its first suite is AES-128-GCM.
+pub fn provider() -> Arc<CryptoProvider> {
+    provider_of(AesLibrary::for_this_cpu())
+}
+
+pub(crate) fn provider_of(library: AesLibrary) -> Arc<CryptoProvider> {
+    let mut provider = default_provider();
+    let suites = &mut provider.cipher_suites;
+    if library == AesLibrary::Ring {
+        for suite in suites.iter_mut() {
+            let replacement = RING_SUITES.iter().find(|ring| ring.common.suite == suite.suite());
+            *suite = replacement.map_or(*suite, SupportedCipherSuite::Tls13);
+        }
+    }
+    // It has ten rounds instead of AES-256's fourteen, and is as strong as P-256 and X25519.
+    suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
+}
+
+fn replace_cipher(suite: SupportedCipherSuite, cipher: &'static RingGcm) -> Tls13CipherSuite {
+    let suite = suite.tls13().expect("the caller names a TLS 1.3 suite");
+    Tls13CipherSuite { common: CipherSuiteCommon { ..suite.common }, aead_alg: cipher, ..*suite }
+}
+
+struct RingGcm {
+    key_bytes: usize,
+}
+
+impl Tls13AeadAlgorithm for RingGcm {
+    fn encrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageEncrypter> {
+        Box::new(TrafficKey::new(&key, iv))
+    }
+
+    fn decrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageDecrypter> {
+        Box::new(TrafficKey::new(&key, iv))
+    }
+
+    fn key_len(&self) -> usize {
+        self.key_bytes
+    }
+
+    fn extract_keys(
+        &self,
+        _: AeadKey,
+        _: Iv,
+    ) -> Result<ConnectionTrafficSecrets, UnsupportedOperationError> {
+        Err(UnsupportedOperationError)
+    }
+}
+
+/// Protects the records of one direction (RFC 8446, section 5.2).
+struct TrafficKey {
+    cipher: AesGcm,
+    iv: Iv,
+}
+
+impl TrafficKey {
+    fn new(key: &AeadKey, iv: Iv) -> Self {
+        let cipher = AesGcm::new(AesLibrary::Ring, key.as_ref());
+        Self { cipher: cipher.expect("rustls derives a key of `key_len` bytes"), iv }
+    }
+}
+
+impl MessageEncrypter for TrafficKey {
+    fn encrypt(
+        &mut self,
+        record: OutboundPlainMessage<'_>,
+        sequence: u64,
+    ) -> Result<OutboundOpaqueMessage, Error> {
+        let length = self.encrypted_payload_len(record.payload.len());
+        let mut sealed = PrefixedPayload::with_capacity(length);
+        sealed.extend_from_chunks(&record.payload);
+        sealed.extend_from_slice(&[u8::from(record.typ)]);
+        let Nonce(nonce) = Nonce::new(&self.iv, sequence);
+        let tag = self.cipher.seal(nonce, &make_tls13_aad(length), sealed.as_mut());
+        sealed.extend_from_slice(&tag);
+        // The outer type and version are constants in TLS 1.3.
+        Ok(OutboundOpaqueMessage::new(
+            ContentType::ApplicationData,
+            ProtocolVersion::TLSv1_2,
+            sealed,
+        ))
+    }
+
+    fn encrypted_payload_len(&self, plain_bytes: usize) -> usize {
+        plain_bytes + 1 + AesGcm::TAG_BYTES
+    }
+}
+
+impl MessageDecrypter for TrafficKey {
+    fn decrypt<'a>(
+        &mut self,
+        mut record: InboundOpaqueMessage<'a>,
+        sequence: u64,
+    ) -> Result<InboundPlainMessage<'a>, Error> {
+        let Nonce(nonce) = Nonce::new(&self.iv, sequence);
+        let header = make_tls13_aad(record.payload.len());
+        let opened = self.cipher.open(nonce, &header, &mut record.payload);
+        let length = opened.ok_or(Error::DecryptError)?.len();
+        record.payload.truncate(length);
+        record.into_tls13_unpadded_message()
+    }
+}
