@@ -8,6 +8,8 @@ pub(crate) mod reader;
 mod rebuild;
 mod recode;
 pub(crate) mod shard;
+mod shard_stream;
 mod stripe;
+mod stripe_stream;
 mod window;
 pub(crate) mod writer;

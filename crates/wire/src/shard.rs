@@ -15,7 +15,7 @@
 //! accepted, and forgets the beginning of the extent. One that is refused by its head is never answered so.
 
 use ashlar_types::{BucketId, DiskId, Epoch, ExtentId, PgId, Profile, Slot};
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use std::fmt;
 use std::str::FromStr;
 
@@ -31,6 +31,9 @@ pub const ERROR_HEADER: &str = "x-ashlar-error";
 pub const LENGTH_HEADER: &str = "x-ashlar-length";
 /// On a GET for which no client waits; its value means nothing. A node of an earlier release takes it for a client's.
 pub const BACKGROUND_HEADER: &str = "x-ashlar-background";
+/// On a GET for whole blocks, with any value: the caller can verify them. On the response: the CRC-32C of each block, as
+/// [`format_block_crcs`] writes them, and the body is unverified. A response without it is verified.
+pub const BLOCK_CRCS_HEADER: &str = "x-ashlar-block-crcs";
 
 /// Text that is not what its name says.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -136,6 +139,19 @@ pub fn parse_crc(text: &str) -> Result<u32, BadShardRequest> {
         return Err(bad);
     }
     u32::from_str_radix(text, 16).map_err(|_| bad)
+}
+
+/// The value of [`BLOCK_CRCS_HEADER`]: eight hexadecimal digits for each block.
+pub fn format_block_crcs(crcs: &[u32]) -> HeaderValue {
+    let text: String = crcs.iter().copied().map(format_crc).collect();
+    HeaderValue::try_from(text).expect("digits are a header value")
+}
+
+/// The inverse of [`format_block_crcs`].
+pub fn parse_block_crcs(value: &HeaderValue) -> Result<Vec<u32>, BadShardRequest> {
+    let parse = |digits| parse_crc(str::from_utf8(digits).ok()?).ok();
+    let crcs: Option<_> = value.as_bytes().chunks(8).map(parse).collect();
+    crcs.ok_or(BadShardRequest { what: BLOCK_CRCS_HEADER })
 }
 
 /// Why a shard request was refused: what [`ERROR_HEADER`] says, for machines; the body says it for people.
@@ -266,5 +282,7 @@ mod tests {
         assert!("weather".parse::<ShardRefusal>().is_err());
         assert_eq!(parse_crc(&format_crc(0xbeef)), Ok(0xbeef));
         assert!(parse_crc("beef").is_err());
+        assert_eq!(parse_block_crcs(&format_block_crcs(&[1, u32::MAX])), Ok(vec![1, u32::MAX]));
+        assert!(parse_block_crcs(&HeaderValue::from_static("0000beef0")).is_err());
     }
 }

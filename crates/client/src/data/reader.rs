@@ -1,19 +1,22 @@
-//! Reading an object's content: pieces in order, cut into windows that are fetched a little ahead.
+//! Reading an object's content: pieces in order. Runs of whole stripes are streamed, and the rest is fetched in windows.
 //!
-//! Nothing leaves before its block's checksum was verified by the node that read it; where an extent is read from its
-//! first byte to its last, its CRC64 is compared too, before its last window is handed out.
+//! Nothing leaves before its block's checksum was verified; where an extent is read from its first byte to its last, its CRC64
+//! is compared too, before its last stripe is handed out. Only that detects a shard that was rebuilt incorrectly.
 
 use super::shard::{Frames, joined};
-use super::window::local_copy;
+use super::stripe_stream::StripeStream;
+use super::window::geometry;
 use crate::cluster::inner::Inner;
 use crate::state::open_reads::OpenRead;
 use crate::{Client, Failure};
+use ashlar_erasure::Geometry;
 use ashlar_types::{Extent, KeyPoint, ObjectId, Piece, RangeAnswer, RangeQuery, VersionName};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Content of one window, at least a stripe: large enough to make a request worth its cost.
@@ -32,12 +35,15 @@ pub enum ReadAhead {
     Bytes(u64),
 }
 
-/// A part of the content that is fetched at once.
-#[derive(Debug, Clone)]
+/// A part of the content that is requested at once.
 enum Window {
+    Streamed(Box<StripeStream>),
     Inline(Bytes),
     Stored { extent: Arc<Extent>, from: u64, to: u64 },
 }
+
+/// The next part of a window, and the stream that has the rest of it.
+type Fetched = Result<(Part, Option<Box<StripeStream>>), Failure>;
 
 /// What came of a window.
 #[derive(Default)]
@@ -121,7 +127,7 @@ pub struct ObjectReader {
     plan: Plan,
     /// The offset of the next byte to return.
     position: u64,
-    fetches: VecDeque<BoxFuture<'static, Result<Part, Failure>>>,
+    fetches: VecDeque<BoxFuture<'static, Fetched>>,
     current: Part,
     /// The number of frames of `current` that were returned.
     returned: usize,
@@ -171,17 +177,17 @@ impl ObjectReader {
 
     async fn load(&mut self, ahead: ReadAhead) -> Result<(), Failure> {
         let inner = self.plan.inner.clone();
-        let (windows, bytes_max) = match ahead {
-            ReadAhead::Full => (WINDOWS_AHEAD, u64::MAX),
-            ReadAhead::Bytes(bytes) => (1, bytes.max(1)),
-        };
+        let windows = if ahead == ReadAhead::Full { WINDOWS_AHEAD } else { 1 };
         self.plan.forget_before(self.position);
         while self.fetches.len() < windows && self.plan.next < self.plan.to {
             let is_first = self.fetches.is_empty();
-            if !is_first && self.plan.continues_local_copy() {
+            // A stream uses all of the read-ahead until it is nearly done.
+            if !is_first
+                && self.plan.next - self.position > WINDOW_BYTES * self.fetches.len() as u64
+            {
                 break;
             }
-            match self.plan.next_window(bytes_max).await {
+            match self.plan.next_window(ahead).await {
                 Ok(window) if is_first => {
                     self.fetches.push_back(fetch(inner.clone(), window).boxed());
                 }
@@ -195,8 +201,19 @@ impl ObjectReader {
         let part = self.fetches.front_mut().expect("unreturned bytes are being fetched").await;
         self.fetches.pop_front();
         self.plan.read.check_age(inner.host.clock.now())?;
-        let mut part = part?;
+        let (mut part, rest) = part?;
         self.checked.check(&part)?;
+        match rest {
+            Some(stream) if ahead == ReadAhead::Full => {
+                self.fetches.push_front(fetch(inner, Window::Streamed(stream)).boxed());
+            }
+            Some(_) => {
+                self.fetches.clear();
+                self.plan.next =
+                    self.position + part.frames.iter().map(Bytes::len).sum::<usize>() as u64;
+            }
+            None => {}
+        }
         if ahead != ReadAhead::Full {
             let bytes = joined(&part.frames);
             part.frames = bytes.chunks(SMALL_FRAME_BYTES).map(Bytes::copy_from_slice).collect();
@@ -212,22 +229,24 @@ impl std::fmt::Debug for ObjectReader {
     }
 }
 
-async fn fetch(inner: Arc<Inner>, window: Window) -> Result<Part, Failure> {
+async fn fetch(inner: Arc<Inner>, window: Window) -> Fetched {
     match window {
-        Window::Inline(bytes) => Ok(Part { frames: Frames::from([bytes]), extent: None }),
+        Window::Inline(bytes) => Ok((Part { frames: Frames::from([bytes]), extent: None }, None)),
         Window::Stored { extent, from, to } => {
             let frames = inner.read_window(&extent, from, to).await?;
-            Ok(Part { frames, extent: Some((extent, from, to)) })
+            Ok((Part { frames, extent: Some((extent, from, to)) }, None))
+        }
+        Window::Streamed(mut stream) => {
+            let (span, frames) = stream.next_stripe().await?;
+            let part = Part { frames, extent: Some((stream.extent.clone(), span.start, span.end)) };
+            Ok((part, (!stream.has_ended()).then_some(stream)))
         }
     }
 }
 
 /// The same, by a task of its own. While a client takes its time over what it has, nobody would look at what comes: the disks
 /// would seem to have taken that time, and others would be asked instead of them.
-fn fetch_aside(
-    inner: &Arc<Inner>,
-    window: Window,
-) -> impl Future<Output = Result<Part, Failure>> + use<> {
+fn fetch_aside(inner: &Arc<Inner>, window: Window) -> impl Future<Output = Fetched> + use<> {
     let part = inner.aside("window", fetch(inner.clone(), window));
     let broken_off = |_| Err(Failure::unavailable("the read was cancelled"));
     part.map(move |part| part.unwrap_or_else(broken_off))
@@ -258,16 +277,11 @@ impl Plan {
         }
     }
 
-    /// Whether the next window continues an extent that this node stores whole. The kernel reads ahead in it, and concurrent
-    /// windows would make the reads look random.
-    fn continues_local_copy(&self) -> bool {
-        let piece = self.pieces.iter().find(|piece| piece_end(piece) > self.next);
-        let Some(piece @ Piece::Extent { extent, .. }) = piece else { return false };
-        piece.offset() < self.next
-            && local_copy(&self.inner.map.load(), extent, self.inner.config.node).is_some()
-    }
-
-    async fn next_window(&mut self, bytes_max: u64) -> Result<Window, Failure> {
+    async fn next_window(&mut self, ahead: ReadAhead) -> Result<Window, Failure> {
+        let bytes_max = match ahead {
+            ReadAhead::Full => u64::MAX,
+            ReadAhead::Bytes(bytes) => bytes.max(1),
+        };
         loop {
             let Some(piece) = self.pieces.iter().find(|piece| piece_end(piece) > self.next) else {
                 Box::pin(self.ask_for_more()).await?;
@@ -288,6 +302,15 @@ impl Plan {
                 Piece::Extent { extent, .. } => {
                     let extent = Arc::new(extent.clone());
                     let from = self.next - start;
+                    let geometry = geometry(&extent)?;
+                    if let Some(stripes) = streamed_stripes(&geometry, from, end - start)
+                        .filter(|_| ahead == ReadAhead::Full)
+                    {
+                        self.next = end.min(start + stripes.end * geometry.stripe_bytes());
+                        let stream =
+                            StripeStream::new(self.inner.clone(), extent, geometry, stripes);
+                        return Ok(Window::Streamed(Box::new(stream)));
+                    }
                     // Aligned windows touch the fewest checksum blocks.
                     let aligned = (from / bytes_max + 1).saturating_mul(bytes_max);
                     let to = window_end(&extent, from).min(aligned).min(end - start);
@@ -321,6 +344,14 @@ impl Plan {
 
 fn piece_end(piece: &Piece) -> u64 {
     piece.offset().saturating_add(piece.length())
+}
+
+/// The whole stripes with which `from..to` begins, if they are enough for a stream.
+fn streamed_stripes(geometry: &Geometry, from: u64, to: u64) -> Option<Range<u64>> {
+    let stripe = geometry.stripe_bytes();
+    let first = from.checked_div(stripe).filter(|_| from.is_multiple_of(stripe))?;
+    let end = if to == geometry.length() { geometry.stripes() } else { to / stripe };
+    (end - first > 1 && to - from >= WINDOW_BYTES).then_some(first..end)
 }
 
 /// Windows end where stripes end, so that no cell is asked for twice. Cells that cannot be are refused when they are read.

@@ -283,17 +283,7 @@ impl Inner {
         reader: Reader,
     ) -> Result<Frames, ShardError> {
         let (from, to) = (span.start, span.end);
-        let request = match reader {
-            Reader::Client => Request::builder(),
-            Reader::Background => Request::builder().header(BACKGROUND_HEADER, "1"),
-        };
-        let request = request
-            .method(Method::GET)
-            .uri(path.to_string())
-            .header(header::HOST, &home.address)
-            .header(header::RANGE, format!("bytes={from}-{}", to - 1))
-            .body(empty())
-            .map_err(|error| ShardError::Broken(error.to_string()))?;
+        let request = range_request(home, path, span, reader)?;
         let mut body = self.ask(home, request).await?.into_body();
         let (mut frames, mut left) = (Frames::new(), to - from);
         while let Some(frame) = body.frame().await {
@@ -313,7 +303,7 @@ impl Inner {
     }
 
     /// Sends a request; an answer that is no success is the node's refusal.
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         home: &Home,
         request: Request<ShardBody>,
@@ -360,6 +350,26 @@ impl Inner {
         }
         Err(ShardError::Refused(refusal))
     }
+}
+
+/// A GET for a non-empty span of a shard.
+pub(super) fn range_request(
+    home: &Home,
+    path: ShardPath,
+    span: &Range<u64>,
+    reader: Reader,
+) -> Result<Request<ShardBody>, ShardError> {
+    let request = match reader {
+        Reader::Client => Request::builder(),
+        Reader::Background => Request::builder().header(BACKGROUND_HEADER, "1"),
+    };
+    request
+        .method(Method::GET)
+        .uri(path.to_string())
+        .header(header::HOST, &home.address)
+        .header(header::RANGE, format!("bytes={}-{}", span.start, span.end - 1))
+        .body(empty())
+        .map_err(|error| ShardError::Broken(error.to_string()))
 }
 
 /// Replaces `100 Continue` for a local shard: the node has accepted it when it first reads the body.

@@ -62,6 +62,48 @@ impl Inner {
         metrics::counter!("ashlar_client_lost_reads_total").increment(1);
         Err(Failure::Lost { extent: Box::new(extent.clone()), readable })
     }
+
+    /// Reads that are not needed any more go on to their end. Were they dropped, nothing would ever be seen of a disk that is
+    /// always overtaken: each of its reads would be hedged, until there may be no more hedges, and then wait for it. Their
+    /// connections can be used again, too.
+    pub(super) fn finish_overtaken<T: Send + 'static>(
+        &self,
+        reads: FuturesUnordered<BoxFuture<'static, T>>,
+        each: u64,
+    ) {
+        if reads.is_empty() {
+            return;
+        }
+        let Some(memory) = self.room_for_overtaken(reads.len(), each) else { return };
+        let clock = self.host.clock.clone();
+        let work = Box::pin(async move {
+            // by then each of them has been counted
+            let _in_time = clock.timeout(SLOW_MAX * 2, reads.for_each(|_| ready(()))).await;
+            drop(memory);
+        });
+        drop(self.host.tasks.spawn(TaskKind::Background("overtaken reads"), work));
+    }
+
+    /// After the 95th percentile of a usual disk: that of a slow one would wait for just what is to be avoided.
+    pub(super) fn hedge_after(&self) -> Duration {
+        let usual = self.health.usual_read_p95();
+        usual.max(self.config.hedge_after_min).min(SLOW_MAX)
+    }
+}
+
+/// See [`STALLED_MIN`].
+pub(super) fn stalled_after(usual: Duration) -> Duration {
+    (usual * STALLED_FACTOR).clamp(STALLED_MIN, SLOW_MAX)
+}
+
+pub(super) fn count_failure(extent: &Extent, slot: Slot, error: &ShardError) {
+    tracing::debug!(extent = %extent.id, %slot, %error, "a shard could not be read");
+    let reason = match error {
+        ShardError::Refused(refusal) => refusal.word(),
+        ShardError::Unreachable(_) => "unreachable",
+        ShardError::Broken(_) => "broken",
+    };
+    metrics::counter!("ashlar_client_failed_shard_reads_total", "reason" => reason).increment(1);
 }
 
 /// Where the bytes of an extent lie, if its record can be true.
@@ -154,14 +196,15 @@ impl<'a> Window<'a> {
     /// Reads it. The error is how many shards could be read. `first`: believed-down homes are not asked.
     async fn read(&mut self, first: bool) -> Result<Frames, u8> {
         self.start(first);
-        let usual = self.hedge_after();
-        let stalled = (usual * STALLED_FACTOR).clamp(STALLED_MIN, SLOW_MAX);
+        let usual = self.inner.hedge_after();
+        let stalled = stalled_after(usual);
         let mut alarm = self.inner.host.clock.sleep(usual);
         let waits = [stalled, SLOW_MAX.saturating_sub(stalled), SLOW_MAX];
         let mut waits = waits.into_iter().enumerate();
         loop {
             if self.wanted.keys().all(|slot| self.direct.contains_key(slot)) {
-                self.leave_overtaken();
+                let overtaken = std::mem::take(&mut self.fetches);
+                self.inner.finish_overtaken(overtaken, self.band.end - self.band.start);
                 return Ok(self.assemble());
             }
             if self.bands() >= usize::from(self.extent.profile.data) {
@@ -190,25 +233,6 @@ impl<'a> Window<'a> {
                 }
             }
         }
-    }
-
-    /// Reads that are not needed any more go on to their end. Were they dropped, nothing would ever be seen of a disk that is
-    /// always overtaken: each of its reads would be hedged, until there may be no more hedges, and then wait for it. Their
-    /// connections can be used again, too.
-    fn leave_overtaken(&mut self) {
-        let reads = std::mem::take(&mut self.fetches);
-        if reads.is_empty() {
-            return;
-        }
-        let each = self.band.end - self.band.start;
-        let Some(memory) = self.inner.room_for_overtaken(reads.len(), each) else { return };
-        let clock = self.inner.host.clock.clone();
-        let work = Box::pin(async move {
-            // by then each of them has been counted
-            let _in_time = clock.timeout(SLOW_MAX * 2, reads.for_each(|_| ready(()))).await;
-            drop(memory);
-        });
-        drop(self.inner.host.tasks.spawn(TaskKind::Background("overtaken reads"), work));
     }
 
     /// Slots whose bytes are still needed, as wanted or to decode others, and that have not failed.
@@ -329,23 +353,10 @@ impl<'a> Window<'a> {
                 }
             }
             Err(error) => {
-                tracing::debug!(extent = %self.extent.id, %slot, %error, "a shard could not be read");
-                let reason = match error {
-                    ShardError::Refused(refusal) => refusal.word(),
-                    ShardError::Unreachable(_) => "unreachable",
-                    ShardError::Broken(_) => "broken",
-                };
-                metrics::counter!("ashlar_client_failed_shard_reads_total", "reason" => reason)
-                    .increment(1);
+                count_failure(self.extent, slot, &error);
                 self.failed.insert(slot);
             }
         }
-    }
-
-    /// After the 95th percentile of a usual disk: that of a slow one would wait for just what is to be avoided.
-    fn hedge_after(&self) -> Duration {
-        let usual = self.inner.health.usual_read_p95();
-        usual.max(self.inner.config.hedge_after_min).min(SLOW_MAX)
     }
 
     /// Computes what is not there from k bands.

@@ -109,6 +109,7 @@ pub(crate) struct Shared {
     pub(crate) sessions: u64,
     /// How often each disk was asked for bytes.
     pub(crate) gets: BTreeMap<DiskId, u64>,
+    pub(crate) bodies: crate::streamed_reads::Bodies,
     /// Meta nodes that take everything and answer nothing.
     pub(crate) stopped: BTreeSet<u64>,
     /// Nodes that say that they do not hold the root.
@@ -483,7 +484,7 @@ async fn shard(State(node): State<FakeNode>, request: Request) -> Response {
     if is(Fault::LiesQuietly) {
         bytes = bytes.iter().map(|byte| !byte).collect();
     }
-    Response::builder().status(206).body(Body::from(bytes)).unwrap()
+    crate::streamed_reads::respond(&node.shared, path.disk, request.headers(), first, &bytes)
 }
 
 #[async_trait]

@@ -15,6 +15,7 @@ mod root_outage;
 mod sealing;
 mod slow_disk;
 mod slow_streams;
+mod streamed_reads;
 
 use ashlar_client::{Client, ClientConfig, ContentName, Failure, Ticket};
 use ashlar_types::*;
