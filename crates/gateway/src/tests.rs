@@ -37,6 +37,8 @@ struct State {
     extents: BTreeMap<u64, Bytes>,
     /// Returned by all `FakeReader`s.
     bytes_read: usize,
+    /// Fails the next read of a `FakeReader`.
+    read_failure: Option<Failure>,
     /// The argument of each `Writer::resume`.
     batches: Vec<Option<u64>>,
     begun: u32,
@@ -80,6 +82,7 @@ struct FakeReader {
 
 impl Reader for FakeReader {
     async fn next(&mut self, ahead: ReadAhead) -> Result<Option<Bytes>, Failure> {
+        self.cluster.state().read_failure.take().map_or(Ok(()), Err)?;
         let frame_bytes = if ahead == ReadAhead::Full { 256 << 10 } else { SMALL_FRAME_BYTES };
         let frame = self.rest.split_to(self.rest.len().min(frame_bytes));
         self.cluster.state().bytes_read += frame.len();

@@ -111,7 +111,11 @@ impl<C: Cluster> Store<C> {
             return Ok(crate::download::stream(&self.host, &self.admission, reader, to - from));
         }
         let share = match streams {
-            1 => None,
+            1 => {
+                // The response waits for the first bytes, and a slow disk must not delay other requests.
+                crate::fairness::ticket::end_turn();
+                None
+            }
             _ => Some(self.admission.admit_streams(streams, to - from).await?),
         };
         let bytes = self.cluster.reader(read, content, pieces, from, to);

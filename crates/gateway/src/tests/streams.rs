@@ -107,6 +107,18 @@ async fn five_thousand_slow_uploads_fit_the_default_budget() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_download_whose_first_bytes_are_unreadable_gets_an_error_response() {
+    let Setup { cluster, client, .. } = start(config().memory_bytes, 1 << 40).await;
+    client.send(put(MIB)).await.is(200);
+    let extent = Box::new(cluster.state().objects.values().next().unwrap().1.extents[0].clone());
+    cluster.state().read_failure = Some(ashlar_client::Failure::Lost { extent, readable: 3 });
+    client.send(call("HEAD", "/bkt/k").header("range", "bytes=0-")).await.is(206);
+    client.send(call("GET", "/bkt/k").header("if-none-match", "*")).await.is(304);
+    client.get("/bkt/k").await.is_error(500, "InternalError");
+    assert_eq!(client.get("/bkt/k").await.is(200).body.len(), MIB);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_memory_of_a_download_follows_its_speed() {
     let Setup { host, client, admission, .. } = start(config().memory_bytes, 1 << 40).await;
     client.send(put(16 * MIB)).await.is(200);

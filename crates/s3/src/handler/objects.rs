@@ -132,7 +132,10 @@ impl Handler<'_> {
             self.check_read(&found)?;
             is_part = false;
         }
-        let found = self.decrypt(found, &attributes).await?;
+        let mut found = self.decrypt(found, &attributes).await?;
+        if !is_head {
+            found.content = done(started(found.content).await)?;
+        }
         let expiration = self.expiration(found.record.size, found.record.modified_ms, &attributes);
         let mut answer = self.object_answer(found, wanted, is_part, is_head)?;
         set_expiration(&mut answer, expiration.filter(|_| version.is_none()));
@@ -504,6 +507,14 @@ pub(crate) fn parse_range(text: &str) -> Option<Span> {
             (first <= last).then_some(Span::Between { first, last })
         }
     }
+}
+
+/// Waits for the first bytes, while a failure can still become an error response. They are then sent together with the head.
+async fn started(mut content: Content) -> Result<Content, Failure> {
+    Ok(match content.next().await.transpose()? {
+        Some(first) => futures::stream::iter([Ok(first)]).chain(content).boxed(),
+        None => futures::stream::empty().boxed(),
+    })
 }
 
 /// An object's bytes.
