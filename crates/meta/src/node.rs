@@ -3,6 +3,7 @@
 mod agreement;
 mod beat;
 mod bootstrap;
+mod failover;
 mod growth;
 mod incarnation;
 mod inner;

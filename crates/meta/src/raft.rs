@@ -117,11 +117,11 @@ pub struct Timing {
 
 impl Default for Timing {
     /// A follower stands for election when the leader's lease (`election_max`) and then its own random span have passed
-    /// without a word: a killed leader is followed after 1.2 to 1.5 s. A stall of half a second, as a loaded disk of a
-    /// small machine has them, deposes nobody.
+    /// without a word: after 1.2 to 1.5 s, so a stall of 0.9 s deposes nobody. A leader that accepts no connections is
+    /// replaced as soon as its lease has expired.
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(150),
+            heartbeat: Duration::from_millis(250),
             election_min: Duration::from_millis(450),
             election_max: Duration::from_millis(750),
         }

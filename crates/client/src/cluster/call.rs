@@ -19,6 +19,7 @@
 
 use super::deadline::Wait;
 use super::inner::Inner;
+use super::probes::ANSWER_WITHIN;
 use crate::Failure;
 use ashlar_host::Monotonic;
 use ashlar_types::{
@@ -53,7 +54,7 @@ const WAIT_MAX: Duration = Duration::from_millis(200);
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 const ELECTION_POLL: Duration = Duration::from_millis(64);
 /// A try that takes this long probes the voters, so that the next try can avoid unreachable ones. Longer than a held journal poll.
-const PROBE_AFTER: Duration = Duration::from_millis(700);
+const PROBE_AFTER: Duration = Duration::from_millis(600);
 /// So many redirections in a row are followed at once: two nodes may each believe in the other.
 const REDIRECTS_AT_ONCE: u32 = 3;
 /// Who is taken for the leader may be busy for so many tries, which take up to a third of a second; then the others are asked who
@@ -452,9 +453,10 @@ impl Inner {
         }
         let was_reachable = !self.probes.is_unreachable(address, sent);
         let (mut listening, mut probe_at) = (sent, Some(sent + PROBE_AFTER));
+        let mut probe_due: Option<Monotonic> = None;
         loop {
             let look_at = silence.silent_from(address, listening).min(sent + patience);
-            let look_at = probe_at.map_or(look_at, |at| at.min(look_at));
+            let look_at = probe_at.or(probe_due).map_or(look_at, |at| at.min(look_at));
             tokio::select! {
                 biased;
                 answer = &mut sending => return Some(answer),
@@ -465,8 +467,19 @@ impl Inner {
             if now - look_at > OVERSLEPT {
                 listening = now;
             }
+            // By now the voters may have replaced an unreachable leader.
+            if probe_due.take_if(|at| now >= *at).is_some()
+                && was_reachable
+                && listening == sent
+                && !silence.has_answered_since(address, sent + ANSWER_WITHIN)
+                && self.probes.is_unreachable(address, now)
+                && self.candidates(range).iter().any(|other| self.is_reachable(other, now))
+            {
+                return None;
+            }
             if probe_at.take_if(|at| now >= *at).is_some() {
                 self.probe(self.candidates(range));
+                probe_due = Some(clock.now() + ANSWER_WITHIN);
                 // A probe from before this try is unanswered too, so there is no need to wait for the new one.
                 if was_reachable && self.probes.was_pending(address, sent) && listening == sent {
                     return None;

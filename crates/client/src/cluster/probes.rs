@@ -16,7 +16,7 @@ use tonic::Code;
 /// The least time between two probes of a node.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A node that takes longer counts as unreachable until it answers.
-const ANSWER_WITHIN: Duration = Duration::from_millis(200);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_millis(200);
 /// How long a probe's result is used.
 const VALID_FOR: Duration = Duration::from_secs(2);
 
@@ -76,8 +76,12 @@ impl Inner {
         for address in addresses.into_iter().filter(|address| self.probes.begin(address, now)) {
             let mut node = MetadataClient::new(self.dialer.channel(&address, Class::Metadata));
             let (probes, clock) = (self.probes.clone(), self.host.clock.clone());
+            let dialer = self.dialer.clone();
             self.spawn("probe metadata node", async move {
                 let answer = clock.timeout(VALID_FOR, node.versions(VersionsRequest {})).await;
+                if answer.is_err() {
+                    dialer.timed_out(&address, Class::Metadata);
+                }
                 if let Ok(Ok(_) | Err(Code::Unimplemented)) =
                     answer.map(|reply| reply.map_err(|status| status.code()))
                 {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Shorter than the time after which the voters replace a leader (1.2 s), longer than a sync on a busy disk.
+/// Shorter than the time after which the voters replace a slow leader (1.2 s), longer than a sync on a busy disk.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Longer than what an election then still takes.
 const BELIEVED_FOR: Duration = Duration::from_millis(1500);
@@ -48,6 +48,10 @@ impl Silence {
     /// The node has answered something.
     pub(crate) fn heard(&self, address: &str, now: Monotonic) {
         self.set(address, Heard { last: Some(now), silent_until: None });
+    }
+
+    pub(crate) fn has_answered_since(&self, address: &str, then: Monotonic) -> bool {
+        self.get(address).last > Some(then)
     }
 
     /// When a call that was sent at `sent` has waited for so long that the node is silent, if nothing is heard until then.

@@ -1,5 +1,6 @@
 //! Triggers the heartbeats of all groups at once, so that `heartbeats` can send them in one call per peer.
 
+use super::failover::Failover;
 use super::inner::Inner;
 use ashlar_host::{TaskHandle, TaskKind};
 use futures::future::join_all;
@@ -9,6 +10,7 @@ use std::time::Duration;
 /// All groups that this node leads beat at one moment, until they are closed.
 pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
     let mut resigning: Option<TaskHandle> = None;
+    let mut failover = Failover::default();
     loop {
         let Some(inner) = node.upgrade() else { return };
         if inner.closed.is_requested() {
@@ -18,13 +20,14 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
             let task = Box::pin(inner.clone().resign());
             resigning = Some(inner.host.tasks.spawn(TaskKind::Background("resign"), task));
         }
+        failover.check(&inner);
         let clock = inner.host.clock.clone();
         // a group whose queue is full silences the others for one more span at most
         if clock.timeout(every, beat(&inner)).await.is_err() {
             tracing::debug!("heartbeat skipped: a range's queue is full");
         }
         drop(inner);
-        clock.sleep(every).await;
+        clock.tick(every).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod agreement;
 mod disk;
+mod failover;
 mod merge;
 mod outcomes;
 mod replicas;

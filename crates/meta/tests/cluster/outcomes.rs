@@ -10,7 +10,7 @@ use ashlar_wire::proto::{HandOverRequest, MetadataRequest};
 use tonic::transport::Channel;
 
 /// Runs `test` with three nodes on one simulated machine.
-async fn simulate<F: Future<Output = ()> + Send>(
+pub(super) async fn simulate<F: Future<Output = ()> + Send>(
     test: impl FnOnce(Cluster, SimHost) -> F + Send + 'static,
 ) {
     let machine = SimHost::new(&Fabric::new(1, Weather::default()), [127, 0, 0, 1].into(), 1);
