@@ -24,7 +24,7 @@ pub struct ClientConfig {
     /// A home that makes no progress for this long (and four times the 90th percentile), while enough others do, is
     /// given up by a write.
     pub stall_after_min: Duration,
-    /// How often data nodes are asked how they are.
+    /// How often data nodes are pinged. An idle client pings only unhealthy ones.
     pub ping_every: Duration,
     /// How often the cluster map is asked for, if nothing asks for it earlier.
     pub map_every: Duration,

@@ -1,6 +1,7 @@
 //! What a client keeps in memory. Nothing here sends a request.
 
 pub(crate) mod bucket_cache;
+mod demand;
 pub(crate) mod directory;
 pub(crate) mod health;
 pub(crate) mod open_reads;

@@ -343,7 +343,7 @@ impl DataNode {
         loop {
             self.look_at_disks().await;
             self.let_clients_go_first();
-            self.host.clock.sleep(LOOK_EVERY).await;
+            self.host.clock.tick(LOOK_EVERY).await;
         }
     }
 

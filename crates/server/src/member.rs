@@ -8,6 +8,7 @@ pub(crate) mod disk_list;
 pub(crate) mod disks;
 pub(crate) mod duties;
 pub(crate) mod gate;
+pub(crate) mod health_report;
 pub(crate) mod incarnation;
 pub mod kept_map;
 pub mod membership;

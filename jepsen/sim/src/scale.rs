@@ -1,7 +1,7 @@
 //! `ashlar-sim scale`: measures what an idle control plane costs at several cluster sizes.
 //!
 //! Traffic is counted in virtual time, so it does not depend on the machine. The run fails if the root's load per node
-//! grows with the cluster.
+//! grows with the cluster, or if the mean node exceeds a message budget that is the same for all sizes.
 
 mod cluster;
 mod counters;
@@ -15,6 +15,11 @@ use std::time::Duration;
 
 /// The factor by which the root's load per node may exceed that of the smallest cluster. Ids get longer, for example.
 const TOLERANCE: f64 = 1.25;
+/// The budget of an idle node, in messages sent and received per second, and the addition for each range that it leads.
+const NODE_MESSAGES_MAX: f64 = 90.0;
+const RANGE_MESSAGES_MAX: f64 = 65.0;
+/// Nodes stop pinging each other within this time after the last change.
+const QUIET_AFTER: Duration = Duration::from_secs(6);
 /// Every node polls the root within this time.
 const PROPAGATION: Duration = Duration::from_secs(2);
 
@@ -40,15 +45,17 @@ struct Figure {
     value: f64,
     /// It must grow no faster than the number of nodes.
     is_root_load: bool,
+    /// The limit at any cluster size.
+    budget: f64,
 }
 
 impl Figure {
     fn new(name: &'static str, value: f64) -> Self {
-        Self { name, value, is_root_load: false }
+        Self { name, value, is_root_load: false, budget: f64::INFINITY }
     }
 
     fn of_root(name: &'static str, value: f64) -> Self {
-        Self { name, value, is_root_load: true }
+        Self { is_root_load: true, ..Self::new(name, value) }
     }
 }
 
@@ -66,11 +73,18 @@ pub(crate) fn run(args: &ScaleArgs) -> Result<bool> {
         let values = columns.iter().map(|column| column[row].value);
         let cells: Vec<String> = values.clone().map(|value| format!("{value:>12.0}")).collect();
         let limit = TOLERANCE * first.value / f64::from(sizes[0]);
+        let is_over = values.clone().any(|value| value > first.budget);
         let is_linear = values.zip(&sizes).all(|(value, &nodes)| value / f64::from(nodes) < limit);
         let is_missed = first.is_root_load && !is_linear;
-        let remark = if is_missed { "  grows faster than the cluster" } else { "" };
+        let remark = if is_missed {
+            "  grows faster than the cluster"
+        } else if is_over {
+            "  exceeds its budget"
+        } else {
+            ""
+        };
         println!("{:<44}{}{remark}", first.name, cells.concat());
-        is_met &= !is_missed;
+        is_met &= !is_missed && !is_over;
     }
     Ok(is_met)
 }
@@ -85,7 +99,7 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
         Figure::new("Placement groups", map.groups.len() as f64),
         Figure::new("Ranges", ranges as f64),
     ];
-    figures.extend(idle(&cluster, counters, args.seconds).await?);
+    figures.extend(idle(&cluster, counters, args).await?);
 
     counters.reset();
     Box::pin(cluster.change_topology()).await?;
@@ -100,7 +114,10 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
     Ok(figures)
 }
 
-async fn idle(cluster: &Cluster, counters: &Counters, seconds: u16) -> Result<Vec<Figure>> {
+async fn idle(cluster: &Cluster, counters: &Counters, args: &ScaleArgs) -> Result<Vec<Figure>> {
+    let seconds = args.seconds;
+    let budget = NODE_MESSAGES_MAX + RANGE_MESSAGES_MAX * f64::from(args.ranges);
+    tokio::time::sleep(QUIET_AFTER).await;
     counters.reset();
     cluster.take_traffic();
     tokio::time::sleep(Duration::from_secs(seconds.into())).await;
@@ -112,9 +129,10 @@ async fn idle(cluster: &Cluster, counters: &Counters, seconds: u16) -> Result<Ve
     let calls = |service| per_node(counters.sum("ashlar_rpc_sent_total", Some(service)));
     let counted = |name| rate(counters.sum(name, None));
     Ok(vec![
-        Figure::new("Mean node, messages/s", mean(|node| node.messages)),
+        Figure { budget, ..Figure::new("Mean node, messages/s", mean(|node| node.messages)) },
         Figure::new("Mean node, bytes/s", mean(|node| node.bytes)),
-        Figure::new("Mean node, pings/s", calls("data")),
+        // The root leader pings each node twice per second.
+        Figure { budget: 3.0, ..Figure::new("Mean node, pings/s", calls("data")) },
         Figure::new("Mean node, heartbeat calls/s", calls("raft heartbeats")),
         Figure::of_root("Root leader's node, messages/s", rate(root.messages)),
         Figure::of_root("Root leader's node, bytes/s", rate(root.bytes)),

@@ -63,6 +63,8 @@ pub(crate) struct Inner {
     pub(crate) buckets: BucketCache,
     pub(crate) askers: Askers,
     pub(crate) health: Health,
+    /// The next round of pings includes all nodes.
+    pub(crate) pings_wanted: AtomicBool,
     pub(crate) queries: QueryLimit,
     pub(crate) silence: Silence,
     pub(crate) probes: Arc<Probes>,
@@ -109,6 +111,7 @@ impl Inner {
             buckets: BucketCache::default(),
             askers: Askers::default(),
             health: Health::default(),
+            pings_wanted: AtomicBool::new(false),
             queries: QueryLimit::default(),
             silence: Silence::default(),
             probes: Arc::default(),
@@ -317,6 +320,11 @@ impl Inner {
                 return false;
             }
             *epoch = map.epoch.0;
+            for old in self.map.load().nodes.values().filter(|old| old.incarnation > 0) {
+                if map.nodes.get(&old.id).is_some_and(|new| new.incarnation != old.incarnation) {
+                    self.dialer.restarted(&old.address);
+                }
+            }
             self.chooser.store(Arc::new(self.chooser.load().follow(&map)));
             self.small_profile.store(Arc::new(crate::cluster::topology::small_profile(&map)));
             self.map.store(map);
@@ -485,7 +493,8 @@ const MAP_EVERY_AT_START: Duration = Duration::from_millis(50);
 async fn keep_map(client: Weak<Inner>) {
     let mut is_wanted = true;
     while let Some(inner) = client.upgrade() {
-        if is_wanted || inner.recent_topology(SHARED_FOR.min(inner.config.map_every)).is_none() {
+        let age = SHARED_FOR.min(inner.config.map_every);
+        if is_wanted || matches!(inner.poll_topology(age).await, Ok(None)) {
             inner.fetch_map().await;
         }
         let known = inner.map.load().epoch.0 > 0;
@@ -498,16 +507,17 @@ async fn keep_map(client: Weak<Inner>) {
         is_wanted = tokio::select! {
             biased;
             () = wished => true,
-            () = inner.host.clock.sleep(pause) => false,
+            () = inner.host.clock.tick(pause) => false,
         };
     }
 }
 
 async fn keep_tidy(client: Weak<Inner>) {
     while let Some(inner) = client.upgrade() {
+        inner.dialer.close_unused();
         inner.retire_idle();
         inner.end_retired().await;
-        inner.host.clock.sleep(TIDY_EVERY.min(inner.config.session_age_max)).await;
+        inner.host.clock.tick(TIDY_EVERY.min(inner.config.session_age_max)).await;
     }
 }
 

@@ -1,4 +1,7 @@
 //! Pings the data nodes and records their health.
+//!
+//! A client that reads, writes or moves shards pings all nodes. An idle one pings only those with unhealthy disks, so that it never
+//! avoids a disk that has recovered, and all nodes once after a change of the map.
 
 use super::inner::Inner;
 use crate::Client;
@@ -9,21 +12,61 @@ use ashlar_wire::proto::data_client::DataClient;
 use ashlar_wire::proto::{PingReply, PingRequest};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A ping that takes longer counts as lost.
 const PING_PATIENCE: Duration = Duration::from_secs(1);
+/// All nodes are pinged for this long after their health was last needed.
+const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
-/// Pings all data nodes, again and again.
+/// Runs rounds of pings until the client is dropped.
 pub(crate) async fn keep_pinging(client: Weak<Inner>) {
+    let (mut last_needed, mut epoch) = (None, Epoch(0));
     while let Some(inner) = client.upgrade() {
-        ping_all(&inner).await;
-        inner.host.clock.sleep(inner.config.ping_every).await;
+        let (clock, health) = (&inner.host.clock, &inner.health);
+        let (map, now) = (inner.map.load_full(), clock.now());
+        if health.demand().take() {
+            last_needed = Some(now);
+        }
+        let is_active = now - *last_needed.get_or_insert(now) < ACTIVE_FOR;
+        let mut nodes = data_nodes(&map);
+        if !inner.pings_wanted.swap(false, Ordering::Relaxed) && !is_active && epoch == map.epoch {
+            let unhealthy: BTreeSet<NodeId> =
+                health.unhealthy(&map).into_iter().map(|(node, _)| node).collect();
+            nodes.retain(|node| unhealthy.contains(&node.id));
+            health.presume_online(&map, now);
+        }
+        epoch = map.epoch;
+        health.pings_sent(&nodes, now);
+        ping_each(&inner, &nodes, epoch, Silent::Lost).await;
+        health.forget_lost(&inner.map.load());
+        health.compare_reads();
+        health.compare_writes(clock.now());
+        tokio::select! {
+            biased;
+            () = health.demand().until_set(), if !is_active => {}
+            () = clock.tick(inner.config.ping_every) => {}
+        }
     }
 }
 
 impl Client {
+    /// Includes all data nodes in the next round of pings, even if this client is idle.
+    pub fn refresh_disk_health(&self) {
+        self.0.pings_wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// A value that changes with the set of unhealthy disks.
+    pub fn disk_health_digest(&self) -> u64 {
+        let disks = self.0.health.unhealthy(&self.map());
+        // Disk ids are random.
+        let sum = disks.into_iter().fold(0, |sum: u128, (_, disk)| sum.wrapping_add(disk.0));
+        u64::try_from(sum % u128::from(u64::MAX)).unwrap_or(0)
+    }
+
     /// The disks that share a device, as their nodes last reported.
     pub fn devices(&self) -> Devices {
         self.0.health.devices()
@@ -37,7 +80,7 @@ impl Client {
 
     /// What each node with disks in `map` answers now. One that does not answer is not among them.
     pub async fn ping_nodes(&self, map: &ClusterMap) -> Vec<PingReply> {
-        let answers = pings(&self.0, map).collect::<Vec<_>>().await;
+        let answers = pings(&self.0, &data_nodes(map), map.epoch).collect::<Vec<_>>().await;
         let mut answers: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer).collect();
         answers.sort_by_key(|answer| answer.node);
         answers
@@ -46,24 +89,21 @@ impl Client {
 
 /// Tells all data nodes the epoch of the map. Who does not answer is no less up for it: the regular pings judge that.
 pub(crate) async fn tell_all(inner: &Inner) {
-    ping_each(inner, Silent::Untold).await;
+    let map = inner.map.load_full();
+    ping_each(inner, &data_nodes(&map), map.epoch, Silent::Untold).await;
 }
 
-/// All data nodes of the map, asked at the same time.
+fn data_nodes(map: &ClusterMap) -> Vec<&Node> {
+    map.nodes.values().filter(|node| node.roles.contains(&Role::Data)).collect()
+}
+
+/// Pings the nodes concurrently.
 fn pings(
     inner: &Inner,
-    map: &ClusterMap,
+    nodes: &[&Node],
+    epoch: Epoch,
 ) -> FuturesUnordered<impl Future<Output = (NodeId, Option<PingReply>)>> {
-    let data_nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Data));
-    data_nodes.cloned().map(|node| ping(inner, node, map.epoch)).collect()
-}
-
-/// Asks all data nodes how they are, and tells them the epoch of the map.
-async fn ping_all(inner: &Inner) {
-    ping_each(inner, Silent::Lost).await;
-    inner.health.forget_lost(&inner.map.load());
-    inner.health.compare_reads();
-    inner.health.compare_writes(inner.host.clock.now());
+    nodes.iter().map(|&node| ping(inner, node.clone(), epoch)).collect()
 }
 
 /// What it says of a node that it does not answer a ping.
@@ -75,15 +115,11 @@ enum Silent {
     Untold,
 }
 
-/// Pings all data nodes of the map, and notes what they answer as it comes.
-async fn ping_each(inner: &Inner, silent: Silent) {
-    let map = inner.map.load_full();
-    if silent == Silent::Lost {
-        inner.health.pings_sent(&map, inner.host.clock.now());
-    }
-    let mut pings = pings(inner, &map);
+/// Pings the nodes, and records each answer as it arrives.
+async fn ping_each(inner: &Inner, nodes: &[&Node], epoch: Epoch, silent: Silent) {
+    let mut pings = pings(inner, nodes, epoch);
     while let Some((node, answer)) = pings.next().await {
-        if answer.as_ref().is_some_and(|answer| answer.map_epoch > map.epoch.0) {
+        if answer.as_ref().is_some_and(|answer| answer.map_epoch > epoch.0) {
             inner.want_map();
         }
         if answer.is_some() || silent == Silent::Lost {
@@ -101,6 +137,9 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
         .clock
         .timeout(PING_PATIENCE, client.ping(PingRequest { map_epoch: epoch.0 }))
         .await;
+    if answer.is_err() {
+        inner.dialer.timed_out(&node.address, Class::Bulk);
+    }
     // another node at this address is not this node
     let answer =
         answer.ok().and_then(Result::ok).filter(|answer| answer.get_ref().node == node.id.0);

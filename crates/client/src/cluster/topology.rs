@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Pollers share an answer for this long. Metadata nodes follow the directory at a slightly shorter interval.
+/// Pollers share an answer for this long. They run every 500 ms, so a node reads once per second.
 pub(crate) const SHARED_FOR: Duration = Duration::from_millis(600);
 /// How long to use the full queries after a root leader of an earlier release has answered.
 const FALLBACK_FOR: Duration = Duration::from_secs(10);
@@ -28,6 +28,8 @@ pub(crate) struct TopologyCache {
     /// The copy, and when the read that produced it began.
     copy: ArcSwap<(Topology, Option<Monotonic>)>,
     unsupported_until: Mutex<Monotonic>,
+    /// Held by the poller that reads for all.
+    polling: tokio::sync::Mutex<()>,
 }
 
 impl Inner {
@@ -39,6 +41,15 @@ impl Inner {
             self.root_is_down.store(true, Ordering::Relaxed);
         }
         read.map_err(Failure::unavailable)
+    }
+
+    /// As [`Self::topology`], but reuses an answer that is younger than `age`.
+    pub(crate) async fn poll_topology(&self, age: Duration) -> Result<Option<Topology>, Failure> {
+        let _polling = self.topology.polling.lock().await;
+        match self.recent_topology(age) {
+            Some(topology) => Ok(Some(topology)),
+            None => self.topology().await,
+        }
     }
 
     /// The copy, if the root confirmed it less than `age` ago.

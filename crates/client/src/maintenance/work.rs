@@ -23,10 +23,7 @@ impl Client {
 
     /// Like [`Self::pauses`], but may reuse another poller's answer from the last 600 ms.
     pub async fn recent_pauses(&self) -> Result<Pauses, Failure> {
-        if let Some(topology) = self.0.recent_topology(SHARED_FOR) {
-            return Ok(topology.pauses);
-        }
-        match self.0.topology().await? {
+        match self.0.poll_topology(SHARED_FOR).await? {
             Some(topology) => Ok(topology.pauses),
             None => self.pauses().await,
         }

@@ -1,6 +1,7 @@
 //! Which nodes hold which range, as the root has it, and who leads, as the nodes say.
 
 use crate::cluster::call::Attempt;
+use crate::cluster::topology::SHARED_FOR;
 use crate::{Client, Failure};
 use ashlar_placement::{LeaderNode, LeaderStep};
 use ashlar_types::{
@@ -34,6 +35,24 @@ impl Client {
             Some(topology) => Ok(topology.directory),
             None => self.whole_directory().await.map(Arc::new),
         }
+    }
+
+    /// Like [`Self::confirmed_replicas`], but may reuse another poller's answer from the last 600 ms.
+    pub async fn recent_replicas(&self) -> Result<Arc<ReplicaDirectory>, Failure> {
+        match self.0.poll_topology(SHARED_FOR).await? {
+            Some(topology) => Ok(topology.directory),
+            None => self.whole_directory().await.map(Arc::new),
+        }
+    }
+
+    /// The root range's leader, as far as this client knows. Sends no request.
+    pub fn root_leader(&self) -> Option<NodeId> {
+        self.0.directory.leader(RangeId::ROOT).or_else(|| {
+            // A sole voter has no follower that could name it.
+            let directory = self.0.recent_topology(Duration::MAX)?.directory;
+            let root = directory.ranges.iter().find(|held| held.range.id == RangeId::ROOT)?;
+            root.range.voters.first().copied().filter(|_| root.range.voters.len() == 1)
+        })
     }
 
     /// Asks a root of an earlier release.

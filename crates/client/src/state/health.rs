@@ -4,10 +4,11 @@
 //! costs a slower way, one that is believed alive wrongly costs a wait. Nodes are pinged; a connection that cannot be
 //! made tells it earlier. Reads and new extents go around disks that are much slower than most (`docs/adr/0035`).
 
+use super::demand::Demand;
 use super::samples::Samples;
 use ashlar_host::Monotonic;
 use ashlar_placement::Devices;
-use ashlar_types::{ClusterMap, DiskId, NodeId, PgId, Role};
+use ashlar_types::{ClusterMap, DiskId, Node, NodeId, PgId};
 use ashlar_wire::proto::PingReply;
 use crossbeam_utils::sync::ShardedLock;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +38,7 @@ const FULL_FOR: Duration = Duration::from_secs(10);
 
 /// Beliefs. Requests take only the shared lock, which is sharded by thread.
 #[derive(Debug, Default)]
-pub(crate) struct Health(ShardedLock<Beliefs>);
+pub(crate) struct Health(ShardedLock<Beliefs>, Demand);
 
 /// Hedges that may still be made, so that they stay a small share of the reads.
 #[derive(Debug)]
@@ -240,8 +241,32 @@ impl Health {
         change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Set whenever a caller asks whether a disk is usable.
+    pub(crate) fn demand(&self) -> &Demand {
+        &self.1
+    }
+
+    /// The disks in use that are not known to work.
+    pub(crate) fn unhealthy(&self, map: &ClusterMap) -> Vec<(NodeId, DiskId)> {
+        let used = map.disks.values().filter(|disk| disk.state.is_read());
+        let used = used.map(|disk| (disk.node, disk.id));
+        self.with(|beliefs| used.filter(|&(node, disk)| !beliefs.is_healthy(node, disk)).collect())
+    }
+
+    /// Healthy disks count as online while they are not pinged, so that idle time is not mistaken for an outage.
+    pub(crate) fn presume_online(&self, map: &ClusterMap, now: Monotonic) {
+        self.update(|beliefs| {
+            for disk in map.disks.values() {
+                if beliefs.is_healthy(disk.node, disk.id) {
+                    beliefs.disks.entry(disk.id).or_default().answered = Some(now);
+                }
+            }
+        });
+    }
+
     /// Whether a shard on `disk` may be asked for.
     pub(crate) fn is_readable(&self, map: &ClusterMap, disk: DiskId) -> bool {
+        self.demand().set();
         let Some(known) = map.disks.get(&disk) else {
             return false;
         };
@@ -250,6 +275,7 @@ impl Health {
 
     /// Whether a new shard of this length may be sent to `disk`.
     pub(crate) fn is_writable(&self, map: &ClusterMap, disk: DiskId, shard_bytes: u64) -> bool {
+        self.demand().set();
         let Some(known) = map.disks.get(&disk) else {
             return false;
         };
@@ -433,9 +459,9 @@ impl Health {
         })
     }
 
-    pub(crate) fn pings_sent(&self, map: &ClusterMap, now: Monotonic) {
+    pub(crate) fn pings_sent(&self, nodes: &[&Node], now: Monotonic) {
         self.update(|beliefs| {
-            for node in map.nodes.values().filter(|node| node.roles.contains(&Role::Data)) {
+            for node in nodes {
                 beliefs.nodes.entry(node.id).or_default().unanswered_since.get_or_insert(now);
             }
         });
@@ -451,6 +477,7 @@ impl Health {
     /// Whether the node of a disk says that it takes writes and should get some: it does not fail to read them. `None`: it says
     /// nothing now.
     pub(crate) fn takes_writes(&self, map: &ClusterMap, disk: DiskId) -> Option<bool> {
+        self.demand().set();
         let node = map.disks.get(&disk)?.node;
         self.with(|beliefs| {
             let belief =
@@ -462,6 +489,7 @@ impl Health {
 
     /// When the node of a disk has last said that it has it.
     pub(crate) fn seen(&self, disk: DiskId) -> Option<Monotonic> {
+        self.demand().set();
         self.with(|beliefs| beliefs.disks.get(&disk)?.seen)
     }
 
@@ -476,6 +504,7 @@ impl Health {
     }
 
     pub(crate) fn has_failed(&self, node: NodeId, disk: DiskId) -> bool {
+        self.demand().set();
         self.with(|beliefs| {
             let is_out = beliefs.disks.get(&disk).is_some_and(|disk| disk.out && !disk.opening);
             beliefs.is_up(node) && (is_out || !beliefs.may_have(node, disk))
@@ -566,6 +595,17 @@ impl Beliefs {
             }
         }
         slow
+    }
+
+    fn is_healthy(&self, node: NodeId, disk: DiskId) -> bool {
+        let responds = |node: &NodeBelief| node.pings_lost == 0 && !node.is_starting;
+        let works = |disk: &DiskBelief| {
+            let answers = disk.answered.is_some() && disk.answered >= disk.named && !disk.out;
+            answers && !disk.unwritable && !disk.fails_reads && disk.full.is_none()
+        };
+        self.may_have(node, disk)
+            && self.nodes.get(&node).is_some_and(responds)
+            && self.disks.get(&disk).is_some_and(works)
     }
 
     fn is_up(&self, node: NodeId) -> bool {

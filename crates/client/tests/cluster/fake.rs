@@ -107,6 +107,7 @@ pub(crate) struct Shared {
     pub(crate) ended: BTreeSet<SessionId>,
     pub(crate) applied: BTreeMap<(SessionId, u64), Outcome>,
     pub(crate) sessions: u64,
+    pub(crate) pinged: BTreeSet<u64>,
     /// How often each disk was asked for bytes.
     pub(crate) gets: BTreeMap<DiskId, u64>,
     pub(crate) bodies: crate::streamed_reads::Bodies,
@@ -493,6 +494,7 @@ impl Data for FakeNode {
         &self,
         _: tonic::Request<PingRequest>,
     ) -> Result<tonic::Response<PingReply>, Status> {
+        self.shared.lock().unwrap().pinged.insert(self.id);
         self.wait_while_paused().await;
         if self.shared.lock().unwrap().faults.contains(&(disk(self.id), Fault::DropsPings)) {
             return std::future::pending().await;

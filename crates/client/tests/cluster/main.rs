@@ -6,6 +6,7 @@ mod audit;
 mod buckets;
 mod deadline;
 mod fake;
+mod idle;
 mod moves;
 mod quotas;
 mod recode;

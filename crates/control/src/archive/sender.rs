@@ -115,7 +115,7 @@ impl<'a> Sender<'a> {
         // The estimate can be too low. Then a base as large as the last one would gain nothing.
         let mut last_estimate = None;
         loop {
-            host.clock.sleep(COMPACT_EVERY).await;
+            host.clock.tick(COMPACT_EVERY).await;
             let (Some(copy), Some(estimate)) =
                 (self.intact_copy(), self.led.source.base_bytes_estimate())
             else {

@@ -120,7 +120,7 @@ fn report(peers: &Peers, readiness: &Readiness) {
 }
 
 async fn run_for_a_tick(peers: &Peers, tasks: &mut FuturesUnordered<impl Future>) {
-    let mut tick = peers.host.clock.sleep(TICK);
+    let mut tick = peers.host.clock.tick(TICK);
     loop {
         tokio::select! {
             biased;

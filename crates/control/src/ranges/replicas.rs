@@ -54,7 +54,12 @@ impl Worker for DirectoryFollower {
 
     async fn step(&mut self, last: &mut Self::State, _: Step) -> anyhow::Result<Next> {
         let Leading { client, meta, .. } = &self.0;
-        let directory = match client.confirmed_replicas().await {
+        let read = if last.ranges.iter().any(|held| held.moving.is_some()) {
+            client.confirmed_replicas().await
+        } else {
+            client.recent_replicas().await
+        };
+        let directory = match read {
             Err(_) if bug!("directory-followed-no-more") => return Ok(Next::Stop),
             directory => directory?,
         };

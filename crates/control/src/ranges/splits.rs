@@ -55,7 +55,7 @@ impl Worker for Arc<Splitter> {
     async fn step(&mut self, state: &mut Self::State, _: Step) -> anyhow::Result<Next> {
         // Splits and merges outlive a step and run independently, so a slow one delays no other.
         let (running, underway) = state;
-        let mut pause = self.host.clock.sleep(ROUND_EVERY);
+        let mut pause = self.host.clock.tick(ROUND_EVERY);
         loop {
             tokio::select! {
                 biased;

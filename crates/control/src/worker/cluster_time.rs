@@ -21,6 +21,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const LOOK_EVERY_AT_START: Duration = Duration::from_millis(250);
 /// How often it is advanced.
 const ADVANCE_EVERY: Duration = Duration::from_secs(60);
+/// How many clocks a node asks first, and by how much they may differ from their median.
+const CLOCK_SAMPLE: usize = 7;
+const CLOCK_SPREAD_MAX: Duration = Duration::from_secs(1);
 /// Between two steps of it there is never more, as long as the root is led.
 const STEP_MAX: Duration = ADVANCE_EVERY.saturating_add(LOOK_EVERY);
 /// Where cluster time and most clocks are an hour apart, people are told.
@@ -104,8 +107,31 @@ impl Timekeeper {
 
 /// Measures the median clock, and tells the gateway not to date writes earlier.
 async fn note_majority_clock(client: &Client, known_ms: u64) -> Result<Option<u64>, Failure> {
-    let clock_ms = median(&clocks(client, known_ms).await?);
+    let clock_ms = match sampled_clock(client, known_ms).await {
+        Some(clock_ms) => Some(clock_ms),
+        None => median(&clocks(client, known_ms).await?),
+    };
     Ok(clock_ms.inspect(|&clock_ms| client.note_majority_clock(clock_ms)))
+}
+
+/// Saves every node of a large cluster from asking every other. `None` if the cluster is small or the sample is inconclusive.
+async fn sampled_clock(client: &Client, known_ms: u64) -> Option<u64> {
+    let (map, own) = (client.map(), client.local_node().0);
+    let mut nodes: Vec<&Node> = map.nodes.values().filter(|node| counts(node, known_ms)).collect();
+    if nodes.len() <= CLOCK_SAMPLE {
+        return None;
+    }
+    nodes.sort_by_key(|node| node.id < own);
+    nodes.truncate(CLOCK_SAMPLE);
+    agreed(&join_all(nodes.into_iter().map(|node| client.clock_of(node))).await, known_ms)
+}
+
+/// The median, if the clocks agree with each other and with cluster time, which follows the majority of all clocks.
+fn agreed(sample: &[Option<u64>], known_ms: u64) -> Option<u64> {
+    let median_ms = median(sample)?;
+    let is_close = |clock_ms: &u64| clock_ms.abs_diff(median_ms) <= millis(CLOCK_SPREAD_MAX);
+    let is_current = median_ms.abs_diff(known_ms) <= millis(STEP_MAX);
+    (is_current && sample.iter().flatten().all(is_close)).then_some(median_ms)
 }
 
 /// A node hears of a step up to one poll late. It makes up for the delay only as far as most clocks confirm it.
@@ -368,5 +394,14 @@ mod tests {
         assert_eq!(next_time(1_000_000, minute, 9_000_000), 1_120_000);
         assert_eq!(next_time(1_000_000, minute, 900_000), 1_030_000);
         assert_eq!(next_time(1_000_000, Duration::ZERO, 900_000), 1_000_000);
+    }
+
+    #[test]
+    fn a_sample_counts_only_if_its_clocks_agree_with_each_other_and_with_cluster_time() {
+        let sample = [Some(900_000), Some(900_010), None];
+        assert_eq!(agreed(&sample, 895_000), Some(900_000));
+        assert_eq!(agreed(&sample, 100_000), None);
+        assert_eq!(agreed(&[Some(900_000), Some(900_010), Some(905_000)], 895_000), None);
+        assert_eq!(agreed(&[Some(900_000), None, None], 895_000), None);
     }
 }

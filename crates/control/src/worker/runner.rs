@@ -59,7 +59,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Waits `interval` before each step. Zero is for workers that wait inside their step.
+    /// Waits up to `interval` before each step. Zero is for workers that wait inside their step.
     pub fn every(interval: Duration) -> Self {
         Self { first: interval, interval, backoff_max: interval }
     }
@@ -177,7 +177,10 @@ async fn drive<W: Worker>(mut worker: W, host: Host, work: Work, leads_root: Lea
     let mut delay = schedule.first;
     loop {
         if !delay.is_zero() {
-            host.clock.sleep(delay).await;
+            let clock = &host.clock;
+            let pause =
+                if delay == schedule.interval { clock.tick(delay) } else { clock.sleep(delay) };
+            pause.await;
         }
         let now = host.clock.now();
         let in_scope = match W::SCOPE {

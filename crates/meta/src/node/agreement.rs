@@ -130,7 +130,7 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
         let Some(inner) = node.upgrade() else { return };
         let clock = inner.host.clock.clone();
         drop(inner);
-        clock.sleep(every).await;
+        clock.tick(every).await;
         let Some(inner) = node.upgrade() else { return };
         if inner.has_ended() {
             return;

@@ -35,7 +35,8 @@ impl Inner {
             self.journal.advanced.notify_waiters();
         }
         if poll.wait && poll.applied == status.revision {
-            self.hold(changed, self.host.clock.now() + HOLD).await;
+            // All polls end together, so the next ones share their leadership confirmation.
+            self.hold(changed, self.host.clock.tick(HOLD)).await;
         }
         let group = self.group(RangeId::ROOT).ok_or(NotDone::Leader(None))?;
         let query = RootQuery::Journal(JournalQuery::Changes(poll.applied));
@@ -56,12 +57,12 @@ impl Inner {
     pub(super) async fn acknowledge(&self, revision: u64) -> Result<JournalAnswer, NotDone> {
         let (term, status) = self.confirmed_status().await?;
         self.journal.changed.notify_waiters();
-        let deadline = self.host.clock.now() + HOLD;
+        let mut timeout = self.host.clock.sleep(HOLD);
         loop {
             let advanced = self.journal.advanced.notified();
             let done =
                 self.with_leases(term, |leases, now| leases.acknowledge(revision, &status, now))?;
-            if done || !self.hold(advanced, deadline).await {
+            if done || !self.hold(advanced, &mut timeout).await {
                 return Ok(JournalAnswer::Acknowledged(done));
             }
         }
@@ -105,13 +106,16 @@ impl Inner {
         Ok(action(leases.in_term(term, now).ok_or_else(not_ready)?, now))
     }
 
-    /// Whether `event` happened before the deadline and before the node closed.
-    async fn hold(&self, event: impl Future<Output = ()>, deadline: Monotonic) -> bool {
-        let clock = &self.host.clock;
+    /// Whether `event` happened before the timeout and before the node closed.
+    async fn hold(
+        &self,
+        event: impl Future<Output = ()>,
+        timeout: impl Future<Output = ()>,
+    ) -> bool {
         tokio::select! {
             biased;
             () = self.closed.requested() => false,
-            () = clock.sleep(deadline - clock.now()) => false,
+            () = timeout => false,
             () = event => true,
         }
     }

@@ -38,7 +38,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
         inner.open_due_soon();
         let clock = inner.host.clock.clone();
         drop(inner);
-        clock.sleep(PERIOD).await;
+        clock.tick(PERIOD).await;
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
 pub(crate) async fn tidy(node: Weak<Inner>) {
     loop {
         let Some(clock) = node.upgrade().map(|inner| inner.host.clock.clone()) else { return };
-        clock.sleep(TIDY_PERIOD).await;
+        clock.tick(TIDY_PERIOD).await;
         let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
         let Some(map) = inner.map() else { return };
         let tasks = inner.host.tasks.clone();
@@ -73,7 +73,7 @@ pub(crate) async fn watch_free_space(node: Weak<Inner>) {
                 Err(_) => inner.room.lift_allowance(),
             }
         }
-        host.clock.sleep(PERIOD).await;
+        host.clock.tick(PERIOD).await;
     }
 }
 

@@ -133,12 +133,17 @@ impl Inner {
         mut work: impl Future<Output = T> + Unpin,
         gives_up: impl Fn() -> bool,
     ) -> Option<T> {
+        let mut pause = self.host.clock.sleep(CHECK_EVERY);
         loop {
-            match self.host.clock.timeout(CHECK_EVERY, &mut work).await {
-                Ok(result) => return Some(result),
-                Err(_) if gives_up() => return None,
-                Err(_) => {}
+            tokio::select! {
+                biased;
+                result = &mut work => return Some(result),
+                () = pause => {}
             }
+            if gives_up() {
+                return None;
+            }
+            pause = self.host.clock.tick(CHECK_EVERY);
         }
     }
 }

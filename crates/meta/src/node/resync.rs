@@ -49,7 +49,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
             .await;
         let clock = inner.host.clock.clone();
         drop(inner);
-        clock.sleep(PERIOD).await;
+        clock.tick(PERIOD).await;
     }
 }
 

@@ -44,7 +44,7 @@ async fn maintain_log(node: Weak<Inner>) {
             Some(Job::Verify) => pause_after_verifying(elapsed),
             None => LOG_PERIOD,
         };
-        host.clock.sleep(pause).await;
+        host.clock.tick(pause).await;
     }
 }
 

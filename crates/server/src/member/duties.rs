@@ -5,6 +5,7 @@
 
 use crate::identity::{Identity, NodeDir};
 use crate::member::address_book::{AddressBook, addresses_of};
+use crate::member::health_report::{HealthReport, LastCheck};
 use crate::member::incarnation::root_voters;
 use crate::member::range_health::{self, Available, RangeHealth};
 use ashlar_admin::Readiness;
@@ -16,9 +17,10 @@ use ashlar_node::{DataNode, DiskCondition};
 use ashlar_placement::{Planner, Settings, profiles};
 use ashlar_types::{
     ClusterMap, Disk, DiskId, DiskState, Epoch, KeyPoint, NodeId, PlacementDiff, Profile,
-    RangeQuery, Role, RootCommand, RootOp, RootRefusal, bug,
+    RangeQuery, ReplicaDirectory, Role, RootCommand, RootOp, RootRefusal, bug,
 };
-use futures::future::join_all;
+use ashlar_wire::Dialer;
+use futures::future::{join_all, join3};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,8 @@ use std::time::Duration;
 const POLL_EVERY: Duration = Duration::from_millis(25);
 const PLACE_EVERY: Duration = Duration::from_millis(50);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A short readiness check that takes longer is followed by a full one.
+const SHORT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// So long a start waits, once the root answers, to be heard by one of those who know how far the node had come. They are
 /// hardly ever all away then; and if they are, nobody is left who could tell an old image.
 const HEARD_PATIENCE: Duration = Duration::from_secs(10);
@@ -36,6 +40,8 @@ pub(crate) struct Duties {
     pub(crate) host: Host,
     pub(crate) node: NodeId,
     pub(crate) client: Client,
+    pub(crate) dialer: Dialer,
+    pub(crate) last_check: LastCheck,
     pub(crate) herald: Herald,
     pub(crate) data: Option<Arc<DataNode>>,
     pub(crate) book: AddressBook,
@@ -224,18 +230,31 @@ impl Duties {
         const REASON: &str = "some metadata ranges have no reachable leader";
         self.readiness.set("metadata", false, REASON);
         let (mut pause, mut health) = (POLL_EVERY, RangeHealth::new(self.host.clock.now()));
+        let (mut available, mut checked, mut turn) = (Available::TooFew, None, self.node.0);
         while self.waits(pause).await {
+            if available == Available::All {
+                turn += 1;
+                let short = Box::pin(self.short_check(health.range_in_turn(turn))).await;
+                let state = short.as_ref().map(|(report, ranges)| (report.disks, ranges.clone()));
+                if let Some((report, _)) = short.filter(|_| state == checked) {
+                    pause = report.valid_for;
+                    continue;
+                }
+                checked = state;
+            }
+            self.client.refresh_disk_health();
             let (clock, timeout) = (&self.host.clock, range_health::READ_TIMEOUT);
             let directory =
                 async { clock.timeout(timeout, self.client.ranges_now()).await.ok()?.ok() };
             let probe = |at: KeyPoint| async move {
-                let read =
-                    Box::pin(self.client.query(&at, RangeQuery::Usage { bucket: at.bucket }));
-                matches!(clock.timeout(timeout, read).await, Ok(Ok(_)))
+                clock.timeout(timeout, self.can_read(at)).await == Ok(true)
             };
-            let available = health.check(directory, probe, self.host.clock.now()).await;
+            let began = clock.now();
+            available = health.check(directory, probe, began).await;
+            let is_ready = available == Available::All;
+            self.last_check.set(is_ready.then(|| (began, self.client.disk_health_digest())));
             self.readiness.bear("metadata", available != Available::TooFew);
-            self.readiness.set("metadata", available == Available::All, REASON);
+            self.readiness.set("metadata", is_ready, REASON);
             if available != Available::All && pause >= CHECK_EVERY && bug!("never-ready-again") {
                 return;
             }
@@ -245,6 +264,22 @@ impl Duties {
                 Available::TooFew => POLL_EVERY,
             };
         }
+    }
+
+    /// Fetches the root leader's report and the directory, and reads the range at `key`. `None` unless all three succeed quickly.
+    async fn short_check(
+        &self,
+        key: Option<KeyPoint>,
+    ) -> Option<(HealthReport, Arc<ReplicaDirectory>)> {
+        let report = HealthReport::fetch(&self.client, &self.dialer);
+        let all = join3(report, self.client.recent_replicas(), self.can_read(key?));
+        let (report, directory, is_read) =
+            self.host.clock.timeout(SHORT_CHECK_TIMEOUT, all).await.ok()?;
+        report.zip(directory.ok()).filter(|_| is_read)
+    }
+
+    async fn can_read(&self, at: KeyPoint) -> bool {
+        Box::pin(self.client.query(&at, RangeQuery::Usage { bucket: at.bucket })).await.is_ok()
     }
 
     /// Puts disks that no group names into new groups, where this node leads the root. The difference is judged by the root, so a
@@ -332,7 +367,7 @@ impl Duties {
         tokio::select! {
             biased;
             () = self.host.shutdown.requested() => false,
-            () = self.host.clock.sleep(span) => true,
+            () = self.host.clock.tick(span) => true,
         }
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 /// A round reads a sample of all ranges and a sample of the unconfirmed ones, each of at most this size.
 const SAMPLE_MAX: usize = 64;
 /// While all is well, a range is read at most this often.
-const READ_INTERVAL: Duration = Duration::from_secs(4);
-/// Several elections long. With [`READ_INTERVAL`], an outage is reported within 11 s.
+const READ_INTERVAL: Duration = Duration::from_secs(3);
+/// Several elections long. A round starts within 4 s of an outage, which is reported within 11 s.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(7);
 /// A starting node waits this long for all ranges, so that a rolling restart does not move on during an outage.
 const STARTUP_WAIT: Duration = Duration::from_secs(120);
@@ -78,6 +78,12 @@ impl RangeHealth {
         } else {
             Available::Most
         }
+    }
+
+    /// The first key of one range. Successive turns visit all ranges.
+    pub(super) fn range_in_turn(&self, turn: u64) -> Option<KeyPoint> {
+        let index = turn.checked_rem(self.ranges.len() as u64)?;
+        self.ranges.values().nth(usize::try_from(index).ok()?).cloned()
     }
 
     /// The delay between rounds that covers all ranges in [`READ_INTERVAL`].

@@ -1,6 +1,7 @@
 //! What a node can tell about the other members without a metadata quorum.
 
 use crate::config::Founder;
+use crate::member::health_report::LastCheck;
 use crate::member::kept_map;
 use ashlar_admin::Readiness;
 use ashlar_client::Client;
@@ -28,6 +29,7 @@ pub(crate) struct Roster {
     pub(crate) dir: PathBuf,
     pub(crate) founders: Vec<Founder>,
     pub(crate) seeds: Vec<String>,
+    pub(crate) last_check: LastCheck,
 }
 
 impl Roster {
@@ -35,7 +37,7 @@ impl Roster {
     pub(crate) async fn report_unreachable(self, readiness: Readiness) {
         let mut reported = None;
         loop {
-            self.host.clock.sleep(PROBE_INTERVAL).await;
+            self.host.clock.tick(PROBE_INTERVAL).await;
             let cause = if readiness.is_ready() { None } else { self.unreachable().await };
             if cause == reported {
                 continue;
@@ -107,7 +109,9 @@ impl roster_server::Roster for Roster {
             None => !map.groups.is_empty() && self.founders.iter().any(|node| node.id() == id),
         });
         let cluster = self.cluster.0.to_be_bytes().to_vec().into();
-        Ok(Response::new(LookUpReply { cluster, has_run }))
+        let mut response = Response::new(LookUpReply { cluster, has_run });
+        self.last_check.write_report(response.metadata_mut(), self.host.clock.now());
+        Ok(response)
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) async fn report_stalls(
 ) {
     let mut was_stalled = false;
     loop {
-        clock.sleep(CHECK_INTERVAL).await;
+        clock.tick(CHECK_INTERVAL).await;
         let reason = stall();
         match (&reason, was_stalled) {
             (None, false) => continue,

@@ -39,7 +39,7 @@ async fn report_health(auth: Auth, readiness: Readiness) {
     // Until the first lease, the node's other conditions explain what it is waiting for.
     let mut has_expired = false;
     while auth.freshness() == Freshness::Expired {
-        auth.host().clock.sleep(CHECK_INTERVAL).await;
+        auth.host().clock.tick(CHECK_INTERVAL).await;
     }
     loop {
         let freshness = auth.freshness();
@@ -49,7 +49,7 @@ async fn report_health(auth: Auth, readiness: Readiness) {
         }
         readiness.remark("identities", (freshness == Freshness::Grace).then(|| GRACE.to_owned()));
         readiness.remark("restore", auth.last_known().is_paused().then(|| PAUSED.to_owned()));
-        auth.host().clock.sleep(CHECK_INTERVAL).await;
+        auth.host().clock.tick(CHECK_INTERVAL).await;
     }
 }
 
@@ -57,8 +57,11 @@ async fn report_health(auth: Auth, readiness: Readiness) {
 async fn follow_root_key(auth: Auth, dir: Arc<NodeDir>, readiness: Readiness) {
     let (host, mut stored) = (auth.host(), None);
     loop {
-        let is_stopping =
-            host.clock.timeout(CHECK_INTERVAL, host.shutdown.requested()).await.is_ok();
+        let is_stopping = tokio::select! {
+            biased;
+            () = host.shutdown.requested() => true,
+            () = host.clock.tick(CHECK_INTERVAL) => false,
+        };
         let problem = store_root_key(&auth, &dir, &mut stored).await.err();
         readiness.remark(
             "root key",

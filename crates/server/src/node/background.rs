@@ -87,6 +87,8 @@ fn duties(parts: &Parts, best_profile: bool) -> Result<Duties> {
         host: setup.host.clone(),
         node: setup.node(),
         client: storage.client.clone(),
+        dialer: storage.dialer.clone(),
+        last_check: parts.roster.last_check.clone(),
         herald: storage.herald.clone(),
         data: storage.data.clone(),
         book: storage.book.clone(),

@@ -8,6 +8,7 @@ use crate::external_key::conversion;
 use crate::master_keys::MasterKeys;
 use crate::member::certificates::Certificates;
 use crate::member::disk_intake::DiskIntake;
+use crate::member::health_report::LastCheck;
 use crate::member::membership::MembershipService;
 use crate::member::roster::Roster;
 use crate::operator::Member;
@@ -132,5 +133,6 @@ fn roster(Setup { host, config, enrolled, .. }: &Setup, storage: &Storage) -> Ro
         dir: config.dir.clone(),
         founders: enrolled.founding.as_ref().map_or_else(Vec::new, |list| list.nodes.clone()),
         seeds: enrolled.seeds.clone(),
+        last_check: LastCheck::default(),
     }
 }

@@ -88,6 +88,6 @@ pub(crate) async fn discover(
             }
         }
         found.store(Arc::new(members));
-        peers.host.clock.sleep(DISCOVERY_INTERVAL).await;
+        peers.host.clock.tick(DISCOVERY_INTERVAL).await;
     }
 }
