@@ -5,7 +5,7 @@ use super::protocol::Fault;
 use ashlar_host::Monotonic;
 use ashlar_meta::archive::Source;
 use ashlar_placement::Devices;
-use ashlar_types::{ClusterMap, DiskId, RangeId};
+use ashlar_types::{ClusterMap, DiskId, Epoch, RangeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -66,6 +66,8 @@ pub(super) struct Progress {
     /// The targets, and the failing disks that they stand in for.
     pub(super) copies: BTreeMap<DiskId, CopyProgress>,
     targets: Vec<DiskId>,
+    /// What `targets` were chosen from, unless disks were excluded. Choosing ranks every disk of the cluster.
+    chosen_from: Option<(Epoch, Devices)>,
     required: usize,
     /// The last plan found no working disk.
     is_exhausted: bool,
@@ -142,7 +144,12 @@ impl Progress {
     ) {
         let mut excluded = BTreeSet::new();
         for _ in 0..CHOICES_MAX {
-            self.targets = placement::choose(map, devices, range, &excluded);
+            let is_same =
+                |(epoch, known): &(Epoch, Devices)| *epoch == map.epoch && known == devices;
+            if !excluded.is_empty() || !self.chosen_from.as_ref().is_some_and(is_same) {
+                self.targets = placement::choose(map, devices, range, &excluded);
+                self.chosen_from = excluded.is_empty().then(|| (map.epoch, devices.clone()));
+            }
             let failing_for = |disk: &DiskId| Some(now - self.copies.get(disk)?.fault.as_ref()?.0);
             self.is_exhausted = self.targets.iter().all(|disk| failing_for(disk).is_some());
             let before = excluded.len();
