@@ -6,7 +6,7 @@
 
 use crate::descriptors::{OpenFile, open_file};
 use crate::platform;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -82,6 +82,15 @@ pub trait File: Send + Sync {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 count => done += count,
             }
+        }
+        Ok(())
+    }
+
+    /// Fills all of `buffers`, one after another, from `offset`.
+    fn read_scattered_at(&self, buffers: &mut [&mut [u8]], mut offset: u64) -> io::Result<()> {
+        for buffer in buffers {
+            self.read_exact_at(buffer, offset)?;
+            offset += buffer.len() as u64;
         }
         Ok(())
     }
@@ -354,6 +363,21 @@ impl File for RealFile {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buffer, offset)
+    }
+
+    fn read_scattered_at(&self, buffers: &mut [&mut [u8]], mut offset: u64) -> io::Result<()> {
+        let wanted = buffers.iter_mut().filter(|buffer| !buffer.is_empty());
+        let mut slices: Vec<_> = wanted.map(|buffer| IoSliceMut::new(buffer)).collect();
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            let count = rustix::io::preadv(&self.file, rest, offset)?;
+            if count == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            IoSliceMut::advance_slices(&mut rest, count);
+            offset += count as u64;
+        }
+        Ok(())
     }
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {

@@ -349,6 +349,11 @@ impl File for FaultyFile {
         self.file.read_at(buffer, offset)
     }
 
+    fn read_scattered_at(&self, buffers: &mut [&mut [u8]], offset: u64) -> io::Result<()> {
+        self.pass(Operation::Read)?;
+        self.file.read_scattered_at(buffers, offset)
+    }
+
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         match self.faults.judge(Operation::Write, &self.path)? {
             Verdict::Do => self.file.write_vectored_at(slices, offset),
