@@ -22,7 +22,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -101,6 +101,7 @@ pub struct DataNode {
     pub(crate) config: DataConfig,
     disks: Arc<Disks>,
     locations: Arc<Mutex<Locations>>,
+    stream_memory_bytes: OnceLock<u64>,
     map: watch::Sender<Arc<ClusterMap>>,
     /// The newest epoch of the map that it has heard of.
     heard: watch::Sender<Epoch>,
@@ -152,6 +153,7 @@ impl DataNode {
             config,
             disks: disks.clone(),
             locations: Arc::default(),
+            stream_memory_bytes: OnceLock::new(),
             map: watch::Sender::default(),
             heard: watch::Sender::default(),
             is_admitted: watch::Sender::default(),
@@ -183,6 +185,18 @@ impl DataNode {
     /// Reports directories that share a device as independent disks. For demos and tests.
     pub fn assume_separate_devices(&self) {
         self.locations.lock().ignores_devices = true;
+    }
+
+    /// Sets the memory for read-ahead and write queues, which the disks share equally. Only the first call counts.
+    pub fn set_stream_memory(&self, bytes: u64) {
+        self.stream_memory_bytes.get_or_init(|| bytes);
+        self.share_stream_memory(&self.stores());
+    }
+
+    fn share_stream_memory(&self, stores: &Stores) {
+        if let Some(bytes) = self.stream_memory_bytes.get() {
+            stores.values().for_each(|store| store.set_stream_memory(bytes / stores.len() as u64));
+        }
     }
 
     /// Identifies the device of a data directory. Directories with the same value fail together. Does not block.
@@ -350,6 +364,7 @@ impl DataNode {
     /// Looks at the disks once. One that does not answer keeps the look waiting for no longer than a second.
     pub async fn look_at_disks(&self) {
         let stores = self.stores();
+        self.share_stream_memory(&stores);
         let measures = stores.values().map(|store| async move {
             match self.host.clock.timeout(LOOK_EVERY, store.measure()).await {
                 Ok(Ok(())) | Err(_) => {}

@@ -5,5 +5,8 @@ pub(crate) mod buffer;
 pub(crate) mod chores;
 pub(crate) mod files;
 mod huge_pages;
+pub(crate) mod read_ahead;
+pub(crate) mod read_policy;
 pub(crate) mod recent;
+pub(crate) mod transfers;
 pub(crate) mod visits;

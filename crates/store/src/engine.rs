@@ -1,5 +1,6 @@
 //! The state of an open disk, and the operations that its handles, committer and helper thread share.
 
+mod bulk_reads;
 pub(crate) mod indexing;
 pub(crate) mod large;
 mod pass_times;
@@ -14,7 +15,10 @@ use crate::config::StoreConfig;
 use crate::device::buffer::FramePool;
 use crate::device::chores::Chore;
 use crate::device::files::Files;
+use crate::device::read_ahead::ReadAhead;
+use crate::device::read_policy::ReadPolicy;
 use crate::device::recent::RecentReads;
+use crate::device::transfers::Transfers;
 use crate::device::visits::Visits;
 use crate::format::PAGE;
 use crate::format::superblock::SuperFile;
@@ -23,7 +27,7 @@ use crate::index::cache::PageCache;
 use crate::index::sums::Sums;
 use crate::segment::Segment;
 use crate::segment::entry::{Condemned, Entry};
-use ashlar_host::{DiskUsage, Host, Monotonic};
+use ashlar_host::{DiskUsage, Host, Monotonic, TaskKind};
 use ashlar_types::DiskId;
 use bytes::Bytes;
 use indexing::maintenance::Maintenance;
@@ -39,7 +43,7 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 /// How far a disk has come. An image of before has come less far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +94,12 @@ pub(crate) struct Core {
     pub(crate) frames: Arc<Semaphore>,
     pub(crate) readers: Readers,
     pub(crate) recent: Mutex<RecentReads>,
+    pub(crate) read_policy: Mutex<ReadPolicy>,
+    pub(crate) read_ahead: ReadAhead,
+    /// The frames for read-ahead. Long write queues may take half as many again.
+    pub(crate) stream_frames: AtomicUsize,
+    pub(crate) large_reads: Transfers,
+    pub(crate) large_writes: Transfers,
     /// Recycled small segments, whose names are durable.
     pub(crate) recycled: Mutex<Vec<Recycled>>,
     /// Room of writers that gave up, for the committer.
@@ -236,6 +246,24 @@ impl Core {
         if let Some(queue) = self.waker.get().and_then(mpsc::WeakSender::upgrade) {
             drop(queue.try_send(Message::Wake));
         }
+    }
+
+    /// Runs `work` in a task, which is cancelled when the receiver of its result is dropped.
+    pub(crate) fn spawn_owned<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (mut report, result) = oneshot::channel();
+        let task = async move {
+            tokio::select! {
+                biased;
+                () = report.closed() => {}
+                output = work => drop(report.send(output)),
+            }
+        };
+        self.host.tasks.spawn(TaskKind::Request(name), Box::pin(task));
+        result
     }
 
     pub(crate) fn figures(&self) -> MutexGuard<'_, Figures> {

@@ -28,6 +28,7 @@ pub use error::StoreError;
 pub use format::SMALL_SHARD_BYTES_END;
 pub use shard::{ShardKey, ShardMeta};
 pub use store::listing::SlotPage;
+pub use store::reader::ShardReader;
 pub use store::writer::{BEGIN_PATIENCE, ShardWriter};
 pub use store::{Committed, Owner, ROOM_PATIENCE, Space, Store, Usage};
 

@@ -1,5 +1,6 @@
 //! A segment: one append-only file, its header and what of it is taken.
 
+pub(crate) mod bulk;
 mod chunked;
 pub(crate) mod entry;
 pub(crate) mod graves;

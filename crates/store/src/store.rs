@@ -1,9 +1,10 @@
 //! The store of one disk: what others see of it.
 
 pub(crate) mod listing;
+pub(crate) mod reader;
 mod sparse;
 mod trim;
-mod write_behind;
+pub(crate) mod write_behind;
 pub(crate) mod writer;
 
 use crate::checkpoint::addenda::scan_bytes_max;
@@ -14,6 +15,8 @@ use crate::config::StoreConfig;
 use crate::device::buffer::{FRAME_BYTES, FramePool};
 use crate::device::chores::{Chore, run_chores};
 use crate::device::files::{Files, OPEN_MAX};
+use crate::device::read_ahead::ReadAhead;
+use crate::device::transfers::Transfers;
 use crate::device::visits::{Visits, no_answer};
 use crate::engine::large::{HeaderWrite, LargeAllocator, Reservation};
 use crate::engine::progress::Recovered;
@@ -28,6 +31,7 @@ use crate::format::{
 };
 use crate::index::BUFFER_RECORDS;
 use crate::index::cache::PageCache;
+use crate::segment::bulk::Access;
 use crate::segment::entry::Entry;
 use crate::segment::{FREE_DIR, SEGMENT_DIR, Segment};
 use crate::shard::{ShardKey, ShardMeta};
@@ -65,6 +69,10 @@ const SECOND_LOOK_AFTER: Duration = Duration::from_secs(2);
 const SMALL_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
 /// A longer read would occupy an async worker for too long, even from the page cache.
 const CACHED_READ_BYTES_MAX: u64 = 1 << 20;
+/// The read-ahead memory of a disk until [`Store::set_stream_memory`] is called: 32 MiB.
+const STREAM_FRAMES_DEFAULT: usize = 128;
+/// 96 MiB: two of the largest reads for each of six streams.
+const STREAM_FRAMES_MAX: usize = 384;
 
 /// Whose a disk is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -277,6 +285,11 @@ impl Store {
             frames: Arc::new(Semaphore::new(FRAMES_MAX)),
             readers: Readers::default(),
             recent: Mutex::default(),
+            read_policy: Mutex::default(),
+            read_ahead: ReadAhead::default(),
+            stream_frames: AtomicUsize::new(STREAM_FRAMES_DEFAULT),
+            large_reads: Transfers::default(),
+            large_writes: Transfers::default(),
             recycled: Mutex::new(recycled),
             given_up: Mutex::default(),
             reclaimed: Mutex::default(),
@@ -349,6 +362,13 @@ impl Store {
         tasks.worker("store commit", Box::pin(committer.run()));
         let budget = usize::try_from(BATCH_BYTES_MAX).expect("four MiB fit into memory");
         Ok(Self { core, queue, budget: Arc::new(Semaphore::new(budget)) })
+    }
+
+    /// Sets the memory with which streams make their disk requests larger: two thirds for read-ahead and one third for write
+    /// queues. The default is 48 MiB, and no more than 144 MiB is used.
+    pub fn set_stream_memory(&self, bytes: u64) {
+        let frames = usize::try_from(bytes / 3 * 2).unwrap_or(usize::MAX) / FRAME_BYTES;
+        self.core.stream_frames.store(frames.min(STREAM_FRAMES_MAX), Ordering::Relaxed);
     }
 
     /// The id in its superblock.
@@ -530,7 +550,10 @@ impl Store {
             }
         };
         self.admit_writer().await?;
-        let reservation = Arc::new(self.reserve_or_wait(meta, HeaderWrite::Now).await?);
+        let reservation = Arc::new(match self.core.try_reserve(meta) {
+            Some(reservation) => reservation,
+            None => self.reserve_or_wait(meta, HeaderWrite::Now).await?,
+        });
         let target = Target::Fresh { reservation, replaces, moves: None };
         Ok(ShardWriter::new(self.clone(), meta, target))
     }
@@ -578,7 +601,7 @@ impl Store {
         meta: ShardMeta,
         header: HeaderWrite,
     ) -> Result<Reservation, StoreError> {
-        if header == HeaderWrite::AtCommit
+        if header == HeaderWrite::Deferred
             && let Some(reservation) = self.core.try_reserve(meta)
         {
             return Ok(reservation);
@@ -617,12 +640,20 @@ impl Store {
             Some(bytes) => bytes,
             None => {
                 let core = self.core.clone();
+                // Callers that read a shard in parts rely on the kernel's readahead.
+                let is_whole = offset == 0 && len == entry.meta.length;
+                let is_direct = is_whole && core.choose_access(&entry, &(0..len)) == Access::Direct;
                 let read = move || {
-                    let bytes = core.read(&entry, offset, len);
+                    let direct = is_direct.then(|| core.read_whole_direct(&entry)).flatten();
+                    let bytes = direct.map_or_else(|| core.read(&entry, offset, len), Ok);
                     drop(reading);
                     bytes
                 };
-                visits.run(host, read).await??
+                let bytes = visits.run(host, read).await??;
+                if is_direct {
+                    return Ok(bytes);
+                }
+                bytes
             }
         };
         if len > 0 {

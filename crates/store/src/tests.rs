@@ -15,6 +15,7 @@ mod sim;
 mod snapshot;
 mod space;
 mod sparse;
+mod streams;
 mod trim;
 
 use crate::device::buffer::FRAME_BYTES;
@@ -808,7 +809,7 @@ proptest! {
 
     #[test]
     fn a_disk_is_a_map_through_crashes_and_restarts(steps in prop::collection::vec(step(), 1..30)) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
         runtime.block_on(follow_the_model(steps));
     }
 }

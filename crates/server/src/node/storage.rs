@@ -102,6 +102,9 @@ async fn start_data(
     if config.data.assume_separate_devices {
         data.assume_separate_devices();
     }
+    if let Some(bytes) = config.s3.memory_bytes {
+        data.set_stream_memory(bytes / 2);
+    }
     Ok(Some(data))
 }
 

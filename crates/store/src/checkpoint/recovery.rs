@@ -74,6 +74,8 @@ struct Scan<'a> {
     highest: u64,
     /// Reservations that never became shards.
     abandoned: Vec<(ShardKey, Condemned)>,
+    /// Zeros between records: holes, or reservations to which nothing was written.
+    blank: Vec<Condemned>,
     scanned_bytes: u64,
     /// So many pages that cannot be read may still be passed over.
     bad_pages_left: u64,
@@ -151,10 +153,11 @@ fn attempt(
     // a superblock whose last write was lost may say that a disk is clean which was used since
     let is_used = |segment: &Arc<Segment>| goes_on(segment, &checkpoint.segments);
     let is_clean = says_clean && !has_rows && !segments.values().any(is_used);
-    let (records, abandoned) = (Vec::new(), Vec::new());
+    let (records, abandoned, blank) = (Vec::new(), Vec::new(), Vec::new());
     let highest = segments.keys().next_back().copied().unwrap_or_default().max(acked);
     let scanned_bytes = 0;
-    let mut scan = Scan { pool, records, acked, highest, abandoned, scanned_bytes, bad_pages_left };
+    let mut scan =
+        Scan { pool, records, acked, highest, abandoned, blank, scanned_bytes, bad_pages_left };
     for addendum in addenda {
         scan.addendum(&segments, addendum);
     }
@@ -418,6 +421,7 @@ fn build(
             builder.condemned.push(condemned);
         }
     }
+    builder.condemned.extend(scan.blank);
     builder.finish();
     let Builder { index, graves, condemned, lost, damaged, .. } = builder;
     found.damaged = (damaged.len() + lost.len()) as u64;
@@ -526,7 +530,7 @@ impl Scan<'_> {
                     self.scanned_bytes += header.span;
                     (end, bad_pages_left) = (at, self.bad_pages_left);
                 }
-                Some(_) | None => at = self.next_header(segment, at + PAGE, length)?,
+                Some(_) | None => at = self.skip_gap(segment, at, length)?,
             }
         }
         let is_read = self.bad_pages_left == bad_pages_left;
@@ -573,18 +577,25 @@ impl Scan<'_> {
         Ok(verified.is_ok())
     }
 
-    /// The next place at or behind `from` at which a header is.
-    fn next_header(&mut self, segment: &Segment, from: u64, length: u64) -> io::Result<u64> {
-        let mut at = from;
+    /// Returns the offset of the first header after `from`. The gap is freed if it has only zeros after its first page, was read
+    /// without errors and lies beyond every record that a checkpoint knows (D4).
+    fn skip_gap(&mut self, segment: &Arc<Segment>, from: u64, length: u64) -> io::Result<u64> {
+        let (mut at, bad_pages_left) = (from + PAGE, self.bad_pages_left);
+        let mut is_blank = from >= segment.taken().end;
         let mut bytes = vec![0; size(SEARCH_BYTES)];
         while at < length {
             let step = (length - at).min(SEARCH_BYTES);
             self.read(segment, &mut bytes[..size(step)], at)?;
             let pages = bytes[..size(step)].chunks_exact(size(PAGE));
-            for (offset, page) in (at..).step_by(size(PAGE)).zip(pages) {
-                if RecordHeader::decode(page, segment.seed, offset).is_some() {
-                    return Ok(offset);
+            for (to, page) in (at..).step_by(size(PAGE)).zip(pages) {
+                if RecordHeader::decode(page, segment.seed, to).is_some() {
+                    if is_blank && self.bad_pages_left == bad_pages_left {
+                        let segment = segment.clone();
+                        self.blank.push(Condemned { segment, from, to, copy: None, era: 0 });
+                    }
+                    return Ok(to);
                 }
+                is_blank = is_blank && page == [0; 4096];
             }
             at += SEARCH_BYTES;
         }

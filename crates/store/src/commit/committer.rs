@@ -6,7 +6,7 @@
 use super::compaction::{Compactor, Room};
 use super::reclaim::{Reclaimer, is_needed};
 use super::small::SmallWriter;
-use super::whole::{self, WHOLE_RECORDS_MAX, WholeRecord};
+use super::whole::{self, WHOLE_FRAMES_MAX, WholeRecord};
 use crate::checkpoint::addenda::{self, Capture, Changes};
 use crate::device::chores::Chore;
 use crate::engine::Core;
@@ -321,9 +321,9 @@ impl Committer {
         let mut bytes = first.work.small_bytes();
         let room = batch_room(bytes, self.small.room(), self.core.config.small_segment_bytes);
         let mut keys: BTreeSet<ShardKey> = first.work.keys().iter().copied().collect();
-        let mut whole_records = usize::from(first.work.is_whole_record());
+        let mut whole_frames = first.work.whole_frames();
         let mut batch = vec![first];
-        while batch.len() < BATCH_RECORDS_MAX && whole_records < WHOLE_RECORDS_MAX {
+        while batch.len() < BATCH_RECORDS_MAX && whole_frames < WHOLE_FRAMES_MAX {
             match self.queue.try_recv() {
                 Ok(Message::Job(job)) => {
                     bytes += job.work.small_bytes();
@@ -332,7 +332,7 @@ impl Committer {
                         break;
                     }
                     keys.extend(job.work.keys());
-                    whole_records += usize::from(job.work.is_whole_record());
+                    whole_frames += job.work.whole_frames();
                     batch.push(job);
                 }
                 Ok(Message::Wake) => self.compactor.resume(),
@@ -704,13 +704,10 @@ impl Committer {
         trailer.encode(segment.seed)
     }
 
+    /// Written like the content: a buffered write would lock the file, and so wait for all direct I/O on it.
     fn write_trailer(&self, reservation: &Reservation, bytes: &[u8]) -> Result<(), StoreError> {
-        let Reservation { segment, header, .. } = reservation;
-        let at = trailer_offset(header.offset, header.meta.length);
-        segment.file.write_at(bytes, at).map_err(|error| {
-            self.core.poison("write", &segment.path, &error);
-            StoreError::io("write", &segment.path, &error)
-        })
+        let at = trailer_offset(reservation.header.offset, reservation.header.meta.length);
+        reservation.write_pages(&[IoSlice::new(&self.core.pool.pages_of(bytes))], at)
     }
 
     fn sync(&self, segment: &Segment) -> Result<(), StoreError> {

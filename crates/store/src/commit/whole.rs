@@ -1,4 +1,4 @@
-//! Large shards of a single frame. The committer writes their header, content and trailer together, and adjacent records of a
+//! Large shards that are still in memory at their commit. The committer writes their header, content and trailer together, and adjacent records of a
 //! batch share one write.
 
 use crate::StoreError;
@@ -9,14 +9,14 @@ use crate::format::{HEADER_BYTES, PAGE, size};
 use std::io::IoSlice;
 use std::sync::Arc;
 
-/// The most such records in a batch: 8 MiB of content, and one frame of header and trailer pages.
-pub(crate) const WHOLE_RECORDS_MAX: usize = 32;
-const _: () = assert!(WHOLE_RECORDS_MAX as u64 * 2 * PAGE <= FRAME_BYTES as u64);
+/// A batch ends at this much content: 8 MiB. Its header and trailer pages fit in one frame.
+pub(crate) const WHOLE_FRAMES_MAX: usize = 32;
+const _: () = assert!(WHOLE_FRAMES_MAX as u64 * 2 * PAGE <= FRAME_BYTES as u64);
 
 /// A record of which nothing is written yet. Its content fills its reservation.
 pub(crate) struct WholeRecord {
     pub(crate) reservation: Arc<Reservation>,
-    pub(crate) content: Chunk,
+    pub(crate) content: Vec<Chunk>,
     pub(crate) trailer: Vec<u8>,
 }
 
@@ -47,7 +47,9 @@ pub(crate) fn write(
             let (before, after) = pages.split_at_mut(size(PAGE));
             before[..HEADER_BYTES].copy_from_slice(&header.encode(segment.seed));
             after[..record.trailer.len()].copy_from_slice(&record.trailer);
-            slices.extend([IoSlice::new(before), record.content.pages(), IoSlice::new(after)]);
+            slices.push(IoSlice::new(before));
+            slices.extend(record.content.iter_mut().map(Chunk::pages));
+            slices.push(IoSlice::new(after));
         }
         first.write_pages(&slices, first.header.offset)?;
     }

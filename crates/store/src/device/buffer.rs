@@ -48,6 +48,15 @@ impl FramePool {
         self.take_at_least(FRAME_BYTES)
     }
 
+    /// A copy of `bytes` that is aligned, and padded with zeros to whole pages.
+    pub(crate) fn pages_of(self: &Arc<Self>, bytes: &[u8]) -> Bytes {
+        let length = bytes.len().next_multiple_of(ALIGN);
+        let mut frame = self.take_at_least(length);
+        frame[..bytes.len()].copy_from_slice(bytes);
+        frame[bytes.len()..length].fill(0);
+        frame.into_bytes(length)
+    }
+
     /// A buffer of `length` bytes, rounded up to whole frames.
     pub(crate) fn take_at_least(self: &Arc<Self>, length: usize) -> Frame {
         if length <= FRAME_BYTES

@@ -27,6 +27,7 @@ pub(crate) struct Files {
 }
 
 /// A file that is open, or not.
+#[derive(Default)]
 struct Slot {
     file: Mutex<Option<Arc<dyn File>>>,
     /// Since it was last looked at.
@@ -40,6 +41,8 @@ pub(crate) struct SegmentFile {
     files: Arc<Files>,
     path: PathBuf,
     slot: Arc<Slot>,
+    /// The same file, opened for direct reads.
+    direct: Arc<Slot>,
 }
 
 impl Files {
@@ -51,7 +54,7 @@ impl Files {
     pub(crate) fn file(self: &Arc<Self>, path: &Path, length: u64) -> SegmentFile {
         let (is_used, length) = (AtomicBool::new(false), AtomicU64::new(length));
         let slot = Arc::new(Slot { file: Mutex::default(), is_used, length });
-        SegmentFile { files: self.clone(), path: path.to_owned(), slot }
+        SegmentFile { files: self.clone(), path: path.to_owned(), slot, direct: Arc::default() }
     }
 
     /// One more is open: closes those that were not used for longest, where there are too many.
@@ -99,19 +102,33 @@ impl Slot {
 impl SegmentFile {
     /// The open file. It stays open for as long as it is held.
     pub(crate) fn open(&self) -> io::Result<Arc<dyn File>> {
-        self.slot.is_used.store(true, Ordering::Relaxed);
-        if let Some(file) = &*self.slot.file() {
+        self.open_in(&self.slot, || self.open_anew())
+    }
+
+    /// The file for direct reads, or the ordinary one if the file system does not support them.
+    pub(crate) fn open_direct(&self) -> io::Result<Arc<dyn File>> {
+        let open = || self.files.disk.open(&self.path, OpenMode::Direct).map(Arc::from);
+        self.open_in(&self.direct, open).or_else(|_| self.open())
+    }
+
+    fn open_in(
+        &self,
+        slot: &Arc<Slot>,
+        open: impl FnOnce() -> io::Result<Arc<dyn File>>,
+    ) -> io::Result<Arc<dyn File>> {
+        slot.is_used.store(true, Ordering::Relaxed);
+        if let Some(file) = &*slot.file() {
             return Ok(file.clone());
         }
         // not under the lock: whoever asks for the length would wait for a disk that does not answer
-        let file = self.open_anew()?;
-        let mut open = self.slot.file();
+        let file = open()?;
+        let mut open = slot.file();
         if let Some(earlier) = &*open {
             return Ok(earlier.clone());
         }
         *open = Some(file.clone());
         drop(open);
-        self.files.opened(&self.slot);
+        self.files.opened(slot);
         Ok(file)
     }
 

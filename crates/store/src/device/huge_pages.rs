@@ -10,11 +10,15 @@ use std::sync::LazyLock;
 
 /// Pages are allocated on first use and are never freed.
 const BYTES_PER_CORE: usize = 8 << 20;
+/// The arena may also take this fraction of the available memory, if that is more.
+const MEMORY_DIVISOR: u64 = 256;
 const BYTES_MAX: usize = 512 << 20;
 
 pub(crate) static HUGE_FRAMES: LazyLock<Arena> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    Arena::new((cores * BYTES_PER_CORE).min(BYTES_MAX))
+    let share = ashlar_host::memory_limit().unwrap_or(0) / MEMORY_DIVISOR;
+    let share = usize::try_from(share).unwrap_or(BYTES_MAX).next_multiple_of(BYTES_PER_CORE);
+    Arena::new((cores * BYTES_PER_CORE).max(share).min(BYTES_MAX))
 });
 
 /// A fixed number of page-aligned frames. The most recently returned one is used first.

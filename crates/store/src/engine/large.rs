@@ -1,4 +1,4 @@
-//! Space in large segments: given out in order. The header of a streamed shard is written before the next reservation is made.
+//! Space in large segments: given out in order. A header is usually written together with the first content.
 
 use crate::engine::Core;
 use crate::format::{Class, HEADER_BYTES, Kind, PAGE, RecordHeader, SegmentHeader, large_span};
@@ -21,6 +21,7 @@ pub(crate) struct Reservation {
     pub(crate) segment: Arc<Segment>,
     writing: Arc<Writing>,
     pub(crate) header: RecordHeader,
+    pub(crate) header_write: HeaderWrite,
     is_settled: AtomicBool,
 }
 
@@ -29,8 +30,8 @@ pub(crate) struct Reservation {
 pub(crate) enum HeaderWrite {
     /// At once, so that recovery can skip and free a reservation that stayed open.
     Now,
-    /// With the content and the trailer.
-    AtCommit,
+    /// With the first content.
+    Deferred,
 }
 
 /// Gives out space of large segments.
@@ -97,10 +98,10 @@ impl Core {
             self.poison("write", &segment.path, &error);
             return Err(StoreError::io("write", &segment.path, &error));
         }
-        Ok(self.claim(segment, writing, header))
+        Ok(self.claim(segment, writing, header, header_write))
     }
 
-    /// Reserves space as for [`HeaderWrite::AtCommit`], if that needs neither I/O nor waiting.
+    /// Reserves space as for [`HeaderWrite::Deferred`], if that needs neither I/O nor waiting.
     pub(crate) fn try_reserve(self: &Arc<Self>, meta: ShardMeta) -> Option<Reservation> {
         let allocator = self.allocator.try_lock().filter(|allocator| !allocator.is_closed)?;
         let (segment, writing) = (allocator.active.clone()?, allocator.writing.clone()?);
@@ -108,7 +109,7 @@ impl Core {
             return None;
         }
         let header = self.next_header(&segment, Kind::Shard, meta);
-        Some(self.claim(segment, writing, header))
+        Some(self.claim(segment, writing, header, HeaderWrite::Deferred))
     }
 
     /// The caller holds the allocator until it has called [`Self::claim`].
@@ -130,6 +131,7 @@ impl Core {
         segment: Arc<Segment>,
         writing: Arc<Writing>,
         header: RecordHeader,
+        header_write: HeaderWrite,
     ) -> Reservation {
         let mut taken = segment.taken();
         taken.open.insert(header.offset);
@@ -137,7 +139,7 @@ impl Core {
         drop(taken);
         self.reserved_room.store(segment.room(), Ordering::Relaxed);
         let (core, is_settled) = (self.clone(), AtomicBool::new(false));
-        Reservation { core, segment, writing, header, is_settled }
+        Reservation { core, segment, writing, header, header_write, is_settled }
     }
 
     /// Gives out no more room: whoever still waits for his turn would write where the next open does.

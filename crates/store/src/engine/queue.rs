@@ -34,7 +34,7 @@ pub(crate) struct Filled {
     pub(crate) crc: u32,
     pub(crate) blocks: Vec<u32>,
     /// The content, if it and the header have yet to be written.
-    pub(crate) content: Option<Chunk>,
+    pub(crate) content: Option<Vec<Chunk>>,
     pub(crate) replaces: Option<u64>,
     /// Compaction moves it: what the index showed when the copy was begun. Its content is durable already.
     pub(crate) moves: Option<Entry>,
@@ -73,8 +73,10 @@ pub(crate) enum Message {
 }
 
 impl Work {
-    pub(crate) fn is_whole_record(&self) -> bool {
-        matches!(self, Self::Commit(filled) if filled.content.is_some())
+    /// The frames of content that the committer has to write.
+    pub(crate) fn whole_frames(&self) -> usize {
+        let Self::Commit(filled) = self else { return 0 };
+        filled.content.as_ref().map_or(0, Vec::len)
     }
 
     pub(crate) fn keys(&self) -> &[ShardKey] {

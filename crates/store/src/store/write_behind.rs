@@ -1,92 +1,212 @@
-//! Writes the frames of a streamed shard while more arrive. Frames that queue up during one write share the next one.
+//! Writes the frames of a streamed shard while more arrive. Frames that queue up while the disk is busy share one write, so
+//! writes grow with load. A short shard that arrives quickly is not written here at all, but by the committer.
 
 use super::writer::FRAMES_MAX;
 use crate::StoreError;
+use crate::device::buffer::FRAME_BYTES;
+use crate::device::transfers::TRANSFER_FRAMES_MAX;
 use crate::engine::Core;
-use crate::engine::large::Reservation;
+use crate::engine::large::{HeaderWrite, Reservation};
 use crate::engine::queue::Chunk;
-use crate::format::PAGE;
-use ashlar_host::TaskKind;
+use crate::format::{Kind, PAGE};
+use futures::FutureExt;
+use parking_lot::Mutex;
+use std::io::IoSlice;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
 
-/// The frames of one write. As many again may wait for the next.
-const QUEUE_FRAMES: usize = 4;
+/// A write starts at this many frames.
+const WRITE_FRAMES_MIN: usize = 4;
+/// The longest shard that is kept for the committer. The extra frame is for the overhead of encryption on 2 MiB.
+const KEPT_FRAMES_MAX: usize = 9;
+/// How long frames or a header wait for more content. After that, a slow sender holds no memory.
+pub(crate) const WRITE_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// The task that writes one shard. Dropping this discards the queued frames.
 pub(crate) struct WriteBehind {
-    /// `None` once the content has ended.
-    queue: Option<mpsc::Sender<Chunk>>,
+    shared: Arc<Shared>,
     done: oneshot::Receiver<Result<(), StoreError>>,
     result: Option<Result<(), StoreError>>,
 }
 
+struct Shared {
+    core: Arc<Core>,
+    queue: Mutex<Queue>,
+    /// Wakes the task.
+    added: Notify,
+    /// Wakes the sender.
+    removed: Notify,
+}
+
+#[derive(PartialEq, Eq)]
+enum Phase {
+    /// Nothing has been written, and the committer may write all of it.
+    Keeping,
+    Streaming,
+    /// All content has been queued.
+    Ended,
+    /// The content went to the committer. The task must not write to the record any more.
+    HandedOver,
+}
+
+struct Queue {
+    chunks: Vec<Chunk>,
+    phase: Phase,
+    /// The queued frames are not to wait for more.
+    is_due: bool,
+}
+
 impl WriteBehind {
-    /// Starts writing at byte `from` of the content.
-    pub(crate) fn start(core: &Arc<Core>, reservation: Arc<Reservation>, from: u64) -> Self {
-        let (queue, chunks) = mpsc::channel(QUEUE_FRAMES);
-        let (mut report, done) = oneshot::channel();
-        let writing = write_all(core.clone(), reservation, from, chunks);
-        let task = async move {
-            tokio::select! {
-                biased;
-                () = report.closed() => {}
-                result = writing => drop(report.send(result)),
-            }
-        };
-        core.host.tasks.spawn(TaskKind::Request("shard write"), Box::pin(task));
-        Self { queue: Some(queue), done, result: None }
+    pub(crate) fn start(core: &Arc<Core>, reservation: Arc<Reservation>) -> Self {
+        let is_short = reservation.header.meta.length <= (KEPT_FRAMES_MAX * FRAME_BYTES) as u64;
+        // The content of a move must be durable before its trailer is written.
+        let may_keep = is_short && reservation.header.kind != Kind::Move;
+        let phase = if may_keep { Phase::Keeping } else { Phase::Streaming };
+        let queue = Mutex::new(Queue { chunks: Vec::new(), phase, is_due: false });
+        let shared = Arc::new(Shared {
+            core: core.clone(),
+            queue,
+            added: Notify::new(),
+            removed: Notify::new(),
+        });
+        let done = core.spawn_owned("shard write", shared.clone().write_all(reservation));
+        Self { shared, done, result: None }
     }
 
-    /// Waits until the writer may take another frame. While frames are scarce the queue must be empty, which limits each writer
-    /// to two.
-    pub(crate) async fn ready(&mut self, core: &Core) -> Result<(), StoreError> {
-        let is_scarce = core.frames.available_permits() < FRAMES_MAX / 2;
-        if let Some(queue) = &self.queue
-            && queue.reserve_many(if is_scarce { QUEUE_FRAMES } else { 1 }).await.is_ok()
-        {
-            return Ok(());
+    /// Waits until the sender may take another frame.
+    pub(crate) async fn ready(&mut self) -> Result<(), StoreError> {
+        if self.result.is_none() {
+            self.result =
+                (&mut self.done).now_or_never().map(|result| result.unwrap_or_else(|_| died()));
+        }
+        while self.result.is_none() {
+            if self.shared.schedule() {
+                return Ok(());
+            }
+            tokio::select! {
+                biased;
+                result = &mut self.done => self.result = Some(result.unwrap_or_else(|_| died())),
+                () = self.shared.removed.notified() => {}
+            }
         }
         self.finish().await.and(Err(StoreError::Closed))
     }
 
     /// Queues a chunk, after [`Self::ready`].
     pub(crate) fn push(&self, chunk: Chunk) {
-        // A closed queue means a failed write, which the next call reports.
-        let sent = self.queue.as_ref().map(|queue| queue.try_send(chunk));
-        assert!(!matches!(sent, Some(Err(mpsc::error::TrySendError::Full(_)))));
+        let mut queue = self.shared.queue.lock();
+        queue.chunks.push(chunk);
+        if queue.chunks.len() == 1 {
+            self.shared.added.notify_one();
+        }
+        drop(queue);
+        self.shared.schedule();
     }
 
-    /// Waits until all chunks are written. Repeated calls return the same result.
+    /// Takes the content back, if the shard is short and none of it has been written.
+    pub(crate) fn take_whole(&self) -> Option<Vec<Chunk>> {
+        let mut queue = self.shared.queue.lock();
+        if queue.phase != Phase::Keeping || queue.chunks.is_empty() {
+            return None;
+        }
+        queue.phase = Phase::HandedOver;
+        Some(std::mem::take(&mut queue.chunks))
+    }
+
+    /// Waits until the header and all chunks are written. Repeated calls return the same result.
     pub(crate) async fn finish(&mut self) -> Result<(), StoreError> {
-        self.queue = None;
         if let Some(result) = &self.result {
             return result.clone();
         }
-        let died = |_| Err(StoreError::Io("a disk thread died".to_owned()));
-        self.result.insert((&mut self.done).await.unwrap_or_else(died)).clone()
+        self.shared.queue.lock().phase = Phase::Ended;
+        self.shared.added.notify_one();
+        self.result.insert((&mut self.done).await.unwrap_or_else(|_| died())).clone()
     }
 }
 
-async fn write_all(
-    core: Arc<Core>,
-    reservation: Arc<Reservation>,
-    from: u64,
-    mut queue: mpsc::Receiver<Chunk>,
-) -> Result<(), StoreError> {
-    let mut offset = reservation.header.offset + PAGE + from;
-    loop {
-        let mut chunks = Vec::new();
-        if queue.recv_many(&mut chunks, QUEUE_FRAMES).await == 0 {
-            return Ok(());
-        }
-        let length: usize = chunks.iter().map(|chunk| chunk.length).sum();
-        let reservation = reservation.clone();
-        let write = move || {
-            let slices: Vec<_> = chunks.iter_mut().map(Chunk::pages).collect();
-            reservation.write_pages(&slices, offset)
+impl Shared {
+    /// Starts a write if one is due, and returns whether the queue may grow. While frames are scarce it must be empty, which
+    /// limits each sender to two.
+    fn schedule(&self) -> bool {
+        let Core { frames, stream_frames, large_writes, .. } = self.core.as_ref();
+        let mut queue = self.queue.lock();
+        let (due_at, limit) = if frames.available_permits() < FRAMES_MAX / 2 {
+            (1, 1)
+        } else if queue.phase == Phase::Keeping {
+            return true;
+        } else {
+            let share = stream_frames.load(Ordering::Relaxed) / 2 / (large_writes.waiting() + 1);
+            (WRITE_FRAMES_MIN, share.clamp(WRITE_FRAMES_MIN, TRANSFER_FRAMES_MAX))
         };
-        core.visits.run(&core.host, write).await??;
-        offset += length as u64;
+        if queue.chunks.len() >= due_at && !queue.is_due {
+            queue.is_due = true;
+            self.added.notify_one();
+        }
+        queue.chunks.len() < limit
     }
+
+    async fn write_all(self: Arc<Self>, reservation: Arc<Reservation>) -> Result<(), StoreError> {
+        let Core { host, visits, large_writes, .. } = self.core.as_ref();
+        let mut needs_header = reservation.header_write == HeaderWrite::Deferred;
+        let mut offset = reservation.header.offset + if needs_header { 0 } else { PAGE };
+        loop {
+            if !needs_header {
+                self.until(|queue| !queue.chunks.is_empty()).await;
+                if self.queue.lock().chunks.is_empty() {
+                    return Ok(());
+                }
+            }
+            host.clock
+                .timeout(WRITE_DELAY_MAX, self.until(|queue| queue.is_due))
+                .await
+                .unwrap_or_default();
+            let permit =
+                large_writes.admit(host, visits, || self.queue.lock().chunks.len()).await?;
+            let Some(mut chunks) = self.take(permit.num_permits()) else { return Ok(()) };
+            let header = std::mem::take(&mut needs_header)
+                .then(|| reservation.header.encode(reservation.segment.seed));
+            let (reservation, core) = (reservation.clone(), self.core.clone());
+            let write = move || {
+                let _permit = permit;
+                // The next open may not know of a reservation without a header, and reuse its space.
+                if !core.is_writable() {
+                    return Err(StoreError::NotWritable);
+                }
+                let header = header.map(|header| core.pool.pages_of(&header));
+                let header = header.iter().map(|page| IoSlice::new(page));
+                let slices: Vec<_> = header.chain(chunks.iter_mut().map(Chunk::pages)).collect();
+                let length: usize = slices.iter().map(|slice| slice.len()).sum();
+                reservation.write_pages(&slices, offset).map(|()| length as u64)
+            };
+            offset += visits.run(host, write).await??;
+        }
+    }
+
+    /// Waits for a condition or the end of the content.
+    async fn until(&self, condition: impl Fn(&Queue) -> bool) {
+        let is_met = |queue: &Queue| queue.phase == Phase::Ended || condition(queue);
+        while !is_met(&self.queue.lock()) {
+            self.added.notified().await;
+        }
+    }
+
+    /// Takes the chunks of the next write, unless the committer has them.
+    fn take(&self, count: usize) -> Option<Vec<Chunk>> {
+        let mut queue = self.queue.lock();
+        match queue.phase {
+            Phase::HandedOver => return None,
+            Phase::Keeping => queue.phase = Phase::Streaming,
+            Phase::Streaming | Phase::Ended => {}
+        }
+        let chunks = queue.chunks.drain(..count).collect();
+        queue.is_due = queue.chunks.len() >= WRITE_FRAMES_MIN;
+        self.removed.notify_one();
+        Some(chunks)
+    }
+}
+
+fn died() -> Result<(), StoreError> {
+    Err(StoreError::Io("a disk thread died".to_owned()))
 }

@@ -2,7 +2,7 @@
 //! that is faster than the disk waits.
 //!
 //! A slow client keeps writers open for half an hour, and there may be thousands of them. So what is bounded is not their
-//! number, but the frames that all of them have; and one to which nothing comes has none, because a cell fills a frame.
+//! number, but the frames that all of them have; and one to which nothing comes soon has none, because a cell fills a frame.
 
 use super::write_behind::WriteBehind;
 use crate::device::buffer::FRAME_BYTES;
@@ -48,14 +48,32 @@ pub struct ShardWriter {
     crc: u32,
     blocks: Vec<u32>,
     behind: Option<WriteBehind>,
-    /// The complete content of a [`Target::Whole`].
-    content: Option<Chunk>,
+    /// The complete content, if the committer is to write it.
+    content: Option<Vec<Chunk>>,
+    is_finished: bool,
 }
 
 impl ShardWriter {
     pub(crate) fn new(store: Store, meta: ShardMeta, target: Target) -> Self {
-        let (chunk, behind, content) = (None, None, None);
-        Self { store, meta, target, chunk, flushed: 0, crc: 0, blocks: Vec::new(), behind, content }
+        let behind = match &target {
+            Target::Fresh { reservation, .. } => {
+                Some(WriteBehind::start(&store.core, reservation.clone()))
+            }
+            Target::Whole | Target::Compare(_) => None,
+        };
+        let (chunk, content) = (None, None);
+        Self {
+            store,
+            meta,
+            target,
+            chunk,
+            flushed: 0,
+            crc: 0,
+            blocks: Vec::new(),
+            behind,
+            content,
+            is_finished: false,
+        }
     }
 
     /// How many bytes have come.
@@ -65,7 +83,7 @@ impl ShardWriter {
 
     /// Takes the next bytes. Waits while the disk is behind.
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
-        let limit = if self.content.is_some() { self.flushed } else { self.meta.length };
+        let limit = if self.is_finished { self.flushed } else { self.meta.length };
         if self.received() + bytes.len() as u64 > limit {
             return Err(StoreError::TooLong);
         }
@@ -88,8 +106,13 @@ impl ShardWriter {
     /// Ends the content and returns its CRC-32C, to be compared before [`ShardWriter::commit`].
     pub async fn finish(&mut self) -> Result<u32, StoreError> {
         self.flush();
+        self.is_finished = true;
         if let Some(behind) = &mut self.behind {
-            behind.finish().await?;
+            self.content =
+                (self.flushed == self.meta.length).then(|| behind.take_whole()).flatten();
+            if self.content.is_none() {
+                behind.finish().await?;
+            }
         }
         self.behind = None;
         Ok(self.crc)
@@ -107,7 +130,7 @@ impl ShardWriter {
             Target::Fresh { reservation, replaces, moves } => (reservation, replaces, moves),
             Target::Whole => {
                 let header =
-                    if self.content.is_some() { HeaderWrite::AtCommit } else { HeaderWrite::Now };
+                    if self.content.is_some() { HeaderWrite::Deferred } else { HeaderWrite::Now };
                 (Arc::new(self.store.reserve_or_wait(meta, header).await?), None, None)
             }
         };
@@ -124,7 +147,7 @@ impl ShardWriter {
     async fn next_chunk(&mut self) -> Result<Chunk, StoreError> {
         let core = &self.store.core;
         if let Some(behind) = &mut self.behind {
-            behind.ready(core).await?;
+            behind.ready().await?;
         }
         // as long as for the disk: what has come would be lost
         let permit = core.place_of_frame(ANSWER_MAX).await?;
@@ -139,15 +162,11 @@ impl ShardWriter {
             self.blocks.push(checksum);
             self.crc = crc::combine(self.crc, checksum, block.len());
         }
-        let from = self.flushed;
         self.flushed += chunk.length as u64;
-        match &self.target {
-            Target::Fresh { reservation, .. } => {
-                let start = || WriteBehind::start(&self.store.core, reservation.clone(), from);
-                self.behind.get_or_insert_with(start).push(chunk);
-            }
-            Target::Whole => self.content = Some(chunk),
-            Target::Compare(_) => {}
+        if let Some(behind) = &self.behind {
+            behind.push(chunk);
+        } else if matches!(self.target, Target::Whole) {
+            self.content = Some(vec![chunk]);
         }
     }
 }

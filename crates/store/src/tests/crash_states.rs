@@ -328,6 +328,8 @@ async fn a_cut_while_large_shards_are_put() {
     script.note([(3, there(10))]);
     drop(given_up);
     script.put(&[(4, LARGE), (5, LARGE + 700)]).await;
+    script.put(&[(6, LARGE + 1)]).await;
+    script.put(&[(7, LARGE + 4096)]).await;
     script.judge("large puts", 2_048).await.is_at_least(11_000);
 }
 
@@ -343,6 +345,21 @@ async fn a_cut_while_whole_shards_are_put() {
         std::mem::forget(script.store.core.try_reserve(meta(9, 10)).expect("there is space"));
     }
     script.judge("whole shards", 1_024).await.is_at_least(2_000);
+}
+
+#[tokio::test]
+async fn a_cut_while_streams_of_several_frames_are_put() {
+    let mut script = Script::with_large_segments(1 << 20).await;
+    script.put(&[(1, LARGE)]).await;
+    // The committer writes shard 3 while shard 2 has no header. Shard 2 ends early, so it is streamed.
+    let length = 4 * LARGE + 700;
+    let mut earlier = script.store.begin(meta(2, 5 * LARGE)).await.expect("begins");
+    script.put(&[(3, length)]).await;
+    script.note([(2, there(length).or_absent())]);
+    earlier.write(content(2, length)).await.expect("writes");
+    earlier.commit().await.expect("commits");
+    script.note([(2, there(length))]);
+    script.judge("streams", 256).await.is_at_least(500);
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use std::sync::Arc;
 const LENGTH: usize = 70_000;
 
 /// A store that runs on the test's thread and holds shard 0.
-async fn local_store() -> (SimDisk, FaultyDisk, Store) {
+pub(super) async fn local_store() -> (SimDisk, FaultyDisk, Store) {
     let sim = new_disk();
     let disk = FaultyDisk::new(Arc::new(sim.boot()));
     let host = Host { tasks: Arc::new(LocalTasks), ..Host::real() };
@@ -68,12 +68,12 @@ async fn a_whole_shard_is_not_acknowledged_after_a_failed_write_or_sync() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn queued_frames_share_a_write_unless_frames_are_scarce() {
-    for (taken, writes) in [(0, 2), (FRAMES_MAX - 10, 8)] {
+    for (taken, writes) in [(0, 1), (FRAMES_MAX - 10, 24)] {
         let (_, disk, store) = local_store().await;
         let _taken = store.core.frames.try_acquire_many(u32::try_from(taken).unwrap()).unwrap();
-        let length = 8 * FRAME_BYTES - 5;
+        let length = 24 * FRAME_BYTES - 5;
         let mut writer = store.begin(meta(1, length)).await.unwrap();
         let before = disk.asked(Operation::Write);
         writer.write(content(1, length)).await.unwrap();
@@ -88,6 +88,7 @@ async fn queued_frames_share_a_write_unless_frames_are_scarce() {
 async fn a_stream_cannot_be_committed_after_a_failed_write() {
     let (_, disk, store) = local_store().await;
     let length = 12 * FRAME_BYTES;
+    store.set_stream_memory(0);
     let mut writer = store.begin(meta(1, length)).await.unwrap();
     disk.add(Fault::once(Operation::Write, Trouble::Device, 0));
     assert!(matches!(writer.write(content(1, length)).await, Err(StoreError::Io(_))));
@@ -111,7 +112,8 @@ async fn only_a_repeated_read_of_a_responsive_disk_stays_on_the_calling_thread()
 async fn a_cache_miss_falls_back_to_the_disk() {
     let (_, disk, store) = local_store().await;
     assert_reads(&store, 0, LENGTH).await;
-    let _unsynced = store.begin(meta(1, LENGTH)).await.unwrap();
+    let mut unsynced = store.begin(meta(1, LENGTH)).await.unwrap();
+    unsynced.finish().await.unwrap();
     let before = disk.asked(Operation::Read);
     assert_reads(&store, 0, LENGTH).await;
     assert_eq!(disk.asked(Operation::Read) - before, 1, "a whole shard needs no trailer");

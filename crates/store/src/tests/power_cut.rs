@@ -110,7 +110,13 @@ async fn live_through_cuts(style: impl Fn(u64) -> CutStyle) {
 #[expect(clippy::disallowed_methods, reason = "a test races writers against the cut")]
 fn racer(store: &Store, counter: u64) -> tokio::task::JoinHandle<(usize, Result<(), StoreError>)> {
     let store = store.clone();
-    let length = if counter.is_multiple_of(4) { 80_000 } else { 900 };
+    let length = match counter % 100 {
+        // Several frames for the committer, and too many for it.
+        31 => 600_000,
+        33 => 2_400_000,
+        other if other.is_multiple_of(4) => 80_000,
+        _ => 900,
+    };
     tokio::spawn(async move { (length, write(&store, counter, length).await) })
 }
 

@@ -259,7 +259,7 @@ async fn delete_large(store: &Store, known: &mut BTreeMap<u64, Known>) -> bool {
     {
         return false;
     }
-    for counter in 20..23 {
+    for counter in 20..30 {
         if !note_put(store, known, counter, LARGE).await {
             return false;
         }

@@ -9,7 +9,7 @@ use crate::{Damage, Store, StoreError};
 use ashlar_host::{CutStyle, SimDisk};
 
 /// Six find room in a segment; of the first two segments one lives in each.
-async fn sparse(disk: &SimDisk) -> Store {
+pub(super) async fn sparse(disk: &SimDisk) -> Store {
     let store = open(disk).await;
     for counter in 0..14 {
         put(&store, counter, LARGE).await.unwrap();
