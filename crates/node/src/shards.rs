@@ -4,27 +4,26 @@ use crate::DataNode;
 use crate::courtesy::Awaited;
 use crate::gate::{OpenWrite, SlotPlace};
 use ashlar_host::{Clock, Monotonic, PaceLimits};
-use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
+use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, ShardReader, Store, StoreError};
 use ashlar_types::{CELL_BYTES_MAX, EXTENT_BYTES_MAX, Epoch, Profile, bug};
 use ashlar_wire::shard::{
-    BACKGROUND_HEADER, BadShardRequest, CRC_HEADER, ERROR_HEADER, LENGTH_HEADER, SHARD_ROUTE,
-    ShardFacts, ShardPath, ShardRefusal, format_crc, parse_crc,
+    BACKGROUND_HEADER, BLOCK_CRCS_HEADER, BadShardRequest, CRC_HEADER, ERROR_HEADER, LENGTH_HEADER,
+    SHARD_ROUTE, ShardFacts, ShardPath, ShardRefusal, format_block_crcs, format_crc, parse_crc,
 };
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
-use futures::stream;
+use futures::{StreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt;
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A long answer is read and sent in pieces of this size, on their multiples: whole blocks, each read once.
+/// A range up to this size is read at once, and a longer one is streamed.
 const PIECE_BYTES: u64 = 256 * 1024;
 
 /// The routes of a data node.
@@ -338,10 +337,13 @@ async fn get(
         None => None,
     };
     let wanted = range.clone().unwrap_or(0..length);
-    // the first piece is verified before the head goes out, so that damage is an answer and not a cut connection
-    let first_end = piece_end(&wanted);
     let asked = node.host.clock.now();
-    let first = store.read(key, wanted.start, first_end - wanted.start).await?;
+    let mut response = if wanted.end - wanted.start <= PIECE_BYTES {
+        Response::new(store.read(key, wanted.start, wanted.end - wanted.start).await?.into())
+    } else {
+        let caller_verifies = request.headers().contains_key(BLOCK_CRCS_HEADER);
+        Box::pin(streamed(store.reader(key, wanted.clone()).await?, caller_verifies)).await?
+    };
     if request.headers().contains_key(BACKGROUND_HEADER) {
         node.pace.note_move();
     } else {
@@ -350,11 +352,6 @@ async fn get(
     metrics::counter!("ashlar_shard_requests_total", "operation" => "get").increment(1);
     metrics::counter!("ashlar_shard_bytes_total", "operation" => "get")
         .increment(wanted.end - wanted.start);
-    let body = match first_end == wanted.end {
-        true => Body::from(first),
-        false => pieces(store, key, first, first_end..wanted.end),
-    };
-    let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(LENGTH_HEADER, HeaderValue::from(length));
     headers.insert(CONTENT_LENGTH, HeaderValue::from(wanted.end - wanted.start));
@@ -367,27 +364,18 @@ async fn get(
     Ok(response)
 }
 
-/// The end of the first piece of a range.
-fn piece_end(range: &Range<u64>) -> u64 {
-    ((range.start / PIECE_BYTES + 1) * PIECE_BYTES).min(range.end)
-}
-
-/// `first`, then the rest, piece by piece as the receiver takes it. Damage in the rest cuts the connection.
-fn pieces(store: Store, key: ShardKey, first: Bytes, rest: Range<u64>) -> Body {
-    let start = (store, Some(first), rest);
-    let stream = stream::try_unfold(start, move |(store, first, rest)| async move {
-        if let Some(first) = first {
-            return Ok(Some((first, (store, None, rest))));
-        }
-        if rest.is_empty() {
-            return Ok(None);
-        }
-        let end = piece_end(&rest);
-        let piece =
-            store.read(key, rest.start, end - rest.start).await.map_err(io::Error::other)?;
-        Ok::<_, io::Error>(Some((piece, (store, None, end..rest.end))))
+/// Sends pieces as the receiver takes them. A failure in the first one is a refusal, and a later one closes the connection.
+async fn streamed(mut reader: ShardReader, caller_verifies: bool) -> Result<Response, StoreError> {
+    let crcs = if caller_verifies { reader.skip_verification().await? } else { None };
+    let first = reader.next().await?;
+    let rest = stream::try_unfold(reader, |mut reader| async move {
+        Ok::<_, StoreError>(reader.next().await?.map(|piece| (piece, reader)))
     });
-    Body::from_stream(stream)
+    let mut response = Response::new(Body::from_stream(stream::iter(first.map(Ok)).chain(rest)));
+    if let Some(crcs) = crcs {
+        response.headers_mut().insert(BLOCK_CRCS_HEADER, format_block_crcs(&crcs));
+    }
+    Ok(response)
 }
 
 /// `bytes=a-b` or `bytes=a-`; the end is cut to the shard's.

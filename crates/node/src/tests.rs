@@ -7,6 +7,7 @@ mod index_failures;
 mod moves;
 mod moves_model;
 mod scrub;
+mod streamed_reads;
 mod syncs;
 
 use crate::pace::Priority;
