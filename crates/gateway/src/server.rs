@@ -16,6 +16,7 @@ use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, s
 use ashlar_s3::access::Scheduler;
 use ashlar_s3::access::TlsVersion;
 use ashlar_s3::{BodyError, Summary};
+use ashlar_tls::ServerStream;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT};
@@ -28,6 +29,7 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 /// In logs and metrics.
@@ -37,6 +39,8 @@ pub(crate) const CONNECTIONS_MIN: u32 = 2048;
 pub(crate) const CONNECTIONS_MAX: u32 = 16 * 1024;
 /// hyper's buffer of a connection. A head may have 16 KiB: that is judged by `s3`, and this leaves it room to answer.
 const BUFFER_BYTES: usize = 128 * 1024;
+/// The port has one large TLS buffer for this many connections, which adds about 2 KiB to each.
+const CONNECTIONS_PER_TLS_BUFFER: usize = 128;
 
 /// One connection for each 24 KiB of the budget, which covers its minimum download window. Above [`CONNECTIONS_MAX`] that
 /// window is four times as large.
@@ -96,8 +100,7 @@ impl TlsConfig {
         let chain = CertificateDer::pem_slice_iter(self.cert_pem.as_bytes())
             .collect::<Result<Vec<_>, _>>()?;
         let key = PrivateKeyDer::from_pem_slice(self.key_pem.as_bytes())?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut config = ServerConfig::builder_with_provider(provider)
+        let mut config = ServerConfig::builder_with_provider(ashlar_tls::provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain, key)?;
@@ -153,6 +156,8 @@ pub async fn serve_reloadable(
     gateway: Gateway,
 ) {
     let port = port(gateway.slow, gateway.connections_max);
+    let tls_buffers = gateway.connections_max as usize / CONNECTIONS_PER_TLS_BUFFER;
+    let tls = tls.map(|tls| (tls, Arc::new(Semaphore::new(tls_buffers))));
     let gateway = Arc::new(gateway);
     let clock = Arc::clone(&host.clock);
     let greet = move |stream, place: Place| {
@@ -202,11 +207,12 @@ impl Gateway {
 
 async fn decrypt(
     stream: Box<dyn Connection>,
-    tls: Option<ReloadableTls>,
+    tls: Option<(ReloadableTls, Arc<Semaphore>)>,
 ) -> io::Result<(Box<dyn Connection>, Option<TlsVersion>)> {
-    let Some(tls) = tls else { return Ok((stream, None)) };
-    let stream = tls.0.load_full().accept(stream).await?;
-    let version = match stream.get_ref().1.protocol_version() {
+    let Some((tls, buffers)) = tls else { return Ok((stream, None)) };
+    let config = Arc::clone(tls.0.load().config());
+    let stream = ServerStream::accept(stream, config, buffers).await?;
+    let version = match stream.state().protocol_version() {
         Some(rustls::ProtocolVersion::TLSv1_3) => TlsVersion::V1_3,
         _ => TlsVersion::V1_2,
     };
