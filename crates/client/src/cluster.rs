@@ -6,4 +6,5 @@ pub(crate) mod handle;
 pub(crate) mod inner;
 pub(crate) mod pings;
 mod probes;
+mod streamed;
 pub(crate) mod topology;

@@ -500,6 +500,12 @@ impl Inner {
     ) -> Result<MetadataReply, tonic::Status> {
         let node = self.dialer.local(address);
         let local = node.as_ref().and_then(|node| node.metadata_for(&request));
+        if local.is_none()
+            && unreachable.is_empty()
+            && let Some(reply) = self.send_streamed(address, verb, &request).await
+        {
+            return reply.inspect(|_| self.silence.heard(address, self.host.clock.now()));
+        }
         let remote = || {
             let channel = self.dialer.channel(address, Class::Metadata);
             MetadataClient::new(channel).max_decoding_message_size(METADATA_REPLY_BYTES_MAX)

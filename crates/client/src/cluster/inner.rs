@@ -22,6 +22,7 @@ use ashlar_types::{
     RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, SessionId, bug, decode, encode,
 };
 use ashlar_wire::Dialer;
+use ashlar_wire::metadata_stream::MetadataStreams;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -66,6 +67,7 @@ pub(crate) struct Inner {
     /// The next round of pings includes all nodes.
     pub(crate) pings_wanted: AtomicBool,
     pub(crate) queries: QueryLimit,
+    pub(crate) streams: MetadataStreams,
     pub(crate) silence: Silence,
     pub(crate) probes: Arc<Probes>,
     /// A call to the root has timed out, and it has answered no read since. Requests then avoid it where they can.
@@ -113,6 +115,7 @@ impl Inner {
             health: Health::default(),
             pings_wanted: AtomicBool::new(false),
             queries: QueryLimit::default(),
+            streams: MetadataStreams::new(host.clone(), dialer.clone()),
             silence: Silence::default(),
             probes: Arc::default(),
             root_is_down: AtomicBool::new(false),
