@@ -526,6 +526,8 @@ impl Batcher {
                 () = self.propose(epoch, batch) => {}
                 () = waiting.refuse_all("the range is being merged"), if is_merge => {}
             }
+            // Lets commands that have already reached the node join the next entry.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -643,6 +645,10 @@ async fn confirm_reads<F: Future<Output = Result<u64, NotDone>>>(
 ) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, QUEUE_READS_MAX).await > 0 {
+        // Lets reads that have already reached the node join this round.
+        tokio::task::yield_now().await;
+        let free = QUEUE_READS_MAX - waiting.len();
+        waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(free));
         let result = confirm().await;
         if bug!("late-read-rides-along") {
             waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
@@ -736,7 +742,7 @@ pub(crate) mod tests {
         let machine = Machine::new(state.clone(), births, None).expect("begun");
         let log = LogStore::new(wal, id, None, host.clock.clone());
         let library = library_config(id.to_string(), Timing::default()).expect("valid");
-        let peers = Peers { sender, range: id };
+        let peers = Peers::new(sender, id);
         let raft = Raft::build(node.0, library, peers, log, machine).await.expect("built");
         let group = Group::start(&host, raft, state, past, heard.map(|(_, lease)| lease));
         group.raft.run();

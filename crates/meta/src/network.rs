@@ -3,7 +3,10 @@
 //! Appends go through a bidirectional stream, so that several are under way. Every exchange has a deadline; an append
 //! stream has one for each answer. Heartbeats of all groups go together (`heartbeats`).
 
+mod commit_notices;
+pub(crate) mod heartbeat_stream;
 pub(crate) mod heartbeats;
+mod read_quorum;
 
 use crate::codec::{
     Astray, Envelope, Heartbeat, Message, RefillAnswer, Witness, message_bytes, read_append_result,
@@ -28,6 +31,7 @@ use futures::{Stream, StreamExt};
 use heartbeats::{Heard, Heartbeats};
 use metrics::Counter;
 use parking_lot::Mutex;
+use read_quorum::ReadQuorum;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,6 +116,7 @@ impl Sender {
 pub(crate) struct Peers {
     pub(crate) sender: Sender,
     pub(crate) range: RangeId,
+    pub(crate) read_quorum: Arc<ReadQuorum>,
 }
 
 impl RaftNetworkFactory<Types> for Peers {
@@ -127,6 +132,10 @@ impl RaftNetworkFactory<Types> for Peers {
 }
 
 impl Peers {
+    pub(crate) fn new(sender: Sender, range: RangeId) -> Self {
+        Self { sender, range, read_quorum: Arc::default() }
+    }
+
     /// The client of one peer.
     pub(crate) fn peer(&self, target: u64) -> Peer {
         let count = |service: &'static str| metrics::counter!("ashlar_rpc_sent_total", "peer" => target.to_string(), "service" => service);
@@ -135,6 +144,7 @@ impl Peers {
             range: self.range,
             target,
             beats: false,
+            read_quorum: self.read_quorum.clone(),
             appends: count("raft append"),
             votes: count("raft vote"),
             snapshots: count("raft snapshot"),
@@ -149,6 +159,7 @@ pub(crate) struct Peer {
     target: u64,
     /// It is sent nothing but heartbeats.
     beats: bool,
+    read_quorum: Arc<ReadQuorum>,
     appends: Counter,
     votes: Counter,
     snapshots: Counter,
@@ -272,7 +283,7 @@ impl Peer {
         let beat = Heartbeat { range: self.range, append: append.clone() };
         match self.sender.heartbeat(self.target, beat).await {
             Heard::Answer(result) => Ok(result.map_err(Into::into)),
-            Heard::Apart => self.append_once(append).await,
+            Heard::Apart => Box::pin(self.append_once(append)).await,
             Heard::Nothing(why) => Err(unreachable(&why).into()),
         }
     }
@@ -293,8 +304,11 @@ impl Peer {
         let waiting = Arc::new(Waiting::new(self.sender.host.clock.clone()));
         let (asked, envelope, range, sent) =
             (waiting.clone(), self.envelope(), self.range.0, self.appends.clone());
-        let frames = futures::stream::once(async { first }).chain(input).take_until(stopped).map(
-            move |request| {
+        let (clock, read_quorum) = (self.sender.host.clock.clone(), self.read_quorum.clone());
+        let appends = futures::stream::iter([first]).chain(input);
+        let frames =
+            commit_notices::coalesce(appends, clock).take_until(stopped).map(move |request| {
+                read_quorum.use_all(asked.clock.now());
                 asked.asked();
                 sent.increment(1);
                 Frame {
@@ -302,8 +316,7 @@ impl Peer {
                     body: message_bytes(&envelope, &Message::Append(request)),
                     last: false,
                 }
-            },
-        );
+            });
         let mut client = self.client()?;
         let span = self.sender.patience;
         let opening = async {
@@ -546,9 +559,13 @@ impl RaftNetworkV2<Types> for Peer {
             {
                 // The library sends no further heartbeat until this one ends, and does not cancel it.
                 let span = option.hard_ttl();
-                let answer = self.clock().timeout(span, self.beat(append)).await;
-                let answer = answer.map_err(|_| self.late(RPCTypes::AppendEntries, span))?;
-                return Ok(futures::stream::iter([answer]).boxed());
+                let clock = &self.sender.host.clock;
+                let beat = std::pin::pin!(async {
+                    let answer = clock.timeout(span, self.beat(append)).await;
+                    answer.map_err(|_| self.late(RPCTypes::AppendEntries, span))?
+                });
+                let answer = self.read_quorum.pace(clock, self.target, beat).await?;
+                return Ok(futures::stream::iter([Ok(answer)]).boxed());
             }
             let answers = self.open_append(input).await?;
             Ok(answers.into_stream() as BoxStream<'s, AppendAnswer>)
@@ -638,7 +655,7 @@ pub(crate) mod tests {
             count.fetch_add(1, Ordering::Relaxed);
             Some("nobody".to_owned())
         }));
-        Peers { sender, range: RangeId(1) }.peer(2)
+        Peers::new(sender, RangeId(1)).peer(2)
     }
 
     /// The library sleeps its back-off inside the stream of requests: who dials before it would dial without a pause.
@@ -662,7 +679,7 @@ pub(crate) mod tests {
         let sender = sender(Arc::new(|_: NodeId| Some("peer".to_owned())));
         let clock = sender.host.clock.clone();
         let _silent = sender.host.network.listen("peer").await.expect("a port");
-        let mut peer = Peer { beats: true, ..Peers { sender, range: RangeId(1) }.peer(2) };
+        let mut peer = Peer { beats: true, ..Peers::new(sender, RangeId(1)).peer(2) };
         let (vote, entries) = (Vote::new_committed(4, 1), Vec::new());
         let beat = AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries };
         let (interval, began) = (Duration::from_millis(20), clock.now());
@@ -677,7 +694,7 @@ pub(crate) mod tests {
         let sender = sender(Arc::new(|_: NodeId| Some("peer".to_owned())));
         let (clock, network) = (sender.host.clock.clone(), sender.host.network.clone());
         let listener = network.listen("peer").await.expect("a port");
-        let peer = Peers { sender, range: RangeId(1) }.peer(2);
+        let peer = Peers::new(sender, RangeId(1)).peer(2);
         peer.ask_hashes(Vec::new(), PATIENCE).await.expect_err("it answers nothing");
         let _first = listener.accept().await.expect("it was dialled");
         let (vote, membership) = (Vote::new_committed(4, 1), StoredMembership::default());

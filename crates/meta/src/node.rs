@@ -5,6 +5,7 @@ mod beat;
 mod bootstrap;
 mod failover;
 mod growth;
+mod heartbeat_service;
 mod incarnation;
 mod inner;
 mod journal;

@@ -8,10 +8,13 @@
 //!
 //! A peer sends a call's response headers without waiting for its log. While they are overdue, it gets no further heartbeats or
 //! append streams. Otherwise a leader that can send but not receive would keep its followers from electing another.
+//!
+//! While a peer is healthy, a stream replaces the calls (`heartbeat_stream`).
 
 use crate::codec::{Heartbeat, Message, message_bytes, read_heartbeat_answers};
 use crate::identity::boots::Boot;
 use crate::network::Sender;
+use crate::network::heartbeat_stream::{HeartbeatStream, STREAM_OFFER};
 use crate::raft::{StreamAppendResult, Types};
 use ashlar_host::TaskKind;
 use ashlar_wire::Class;
@@ -19,13 +22,14 @@ use ashlar_wire::proto::Frame;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 use tonic::{Code, Status};
 
 /// A header of answers to heartbeats: the disk of that node has less than its reserve left.
 pub(crate) const SHORT_OF_ROOM: &str = "ashlar-short-of-room";
 /// The timeout of a call, in append timeouts. It is longer than a follower waits before it starts an election.
-const CALL_TIMEOUT_FACTOR: u32 = 5;
+pub(super) const CALL_TIMEOUT_FACTOR: u32 = 5;
 
 /// What came of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,12 +57,13 @@ struct Line {
     is_short_of_room: bool,
     /// Each call holds a receiver while its response headers are overdue.
     overdue: watch::Sender<()>,
+    stream: Option<Arc<HeartbeatStream>>,
 }
 
-struct Waiting {
-    beat: Heartbeat,
+pub(super) struct Waiting {
+    pub(super) beat: Heartbeat,
     /// Its receiver is gone when the group has given up: then nobody wants the answer.
-    heard: oneshot::Sender<Heard>,
+    pub(super) heard: oneshot::Sender<Heard>,
 }
 
 impl Heartbeats {
@@ -77,7 +82,7 @@ impl Heartbeats {
         (line.apart, line.is_short_of_room) = (Some(boot), false);
     }
 
-    fn set_short_of_room(&self, peer: u64, is_short: bool) {
+    pub(super) fn set_short_of_room(&self, peer: u64, is_short: bool) {
         self.lines().entry(peer).or_default().is_short_of_room = is_short;
     }
 
@@ -95,8 +100,23 @@ impl Heartbeats {
         must_wait
     }
 
-    fn overdue(&self, peer: u64) -> watch::Sender<()> {
+    pub(super) fn overdue(&self, peer: u64) -> watch::Sender<()> {
         self.lines().entry(peer).or_default().overdue.clone()
+    }
+
+    pub(super) fn stream(&self, peer: u64) -> Option<Arc<HeartbeatStream>> {
+        self.lines().get(&peer)?.stream.clone()
+    }
+
+    /// Returns `false` if the peer already has a stream.
+    pub(super) fn add_stream(&self, peer: u64, stream: &Arc<HeartbeatStream>) -> bool {
+        let mut lines = self.lines();
+        let current = lines.entry(peer).or_default().stream.get_or_insert_with(|| stream.clone());
+        Arc::ptr_eq(current, stream)
+    }
+
+    pub(super) fn remove_stream(&self, peer: u64) {
+        self.lines().entry(peer).or_default().stream = None;
     }
 
     /// Whether it is the first one, so that a call has to be begun.
@@ -118,6 +138,9 @@ impl Heartbeats {
 impl Sender {
     /// Sends a heartbeat, with those of other groups that go to the same peer now.
     pub(crate) async fn heartbeat(&self, peer: u64, beat: Heartbeat) -> Heard {
+        if let Some(heard) = self.stream_heartbeat(peer, &beat).await {
+            return heard;
+        }
         if self.heartbeats.is_apart(peer, self.boots.known(peer)) {
             return Heard::Apart;
         }
@@ -170,8 +193,7 @@ async fn exchange(
 ) -> Result<(), Status> {
     let client = sender.client(peer, Class::Heartbeats);
     let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
-    metrics::counter!("ashlar_rpc_sent_total", "peer" => peer.to_string(), "service" => "raft heartbeats")
-        .increment(1);
+    sent_counter(peer).increment(1);
     let body = message_bytes(&sender.envelope(peer), &Message::Heartbeats(beats));
     let clock = &sender.host.clock;
     let mut sending = pin!(client.heartbeats(Frame { range: 0, body, last: true }));
@@ -186,6 +208,9 @@ async fn exchange(
         Ok(response) => {
             let is_short = response.metadata().contains_key(SHORT_OF_ROOM);
             sender.heartbeats.set_short_of_room(peer, is_short);
+            if response.metadata().contains_key(STREAM_OFFER) {
+                sender.open_heartbeat_stream(peer);
+            }
             response.into_inner()
         }
         Err(status) => {
@@ -211,6 +236,11 @@ async fn exchange(
     Ok(())
 }
 
+/// Counts calls and stream frames.
+pub(super) fn sent_counter(peer: u64) -> metrics::Counter {
+    metrics::counter!("ashlar_rpc_sent_total", "peer" => peer.to_string(), "service" => "raft heartbeats")
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -226,7 +256,6 @@ pub(crate) mod tests {
     use ashlar_wire::proto::raft_server::{Raft, RaftServer};
     use futures::future::join_all;
     use futures::{FutureExt, StreamExt};
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     use tonic::metadata::MetadataValue;
     use tonic::{Request, Response, Streaming};
@@ -427,7 +456,7 @@ pub(crate) mod tests {
     async fn a_peer_of_an_earlier_release_gets_heartbeats_one_by_one_until_it_boots_again() {
         let (follower, sender) = pair().await;
         follower.is_of_earlier_release.store(true, Ordering::Relaxed);
-        let mut peers = Peers { sender: sender.clone(), range: RangeId(1) };
+        let mut peers = Peers::new(sender.clone(), RangeId(1));
         let mut client = peers.new_heartbeat_client(PEER, &peer_node()).await;
         let mut beat = async || {
             let once = futures::stream::iter([append()]);

@@ -264,7 +264,7 @@ pub(crate) async fn verify(
 async fn gather(inner: &Inner, group: &Group, voters: BTreeSet<u64>) -> Heard {
     let own = group.state.samples();
     let indices: Vec<u64> = own.iter().map(|mark| mark.0).collect();
-    let peers = Peers { sender: inner.sender.clone(), range: group.range };
+    let peers = Peers::new(inner.sender.clone(), group.range);
     let others = voters.iter().filter(|&&voter| voter != inner.node.0);
     let asked = others.map(|&voter| {
         let (peer, indices) = (peers.peer(voter), indices.clone());

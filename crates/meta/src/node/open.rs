@@ -370,10 +370,12 @@ impl Opening {
         let births = self.births(created.cluster());
         let machine = Machine::new(state.clone(), births, created.anew_at());
         let machine = machine.map_err(|error| unopened(&state, &error))?;
-        let peers = Peers { sender: sender.clone(), range };
+        let peers = Peers::new(sender.clone(), range);
+        let read_quorum = peers.read_quorum.clone();
         let raft = Raft::build(self.config.node.0, library, peers, log, machine).await;
         // it installs and applies what is stored
         let raft = raft.map_err(|error| unopened(&state, &error))?;
+        read_quorum.follow_membership(&raft);
         let lease = self.config.lease_reads.then_some(self.config.timing.election_max);
         let past = (stored.health, created.anew_at());
         let group = Group::start(&self.host, raft, state, past, lease);

@@ -168,7 +168,7 @@ async fn ask(
     emptied: bool,
 ) -> Result<RefillAnswer, String> {
     let range = descriptor.id;
-    let peers = Peers { sender: inner.sender.clone(), range };
+    let peers = Peers::new(inner.sender.clone(), range);
     let holders = inner.directory.holders(range).unwrap_or_else(|| descriptor.voters.clone());
     let (mut said, mut asked) = (Vec::new(), vec![inner.node]);
     let mut next: VecDeque<NodeId> = holders.into();

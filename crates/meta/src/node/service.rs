@@ -15,6 +15,7 @@ use crate::identity::boots::{Boot, BootRefused};
 use crate::membership::heirs::SLOW_STORE;
 use crate::membership::members;
 use crate::network::FRAME_BYTES_MAX;
+use crate::network::heartbeat_stream::STREAM_OFFER;
 use crate::network::heartbeats::SHORT_OF_ROOM;
 use crate::raft::{
     AppendEntriesRequest, BoxStream, Entry, EntryPayload, Snapshot, SnapshotMeta,
@@ -30,6 +31,8 @@ use ashlar_types::{
     Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootAnswer, RootQuery, Versioned, bug,
     decode, encode,
 };
+use ashlar_wire::metadata_stream;
+use ashlar_wire::proto::heartbeat_stream_server::HeartbeatStreamServer;
 use ashlar_wire::proto::metadata_reply::Result as ReplyResult;
 use ashlar_wire::proto::{
     Busy, CutPart, CutStep, Frame, HandOverReply, HandOverRequest, LeadersReply, LeadersRequest,
@@ -74,7 +77,7 @@ impl RaftService {
         Ok((group, envelope, message))
     }
 
-    async fn check(&self, envelope: &Envelope) -> Result<(), Status> {
+    pub(super) async fn check(&self, envelope: &Envelope) -> Result<(), Status> {
         let here = &self.0;
         let life = &here.sender.life;
         if envelope.cluster != life.name() {
@@ -318,6 +321,7 @@ impl raft_server::Raft for RaftService {
         let answers: BoxStream<'static, Result<Frame, Status>> =
             Box::pin(answers.take_until(self.0.closed.requested()));
         let mut response = Response::new(answers);
+        response.metadata_mut().insert(STREAM_OFFER, MetadataValue::from_static("1"));
         if self.0.room.is_short() {
             response.metadata_mut().insert(SHORT_OF_ROOM, MetadataValue::from_static("1"));
         }
@@ -336,7 +340,7 @@ async fn authorizing_leader(group: &Group, candidate: &Vote) -> Option<Vote> {
 /// Answers the heartbeat of a leader. That names the newest entry which this replica has acknowledged to it, and no other
 /// leader of the same term could have replaced that. Who lacks it has lost it, and perhaps votes too: it takes no part any
 /// more, and begins anew (R5). The leader hears nothing: the library never sends again what was acknowledged.
-async fn answer_beat(
+pub(super) async fn answer_beat(
     node: Arc<Inner>,
     group: Arc<Group>,
     place: u32,
@@ -778,7 +782,9 @@ pub(crate) fn add_routes(
         .max_encoding_message_size(FRAME_BYTES_MAX);
     let metadata = metadata_server::MetadataServer::new(MetadataService(inner.clone()));
     let backup = BackupService::server(&inner.host, &inner.replicas, &inner.closed);
-    routes.add_service(raft).add_service(metadata).add_service(backup)
+    let heartbeats = HeartbeatStreamServer::new(RaftService(inner.clone()));
+    let routes = metadata_stream::add_route(routes, Arc::new(MetadataService(inner.clone())));
+    routes.add_service(raft).add_service(heartbeats).add_service(metadata).add_service(backup)
 }
 
 #[cfg(test)]

@@ -11,3 +11,4 @@ mod proxy;
 mod range_workers;
 mod recover;
 mod space;
+mod streams;
