@@ -15,7 +15,9 @@ use anyhow::{Context, Result, bail};
 use ashlar_control::data::audit::OrphanPolicy;
 use ashlar_host::{Disk, Host};
 use ashlar_meta::Versions;
-use ashlar_types::{ApplyVersions, ClusterId, NodeId, Profile, Role, VOTERS_MAX};
+use ashlar_types::{
+    ApplyVersions, ClusterId, NodeId, Profile, Role, SMALL_EXTENT_BYTES_MAX, VOTERS_MAX,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -301,6 +303,13 @@ pub struct DataSection {
     /// Erasure coding profile for large objects, such as `4+2`. By default it follows the cluster size. Set the same
     /// value on all `meta` nodes.
     pub profile: Option<String>,
+    /// Store objects and parts up to this size, from 64 KiB to 1 MiB, as full copies. A read then needs one disk, but the copies
+    /// take [more space](../deploy/sizing.md#hard-disks). Use the same value on all nodes.
+    #[serde(
+        skip_serializing_if = "defaults::is_replicate_up_to",
+        deserialize_with = "units::bytes"
+    )]
+    pub replicate_up_to_bytes: u64,
 }
 
 /// The periodic check for missing and orphaned shards.
@@ -402,6 +411,10 @@ mod defaults {
 
     pub(super) fn is_bucket_metrics_max(count: &usize) -> bool {
         *count == super::AdminConfig::default().bucket_metrics_max
+    }
+
+    pub(super) fn is_replicate_up_to(bytes: &u64) -> bool {
+        *bytes == super::DataSection::default().replicate_up_to_bytes
     }
 
     pub(super) fn is_orphan_grace(seconds: &u64) -> bool {
@@ -612,6 +625,7 @@ impl Default for DataSection {
             direct_io: true,
             scrub_cycle_seconds: 14 * 24 * 3600,
             recode_cycle_seconds: 600,
+            replicate_up_to_bytes: SMALL_EXTENT_BYTES_MAX,
             move_bytes_per_second: 128 << 20,
             profile: None,
         }
@@ -739,6 +753,10 @@ impl NodeConfig {
                 "data.reserve_bytes is {}: compacting a full disk needs twice data.small_segment_bytes; set it to at least {reserve_bytes_min}",
                 self.data.reserve_bytes
             );
+        }
+        let limit = self.data.replicate_up_to_bytes;
+        if !(SMALL_EXTENT_BYTES_MAX..=1 << 20).contains(&limit) {
+            bail!("data.replicate_up_to_bytes is {limit}: use a size from 64 KiB to 1 MiB");
         }
         if self.founding.is_some() && self.join.is_some() {
             bail!("[founding] and [join] cannot be combined: remove one of them");
@@ -960,6 +978,15 @@ mod tests {
                 .contains("not a profile")
         );
         assert!(message("dir = 'd'\nroles = ['gateway']\nsise = 3\n").contains("sise"));
+    }
+
+    #[test]
+    fn the_replication_limit_is_bounded() {
+        let is_valid = |size: &str| {
+            parse(&format!("dir = 'd'\n[data]\ndisks = ['a']\nreplicate_up_to_bytes = '{size}'\n"))
+                .is_ok()
+        };
+        assert_eq!(["63KiB", "64KiB", "1MiB", "1025KiB"].map(is_valid), [false, true, true, false]);
     }
 
     #[test]

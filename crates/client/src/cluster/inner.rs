@@ -55,6 +55,8 @@ pub(crate) struct Inner {
     pub(crate) chooser: ArcSwap<Chooser>,
     /// The profile of small extents in `map`. Finding it visits every placement group.
     pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
+    /// See [`crate::Client::set_replication_limit`].
+    pub(crate) replication_limit: AtomicU64,
     pub(crate) topology: TopologyCache,
     pub(crate) directory: Directory,
     /// When the directory was last read: held while it is being read, so that one reads for all.
@@ -105,6 +107,7 @@ impl Inner {
         Arc::new(Self {
             map: ArcSwap::default(),
             small_profile: ArcSwap::default(),
+            replication_limit: AtomicU64::new(ashlar_types::SMALL_EXTENT_BYTES_MAX),
             chooser: ArcSwap::from_pointee(Chooser::new(&ClusterMap::default())),
             topology: TopologyCache::default(),
             directory: Directory::default(),

@@ -5,28 +5,28 @@
 //! profile each wide group has a home on each node: then short extents are written as copies, which survive as much, and
 //! get the wide code later, like those of a bad day (`docs/adr/0035`).
 
-use crate::Failure;
 use crate::cluster::inner::Inner;
+use crate::{Client, Failure};
 use ashlar_erasure::Geometry;
 use ashlar_placement::{Chooser, PerMille};
 use ashlar_types::{
     BucketId, ClusterMap, DiskId, ExtentId, PgId, PlacementGroup, Profile, SMALL_EXTENT_BYTES_MAX,
 };
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 /// Copies take twice the room until they get the wide code, and where much is written that may be days. So an extent has another
 /// code for the sake of time only where so much of each disk is free, of a thousand.
 const ROOM_TO_STAND_IN: PerMille = 250;
 
-/// The profiles for an extent of `length` bytes of a bucket, the wanted one first.
+/// The profiles for an extent of a bucket, the wanted one first.
 fn profiles(
     map: &ClusterMap,
     small: Option<Profile>,
     bucket: BucketId,
-    length: u64,
+    is_small: bool,
 ) -> Vec<Profile> {
     let own = map.profiles.get(&bucket).copied();
-    let is_small = length <= SMALL_EXTENT_BYTES_MAX;
     let [first, second] = if is_small { [small, map.wide] } else { [map.wide, small] };
     let order = match own {
         // small ones are copies, unless these survive less than the bucket's profile says
@@ -42,6 +42,13 @@ fn profiles(
     wanted
 }
 
+/// Whether an extent prefers copies. Raising the `limit` never lowers the fault tolerance of an extent.
+fn is_small(map: &ClusterMap, small: Option<Profile>, length: u64, limit: u64) -> bool {
+    let is_as_safe =
+        map.wide.is_some_and(|wide| small.is_some_and(|small| small.parity >= wide.parity));
+    length <= limit && (length <= SMALL_EXTENT_BYTES_MAX || is_as_safe)
+}
+
 fn copies_will_do(small: Option<Profile>, own: Profile) -> bool {
     own.data > 1 && small.is_some_and(|small| small.parity >= own.parity)
 }
@@ -53,10 +60,20 @@ fn stands_in(profile: Profile, own: Profile, length: u64) -> bool {
     profile == own || (is_short && profile.parity >= own.parity)
 }
 
+impl Client {
+    /// Sets the length up to which extents are written and re-encoded as full copies, so that a read needs one disk. The default
+    /// is [`ashlar_types::SMALL_EXTENT_BYTES_MAX`].
+    pub fn set_replication_limit(&self, bytes: u64) {
+        self.0.replication_limit.store(bytes, Ordering::Relaxed);
+    }
+}
+
 impl Inner {
     /// The profiles for an extent of `length` bytes, in order of preference.
     pub(crate) fn profiles(&self, map: &ClusterMap, bucket: BucketId, length: u64) -> Vec<Profile> {
-        profiles(map, **self.small_profile.load(), bucket, length)
+        let small = **self.small_profile.load();
+        let limit = self.replication_limit.load(Ordering::Relaxed);
+        profiles(map, small, bucket, is_small(map, small, length, limit))
     }
 
     /// A group of this very profile all of whose homes take such shards now: for copies, which can wait.
@@ -216,7 +233,7 @@ mod tests {
             let group = PlacementGroup { id, profile, epoch: Epoch(1), homes, moving, open: true };
             map.groups.insert(id, group);
         }
-        profiles(&map, small_profile(&map), BUCKET, length)
+        profiles(&map, small_profile(&map), BUCKET, length <= SMALL_EXTENT_BYTES_MAX)
             .iter()
             .map(ToString::to_string)
             .collect()
@@ -229,6 +246,16 @@ mod tests {
         assert!(stands_in(copies, wide, stripe) && !stands_in(copies, wide, stripe + 1));
         assert!(stands_in(wide, wide, stripe + 1));
         assert!(!stands_in(copies, Profile { data: 8, parity: 3 }, 1));
+    }
+
+    #[test]
+    fn a_raised_limit_keeps_a_default_profile_with_more_parity() {
+        let is_copied = |parity| {
+            let map =
+                ClusterMap { wide: Some(Profile { data: 8, parity }), ..ClusterMap::default() };
+            is_small(&map, Some(Profile::RS_1_2), SMALL_EXTENT_BYTES_MAX + 1, 1 << 20)
+        };
+        assert_eq!([1, 2, 3].map(is_copied), [true, true, false]);
     }
 
     #[test]

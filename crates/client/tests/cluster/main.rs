@@ -11,6 +11,7 @@ mod moves;
 mod quotas;
 mod recode;
 mod replicas;
+mod replication_limit;
 mod rerouting;
 mod root_outage;
 mod sealing;

@@ -54,6 +54,7 @@ impl Storage {
         };
         let client =
             Client::start(host.clone(), dialer.clone(), client_config(enrolled, config)).await;
+        client.set_replication_limit(config.data.replicate_up_to_bytes);
         Ok(Self { client, herald, meta, data, dialer, book, discovered })
     }
 }
