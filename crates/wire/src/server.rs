@@ -4,13 +4,13 @@ use crate::admission::{Admission, STREAM_PATHS};
 use crate::foreign::HandshakeFailures;
 use crate::security::peer_key::{PEERS_NAME, PeerKey};
 use crate::stream::InternalStream;
-use crate::{INTERNAL_NAME, Security};
-use ashlar_host::{Connection, Greeted, Host, Http2, HttpPort, Listener, serve_http};
+use crate::{INTERNAL_NAME, Security, multiplex};
+use ashlar_host::{Connection, Greeted, Host, Http2, HttpPort, Listener, Place, serve_http};
 use ashlar_tls::ReadAhead;
 use ashlar_types::NodeId;
 use axum::Router;
 use axum::body::Body;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use rustls::server::Acceptor;
@@ -105,14 +105,24 @@ impl Port {
         self.host = Some(host.clone());
         let (port, failures) =
             (Arc::new(self), Arc::new(HandshakeFailures::new(host.clock.clone())));
-        let greet = move |stream, _| {
-            let (port, failures) = (port.clone(), failures.clone());
+        let own = host.clone();
+        let greet = move |stream, place: Place| {
+            let (port, failures, host) = (port.clone(), failures.clone(), own.clone());
             let greeting: BoxFuture<'static, _> = Box::pin(async move {
                 let (stream, router) =
                     port.accept(stream).await.inspect_err(|error| failures.report(error))?;
                 let (member, node) = (stream.peer_is_member(), stream.peer_node());
-                let service = hyper::service::service_fn(move |request| {
-                    port.clone().answer(router.clone(), member, node, request)
+                let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+                    let (port, router, request) =
+                        (port.clone(), router.clone(), request.map(Body::new));
+                    if !member || request.uri().path() != multiplex::PATH {
+                        return Either::Left(port.answer(router, member, node, request));
+                    }
+                    let handle =
+                        move |request| port.clone().answer(router.clone(), member, node, request);
+                    let response =
+                        multiplex::server::upgrade(host.clone(), place.clone(), request, handle);
+                    Either::Right(std::future::ready(Ok::<_, Infallible>(response)))
                 });
                 Ok(Greeted { stream, service, life: (!member).then_some(STRANGER_LIFE) })
             });
@@ -155,7 +165,7 @@ impl Port {
         router: Router,
         member: bool,
         node: Option<NodeId>,
-        mut request: Request<Incoming>,
+        mut request: Request<Body>,
     ) -> Result<Response<Body>, Infallible> {
         let path = request.uri().path();
         if !member && ![JOIN_PATH, RENEW_PATH].contains(&path) {
@@ -181,7 +191,7 @@ impl Port {
     }
 }
 
-fn removed(request: &Request<Incoming>) -> Response<Body> {
+fn removed(request: &Request<Body>) -> Response<Body> {
     const MESSAGE: &str =
         "this node was removed from the cluster: join again with empty directories";
     let response = forbidden("removed", MESSAGE);

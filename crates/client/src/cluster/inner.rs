@@ -21,8 +21,8 @@ use ashlar_types::{
     ApplyVersions, BUCKET_PROFILES_APPLY_VERSION, ClusterMap, DiskId, Epoch, ReplicaDirectory,
     RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, SessionId, bug, decode, encode,
 };
-use ashlar_wire::Dialer;
 use ashlar_wire::metadata_stream::MetadataStreams;
+use ashlar_wire::{Dialer, Multiplexer};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,6 +49,7 @@ const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct Inner {
     pub(crate) host: Host,
     pub(crate) dialer: Dialer,
+    pub(crate) multiplexer: Multiplexer,
     pub(crate) config: ClientConfig,
     pub(crate) map: ArcSwap<ClusterMap>,
     /// The rings of that map.
@@ -105,6 +106,7 @@ impl Inner {
         let overtaken_pages = (memory_pages / OVERTAKEN_PART).min(OVERTAKEN_PAGES_MAX);
         let memory_pages = memory_pages - overtaken_pages;
         Arc::new(Self {
+            multiplexer: Multiplexer::new(host.clone(), dialer.clone()),
             map: ArcSwap::default(),
             small_profile: ArcSwap::default(),
             replication_limit: AtomicU64::new(ashlar_types::SMALL_EXTENT_BYTES_MAX),

@@ -8,7 +8,7 @@ use ashlar_wire::shard::{
     BACKGROUND_HEADER, CRC_HEADER, ERROR_HEADER, ShardFacts, ShardPath, ShardRefusal, format_crc,
     parse_crc,
 };
-use ashlar_wire::{DialError, ShardBody};
+use ashlar_wire::{DialError, Multiplexer, ShardBody};
 use axum::body::Body as ResponseBody;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -219,7 +219,7 @@ impl Inner {
             .uri(format!("{path}?{facts}"))
             .header(header::HOST, &home.address);
         let request = match &crc {
-            ShardCrc::InHead(crc) => request
+            ShardCrc::InHead(crc) => mark_if_small(request, facts.length)
                 .header(header::CONTENT_LENGTH, facts.length)
                 .header(CRC_HEADER, format_crc(*crc)),
             // answered when the node first reads the body, which does not wait for that
@@ -310,6 +310,13 @@ impl Inner {
     ) -> Result<Response<ResponseBody>, ShardError> {
         let answer = match self.dialer.local(&home.address) {
             Some(node) => Ok(Box::pin(node.shard(report_acceptance(request))).await),
+            None if request.extensions().get::<Small>().is_some() => {
+                let (head, body) = request.into_parts();
+                let body =
+                    body.collect().await.map_err(|error| ShardError::Broken(error.to_string()))?;
+                let request = Request::from_parts(head, body.to_bytes());
+                Box::pin(self.multiplexer.send(&home.address, request)).await
+            }
             None => {
                 let answer = self.dialer.http1(&home.address, request).await;
                 answer.map(|response| response.map(ResponseBody::new))
@@ -360,7 +367,7 @@ pub(super) fn range_request(
     reader: Reader,
 ) -> Result<Request<ShardBody>, ShardError> {
     let request = match reader {
-        Reader::Client => Request::builder(),
+        Reader::Client => mark_if_small(Request::builder(), span.end - span.start),
         Reader::Background => Request::builder().header(BACKGROUND_HEADER, "1"),
     };
     request
@@ -370,6 +377,14 @@ pub(super) fn range_request(
         .header(header::RANGE, format!("bytes={}-{}", span.start, span.end - 1))
         .body(empty())
         .map_err(|error| ShardError::Broken(error.to_string()))
+}
+
+/// Marks a request for the [`Multiplexer`]: its body is complete, and it transfers few bytes.
+#[derive(Clone)]
+struct Small;
+
+fn mark_if_small(request: http::request::Builder, bytes: u64) -> http::request::Builder {
+    if bytes <= Multiplexer::BODY_BYTES_MAX { request.extension(Small) } else { request }
 }
 
 /// Replaces `100 Continue` for a local shard: the node has accepted it when it first reads the body.
