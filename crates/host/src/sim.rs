@@ -109,11 +109,11 @@ impl SimHost {
         // neighbouring seeds of a ChaCha stream have nothing in common
         let stream = SeededRandom::new(self.seed ^ (boot << 32));
         let random = Arc::new(SimRandom { stream, odds: self.odds.clone() });
-        let life = Life::new(random.next_u64());
+        let life = Life::new(random.next_u64(), self.conduct.clone());
         let host = Host {
             clock: Arc::new(SimClock::new(self.skew.clone())),
             random,
-            tasks: Arc::new(SimTasks { life: life.clone(), disk: Arc::clone(&disk) }),
+            tasks: Arc::new(SimTasks { life: life.clone() }),
             disk,
             network: Arc::new(SimNetwork::new(self.fabric.clone(), self.address)),
             shutdown: Shutdown::default(),

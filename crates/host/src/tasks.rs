@@ -117,14 +117,23 @@ impl dyn Tasks {
 ///
 /// A runtime that shuts down drops jobs unstarted while it may still poll their callers. The result then stays pending
 /// until the caller is dropped too.
+///
+/// In a simulation the job takes no time, and its result waits for as long as its disk calls would have taken.
 fn telling<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> (Box<dyn FnOnce() + Send>, impl Future<Output = T>) {
     let (done, made) = oneshot::channel();
-    // the receiver is gone only where the caller was dropped, who then wants nothing
-    let job = Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
+    let job = Box::new(move || {
+        let outcome = catch_unwind(AssertUnwindSafe(work));
+        let disk_time = crate::Life::current().and_then(|life| life.disk_time());
+        // the receiver is gone only where the caller was dropped, who then wants nothing
+        drop(done.send((outcome, disk_time)));
+    });
     let result = async move {
-        let Ok(outcome) = made.await else { return std::future::pending().await };
+        let Ok((outcome, disk_time)) = made.await else { return std::future::pending().await };
+        if let Some(disk_time) = disk_time {
+            disk_time.await;
+        }
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     };
     (job, result)

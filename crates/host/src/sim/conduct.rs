@@ -6,6 +6,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a disk takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,12 +42,19 @@ struct State {
     told: Duration,
     lies_about: Option<&'static str>,
     lies: u64,
+    reads_hang_until: Option<Instant>,
 }
 
 impl DiskConduct {
     /// From now on it takes so long.
     pub fn set_pace(&self, pace: DiskPace) {
         self.state().pace = pace;
+    }
+
+    /// Simulates hung reads. A call cannot block on virtual time, so no blocking job starts during `span`. Workers, which write
+    /// and sync the logs, continue.
+    pub fn hang_reads(&self, span: Duration) {
+        self.state().reads_hang_until = Some(Instant::now() + span);
     }
 
     /// From now on syncs of files below a directory whose name begins like this do nothing, and answer with success.
@@ -67,6 +75,20 @@ impl DiskConduct {
     /// The disk `inner`, behaving like this.
     pub(super) fn of(&self, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
         Arc::new(ConductedDisk { inner, conduct: self.clone() })
+    }
+
+    /// How much longer reads hang.
+    pub(super) fn read_delay(&self) -> Duration {
+        let until = self.state().reads_hang_until;
+        until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
+    }
+
+    /// The duration of the calls that nobody has waited for yet.
+    pub(super) fn take_lag(&self) -> Duration {
+        let mut state = self.state();
+        let owed = std::mem::take(&mut state.owed);
+        state.told += owed;
+        owed
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -137,10 +159,7 @@ impl Disk for ConductedDisk {
     }
 
     fn lag(&self) -> Duration {
-        let mut state = self.conduct.state();
-        let owed = std::mem::take(&mut state.owed);
-        state.told += owed;
-        owed
+        self.conduct.take_lag()
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
@@ -158,7 +177,7 @@ impl File for ConductedFile {
     /// Misses on a disk with a modified pace, so that the pace applies to every read.
     fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
         let is_normal = self.conduct.state().pace == DiskPace::default();
-        is_normal && self.inner.read_cached(buffer, offset)
+        is_normal && self.conduct.read_delay().is_zero() && self.inner.read_cached(buffer, offset)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -3,7 +3,7 @@
 //! While a task of a life is polled or dropped, [`Life::current`] is that life: so code that can only call a function
 //! without a context (a library's runtime) still spawns into the process that it belongs to.
 
-use crate::disk::Disk;
+use super::DiskConduct;
 use crate::random::{Random, SeededRandom};
 use crate::tasks::{TaskHandle, TaskKind, Tasks};
 use futures::future::BoxFuture;
@@ -12,8 +12,9 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use tokio::task::{AbortHandle, JoinHandle};
+use tokio::time::Sleep;
 
 thread_local! {
     static CURRENT: RefCell<Option<Life>> = const { RefCell::new(None) };
@@ -28,6 +29,7 @@ pub struct Life(Arc<Inner>);
 
 struct Inner {
     random: SeededRandom,
+    disk: DiskConduct,
     state: Mutex<State>,
 }
 
@@ -48,9 +50,9 @@ impl std::fmt::Debug for Life {
 }
 
 impl Life {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, disk: DiskConduct) -> Self {
         let state = Mutex::new(State { prune_at: TASKS_MIN, ..State::default() });
-        Self(Arc::new(Inner { random: SeededRandom::new(seed), state }))
+        Self(Arc::new(Inner { random: SeededRandom::new(seed), disk, state }))
     }
 
     /// The life of the task that runs; `None`: this is no simulation, or its driver.
@@ -61,6 +63,12 @@ impl Life {
     /// Draws for code that has no [`Random`] at hand.
     pub fn next_u64(&self) -> u64 {
         self.0.random.next_u64()
+    }
+
+    /// A timer that ends when the disk calls just made would have ended.
+    pub(crate) fn disk_time(&self) -> Option<Pin<Box<Sleep>>> {
+        let lag = self.0.disk.take_lag();
+        (!lag.is_zero()).then(|| Box::pin(tokio::time::sleep(lag)))
     }
 
     /// Starts a task of this life. In one that has ended it does not run.
@@ -164,7 +172,6 @@ impl<F> Drop for Within<F> {
 /// Starts the tasks of one life.
 pub(super) struct SimTasks {
     pub(super) life: Life,
-    pub(super) disk: Arc<dyn Disk>,
 }
 
 impl Tasks for SimTasks {
@@ -172,19 +179,30 @@ impl Tasks for SimTasks {
         TaskHandle::new(self.life.spawn(task))
     }
 
-    fn worker(&self, _name: &str, work: BoxFuture<'static, ()>) {
-        drop(self.life.spawn(work));
+    fn worker(&self, _name: &str, mut work: BoxFuture<'static, ()>) {
+        let (life, mut busy) = (self.life.clone(), None::<Pin<Box<Sleep>>>);
+        // A worker waits for its own disk calls, so that they delay no other task.
+        drop(self.life.spawn(std::future::poll_fn(move |cx| {
+            if let Some(busy) = &mut busy {
+                ready!(busy.as_mut().poll(cx));
+            }
+            let poll = work.as_mut().poll(cx);
+            busy = life.disk_time();
+            poll
+        })));
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        let disk = Arc::clone(&self.disk);
+        let disk = self.life.0.disk.clone();
         drop(self.life.spawn(async move {
-            // what the disk still has to do is done first
-            let lag = disk.lag();
+            // Calls made outside jobs and workers delay the next job.
+            let lag = disk.take_lag() + disk.read_delay();
             if !lag.is_zero() {
                 tokio::time::sleep(lag).await;
             }
             work();
+            // Only a job without a result has left its time here.
+            disk.take_lag();
         }));
     }
 }

@@ -166,3 +166,17 @@ async fn a_disk_takes_its_time_and_one_that_lies_loses_what_it_was_told_to_keep(
     let length = |path: &str| host.disk.read(Path::new(path)).expect("its name was synced").len();
     assert_eq!((length("/wal/1"), length("/wal/2")), (7, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_sync_delays_its_own_job_and_not_the_next_one() {
+    let Pair { near, .. } = pair();
+    let (host, _life) = near.boot();
+    near.conduct().set_pace(DiskPace { sync: Duration::from_secs(3), ..DiskPace::default() });
+    let file = host.disk.open(Path::new("/file"), OpenMode::CreateNew).expect("opens");
+    let ends_after = async |job: Box<dyn FnOnce() + Send>| {
+        host.tasks.run_blocking(job).await;
+        host.clock.now().0.as_secs()
+    };
+    let sync = ends_after(Box::new(move || file.sync_data().expect("syncs")));
+    assert_eq!(futures::future::join(sync, ends_after(Box::new(|| ()))).await, (3, 0));
+}
