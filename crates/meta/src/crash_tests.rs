@@ -155,6 +155,7 @@ impl Replica {
     async fn purge(&mut self) {
         if let Some(last) = self.state.newest().and_then(|file| file.contents.last) {
             self.log.purge(last).await.expect("purged");
+            self.state.wal.submit_all_durable(RANGE, Vec::new()).await.expect("synced");
         }
     }
 }

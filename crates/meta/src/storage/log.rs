@@ -248,7 +248,13 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         let record = Record::Purge { upto: upto.index, id: log_id_bytes(upto) };
-        self.reader.wal.submit_durable(self.reader.group, record).await.map_err(failed)
+        let LogReader { wal, group, .. } = &self.reader;
+        if wal.state(*group).last.is_some_and(|(last, _)| upto.index <= last) {
+            // The whole range would wait for the sync, and a crash before it only leaves a longer log.
+            return wal.submit(*group, record, Box::new(drop)).map_err(failed);
+        }
+        // An installed snapshot moves the end of the log.
+        wal.submit_durable(*group, record).await.map_err(failed)
     }
 }
 
@@ -282,6 +288,20 @@ mod tests {
         let entry = Entry::new(log_id(1, index), payload);
         log.append([entry], IOFlushed::signal(sender)).await.expect("taken");
         flushed
+    }
+
+    #[tokio::test]
+    async fn a_purge_waits_for_its_sync_only_beyond_the_end_of_the_log() {
+        use futures::FutureExt;
+        // The WAL's writer runs on this thread, so it cannot sync during a single poll.
+        let host = Host { tasks: Arc::new(ashlar_host::LocalTasks), ..Host::real() };
+        let host = host.with_disk(Arc::new(SimDisk::new().boot()));
+        let config = WalConfig { file_bytes: 1 << 20, ..WalConfig::new("/wal".into()) };
+        let mut log =
+            LogStore::new(Wal::open(&host, config).unwrap(), RangeId(1), None, host.clock);
+        append(&mut log, 0).await.await.unwrap().unwrap();
+        assert!(matches!(log.purge(log_id(1, 0)).now_or_never(), Some(Ok(()))));
+        assert!(log.purge(log_id(1, 5)).now_or_never().is_none());
     }
 
     #[tokio::test]
