@@ -16,6 +16,7 @@ mod merging;
 mod open;
 mod partition;
 mod point_reads;
+mod read_timer;
 mod reclaim;
 mod resting;
 mod resync;
@@ -394,13 +395,16 @@ impl MetaNode {
         failed.or_else(|| self.0.outgrown.get().cloned()).or_else(broken)
     }
 
-    /// Describes the stall if the key-value store has stopped completing writes. Unlike a [`failure`](Self::failure), a stall ends
+    /// Describes the stall if the key-value store has stopped completing writes or reads. Unlike a [`failure`](Self::failure), a stall ends
     /// when the disk responds again.
     pub fn stall(&self) -> Option<String> {
-        let stalled_for = self.0.opening.stall_timer.stalled_for();
+        let (stalled_for, what) = std::cmp::max(
+            (self.0.opening.stall_timer.stalled_for(), "has completed no write"),
+            (self.0.opening.read_timer.stalled_for(), "has been waiting on a read"),
+        );
         (stalled_for >= STALL_TIMEOUT).then(|| {
             let (dir, seconds) = (self.0.dir.display(), stalled_for.as_secs());
-            format!("the metadata store in {dir} has completed no write for {seconds} s; check its disk for overload or I/O errors")
+            format!("the metadata store in {dir} {what} for {seconds} s; check its disk for overload or I/O errors")
         })
     }
 

@@ -16,6 +16,7 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
         if inner.closed.is_requested() {
             return;
         }
+        inner.check_reads();
         if resigning.as_ref().is_none_or(TaskHandle::is_finished) && inner.should_resign() {
             let task = Box::pin(inner.clone().resign());
             resigning = Some(inner.host.tasks.spawn(TaskKind::Background("resign"), task));

@@ -2,7 +2,7 @@
 
 use super::inner::Inner;
 use crate::group::Group;
-use crate::membership::heirs::Heirs;
+use crate::membership::heirs::{Heirs, ask_one};
 use crate::membership::members::{self, CAUGHT_UP_ENTRIES, is_joint};
 use crate::raft::WatchReceiver;
 use ashlar_types::{NodeId, RangeId};
@@ -50,6 +50,10 @@ impl Inner {
         // not in the middle of a change of the members
         let _one = group.changing.try_lock().map_err(|_| "a membership change is in progress")?;
         self.check_heir(&group, to)?;
+        // A voter whose reads hang still acknowledges entries.
+        if ask_one(&self.sender, range, to.0).await != Some(true) {
+            return Err(format!("{to} does not confirm that it can lead"));
+        }
         self.until_acknowledged(&group, to).await?;
         group.tell_to_lead(to.0).await?;
         let mut metrics = group.raft.metrics();
@@ -146,7 +150,6 @@ impl Inner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::heirs::ask_one;
     use crate::network::{Addresses, Sender};
     use crate::node::turnover::tests::{PATIENCE, RANGE, alone};
     use ashlar_host::TaskKind;

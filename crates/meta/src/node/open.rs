@@ -1,6 +1,7 @@
 //! Opens a node's log and key-value store, and the replicas stored in them.
 
 use super::inner::Inner;
+use super::read_timer::ReadTimer;
 use super::resting::pause_after;
 use super::room::Room;
 use super::shutdown::shut;
@@ -51,6 +52,7 @@ pub(super) struct Opening {
     pub(super) nursery: Arc<Nursery>,
     pub(super) breakage: Arc<Breakage>,
     pub(super) stall_timer: Arc<StallTimer>,
+    pub(super) read_timer: Arc<ReadTimer>,
     turns: Turns,
 }
 
@@ -93,14 +95,16 @@ impl Opening {
         let wal = Wal::open(&host, wal)?;
         let breakage = Arc::new(Breakage::new(&host, config.dir.join("map")));
         let stall_timer = StallTimer::new(host.clock.clone());
+        let read_timer = ReadTimer::new(host.clock.clone());
         Ok(Self {
-            host,
+            host: Host { tasks: read_timer.watch_jobs(host.tasks.clone()), ..host },
             config,
             reserve_bytes_max,
             wal,
             nursery,
             breakage,
             stall_timer,
+            read_timer,
             turns: Turns::default(),
         })
     }
@@ -174,7 +178,7 @@ impl Opening {
         let Founded { stored, lost } = founded;
         let map = self.open_map(&stored)?;
         self.tell_of_rebuilding(&*map, &stored);
-        let map = self.breakage.watch(self.stall_timer.watch(map));
+        let map = self.breakage.watch(self.stall_timer.watch(self.read_timer.watch(map)));
         let config = &self.config;
         let own = Boot { incarnation: config.incarnation, nonce: self.host.random.next_u64() };
         let boots = Arc::new(Boots::load(self.wal.clone(), config.node.0, own));

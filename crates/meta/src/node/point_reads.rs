@@ -53,6 +53,11 @@ impl PointReads {
         answer
     }
 
+    /// Moves reads to blocking threads until about [`WINDOW`] fast ones have completed. A hung read records no sample.
+    pub(super) fn assume_slow(&self) {
+        self.recent_micros.fetch_max(3 * SLOW_MICROS * WINDOW, Ordering::Relaxed);
+    }
+
     fn are_slow(&self) -> bool {
         self.recent_micros.load(Ordering::Relaxed) >= SLOW_MICROS * WINDOW
     }
@@ -77,5 +82,7 @@ mod tests {
             (0..count).for_each(|_| reads.record(Duration::from_micros(micros)));
             assert_eq!(reads.run(&host, thread).await == thread(), is_inline, "{micros} µs");
         }
+        reads.assume_slow();
+        assert_ne!(reads.run(&host, thread).await, thread());
     }
 }
