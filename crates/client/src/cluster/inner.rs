@@ -19,7 +19,8 @@ use ashlar_host::{Host, Monotonic, TaskKind, Turns};
 use ashlar_placement::Chooser;
 use ashlar_types::{
     ApplyVersions, BUCKET_PROFILES_APPLY_VERSION, ClusterMap, DiskId, Epoch, ReplicaDirectory,
-    RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, SessionId, bug, decode, encode,
+    RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal, SessionId, bug, decode,
+    encode,
 };
 use ashlar_wire::metadata_stream::MetadataStreams;
 use ashlar_wire::{Dialer, Multiplexer};
@@ -357,11 +358,8 @@ impl Inner {
                 return Ok(session.clone());
             }
         }
-        let (node, incarnation) = (self.config.node, self.config.incarnation);
-        let command = self.root_command(RootOp::OpenSession { node, incarnation });
-        let mut attempt = Attempt::new(self);
-        attempt.deadline = if usable.is_some() { now + RENEWAL_WAIT } else { deadline };
-        let session = match self.command_root(&command, attempt).await {
+        let deadline = if usable.is_some() { now + RENEWAL_WAIT } else { deadline };
+        let session = match Box::pin(self.open_session(deadline)).await {
             Ok(RootOutcome::Session(id)) => Session::new(id, now),
             Ok(_) => return Err(Failure::other_answer("opening a session")),
             // an aged session is as good as before: it is only not as short as it might be
@@ -378,6 +376,29 @@ impl Inner {
             self.retired.lock().push(old);
         }
         Ok(session)
+    }
+
+    /// A restarted node serves before it has registered its new incarnation, and the root refuses its sessions until then.
+    async fn open_session(&self, deadline: Monotonic) -> Result<RootOutcome, Failure> {
+        let (node, incarnation) = (self.config.node, self.config.incarnation);
+        let open = || {
+            let mut attempt = Attempt::new(self);
+            attempt.deadline = deadline;
+            let command = self.root_command(RootOp::OpenSession { node, incarnation });
+            async move { self.command_root(&command, attempt).await }
+        };
+        let outcome = open().await;
+        let is_early = matches!(
+            &outcome,
+            Err(Failure::Root(RootRefusal::StaleIncarnation { found, known, .. })) if found > known
+        );
+        let is_registered = |map: &ClusterMap| {
+            map.nodes.get(&node).is_some_and(|known| known.incarnation >= incarnation)
+        };
+        if is_early && self.map_where(deadline - self.host.clock.now(), is_registered).await {
+            return open().await;
+        }
+        outcome
     }
 
     /// The sessions under which commands go, or may still go, and whether one is being opened.
