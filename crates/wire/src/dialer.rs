@@ -3,11 +3,16 @@
 //! A gRPC channel connects when it is first used, and again when it breaks. A pooled HTTP/1.1 connection is reused
 //! only after its answer was read to the end. Deadlines are the caller's; only connecting has one here.
 
+#[cfg(test)]
+mod relay_tests;
+mod route;
+mod routing;
+
 use crate::security::peer_key::{PEERS_NAME, PeerKey};
 use crate::stream::InternalStream;
 use crate::{INTERNAL_NAME, LocalNode, Security};
 use arc_swap::ArcSwap;
-use ashlar_host::{Host, Monotonic, TaskKind};
+use ashlar_host::{Connection, Host, Monotonic, TaskKind};
 use ashlar_tls::ReadAhead;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,6 +26,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
@@ -114,6 +120,7 @@ struct Inner {
     lanes: usize,
     peers: ArcSwap<BTreeMap<String, Arc<Peer>>>,
     local: OnceLock<(String, Weak<LocalNode>)>,
+    routing: OnceLock<routing::Routing>,
 }
 
 /// The connections to one address.
@@ -121,6 +128,7 @@ struct Inner {
 struct Peer {
     channels: Mutex<BTreeMap<Class, Channels>>,
     idle: Mutex<Vec<Idle>>,
+    route: Arc<route::Route>,
 }
 
 /// The channels of one class, which are used in turn.
@@ -167,6 +175,7 @@ impl Dialer {
             name,
             peers: ArcSwap::default(),
             local: OnceLock::new(),
+            routing: OnceLock::new(),
         }))
     }
 
@@ -249,7 +258,14 @@ impl Dialer {
         let (dialer, address) = (self.clone(), address.to_owned());
         endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
             let (dialer, address) = (dialer.clone(), address.clone());
-            async move { dialer.connect(&address).await.map(TokioIo::new) }
+            async move {
+                let stream = if class == Class::Bulk {
+                    dialer.connect_routed(&address).await
+                } else {
+                    dialer.connect(&address).await
+                };
+                stream.map(TokioIo::new)
+            }
         }))
     }
 
@@ -260,15 +276,16 @@ impl Dialer {
         address: &str,
         mut request: http::Request<ShardBody>,
     ) -> Result<http::Response<Incoming>, DialError> {
-        let peer = self.peer(address);
         loop {
+            let peer = self.peer(address);
             let pooled = self.pooled(&peer);
             let is_new = pooled.is_none();
             let mut sender = match pooled {
                 Some(sender) => sender,
                 None => self.new_sender(address).await?,
             };
-            let mut error = match sender.try_send_request(request).await {
+            let sent = self.monitor(address, pin!(sender.try_send_request(request))).await;
+            let mut error = match sent {
                 Ok(response) => {
                     self.keep(&peer, sender);
                     return Ok(response);
@@ -304,7 +321,8 @@ impl Dialer {
 
     async fn new_sender(&self, address: &str) -> Result<SendRequest<ShardBody>, DialError> {
         let refused = |source| DialError::Connect { address: address.to_owned(), source };
-        let deadline = self.0.host.clock.timeout(CONNECT_PATIENCE, self.connect(address)).await;
+        let deadline =
+            self.0.host.clock.timeout(CONNECT_PATIENCE, self.connect_routed(address)).await;
         let stream =
             deadline.map_err(|late| refused(io::Error::new(io::ErrorKind::TimedOut, late)))?;
         let stream = stream.map_err(refused)?;
@@ -322,7 +340,10 @@ impl Dialer {
     }
 
     async fn connect(&self, address: &str) -> io::Result<InternalStream> {
-        let stream = self.0.host.network.connect(address).await?;
+        self.secure(self.0.host.network.connect(address).await?).await
+    }
+
+    async fn secure(&self, stream: Box<dyn Connection>) -> io::Result<InternalStream> {
         let Some(tls) = &self.0.tls else {
             return Ok(InternalStream::Plain(stream));
         };
@@ -335,7 +356,7 @@ impl Dialer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_host::{Clock, Connection, Listener, MemoryNetwork};
+    use ashlar_host::{Clock, Listener, MemoryNetwork};
     use http_body_util::{BodyExt, Full};
     use std::sync::atomic::{AtomicU64, Ordering};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

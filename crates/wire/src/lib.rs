@@ -15,6 +15,7 @@ mod security;
 mod server;
 pub mod shard;
 mod stream;
+mod tunnel;
 
 pub use admission::Admission;
 pub use dialer::{Class, DialError, Dialer, ShardBody};

@@ -478,6 +478,8 @@ impl Inner {
                 return None;
             }
             if probe_at.take_if(|at| now >= *at).is_some() {
+                // The request's shards may be behind the same partition.
+                self.dialer.check_route(address);
                 self.probe(self.candidates(range));
                 probe_due = Some(clock.now() + ANSWER_WITHIN);
                 // A probe from before this try is unanswered too, so there is no need to wait for the new one.

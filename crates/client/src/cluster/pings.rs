@@ -132,11 +132,9 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
     let peer = node.id.0.to_string();
     metrics::counter!("ashlar_rpc_sent_total", "peer" => peer, "service" => "data").increment(1);
     let mut client = DataClient::new(inner.dialer.channel(&node.address, Class::Bulk));
-    let answer = inner
-        .host
-        .clock
-        .timeout(PING_PATIENCE, client.ping(PingRequest { map_epoch: epoch.0 }))
-        .await;
+    let reply = Box::pin(client.ping(PingRequest { map_epoch: epoch.0 }));
+    let answer =
+        inner.host.clock.timeout(PING_PATIENCE, inner.dialer.monitor(&node.address, reply)).await;
     if answer.is_err() {
         inner.dialer.timed_out(&node.address, Class::Bulk);
     }

@@ -286,7 +286,7 @@ impl Inner {
         let request = range_request(home, path, span, reader)?;
         let mut body = self.ask(home, request).await?.into_body();
         let (mut frames, mut left) = (Frames::new(), to - from);
-        while let Some(frame) = body.frame().await {
+        while let Some(frame) = self.dialer.monitor(&home.address, body.frame()).await {
             let frame = frame.map_err(|error| ShardError::Broken(error.to_string()))?;
             let Ok(bytes) = frame.into_data() else {
                 continue;

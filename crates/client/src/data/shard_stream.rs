@@ -85,7 +85,9 @@ impl ShardStream {
             None => Box::pin(self.request(inner)).await?,
         };
         let span = self.rest.start..self.rest.end.min(self.rest.start + self.cell_bytes);
-        let mut cell = response.take(span.end - span.start).await?;
+        let length = span.end - span.start;
+        let mut cell =
+            inner.dialer.monitor(&self.home.address, pin!(response.take(length))).await?;
         if response.crcs.as_mut().is_some_and(|crcs| !blocks_match(&cell, crcs)) {
             // The node verifies this read. It either finds the damage and repairs the shard, or returns the correct bytes.
             let verified = inner.get_shard(&self.home, self.path(), span.clone(), Reader::Client);

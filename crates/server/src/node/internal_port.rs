@@ -31,6 +31,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, listener: Box<dyn Listen
         router = router.merge(certificates.router()).merge(authority::router(&certificates));
         runner.spawn("renew the certificate", certificates.maintain(services.readiness.clone()));
     }
+    router = router.merge(relay(parts));
     let gate = MemberGate::new(&setup.host, &storage.client, setup.node(), &storage.book);
     let mut port = Port::new(setup.enrolled.security.clone(), router).with_gate(gate);
     if let Some(peers) = &setup.peers {
@@ -78,6 +79,14 @@ fn router(parts: &Parts) -> Router {
         Some(shards) => router.merge(shards),
         None => router,
     }
+}
+
+fn relay(parts: &Parts) -> Router {
+    let (book, own) = (parts.storage.book.clone(), parts.setup.node());
+    parts.storage.dialer.enable_relays(move || {
+        let book = book.load();
+        book.iter().filter(|(node, _)| **node != own).map(|(_, address)| address.clone()).collect()
+    })
 }
 
 fn peer_service(parts: &Parts) -> PeerService {
