@@ -32,6 +32,10 @@ const THINK_TIME: Duration = Duration::from_millis(250);
 const FIRST_CLIENT: u64 = 120;
 const INLINE_BYTES: usize = 100;
 const SHARDED_BYTES: usize = 100_000;
+/// Has a shard on every node.
+const WIDE_BYTES: usize = 1_200_000;
+/// Too large for the buffers of a connection.
+const STREAMED_BYTES: usize = 8 << 20;
 /// The only data range of these runs.
 const DATA: RangeId = RangeId(1);
 
@@ -50,8 +54,14 @@ const PARTITIONS: [(&str, Passage, IsCut); 8] = [
 ];
 
 /// Every gateway that can reach another node writes and reads sharded and inline objects during each of the [`PARTITIONS`].
+/// It also reads an object that was stored on all nodes before.
 pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
     let mut users = User::all(world, recorder, world.count(), &[SHARDED_BYTES, INLINE_BYTES]).await;
+    let mut readers: Vec<_> =
+        (0..world.count()).map(|index| client(world, recorder, world.count() + index)).collect();
+    let stored = timed(readers[0].put_of(0, "wide", WIDE_BYTES)).await;
+    judge(recorder, "before the fault", stored, SETUP_TIMEOUT);
+    relayed_streams(world, recorder, &mut readers[0]).await;
     for (name, passage, is_cut) in PARTITIONS {
         let Some(leader) = recovered_leader(world, recorder, name).await else { return };
         let (strike, at) = (recorder.strike("partial-partitions", name.into()), recorder.now_us());
@@ -64,11 +74,59 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
         let is_alone = (1..world.count()).all(|other| is_cut(0, other) || is_cut(other, 0));
         let connected = users.iter_mut().filter(|user| !is_alone || user.gateway != leader);
         let requests = longest_stall(connected.collect(), PARTITION_TIME);
-        let (stall, election) = join(requests, election_time(world, leader)).await;
+        let connected =
+            readers.iter_mut().enumerate().filter(|(node, _)| !is_alone || *node != leader);
+        let reads = join_all(connected.map(|(node, reader)| timed(reader.get(node, "wide"))));
+        let (stall, reads, election) = join3(requests, reads, election_time(world, leader)).await;
+        let stall = longest(reads.into_iter().chain([stall]));
         world.fabric().heal();
         judge(recorder, name, stall, stall_limit(election));
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
     }
+}
+
+/// In the middle of a large GET, a gateway loses its links to all nodes but the leader. Its shard traffic must move to the
+/// relay, and return after the partition.
+async fn relayed_streams(world: &World, recorder: &Recorder, client: &mut Client) {
+    const NAME: &str = "bridge during a large GET";
+    const KEY: &str = "streamed";
+    /// More than the background traffic, and less than a shard.
+    const SOME_BYTES: u64 = STREAMED_BYTES as u64 / 8;
+    let Some(bridge) = recovered_leader(world, recorder, NAME).await else { return };
+    let (gateway, fabric) = ((bridge + 1) % world.count(), world.fabric());
+    let (own, bridge) = (world.addresses()[gateway], world.addresses()[bridge]);
+    judge(recorder, NAME, timed(client.put_of(gateway, KEY, STREAMED_BYTES)).await, SETUP_TIMEOUT);
+    let (strike, at) = (recorder.strike("partial-partitions", NAME.into()), recorder.now_us());
+    let cut = async {
+        let mut received = 0;
+        while received < SOME_BYTES {
+            sleep(Duration::from_millis(1)).await;
+            received += fabric.take_traffic().get(&own).map_or(0, |traffic| traffic.bytes);
+        }
+        for &other in world.addresses().iter().filter(|other| ![own, bridge].contains(other)) {
+            fabric.set_passage(own, other, Passage::Held);
+            fabric.set_passage(other, own, Passage::Held);
+        }
+    };
+    let check = |request: &str, duration, should_relay: bool| {
+        judge(recorder, &format!("{NAME}, {request}"), duration, STALL_MAX);
+        // Every byte counts at both ends of its connection.
+        let traffic = fabric.take_traffic();
+        let all = traffic.values().map(|traffic| traffic.bytes).sum::<u64>() / 2;
+        let relayed = all - traffic.get(&own).map_or(0, |traffic| traffic.bytes);
+        if (relayed > SOME_BYTES) != should_relay {
+            recorder.find("L1", format!("{NAME}, {request}: {relayed} bytes between other nodes"));
+        }
+        format!("{request} {duration:?} with {relayed} bytes between other nodes")
+    };
+    fabric.take_traffic();
+    let get = check("GET", join(timed(client.get(gateway, KEY)), cut).await.0, true);
+    let put = check("PUT", timed(client.put_of(gateway, KEY, STREAMED_BYTES)).await, true);
+    fabric.heal();
+    sleep(PARTITION_TIME).await;
+    fabric.take_traffic();
+    let later = check("later GET", timed(client.get(gateway, KEY)).await, false);
+    recorder.healed(strike, at, &format!("{get}, {put}, {later}"));
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -79,11 +137,19 @@ enum NodeFailure {
     Pause,
     Isolation,
     HungSync,
+    HungRead,
 }
 
 impl NodeFailure {
-    const ALL: [Self; 6] =
-        [Self::Stop, Self::Kill, Self::PowerCut, Self::Pause, Self::Isolation, Self::HungSync];
+    const ALL: [Self; 7] = [
+        Self::Stop,
+        Self::Kill,
+        Self::PowerCut,
+        Self::Pause,
+        Self::Isolation,
+        Self::HungSync,
+        Self::HungRead,
+    ];
 
     /// Applies the failure to a node for [`PARTITION_TIME`], and repairs it.
     async fn inject(self, world: &World, node: usize) {
@@ -95,6 +161,7 @@ impl NodeFailure {
             Self::PowerCut => assert!(world.cut(node, CutStyle::DropAll).await),
             Self::Pause => life.pause(),
             Self::Isolation => cut_off(world, node + 1),
+            Self::HungRead => disk.hang_reads(PARTITION_TIME),
             Self::HungSync => {
                 disk.set_pace(DiskPace { sync: PARTITION_TIME, ..DiskPace::default() });
             }
@@ -104,6 +171,7 @@ impl NodeFailure {
             Self::Stop | Self::Kill | Self::PowerCut => world.start(node).await,
             Self::Pause => life.resume(),
             Self::Isolation => world.fabric().heal(),
+            Self::HungRead => {}
             Self::HungSync => {
                 disk.set_pace(DiskPace::default());
                 // A sync that has just started still hangs, and must not overlap the next fault.
@@ -147,6 +215,7 @@ pub(crate) async fn node_failures(world: &World, recorder: &Recorder) {
             join3(failure.inject(world, node), requests, election_time(world, leader)).await;
         let limit = match (failure, role) {
             (NodeFailure::HungSync, _) | (_, Role::Follower) => DATA_STALL_MAX,
+            (NodeFailure::HungRead, _) => STALL_MAX,
             (_, Role::RootLeader) if node != leader => 2 * DATA_STALL_MAX,
             _ => stall_limit(election),
         };
@@ -247,7 +316,17 @@ async fn longest_stall(users: Vec<&mut User>, span: Duration) -> Option<Duration
         }
         Some(longest)
     });
-    join_all(stalls).await.into_iter().collect::<Option<Vec<_>>>()?.into_iter().max()
+    longest(join_all(stalls).await)
+}
+
+/// `None` if a request has failed.
+fn longest(durations: impl IntoIterator<Item = Option<Duration>>) -> Option<Duration> {
+    durations.into_iter().collect::<Option<Vec<_>>>()?.into_iter().max()
+}
+
+fn client(world: &World, recorder: &Recorder, index: usize) -> Client {
+    let number = FIRST_CLIENT + index as u64;
+    Client::new(number, world, recorder, &Etags::default(), number)
 }
 
 /// A client that stays with one gateway.
@@ -267,8 +346,7 @@ impl User {
         lengths: &'static [usize],
     ) -> Vec<Self> {
         let user = |gateway| async move {
-            let number = FIRST_CLIENT + gateway as u64;
-            let client = Client::new(number, world, recorder, &Etags::default(), number);
+            let client = client(world, recorder, gateway);
             let mut user = Self { world: world.clone(), client, gateway, lengths };
             judge(recorder, "before the fault", user.round().await, SETUP_TIMEOUT);
             user
