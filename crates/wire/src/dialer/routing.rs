@@ -45,7 +45,7 @@ impl Dialer {
     }
 
     /// The relay that new connections to `address` use, if any.
-    pub(crate) fn relay_to(&self, address: &str) -> Option<String> {
+    fn relay_to(&self, address: &str) -> Option<String> {
         self.0.peers.load().get(address)?.route.relay.clone()
     }
 

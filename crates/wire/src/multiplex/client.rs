@@ -59,7 +59,11 @@ impl Multiplexer {
     ) -> Result<Response<Body>, DialError> {
         if let Some(connection) = self.connection(address)
             && let Some(message) = Message::from_request(&request)
-            && let Some(response) = connection.call(message).await.and_then(Message::into_response)
+            && let Some(response) = self
+                .dialer
+                .monitor(address, Box::pin(connection.call(message)))
+                .await
+                .and_then(Message::into_response)
         {
             return Ok(response);
         }
