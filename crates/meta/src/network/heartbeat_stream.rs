@@ -1,7 +1,7 @@
 //! Sends heartbeats over one long-lived stream per peer, because every round of linearizable reads needs some.
 //!
 //! A round costs one message in each direction. The stream opens after a `Raft.Heartbeats` call in which the peer has offered it, and
-//! ends at the first error or delay. Heartbeats then use that call again, which handles restarts, refusals and earlier releases.
+//! ends at the first error or timeout. Heartbeats then use that call again, which handles restarts, refusals and earlier releases.
 
 use super::Sender;
 use super::heartbeats::{CALL_TIMEOUT_FACTOR, Heard, Heartbeats, Waiting};
@@ -100,13 +100,13 @@ impl HeartbeatStream {
             stream.next_frame().await.map(|frame| (frame, stream))
         });
         let mut client = HeartbeatStreamClient::new(channel);
-        let opened = self.clock.timeout(self.append_timeout / 2, client.exchange(frames)).await;
+        let opened = self.clock.timeout(self.call_timeout(), client.exchange(frames)).await;
         if let Ok(Ok(response)) = opened {
             self.state.lock().is_open = true;
             self.receive(response.into_inner(), &heartbeats).await;
         }
-        self.close();
-        self.state.lock().unanswered.clear();
+        *self.state.lock() = State::default();
+        self.sendable.notify_one();
         heartbeats.remove_stream(self.peer);
     }
 
@@ -133,7 +133,7 @@ impl HeartbeatStream {
         Some(Frame { range: 0, body, last: false })
     }
 
-    /// Delivers answers until the stream fails, is idle or has been overdue.
+    /// Delivers answers until the stream fails, times out or is idle.
     async fn receive(&self, mut inbound: Streaming<HeartbeatResults>, heartbeats: &Heartbeats) {
         let limit = self.append_timeout / 2;
         loop {
@@ -143,7 +143,15 @@ impl HeartbeatStream {
                 biased;
                 message = inbound.message() => message,
                 () = self.sent.notified(), if waited.is_none() => continue,
-                () = self.clock.sleep(left) => if waited.is_some() { break } else { return },
+                () = self.clock.sleep(left) => {
+                    if waited.is_none() {
+                        return;
+                    }
+                    let _overdue = heartbeats.overdue(self.peer).subscribe();
+                    let late = self.clock.timeout(self.call_timeout() - limit, inbound.message());
+                    let Ok(message) = late.await else { return };
+                    message
+                }
             };
             let Ok(Some(results)) = message else { return };
             heartbeats.set_short_of_room(self.peer, results.low_on_space);
@@ -151,10 +159,10 @@ impl HeartbeatStream {
                 return;
             }
         }
-        let _overdue = heartbeats.overdue(self.peer).subscribe();
-        self.close();
-        let left = CALL_TIMEOUT_FACTOR * self.append_timeout - limit;
-        drop(self.clock.timeout(left, inbound.message()).await);
+    }
+
+    fn call_timeout(&self) -> Duration {
+        CALL_TIMEOUT_FACTOR * self.append_timeout
     }
 
     fn unconfirmed_for(&self) -> Option<Duration> {
@@ -175,13 +183,6 @@ impl HeartbeatStream {
             drop(state.unanswered.remove(&number)?.send(Heard::Nothing(why)));
         }
         Some(())
-    }
-
-    fn close(&self) {
-        let mut state = self.state.lock();
-        state.is_open = false;
-        state.unsent.clear();
-        self.sendable.notify_one();
     }
 }
 

@@ -104,8 +104,9 @@ impl Heartbeats {
         self.lines().entry(peer).or_default().overdue.clone()
     }
 
+    /// The stream to a peer, unless a receipt is overdue.
     pub(super) fn stream(&self, peer: u64) -> Option<Arc<HeartbeatStream>> {
-        self.lines().get(&peer)?.stream.clone()
+        self.lines().get(&peer).filter(|line| line.overdue.is_closed())?.stream.clone()
     }
 
     /// Returns `false` if the peer already has a stream.
