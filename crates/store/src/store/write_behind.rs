@@ -61,8 +61,10 @@ struct Queue {
 impl WriteBehind {
     pub(crate) fn start(core: &Arc<Core>, reservation: Arc<Reservation>) -> Self {
         let is_short = reservation.header.meta.length <= (KEPT_FRAMES_MAX * FRAME_BYTES) as u64;
-        // The content of a move must be durable before its trailer is written.
-        let may_keep = is_short && reservation.header.kind != Kind::Move;
+        // The committer writes the header too. The content of a move must be durable before its trailer is written.
+        let may_keep = is_short
+            && reservation.header_write == HeaderWrite::Deferred
+            && reservation.header.kind != Kind::Move;
         let phase = if may_keep { Phase::Keeping } else { Phase::Streaming };
         let queue = Mutex::new(Queue { chunks: Vec::new(), phase, is_due: false });
         let shared = Arc::new(Shared {

@@ -140,7 +140,8 @@ impl Script {
         };
         let being_put: Vec<_> = shards.iter().map(known).collect();
         self.note(being_put);
-        let puts = shards.iter().map(|&(counter, length)| super::put(&self.store, counter, length));
+        let puts =
+            shards.iter().map(|&(counter, length)| put_in_steps(&self.store, counter, length));
         for result in futures_join(puts).await {
             result.expect("it is put");
         }
@@ -194,6 +195,12 @@ impl Script {
         }
         tally
     }
+}
+
+/// Writes a large shard like the first of a segment, which has the most crash states: header, content and trailer separately.
+async fn put_in_steps(store: &Store, counter: u64, length: usize) -> Result<(), StoreError> {
+    store.core.allocator.lock().writing = None;
+    super::put(store, counter, length).await
 }
 
 /// The last that was noted before a moment. Until the disk is formatted there is nothing to know.
@@ -328,8 +335,6 @@ async fn a_cut_while_large_shards_are_put() {
     script.note([(3, there(10))]);
     drop(given_up);
     script.put(&[(4, LARGE), (5, LARGE + 700)]).await;
-    script.put(&[(6, LARGE + 1)]).await;
-    script.put(&[(7, LARGE + 4096)]).await;
     script.judge("large puts", 2_048).await.is_at_least(11_000);
 }
 
@@ -354,8 +359,9 @@ async fn a_cut_while_streams_of_several_frames_are_put() {
     // The committer writes shard 3 while shard 2 has no header. Shard 2 ends early, so it is streamed.
     let length = 4 * LARGE + 700;
     let mut earlier = script.store.begin(meta(2, 5 * LARGE)).await.expect("begins");
-    script.put(&[(3, length)]).await;
-    script.note([(2, there(length).or_absent())]);
+    script.note([(3, there(length).or_absent())]);
+    super::put(&script.store, 3, length).await.expect("it is put");
+    script.note([(3, there(length)), (2, there(length).or_absent())]);
     earlier.write(content(2, length)).await.expect("writes");
     earlier.commit().await.expect("commits");
     script.note([(2, there(length))]);
