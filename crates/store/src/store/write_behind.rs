@@ -22,7 +22,7 @@ const WRITE_FRAMES_MIN: usize = 4;
 /// The longest shard that is kept for the committer. The extra frame is for the overhead of encryption on 2 MiB.
 const KEPT_FRAMES_MAX: usize = 9;
 /// How long frames or a header wait for more content. After that, a slow sender holds no memory.
-pub(crate) const WRITE_DELAY_MAX: Duration = Duration::from_millis(250);
+pub(crate) const WRITE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The task that writes one shard. Dropping this discards the queued frames.
 pub(crate) struct WriteBehind {
