@@ -2,6 +2,7 @@
 
 pub(crate) mod committer;
 pub(crate) mod compaction;
+pub(crate) mod prefill;
 pub(crate) mod reclaim;
 mod small;
 mod whole;

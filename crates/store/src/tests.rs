@@ -8,6 +8,7 @@ mod io_paths;
 mod model;
 mod old_disks;
 mod power_cut;
+mod prefill;
 mod restart;
 mod runs;
 mod scrub;

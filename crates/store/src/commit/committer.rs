@@ -4,6 +4,7 @@
 //! There is no timer: while one batch syncs, the next one gathers, so batches grow with load.
 
 use super::compaction::{Compactor, Room};
+use super::prefill::Prefill;
 use super::reclaim::{Reclaimer, is_needed};
 use super::small::SmallWriter;
 use super::whole::{self, WHOLE_FRAMES_MAX, WholeRecord};
@@ -97,6 +98,7 @@ pub(crate) struct Committer {
     small: SmallWriter,
     /// For what compaction moves: it takes the place of the other one meanwhile.
     moved: SmallWriter,
+    large_prefill: Prefill,
     reclaimer: Reclaimer,
     compactor: Compactor,
     /// What came after a batch was full.
@@ -143,6 +145,11 @@ impl Act {
         }
     }
 
+    fn reservation(&self) -> Option<&Reservation> {
+        let Self::Commit(filled) = self else { return None };
+        Some(&filled.reservation)
+    }
+
     fn key(&self) -> ShardKey {
         match self {
             Self::Put { meta, .. } | Self::Bury(meta) => meta.key,
@@ -187,6 +194,7 @@ impl Committer {
             queue,
             small,
             moved,
+            large_prefill: Prefill::default(),
             reclaimer,
             compactor,
             held: None,
@@ -627,9 +635,13 @@ impl Committer {
             }
         }
         whole::write(&self.core.pool, records)?;
+        let large: Vec<_> = items.iter().filter_map(|item| item.act.reservation()).collect();
+        self.large_prefill.extend(&self.core, &large)?;
+        let began = self.core.host.clock.now();
         for segment in touched.values() {
             self.sync(segment)?;
         }
+        self.large_prefill.record_sync(self.core.host.clock.now() - began);
         let last = items.iter().map(|item| item.sequence).max().unwrap_or_default();
         self.core.set_acked(last.max(self.core.acked()));
         self.measures
