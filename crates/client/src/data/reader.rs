@@ -351,7 +351,7 @@ fn streamed_stripes(geometry: &Geometry, from: u64, to: u64) -> Option<Range<u64
     let stripe = geometry.stripe_bytes();
     let first = from.checked_div(stripe).filter(|_| from.is_multiple_of(stripe))?;
     let end = if to == geometry.length() { geometry.stripes() } else { to / stripe };
-    (end - first > 1 && to - from >= WINDOW_BYTES).then_some(first..end)
+    (end - first > 1).then_some(first..end)
 }
 
 /// Windows end where stripes end, so that no cell is asked for twice. Cells that cannot be are refused when they are read.
