@@ -23,8 +23,13 @@ pub(super) struct Route {
 }
 
 impl Route {
-    pub(super) fn new(relay: Option<String>) -> Arc<Self> {
-        Arc::new(Self { relay, ..Self::default() })
+    pub(super) fn through(relay: String) -> Self {
+        Self { relay: Some(relay), ..Self::default() }
+    }
+
+    /// Running requests finish on the relay, unless the direct path fails again first.
+    pub(super) fn back_to_direct(&self) -> Self {
+        Self { failed: self.failed.clone(), ..Self::default() }
     }
 
     pub(super) fn is_silent(&self, now: Monotonic) -> bool {

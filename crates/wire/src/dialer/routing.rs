@@ -44,9 +44,9 @@ impl Dialer {
         tunnel::router(self.0.host.clone(), self.0.routing.get_or_init(new).members.clone())
     }
 
-    /// The relay that new connections to `address` use, if any.
-    fn relay_to(&self, address: &str) -> Option<String> {
-        self.0.peers.load().get(address)?.route.relay.clone()
+    /// Whether new connections to `address` use a relay.
+    pub(crate) fn is_relayed(&self, address: &str) -> bool {
+        self.peer(address).route.relay.is_some()
     }
 
     /// Awaits `reply`, and checks the route to `address` whenever nothing arrives from there for a while.
@@ -87,10 +87,9 @@ impl Dialer {
                 () = dialer.wait_for_direct_path(&address) => {}
                 never = dialer.maintain_relay(&address, &search) => match never {},
             }
-            if dialer.relay_to(&address).is_some() {
+            if dialer.is_relayed(&address) {
                 tracing::info!(address, "shard traffic to the node is no longer relayed");
-                // Running requests finish on the relay.
-                dialer.set_route(&address, None);
+                dialer.set_route(&address, dialer.peer(&address).route.back_to_direct());
             }
             host.clock.sleep(INTERVAL).await;
             if let Some(routing) = dialer.0.routing.get() {
@@ -214,7 +213,7 @@ impl Dialer {
         }
         tracing::warn!(address, relay, "cannot reach the node directly; relaying shard traffic");
         let is_first = self.0.peers.load().values().all(|peer| peer.route.relay.is_none());
-        self.set_route(address, Some(relay));
+        self.set_route(address, Route::through(relay));
         old.failed.cancel();
         if is_first {
             // A partition usually hides several nodes, and a request should not wait for each in turn.
@@ -223,10 +222,10 @@ impl Dialer {
     }
 
     /// Replaces the peer, so that no new request uses a connection of the old route.
-    fn set_route(&self, address: &str, relay: Option<String>) {
+    fn set_route(&self, address: &str, route: Route) {
         let mut channels = std::mem::take(&mut *self.peer(address).channels.lock());
         channels.remove(&Class::Bulk);
-        let (channels, route) = (Mutex::new(channels), Route::new(relay));
+        let (channels, route) = (Mutex::new(channels), Arc::new(route));
         let peer = Arc::new(Peer { channels, route, ..Peer::default() });
         self.0.peers.rcu(|peers| {
             let mut peers = BTreeMap::clone(peers);

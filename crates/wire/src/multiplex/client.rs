@@ -108,8 +108,12 @@ impl Multiplexer {
     }
 }
 
-/// `None` if the peer is unreachable or runs an earlier release.
+/// `None` if the peer is unreachable or runs an earlier release, and while it is behind a relay: the connection would outlast the
+/// partition, and still depend on the relay.
 async fn upgrade(dialer: Dialer, address: String) -> Option<Upgraded> {
+    if dialer.is_relayed(&address) {
+        return None;
+    }
     let request = Request::get(PATH)
         .header(HOST, &address)
         .header(CONNECTION, "upgrade")
@@ -117,7 +121,7 @@ async fn upgrade(dialer: Dialer, address: String) -> Option<Upgraded> {
         .body(full(Bytes::new()))
         .ok()?;
     let response = dialer.http1(&address, request).await.ok()?;
-    hyper::upgrade::on(response).await.ok()
+    hyper::upgrade::on(response).await.ok().filter(|_| !dialer.is_relayed(&address))
 }
 
 fn full(bytes: Bytes) -> ShardBody {
