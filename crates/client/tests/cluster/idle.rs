@@ -15,7 +15,7 @@ async fn an_idle_client_sends_no_pings_until_its_next_request() {
     let cluster = FakeCluster::start_in_memory_as(|_| {}).await;
     assert!(pinged_while_idle(&cluster).await.is_empty());
     assert!(cluster.client.has_seen_within(disk(1), Duration::from_secs(1)));
-    write(&cluster, &content_of(200_000)).await.unwrap();
+    let _written = write(&cluster, &content_of(200_000)).await.unwrap();
     cluster.host.clock.sleep(Duration::from_millis(1)).await;
     assert_eq!(cluster.with(|shared| shared.pinged.len()), 6);
 }
