@@ -58,7 +58,7 @@ impl Inner {
         }
     }
 
-    /// Twice the append timeout is longer than the lease, and shorter than the time until the other voters elect.
+    /// Twice the append timeout is longer than the lease, and shorter than the election timeout.
     fn is_isolated(&self, range: RangeId) -> bool {
         self.group(range)
             .is_some_and(|group| resync::silence(self, &group) > 2 * self.sender.patience)

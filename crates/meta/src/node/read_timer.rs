@@ -2,6 +2,8 @@
 //!
 //! Cached reads keep completing while others hang, so the measure is the age of the oldest pending read. A job that waits for a
 //! blocking thread counts as well, because a hung disk can occupy all of them.
+//!
+//! Scans are not timed. They can spend seconds of CPU time on the tombstones between two rows, and would do so on any other leader.
 
 use ashlar_catalog::{MapError, OrderedMap, View, Visit, VisitSize, Writes};
 use ashlar_host::{Clock, TaskHandle, TaskKind, Tasks};
@@ -14,7 +16,6 @@ use std::time::Duration;
 /// Further concurrent reads are not timed.
 const SLOTS: usize = 128;
 const FREE: u64 = u64::MAX;
-const PAUSED: u64 = FREE - 1;
 
 pub(super) struct ReadTimer {
     clock: Arc<dyn Clock>,
@@ -41,7 +42,7 @@ impl ReadTimer {
         Arc::new(Self { clock, slots: (0..SLOTS).map(|_| Slot(FREE.into())).collect() })
     }
 
-    /// Times the reads of `map`.
+    /// Times the point reads of `map`.
     pub(super) fn watch(self: &Arc<Self>, map: Arc<dyn OrderedMap>) -> Arc<dyn OrderedMap> {
         Arc::new(Timed { inner: map, timer: self.clone() })
     }
@@ -76,25 +77,13 @@ impl<T: Deref<Target = ReadTimer>> Pending<T> {
         });
         Self { timer, slot }
     }
-
-    /// A scan is timed row by row, and without its visitor, which may be writing a snapshot.
-    fn restart_after<R>(&mut self, visit: impl FnOnce() -> R) -> R {
-        self.set(PAUSED);
-        let result = visit();
-        self.set(self.timer.now_ms());
-        result
-    }
-
-    fn set(&self, value: u64) {
-        if let Some(slot) = self.slot {
-            self.timer.slots[slot].0.store(value, Ordering::Relaxed);
-        }
-    }
 }
 
 impl<T: Deref<Target = ReadTimer>> Drop for Pending<T> {
     fn drop(&mut self) {
-        self.set(FREE);
+        if let Some(slot) = self.slot {
+            self.timer.slots[slot].0.store(FREE, Ordering::Relaxed);
+        }
     }
 }
 
@@ -123,8 +112,7 @@ impl View for Timed<Box<dyn View>> {
     }
 
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError> {
-        let mut pending = Pending::begin(&*self.timer);
-        self.inner.scan(from, to, &mut |key, value| pending.restart_after(|| visit(key, value)))
+        self.inner.scan(from, to, visit)
     }
 
     fn scan_sizes(
@@ -133,8 +121,7 @@ impl View for Timed<Box<dyn View>> {
         to: Option<&[u8]>,
         visit: VisitSize<'_>,
     ) -> Result<(), MapError> {
-        let mut pending = Pending::begin(&*self.timer);
-        self.inner.scan_sizes(from, to, &mut |key, size| pending.restart_after(|| visit(key, size)))
+        self.inner.scan_sizes(from, to, visit)
     }
 }
 
@@ -184,7 +171,7 @@ mod tests {
         tokio::time::advance(DELAY).now_or_never();
     }
 
-    /// Takes [`DELAY`] for each row, and checks that the timer shows this although another read completes meanwhile.
+    /// Takes [`DELAY`] for each call, and checks what the timer shows meanwhile.
     struct SlowView(Arc<ReadTimer>);
 
     impl View for SlowView {
@@ -195,27 +182,21 @@ mod tests {
             cached
         }
 
-        fn scan(&self, from: &[u8], _: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError> {
-            for _ in 0..3 {
-                self.get(from)?;
-                assert!(visit(from, b"").is_continue());
-            }
+        fn scan(&self, _: &[u8], _: Option<&[u8]>, _: Visit<'_>) -> Result<(), MapError> {
+            let_time_pass();
+            assert_eq!(self.0.stalled_for(), Duration::ZERO);
             Ok(())
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_read_is_a_stall_but_a_long_scan_or_a_slow_visitor_is_not() {
+    async fn a_slow_point_read_is_a_stall_but_a_scan_over_tombstones_is_not() {
         let timer = ReadTimer::new(Host::real().clock);
         let inner: Box<dyn View> = Box::new(SlowView(timer.clone()));
         let view = Timed { inner, timer: timer.clone() };
         view.get(b"key").unwrap();
-        view.scan(b"", None, &mut |_, _| {
-            let_time_pass();
-            assert_eq!(timer.stalled_for(), Duration::ZERO);
-            ControlFlow::Continue(())
-        })
-        .unwrap();
+        view.scan(b"", None, &mut |_, _| ControlFlow::Continue(())).unwrap();
+        view.scan_sizes(b"", None, &mut |_, _| ControlFlow::Continue(())).unwrap();
         let_time_pass();
         assert_eq!(timer.stalled_for(), Duration::ZERO);
     }

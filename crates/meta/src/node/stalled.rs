@@ -10,7 +10,7 @@ use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longer than the pauses of a busy disk, and shorter than the failover after a crash.
+/// Longer than the pauses of a busy disk, and shorter than the election timeout.
 const RESIGN_AFTER: Duration = Duration::from_secs(1);
 /// The check runs only once per heartbeat, so a resignation is scheduled ahead.
 const SCHEDULE_AFTER: Duration = Duration::from_millis(700);

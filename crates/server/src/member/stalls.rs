@@ -19,7 +19,7 @@ pub(crate) async fn report_stalls(
         let reason = stall();
         match (&reason, was_stalled) {
             (None, false) => continue,
-            (None, true) => tracing::info!("the metadata store is completing writes again"),
+            (None, true) => tracing::info!("the metadata store is responding again"),
             (Some(reason), false) => tracing::warn!(reason, "the metadata store is stalled"),
             (Some(_), true) => {}
         }
