@@ -16,29 +16,48 @@ const READ_BYTES_MAX: u64 = 8 * FILE_BYTES_MAX;
 const UNFLUSHED_BYTES_MAX: u64 = 4 * FILE_BYTES_MAX;
 /// Collecting costs a flush, so the active file must have at least this fraction of a full file to free.
 const ACTIVE_GAIN_DIVISOR: u64 = 64;
+/// Moved values exist twice until their old files are deleted. They may take about this fraction of the free space.
+const DUPLICATE_SPACE_DIVISOR: u64 = 8;
 
 #[derive(Default)]
 pub(super) struct Collector {
-    /// Files without a usage row, and the last epoch whose views can read them. Oldest first.
-    retired: VecDeque<(Arc<()>, Vec<u64>)>,
+    /// Oldest first.
+    retired: VecDeque<Retired>,
     /// `Writer::appended_bytes` at the end of the last run.
     seen_bytes: u64,
     /// `Writer::appended_bytes` at the last flush that was requested here.
     flushed_bytes: u64,
 }
 
+/// Files without a usage row.
+struct Retired {
+    /// The last epoch whose views can read them.
+    epoch: Arc<()>,
+    numbers: Vec<u64>,
+    moved_bytes: u64,
+}
+
 impl Collector {
     pub(super) fn run(&mut self, log: &ValueLog<impl OrderedMap>) -> Result<(), MapError> {
+        self.delete_unread(&log.files)?;
+        // A flush that runs out of space stops the node, which can otherwise still serve reads.
+        if log.files.free_bytes() < log.limits.file_bytes {
+            return Ok(());
+        }
+        let duplicate_bytes: u64 = self.retired.iter().map(|retired| retired.moved_bytes).sum();
         let chosen = self.choose(&mut log.writer.lock(), log.limits.file_bytes);
-        let (mut emptied, mut read_bytes) = (Vec::new(), 0);
+        let (mut emptied, mut read_bytes, mut moved_bytes) = (Vec::new(), 0, 0);
         for (number, usage) in chosen {
             if usage.live_bytes > 0 {
-                let needed_bytes = usage.live_bytes + 2 * log.limits.file_bytes;
+                let needed_bytes = usage.live_bytes
+                    + 2 * log.limits.file_bytes
+                    + (duplicate_bytes + moved_bytes) * DUPLICATE_SPACE_DIVISOR;
                 if read_bytes >= READ_BYTES_MAX || log.files.free_bytes() < needed_bytes {
                     break;
                 }
                 relocate(log, number, usage.length)?;
                 read_bytes += usage.length;
+                moved_bytes += usage.live_bytes;
             }
             emptied.push(number);
         }
@@ -48,7 +67,8 @@ impl Collector {
             let epoch = std::mem::take(&mut *log.epoch.write());
             let synced = log.sync();
             // The epoch is queued in any case, because its views can read files that are retired later.
-            self.retired.push_back((epoch, if synced.is_ok() { emptied } else { Vec::new() }));
+            let numbers = if synced.is_ok() { emptied } else { Vec::new() };
+            self.retired.push_back(Retired { epoch, numbers, moved_bytes });
             synced?;
             self.flushed_bytes = self.seen_bytes;
         }
@@ -77,7 +97,7 @@ impl Collector {
     }
 
     fn delete_unread(&mut self, files: &Files) -> Result<(), MapError> {
-        while let Some((epoch, numbers)) = self.retired.front_mut()
+        while let Some(Retired { epoch, numbers, .. }) = self.retired.front_mut()
             && Arc::get_mut(epoch).is_some()
         {
             numbers.iter().try_for_each(|&number| files.remove(number)).map_err(failed)?;

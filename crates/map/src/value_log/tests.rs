@@ -218,11 +218,41 @@ fn l1_a_full_disk_accepts_writes_and_is_freed_by_deletions() {
     disk.set_capacity(Some(20 * RECORD_BYTES + 100));
     put(&map, 0..30);
     remove(&map, 0..14);
+    disk.set_capacity(Some(29 * RECORD_BYTES));
     map.tidy().unwrap();
     assert_eq!(stored_records(&disk), 12, "there is no space to move the second file");
     put(&map, 30..35);
     drop(map);
     assert_rows(&*over_fjall(&disk, dir.path()).view(), 14..35);
+}
+
+#[test]
+fn l1_a_collection_does_not_break_the_store_on_a_completely_full_disk() {
+    let disk = SimDisk::new();
+    let map = simulated(&disk).unwrap();
+    put(&*map, 0..20);
+    remove(&*map, 0..8);
+    for (capacity, records) in [(Some(0), 20), (None, 12)] {
+        disk.set_capacity(capacity);
+        map.tidy().unwrap();
+        assert_eq!(stored_records(&disk), records);
+    }
+}
+
+#[test]
+fn l1_collections_do_not_fill_the_disk_while_a_view_keeps_their_files() {
+    let (disk, dir) = (SimDisk::new(), tempfile::tempdir().unwrap());
+    let map = over_fjall(&disk, dir.path());
+    disk.set_capacity(Some(400 * RECORD_BYTES));
+    put(&map, 0..320);
+    remove(&map, (0..320).step_by(2));
+    let view = map.view();
+    (0..5).for_each(|_| map.tidy().unwrap());
+    assert_eq!(stored_records(&disk), 328);
+    drop(view);
+    (0..20).for_each(|_| map.tidy().unwrap());
+    assert_eq!(stored_records(&disk), 160);
+    assert_rows(&*map.view(), (1..320).step_by(2));
 }
 
 #[test]
