@@ -82,7 +82,7 @@ impl Entry {
         let (file, start) = (&self.segment.file, places.first()?.start);
         match access {
             Access::Direct => {
-                file.open_direct().ok()?.read_scattered_at(&mut buffers, start).ok()?
+                file.open_direct().ok()?.read_scattered_at(&mut buffers, start).ok()?;
             }
             Access::Buffered => file.open().ok()?.read_scattered_at(&mut buffers, start).ok()?,
             Access::CacheOnly => {
