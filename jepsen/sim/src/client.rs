@@ -5,6 +5,7 @@
 
 mod buckets;
 mod halves;
+mod large;
 pub(crate) mod lifecycle;
 mod uploads;
 mod versions;
@@ -118,6 +119,7 @@ impl Client {
             Work::Versions => self.keep_versions(options).await,
             Work::Buckets => self.race_for_buckets(options).await,
             Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
+            Work::Large => self.stream_large_objects(options).await,
         }
     }
 
@@ -125,7 +127,7 @@ impl Client {
     pub(crate) async fn audit_beside(&self, work: Work, gateway: usize) -> bool {
         match work {
             // objects in parts are objects
-            Work::Uploads => true,
+            Work::Uploads | Work::Large => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,

@@ -191,7 +191,7 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
             small_segment_bytes: options.small_segment_bytes,
             large_segment_bytes: LARGE_SEGMENT_BYTES,
             reserve_bytes: RESERVE_BYTES,
-            direct_io: false,
+            direct_io: options.work.contains(&Work::Large),
             scrub_cycle_seconds: options.scrub_cycle_seconds,
             profile: None,
             ..DataSection::default()

@@ -246,6 +246,8 @@ pub(crate) enum Work {
     Expiry,
     /// They lock versions that are due to expire, and try to delete them. No seed draws it.
     Locks,
+    /// They write and read objects of 1 to 12 MiB, on six nodes with direct I/O. No seed draws it.
+    Large,
 }
 
 impl Work {
@@ -583,6 +585,10 @@ impl Options {
     pub(crate) fn with_work(&mut self, work: &[Work]) {
         self.work = work.to_vec();
         self.keeps_versions |= work.contains(&Work::Versions);
+        if work.contains(&Work::Large) {
+            // Enough for 4+2.
+            self.nodes = 6;
+        }
     }
 
     /// The machine on which stored bytes are destroyed: always the same one, so that no more is ever lost than every margin

@@ -217,6 +217,7 @@ fn hands(work: Work) -> Range<u64> {
         Work::Buckets => 40..43,
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
+        Work::Large => 24..26,
     }
 }
 
