@@ -63,6 +63,8 @@ pub(crate) fn live(orders: &Orders, engine: Engine, dir: &Path, script: &Script)
         if syncs && orders.hasty {
             say(&format!("done {count}"))?;
         } else if syncs {
+            // The second call finds the value log idle, and so also collects its active file.
+            written = written.and_then(|()| map.tidy()).and_then(|()| map.tidy());
             written = written.and_then(|()| map.sync());
             // a sync that meets the cut itself may end as if it were done: it counts where the file system outlived it. A file
             // that is opened says so, and flushes nothing
