@@ -5,9 +5,10 @@
 
 use crate::identity::{Identity, NodeDir};
 use crate::member::address_book::{AddressBook, addresses_of};
-use crate::member::health_report::{HealthReport, LastCheck};
+use crate::member::health_report::{HealthReport, LastCheck, voters_to_probe};
 use crate::member::incarnation::root_voters;
 use crate::member::range_health::{self, Available, RangeHealth};
+use crate::member::roster::look_up;
 use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
 use ashlar_control::worker::leading::Leading;
@@ -272,10 +273,23 @@ impl Duties {
         key: Option<KeyPoint>,
     ) -> Option<(HealthReport, Arc<ReplicaDirectory>)> {
         let report = HealthReport::fetch(&self.client, &self.dialer);
-        let all = join3(report, self.client.recent_replicas(), self.can_read(key?));
+        let all = join3(report, self.reachable_replicas(), self.can_read(key?));
         let (report, directory, is_read) =
             self.host.clock.timeout(SHORT_CHECK_TIMEOUT, all).await.ok()?;
-        report.zip(directory.ok()).filter(|_| is_read)
+        report.zip(directory).filter(|_| is_read)
+    }
+
+    /// The directory, if this node reaches a majority of the voters of every range. The caller contacts the root leader.
+    async fn reachable_replicas(&self) -> Option<Arc<ReplicaDirectory>> {
+        let directory = self.client.recent_replicas().await.ok()?;
+        let leader = self.client.root_leader().filter(|leader| *leader != self.node)?;
+        let (map, mut probes) = (self.client.map(), Vec::new());
+        for node in voters_to_probe(&directory.ranges, &[self.node, leader]) {
+            let address = &map.nodes.get(&node)?.address;
+            probes.push(look_up(&self.host, &self.dialer, address, NodeId(0)));
+        }
+        let replies = join_all(probes).await;
+        replies.iter().all(Result::is_ok).then_some(directory)
     }
 
     async fn can_read(&self, at: KeyPoint) -> bool {

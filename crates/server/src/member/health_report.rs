@@ -4,10 +4,12 @@
 
 use ashlar_client::Client;
 use ashlar_host::Monotonic;
+use ashlar_types::{NodeId, RangeReplicas};
 use ashlar_wire::proto::LookUpRequest;
 use ashlar_wire::proto::roster_client::RosterClient;
 use ashlar_wire::{Class, Dialer};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
@@ -41,6 +43,19 @@ impl HealthReport {
     }
 }
 
+/// Completes `reached` to a majority of the voters of every range. The report holds for a node that reaches these, because each
+/// majority includes the range's leader or a follower that can relay to it.
+pub(super) fn voters_to_probe(ranges: &[RangeReplicas], reached: &[NodeId]) -> BTreeSet<NodeId> {
+    let mut chosen = BTreeSet::<NodeId>::new();
+    for held in ranges {
+        let mut others = held.range.voters.clone();
+        let minority = others.len().saturating_sub(1) / 2;
+        others.retain(|node| !reached.contains(node) && !chosen.contains(node));
+        chosen.extend(others.into_iter().skip(minority));
+    }
+    chosen
+}
+
 /// The start and the disk digest of this node's last full check, if it succeeded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LastCheck(Arc<Mutex<Option<(Monotonic, u64)>>>);
@@ -63,6 +78,18 @@ impl LastCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ashlar_types::RangeDescriptor;
+
+    #[test]
+    fn probes_complete_a_majority_of_every_range() {
+        let voters = [vec![1, 2, 3], vec![1, 3, 4], vec![4, 5, 6, 7], vec![8], vec![]];
+        let ranges = voters.map(|ids: Vec<u64>| RangeReplicas {
+            range: RangeDescriptor::root(ids.into_iter().map(NodeId).collect()),
+            moving: None,
+        });
+        let chosen = voters_to_probe(&ranges, &[NodeId(1), NodeId(2)]);
+        assert_eq!(chosen, BTreeSet::from([4, 6, 7, 8].map(NodeId)));
+    }
 
     #[test]
     fn a_report_expires_with_the_check_that_it_describes() {
