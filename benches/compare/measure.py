@@ -76,7 +76,8 @@ class Bench:
         if row.mode == "put":
             self.load([*replace(row, size=min(row.size, MIB)).arguments(), f"--count={row.clients}"])
             return
-        count = 1 if row.mode == "list" or row.cold else row.objects
+        # ashlar caches a large shard on its second read.
+        count = 1 if row.mode == "list" or row.cold else 2 * row.objects
         self.load([*replace(row, range_size=None).arguments(), f"--count={count}", "--prepared"])
 
     def sample(self, row: Row) -> Sample:

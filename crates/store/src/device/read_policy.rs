@@ -1,12 +1,12 @@
 //! Chooses how far streams read ahead, and which large reads go through the page cache.
 //!
-//! Both depend on the speed of the disk. It is measured, because virtual disks often claim to be rotational. Filling the cache
-//! costs many times the processor time of a direct read, so only ranges that are read repeatedly are admitted.
+//! Read-ahead depends on the speed of the disk. It is measured, because virtual disks often claim to be rotational. Filling the
+//! cache costs many times the processor time of a direct read, so a range is admitted only when it is read again.
 
 use super::recent::BlockRange;
 use super::transfers::TRANSFER_FRAMES_MAX;
 use ashlar_host::Monotonic;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A fast disk needs less than this for a read, plus the time for its bytes.
@@ -16,18 +16,15 @@ const FAST_BYTES_PER_MICROSECOND: u64 = 300;
 const SLOW_LAG: Duration = Duration::from_millis(100);
 /// The size of a read on a fast disk: 2 MiB.
 pub(crate) const FAST_WINDOW_FRAMES: usize = 8;
-/// On a fast disk, the direct reads of a range before it is cached: this many for each block, up to the maximum.
-const DIRECT_READS_PER_BLOCK: u64 = 4;
-pub(crate) const DIRECT_READS_MAX: u64 = 16;
-/// The ranges of one generation of counts. Two generations take about 2 MiB.
+/// The ranges of one generation. Two generations take about 2 MiB.
 const RANGES_MAX: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(crate) struct ReadPolicy {
     lag: Duration,
     last_read_end: Monotonic,
-    counts: BTreeMap<BlockRange, u64>,
-    older_counts: BTreeMap<BlockRange, u64>,
+    seen: BTreeSet<BlockRange>,
+    seen_earlier: BTreeSet<BlockRange>,
 }
 
 impl ReadPolicy {
@@ -47,16 +44,10 @@ impl ReadPolicy {
 
     /// Counts a read, and returns whether it should go through the page cache.
     pub(crate) fn admit(&mut self, range: BlockRange) -> bool {
-        if self.counts.len() >= RANGES_MAX {
-            self.older_counts = std::mem::take(&mut self.counts);
+        if self.seen.len() >= RANGES_MAX {
+            self.seen_earlier = std::mem::take(&mut self.seen);
         }
-        let (_, first, end) = range;
-        let when_fast = ((end - first) * DIRECT_READS_PER_BLOCK).min(DIRECT_READS_MAX);
-        let direct_reads = if self.is_slow() { 1 } else { when_fast };
-        let older = || self.older_counts.remove(&range).unwrap_or(0);
-        let count = self.counts.entry(range).or_insert_with(older);
-        *count += 1;
-        *count > direct_reads
+        !self.seen.insert(range) || self.seen_earlier.remove(&range)
     }
 
     fn is_slow(&self) -> bool {
@@ -94,8 +85,8 @@ mod tests {
         let (mut policy, popular) = (ReadPolicy::default(), ((1, 0), 0, 1));
         for offset in 0..3 * RANGES_MAX as u64 {
             assert!(!policy.admit(((2, offset), 0, 1)));
-            assert_eq!(policy.admit(popular), offset >= DIRECT_READS_PER_BLOCK);
+            assert_eq!(policy.admit(popular), offset > 0);
         }
-        assert!(policy.counts.len() + policy.older_counts.len() <= 2 * RANGES_MAX);
+        assert!(policy.seen.len() + policy.seen_earlier.len() <= 2 * RANGES_MAX);
     }
 }

@@ -5,7 +5,7 @@ use super::sim::{LARGE, delete, new_disk, open, until};
 use super::{all_frames, assert_reads, content, futures_join, key, meta, put};
 use crate::device::buffer::FRAME_BYTES;
 use crate::device::read_ahead::EVICTABLE_AFTER;
-use crate::device::read_policy::{DIRECT_READS_MAX, FAST_WINDOW_FRAMES};
+use crate::device::read_policy::FAST_WINDOW_FRAMES;
 use crate::device::transfers::Transfers;
 use crate::format::{PAGE, TRAILER_HEAD_BYTES, large_span, trailer_offset};
 use crate::store::write_behind::WRITE_DELAY_MAX;
@@ -92,10 +92,10 @@ async fn only_a_popular_shard_is_served_from_the_page_cache() {
     let store = Store::open(&store.core.host, config, owner).unwrap();
     put(&store, 1, LARGE).await.unwrap();
     let (before, bytes) = (disk.asked(Operation::Read), content(1, LARGE));
-    for _ in 0..2 * DIRECT_READS_MAX {
+    for _ in 0..8 {
         assert!(drain(&mut reader(&store, 1, 0..LARGE).await).await.unwrap() == bytes);
     }
-    assert_eq!(disk.asked(Operation::Read) - before, DIRECT_READS_MAX + 1);
+    assert_eq!(disk.asked(Operation::Read) - before, 2, "one direct, and one to fill the cache");
 }
 
 #[tokio::test(start_paused = true)]
