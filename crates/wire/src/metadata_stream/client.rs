@@ -31,6 +31,8 @@ type Reply = Result<MetadataReply, Status>;
 pub struct MetadataStreams {
     host: Host,
     dialer: Dialer,
+    /// Streams per address. Asking the host reads several cgroup files.
+    lanes: usize,
     /// The streams to an address are used in turn.
     peers: Mutex<BTreeMap<String, VecDeque<Arc<Stream>>>>,
 }
@@ -44,7 +46,7 @@ impl std::fmt::Debug for MetadataStreams {
 impl MetadataStreams {
     /// Opens no stream until the first call.
     pub fn new(host: Host, dialer: Dialer) -> Self {
-        Self { host, dialer, peers: Mutex::default() }
+        Self { lanes: host.network.lanes().get().into(), host, dialer, peers: Mutex::default() }
     }
 
     /// `Metadata.Execute`. `None`: the command has not been executed and never will be; make the unary call.
@@ -80,7 +82,7 @@ impl MetadataStreams {
             None => peers.entry(address.to_owned()).or_default(),
         };
         streams.retain(|stream| stream.state.lock().phase != Phase::Closed);
-        streams.resize_with(self.host.network.lanes().get().into(), || self.open(address));
+        streams.resize_with(self.lanes, || self.open(address));
         streams.rotate_left(1);
         streams[0].clone()
     }
