@@ -32,7 +32,7 @@ const THINK_TIME: Duration = Duration::from_millis(250);
 const FIRST_CLIENT: u64 = 120;
 const INLINE_BYTES: usize = 100;
 const SHARDED_BYTES: usize = 100_000;
-/// Has a shard on every node.
+/// Is read from more than one node.
 const WIDE_BYTES: usize = 1_200_000;
 /// Too large for the buffers of a connection.
 const STREAMED_BYTES: usize = 8 << 20;
@@ -54,7 +54,7 @@ const PARTITIONS: [(&str, Passage, IsCut); 8] = [
 ];
 
 /// Every gateway that can reach another node writes and reads sharded and inline objects during each of the [`PARTITIONS`].
-/// It also reads an object that was stored on all nodes before.
+/// It also reads an object that was stored before.
 pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
     let mut users = User::all(world, recorder, world.count(), &[SHARDED_BYTES, INLINE_BYTES]).await;
     let mut readers: Vec<_> =
@@ -93,9 +93,14 @@ async fn relayed_streams(world: &World, recorder: &Recorder, client: &mut Client
     /// More than the background traffic, and less than a shard.
     const SOME_BYTES: u64 = STREAMED_BYTES as u64 / 8;
     let Some(bridge) = recovered_leader(world, recorder, NAME).await else { return };
-    let (gateway, fabric) = ((bridge + 1) % world.count(), world.fabric());
+    let fabric = world.fabric();
+    fabric.take_traffic();
+    judge(recorder, NAME, timed(client.put_of(bridge, KEY, STREAMED_BYTES)).await, SETUP_TIMEOUT);
+    // A gateway that stores a shard itself may need no relay.
+    let upload = fabric.take_traffic();
+    let bytes_of = |node: &usize| upload.get(&world.addresses()[*node]).map(|sum| sum.bytes);
+    let gateway = (0..world.count()).min_by_key(bytes_of).expect("the cluster has nodes");
     let (own, bridge) = (world.addresses()[gateway], world.addresses()[bridge]);
-    judge(recorder, NAME, timed(client.put_of(gateway, KEY, STREAMED_BYTES)).await, SETUP_TIMEOUT);
     let (strike, at) = (recorder.strike("partial-partitions", NAME.into()), recorder.now_us());
     let cut = async {
         let mut received = 0;
