@@ -18,7 +18,11 @@ use tokio::task::JoinSet;
 pub(crate) async fn open(host: &Host, config: StoreConfig) -> Result<(Store, Duration)> {
     let owner = Owner { cluster: ClusterId(1), node: NodeId(1) };
     let (opening, began) = (host.clone(), Instant::now());
-    let opened = host.tasks.run_blocking(move || Store::open(&opening, config, owner)).await;
+    let opened = host
+        .tasks
+        .run_blocking(move || Store::open(&opening, config, owner))
+        .await
+        .inspect(Store::coalesce_writes);
     Ok((opened?, began.elapsed()))
 }
 

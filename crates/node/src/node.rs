@@ -225,7 +225,9 @@ impl DataNode {
         let opening = async move {
             let location = host.tasks.run_blocking(move || Location::of(&*files, &path)).await;
             locations.lock().by_directory.insert(dir.clone(), location);
-            let opened = Store::open_known(&host, &config, owner, &reached).await;
+            let opened = Store::open_known(&host, &config, owner, &reached)
+                .await
+                .inspect(Store::coalesce_writes);
             let unwanted = disks.settle(&dir, opened);
             disks.look();
             join_all(unwanted.iter().map(|store| close(&host, store))).await;

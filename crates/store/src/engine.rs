@@ -100,6 +100,8 @@ pub(crate) struct Core {
     pub(crate) stream_frames: AtomicUsize,
     pub(crate) large_reads: Transfers,
     pub(crate) large_writes: Transfers,
+    /// See [`crate::Store::coalesce_writes`].
+    pub(crate) coalesces_writes: AtomicBool,
     /// Recycled small segments, whose names are durable.
     pub(crate) recycled: Mutex<Vec<Recycled>>,
     /// Room of writers that gave up, for the committer.

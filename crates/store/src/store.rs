@@ -290,6 +290,7 @@ impl Store {
             stream_frames: AtomicUsize::new(STREAM_FRAMES_DEFAULT),
             large_reads: Transfers::default(),
             large_writes: Transfers::default(),
+            coalesces_writes: AtomicBool::new(false),
             recycled: Mutex::new(recycled),
             given_up: Mutex::default(),
             reclaimed: Mutex::default(),
@@ -362,6 +363,12 @@ impl Store {
         tasks.worker("store commit", Box::pin(committer.run()));
         let budget = usize::try_from(BATCH_BYTES_MAX).expect("four MiB fit into memory");
         Ok(Self { core, queue, budget: Arc::new(Semaphore::new(budget)) })
+    }
+
+    /// Lets streamed content wait for more content and for its turn at the disk, so that writes are fewer and larger. Writers
+    /// then need a runtime with timers.
+    pub fn coalesce_writes(&self) {
+        self.core.coalesces_writes.store(true, Ordering::Relaxed);
     }
 
     /// Sets the memory with which streams make their disk requests larger: two thirds for read-ahead and one third for write

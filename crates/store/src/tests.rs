@@ -89,7 +89,10 @@ fn content(counter: u64, length: usize) -> Bytes {
 async fn open_on(host: &Host, dir: &Path) -> Result<Store, StoreError> {
     let (host, config) = (host.clone(), config(dir));
     let tasks = host.tasks.clone();
-    tasks.run_blocking(move || Store::open(&host, config, OWNER)).await
+    tasks
+        .run_blocking(move || Store::open(&host, config, OWNER))
+        .await
+        .inspect(Store::coalesce_writes)
 }
 
 async fn open(dir: &Path) -> Store {

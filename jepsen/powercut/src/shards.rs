@@ -88,7 +88,11 @@ pub(crate) async fn live(orders: &Orders, dir: &Path, mut shelf: Shelf) -> Resul
     };
     let owner = Owner { cluster: ClusterId(1), node: NodeId(1) };
     let opener = host.clone();
-    let opened = host.tasks.run_blocking(move || Store::open(&opener, config, owner)).await;
+    let opened = host
+        .tasks
+        .run_blocking(move || Store::open(&opener, config, owner))
+        .await
+        .inspect(Store::coalesce_writes);
     let store = match opened {
         Ok(store) => store,
         Err(error) => return say(&format!("broken the store does not open: {error}")),

@@ -15,7 +15,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 /// A write starts at this many frames.
 const WRITE_FRAMES_MIN: usize = 4;
@@ -150,7 +150,7 @@ impl Shared {
     }
 
     async fn write_all(self: Arc<Self>, reservation: Arc<Reservation>) -> Result<(), StoreError> {
-        let Core { host, visits, large_writes, .. } = self.core.as_ref();
+        let Core { host, visits, .. } = self.core.as_ref();
         let mut needs_header = reservation.header_write == HeaderWrite::Deferred;
         let mut offset = reservation.header.offset + if needs_header { 0 } else { PAGE };
         loop {
@@ -160,13 +160,8 @@ impl Shared {
                     return Ok(());
                 }
             }
-            host.clock
-                .timeout(WRITE_DELAY_MAX, self.until(|queue| queue.is_due))
-                .await
-                .unwrap_or_default();
-            let permit =
-                large_writes.admit(host, visits, || self.queue.lock().chunks.len()).await?;
-            let Some(mut chunks) = self.take(permit.num_permits()) else { return Ok(()) };
+            let (count, permit) = self.next_write().await?;
+            let Some(mut chunks) = self.take(count) else { return Ok(()) };
             let header = std::mem::take(&mut needs_header)
                 .then(|| reservation.header.encode(reservation.segment.seed));
             let (reservation, core) = (reservation.clone(), self.core.clone());
@@ -184,6 +179,19 @@ impl Shared {
             };
             offset += visits.run(host, write).await??;
         }
+    }
+
+    /// Waits until a write may start, and returns the number of its chunks.
+    async fn next_write(&self) -> Result<(usize, Option<OwnedSemaphorePermit>), StoreError> {
+        let Core { host, visits, large_writes, coalesces_writes, .. } = self.core.as_ref();
+        let queued = || self.queue.lock().chunks.len();
+        if !coalesces_writes.load(Ordering::Relaxed) {
+            return Ok((queued(), None));
+        }
+        let due = self.until(|queue| queue.is_due);
+        host.clock.timeout(WRITE_DELAY_MAX, due).await.unwrap_or_default();
+        let permit = large_writes.admit(host, visits, queued).await?;
+        Ok((permit.num_permits(), Some(permit)))
     }
 
     /// Waits for a condition or the end of the content.

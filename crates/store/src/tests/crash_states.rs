@@ -103,7 +103,7 @@ async fn open_on(
         direct_io: false,
     };
     let owner = Owner { cluster: ClusterId(1), node: NodeId(1) };
-    Store::open(&host, config, owner)
+    Store::open(&host, config, owner).inspect(Store::coalesce_writes)
 }
 
 impl Script {

@@ -52,6 +52,7 @@ async fn open(disk: &FaultyDisk) -> Result<Store, StoreError> {
 async fn open_with(disk: &FaultyDisk, config: StoreConfig) -> Result<Store, StoreError> {
     let host = Host::real().with_disk(Arc::new(disk.clone()));
     Store::open(&host, config, Owner { cluster: ClusterId(1), node: NodeId(1) })
+        .inspect(Store::coalesce_writes)
 }
 
 /// Puts, deletes, replaces nothing; `false`: something was refused.

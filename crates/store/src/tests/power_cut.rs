@@ -35,7 +35,11 @@ async fn open(disk: &SimDisk) -> Store {
     };
     let owner = Owner { cluster: ClusterId(1), node: NodeId(1) };
     let tasks = host.tasks.clone();
-    tasks.run_blocking(move || Store::open(&host, config, owner)).await.expect("the disk opens")
+    tasks
+        .run_blocking(move || Store::open(&host, config, owner))
+        .await
+        .inspect(Store::coalesce_writes)
+        .expect("the disk opens")
 }
 
 async fn write(store: &Store, counter: u64, length: usize) -> Result<(), StoreError> {

@@ -45,7 +45,11 @@ pub(super) async fn open_as(host: &Host, reserve_bytes: u64, large_segment_bytes
     };
     let owner = Owner { cluster: ClusterId(1), node: NodeId(1) };
     let opening = host.clone();
-    let opened = host.tasks.run_blocking(move || Store::open(&opening, config, owner)).await;
+    let opened = host
+        .tasks
+        .run_blocking(move || Store::open(&opening, config, owner))
+        .await
+        .inspect(Store::coalesce_writes);
     opened.expect("the disk opens")
 }
 

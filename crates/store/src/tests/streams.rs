@@ -10,7 +10,7 @@ use crate::device::transfers::Transfers;
 use crate::format::{PAGE, TRAILER_HEAD_BYTES, large_span, trailer_offset};
 use crate::store::write_behind::WRITE_DELAY_MAX;
 use crate::{Damage, ShardReader, Store, StoreError};
-use ashlar_host::{CutStyle, Fault, Monotonic, Operation, Trouble};
+use ashlar_host::{CutStyle, Fault, Host, Monotonic, Operation, Trouble};
 use futures::FutureExt;
 use std::ops::Range;
 use std::time::Duration;
@@ -243,4 +243,19 @@ async fn d4_recovery_frees_a_blank_reservation_but_not_a_record_without_a_header
     for counter in [2, 4] {
         assert_reads(&store, counter, LARGE).await;
     }
+}
+
+#[test]
+fn streams_need_no_timers_by_default() {
+    let dir = tempfile::tempdir().unwrap();
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+        let store = Store::open(&Host::real(), super::config(dir.path()), super::OWNER).unwrap();
+        let shards = || (0..).zip([LARGE, MIB, 9 * MIB, 9 * MIB]);
+        let puts = shards().map(|(counter, length)| put(&store, counter, length));
+        assert_eq!(futures_join(puts).await, vec![Ok(()); 4]);
+        for (counter, length) in shards() {
+            assert_reads(&store, counter, length).await;
+        }
+        store.close().await;
+    });
 }
