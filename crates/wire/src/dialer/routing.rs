@@ -55,12 +55,15 @@ impl Dialer {
             return reply.await;
         }
         let (clock, mut reply) = (&self.0.host.clock, reply);
+        let mut waited = Duration::ZERO;
         loop {
+            // Each check costs a handshake, and a long upload receives nothing until it ends.
+            let pause = (waited / 2).clamp(INTERVAL, BACKOFF_MAX);
             tokio::select! {
                 biased;
                 reply = &mut reply => return reply,
                 // A reply that is ready needs no timer.
-                () = async { clock.sleep(INTERVAL).await } => {}
+                () = async { clock.sleep(pause).await } => waited += pause,
             }
             if self.peer(address).route.is_silent(clock.now()) {
                 self.check_route(address);
