@@ -4,6 +4,8 @@
 //! only after its answer was read to the end. Deadlines are the caller's; only connecting has one here.
 
 #[cfg(test)]
+mod liveness_tests;
+#[cfg(test)]
 mod relay_tests;
 mod route;
 mod routing;
@@ -203,6 +205,9 @@ impl Dialer {
     }
 
     /// A gRPC channel of a class to `address` (host:port). It connects when it is first used.
+    ///
+    /// Keep it until the response arrives. The dialer may drop its own copy, and hyper sends no keep-alive pings for the last call
+    /// of a dropped channel.
     pub fn channel(&self, address: &str, class: Class) -> Channel {
         let lanes = match class {
             Class::Metadata | Class::Raft => self.0.lanes,

@@ -37,7 +37,10 @@ impl Link {
     pub(crate) async fn exchange(self, request: Request<Body>) -> Result<Response<Body>, Status> {
         match self {
             Self::Internal { dialer, address } => {
-                let response = dialer.channel(&address, Class::Metadata).oneshot(request).await;
+                let channel = dialer.channel(&address, Class::Metadata);
+                let response = channel.clone().oneshot(request).await;
+                // Keep-alive pings need it until here.
+                drop(channel);
                 response.map_err(|error| Status::from_error(error.into()))
             }
             Self::Admin { api, address } => {

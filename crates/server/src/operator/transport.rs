@@ -33,7 +33,8 @@ impl Transport for PeerTransport {
         }
         Box::pin(async move {
             let channel = self.dialer.channel(&self.address, Class::Metadata);
-            let response = channel.oneshot(request.map(|body| Body::new(Full::new(body)))).await;
+            let request = request.map(|body| Body::new(Full::new(body)));
+            let response = channel.clone().oneshot(request).await;
             let response = response.map_err(|error| {
                 let status = Status::from_error(error.into());
                 ApiError::unknown(format!(
@@ -42,7 +43,10 @@ impl Transport for PeerTransport {
                     status.message()
                 ))
             })?;
-            read_response(response).await
+            let response = read_response(response).await;
+            // Keep-alive pings need it until here.
+            drop(channel);
+            response
         })
     }
 }

@@ -1,0 +1,77 @@
+//! When the dialer opens and gives up connections to a peer that never responds.
+
+use super::*;
+use ashlar_host::{Listener, MemoryNetwork};
+use futures::FutureExt;
+use tower::ServiceExt;
+
+const PEER: &str = "peer:1";
+
+struct SilentPeer {
+    dialer: Dialer,
+    listener: Box<dyn Listener>,
+    accepted: Vec<Box<dyn Connection>>,
+}
+
+impl SilentPeer {
+    async fn start() -> Self {
+        let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
+        let listener = host.network.listen(PEER).await.unwrap();
+        Self { dialer: Dialer::new(host, &Security::Plain), listener, accepted: Vec::new() }
+    }
+
+    fn connections(&mut self) -> usize {
+        while let Some(accepted) = self.listener.accept().now_or_never() {
+            self.accepted.push(accepted.unwrap().0);
+        }
+        self.accepted.len()
+    }
+
+    /// Abandons a call before a keep-alive ping is due, and returns the number of connections so far.
+    async fn call(&mut self) -> usize {
+        let call = self.dialer.channel(PEER, Class::Bulk).oneshot(http::Request::default());
+        assert!(self.dialer.0.host.clock.timeout(Duration::from_millis(1), call).await.is_err());
+        self.connections()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_is_replaced_after_a_timeout_a_restart_or_a_long_pause() {
+    let mut peer = SilentPeer::start().await;
+    let (dialer, clock) = (peer.dialer.clone(), peer.dialer.0.host.clock.clone());
+    assert_eq!(peer.call().await, 1);
+    dialer.timed_out(PEER, Class::Bulk);
+    assert_eq!(peer.call().await, 1, "a new channel has time for its handshake");
+    clock.sleep(CHANNEL_AGE_MIN).await;
+    dialer.timed_out(PEER, Class::Metadata);
+    dialer.close_unused();
+    assert_eq!(peer.call().await, 1);
+    dialer.timed_out(PEER, Class::Bulk);
+    assert_eq!(peer.call().await, 2);
+    dialer.restarted(PEER);
+    assert_eq!(peer.call().await, 3);
+    clock.sleep(CHANNEL_UNUSED_MAX).await;
+    dialer.close_unused();
+    assert_eq!(peer.call().await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn l1_a_call_on_a_replaced_channel_notices_a_dead_peer() {
+    let peer = SilentPeer::start().await;
+    let channel = peer.dialer.channel(PEER, Class::Metadata);
+    peer.dialer.restarted(PEER);
+    let call = channel.clone().oneshot(http::Request::default());
+    let ended = peer.dialer.0.host.clock.timeout(2 * KEEP_ALIVE_TIMEOUT, call).await;
+    assert!(matches!(ended, Ok(Err(_))));
+    drop(channel);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_request_checks_its_route_less_and_less_often() {
+    let mut peer = SilentPeer::start().await;
+    drop(peer.dialer.enable_relays(|| vec![PEER.to_owned()]));
+    let reply = peer.dialer.monitor(PEER, std::future::pending::<()>());
+    assert!(peer.dialer.0.host.clock.timeout(Duration::from_secs(20), reply).await.is_err());
+    let checks = peer.connections();
+    assert!((9..=11).contains(&checks), "{checks}");
+}
