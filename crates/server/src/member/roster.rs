@@ -3,13 +3,13 @@
 use crate::config::Founder;
 use crate::member::health_report::LastCheck;
 use crate::member::kept_map;
+use crate::member::probe::look_up;
 use ashlar_admin::Readiness;
 use ashlar_client::Client;
 use ashlar_host::Host;
 use ashlar_types::{ClusterId, ClusterMap, NodeId, Role};
-use ashlar_wire::proto::roster_client::RosterClient;
+use ashlar_wire::Dialer;
 use ashlar_wire::proto::{LookUpReply, LookUpRequest, roster_server};
-use ashlar_wire::{Class, Dialer};
 use futures::future::join_all;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use std::time::Duration;
 use tonic::{Code, Request, Response, Status};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The members as this node last knew them.
 #[derive(Clone)]
@@ -113,17 +112,4 @@ impl roster_server::Roster for Roster {
         self.last_check.write_report(response.metadata_mut(), self.host.clock.now());
         Ok(response)
     }
-}
-
-/// Asks the member at `address` about `node`.
-pub(crate) async fn look_up(
-    host: &Host,
-    dialer: &Dialer,
-    address: &str,
-    node: NodeId,
-) -> Result<LookUpReply, Status> {
-    let mut member = RosterClient::new(dialer.channel(address, Class::Metadata));
-    let reply =
-        host.clock.timeout(PROBE_TIMEOUT, member.look_up(LookUpRequest { node: node.0 })).await;
-    Ok(reply.map_err(|elapsed| Status::deadline_exceeded(elapsed.to_string()))??.into_inner())
 }

@@ -9,7 +9,7 @@ use super::listeners::{dialled_address, gateway_tls, listen};
 use crate::config::{Founding, InternalConfig, NodeConfig, is_loopback};
 use crate::identity::{Identity, NodeDir, RootKey};
 use crate::member::new_node::{self, refusal};
-use crate::member::{membership, roster};
+use crate::member::{membership, probe};
 use crate::peers::protocol::{Creation, Peers};
 use crate::peers::startup::Startup;
 use anyhow::{Context, Result, ensure};
@@ -176,7 +176,7 @@ async fn ask_founders(host: &Host, config: &NodeConfig, founding: &Founding) -> 
     let dialer = Dialer::new(host.clone(), &security);
     let peers = || founding.nodes.iter().filter(|peer| peer.id != own.node);
     let replies =
-        join_all(peers().map(|peer| roster::look_up(host, &dialer, &peer.address, own.node())))
+        join_all(peers().map(|peer| probe::look_up(host, &dialer, &peer.address, own.node())))
             .await;
     for (peer, reply) in peers().zip(replies) {
         let finding = match reply {
