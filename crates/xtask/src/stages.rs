@@ -64,6 +64,13 @@ pub(crate) fn cargo_command(args: &str) -> Command {
         ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
         ("CARGO_PROFILE_DEV_DEBUG", "false"),
     ]);
+    // `cargo run` sets these for xtask. The build script of `ring` watches them, so they would invalidate other builds.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     if !args.contains("--release")
         && let Ok(wrapper) = std::path::absolute(".ci/rustc")
     {
