@@ -41,14 +41,19 @@ pub(crate) async fn keep_pinging(client: Weak<Inner>) {
         }
         epoch = map.epoch;
         health.pings_sent(&nodes, now);
+        let mut pause = clock.tick(inner.config.ping_every);
         ping_each(&inner, &nodes, epoch, Silent::Lost).await;
         health.forget_lost(&inner.map.load());
         health.compare_reads();
         health.compare_writes(clock.now());
+        // A node that is down gets its next ping when the last one times out, so that its return is noticed at once.
+        if health.silent_nodes(clock.now(), 2 * PING_PATIENCE).is_empty() {
+            pause = clock.tick(inner.config.ping_every);
+        }
         tokio::select! {
             biased;
             () = health.demand().until_set(), if !is_active => {}
-            () = clock.tick(inner.config.ping_every) => {}
+            () = pause => {}
         }
     }
 }
