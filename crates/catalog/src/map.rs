@@ -31,6 +31,18 @@ pub trait View: Send {
     /// Visits the rows from `from` up to and without `to` (`None`: to the end), in byte order, until the visitor breaks.
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError>;
 
+    /// Like [`View::scan`], but may read the separately stored values of up to `batch_rows` rows together, in bounded memory.
+    /// No read is wasted if the visitor breaks after exactly that many rows.
+    fn scan_batched(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        _batch_rows: usize,
+        visit: Visit<'_>,
+    ) -> Result<(), MapError> {
+        self.scan(from, to, visit)
+    }
+
     /// Like [`View::scan`], but does not read values that are stored separately.
     fn scan_sizes(
         &self,

@@ -659,7 +659,7 @@ pub(crate) fn export_intervals(
     visit: &mut dyn FnMut(&[u8], &[u8]),
 ) -> Result<(), CatalogError> {
     for (from, to) in intervals {
-        view.scan(from, to.as_deref(), &mut |row, value| {
+        view.scan_batched(from, to.as_deref(), usize::MAX, &mut |row, value| {
             visit(row, value);
             ControlFlow::Continue(())
         })?;

@@ -81,17 +81,13 @@ impl<'a> Txn<'a> {
         }
         let upper = to.map_or(Bound::Unbounded, Bound::Excluded);
         let written = || self.writes.0.range::<[u8], _>((Bound::Included(from), upper));
-        let hidden = written().count();
+        let wanted = limit.saturating_add(written().count());
         let mut rows = BTreeMap::new();
-        self.view.scan(from, to, &mut |key, value| {
+        self.view.scan_batched(from, to, wanted, &mut |key, value| {
             if !self.is_gone(key) {
                 rows.insert(key.to_vec(), value.to_vec());
             }
-            if rows.len() < limit.saturating_add(hidden) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
+            if rows.len() < wanted { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         for (key, value) in written() {
             match value {

@@ -8,6 +8,7 @@
 //!
 //! `docs/adr/0040-value-log.md` explains why this is not fjall's own key-value separation.
 
+mod batch;
 mod collector;
 mod files;
 mod format;

@@ -60,6 +60,16 @@ impl View for WatchedView {
         told(self.view.scan(from, to, visit), &*self.tell)
     }
 
+    fn scan_batched(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        batch_rows: usize,
+        visit: Visit<'_>,
+    ) -> Result<(), MapError> {
+        told(self.view.scan_batched(from, to, batch_rows, visit), &*self.tell)
+    }
+
     fn scan_sizes(
         &self,
         from: &[u8],

@@ -25,7 +25,8 @@ pub struct MetaConfig {
     pub lease_reads: bool,
     /// Heartbeats and elections.
     pub timing: Timing,
-    /// A snapshot is taken when the log since the last one has grown beyond the range's size, and beyond this.
+    /// A snapshot is taken when the log since the last one has grown beyond the range's size, and beyond this. After the first
+    /// snapshot, new inline content does not count, up to four times this size.
     pub snapshot_log_bytes: u64,
     /// So much of the disk is kept for deletes, and for all else that gives room back; 0: nothing.
     pub reserve_bytes: u64,

@@ -7,6 +7,7 @@
 pub(crate) mod gate;
 pub(crate) mod load;
 mod pace;
+mod recent_keys;
 pub(crate) mod replicas;
 pub(crate) mod submission;
 mod weight;

@@ -6,6 +6,7 @@ pub(crate) mod inspect;
 pub(crate) mod ledger;
 pub(crate) mod machine;
 pub(crate) mod marks;
+mod new_content;
 pub(crate) mod refill;
 pub(crate) mod tail;
 pub(crate) mod time;

@@ -210,6 +210,7 @@ pub struct MetaSection {
     /// never paused.
     pub lease_reads: bool,
     /// Take a snapshot of a range when its log exceeds both this size and the size of the range.
+    /// After the first snapshot, the content of new inline objects does not count, up to four times this size.
     #[serde(deserialize_with = "units::bytes")]
     pub snapshot_log_bytes: u64,
     /// Free space on the disk of `dir` that is reserved for operations that free space. If that disk also holds shards,

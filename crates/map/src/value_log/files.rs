@@ -105,7 +105,17 @@ impl Files {
         buffer: &'a mut Vec<u8>,
     ) -> io::Result<&'a [u8]> {
         self.fill(buffer, pointer.file, pointer.offset, pointer.bytes.into())?;
-        match pointer.parse(buffer) {
+        self.verify(key, pointer, buffer)
+    }
+
+    /// Returns the value if the record is intact and belongs to `key`.
+    pub(super) fn verify<'a>(
+        &self,
+        key: &[u8],
+        pointer: Pointer,
+        record: &'a [u8],
+    ) -> io::Result<&'a [u8]> {
+        match pointer.parse(record) {
             Some((found, value)) if found == key => Ok(value),
             Some(_) | None => Err(self.damaged(pointer.file, pointer.offset)),
         }
@@ -133,7 +143,13 @@ impl Files {
         if records.is_empty() { Err(self.damaged(number, *offset)) } else { Ok(records) }
     }
 
-    fn fill(&self, buffer: &mut Vec<u8>, number: u64, offset: u64, bytes: u64) -> io::Result<()> {
+    pub(super) fn fill(
+        &self,
+        buffer: &mut Vec<u8>,
+        number: u64,
+        offset: u64,
+        bytes: u64,
+    ) -> io::Result<()> {
         *buffer = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
         self.open(number)?.read_exact_at(buffer, offset)
     }

@@ -49,6 +49,10 @@ impl Pointer {
         record.split_at_checked(key_bytes as usize)
     }
 
+    pub(super) fn end(self) -> u64 {
+        self.offset.saturating_add(self.bytes.into())
+    }
+
     pub(super) fn value_bytes(self, key: &[u8]) -> usize {
         (self.bytes as usize).saturating_sub(HEADER_BYTES + key.len())
     }

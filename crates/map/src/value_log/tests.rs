@@ -41,7 +41,7 @@ fn remove(map: &dyn OrderedMap, numbers: impl Iterator<Item = u32>) {
 }
 
 fn assert_rows(view: &dyn View, mut numbers: impl Iterator<Item = u32>) {
-    let scanned = view.scan(b"", None, &mut |found_key, found| {
+    let scanned = view.scan_batched(b"", None, 7, &mut |found_key, found| {
         let number = numbers.next().expect("no further row");
         assert_eq!((found_key, found), (&key(number)[..], &value(number)[..]));
         assert_eq!(view.get(found_key), Ok(Some(value(number))));
@@ -269,6 +269,11 @@ fn d5_damage_is_reported_and_never_served() {
         let map = simulated(&disk).unwrap();
         assert!(is_broken(map.view().get(&key(0)).map(drop)));
         assert!(is_broken(map.view().scan(b"", None, &mut |_, _| ControlFlow::Continue(()))));
+        for batch_rows in [4, usize::MAX] {
+            assert!(is_broken(
+                map.view().scan_batched(b"", None, batch_rows, &mut |_, _| panic!("served"))
+            ));
+        }
         remove(&*map, 1..8);
         assert!(is_broken(map.tidy()));
         disk.flip(&file(1), RECORD_BYTES + offset).unwrap();
@@ -293,4 +298,24 @@ fn a_scan_of_sizes_reads_no_value() {
         ControlFlow::Continue(())
     });
     assert_eq!((scanned, sizes, disk.bytes_read()), (Ok(()), vec![VALUE_BYTES; 10], before));
+}
+
+#[test]
+fn a_batched_scan_reads_a_bounded_amount_ahead() {
+    let disk = SimDisk::new();
+    let map = simulated(&disk).unwrap();
+    map.write(Writes((0..10_000).map(|number| (key(number), Some(value(number)))).collect()))
+        .unwrap();
+    let bytes_read = |batch_rows, stop_after| {
+        let (before, mut visited) = (disk.bytes_read(), 0);
+        let scanned = map.view().scan_batched(b"", None, batch_rows, &mut |_, _| {
+            visited += 1;
+            if visited < stop_after { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        assert_eq!((scanned, visited), (Ok(()), stop_after));
+        disk.bytes_read() - before
+    };
+    assert_eq!(bytes_read(512, 512), 512 * RECORD_BYTES);
+    assert_eq!(bytes_read(usize::MAX, 10_000), 10_000 * RECORD_BYTES);
+    assert!(bytes_read(usize::MAX, 1) <= batch::BATCH_BYTES as u64);
 }

@@ -1,5 +1,6 @@
 //! A view that follows pointers and hides the usage rows.
 
+use super::batch::Batch;
 use super::format::{Pointer, USAGE_PREFIX};
 use super::{Files, failed};
 use ashlar_catalog::{MapError, View, Visit, VisitSize};
@@ -36,18 +37,32 @@ impl View for ResolvingView {
     }
 
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError> {
-        let (mut buffer, mut result) = (Vec::new(), Ok(()));
+        self.scan_batched(from, to, 1, visit)
+    }
+
+    fn scan_batched(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        batch_rows: usize,
+        visit: Visit<'_>,
+    ) -> Result<(), MapError> {
+        let (mut batch, mut count, mut result) = (Batch::default(), 0_usize, Ok(()));
         self.scan_rows(from, to, &mut |key, stored| {
-            let Some(pointer) = Pointer::decode(key, stored) else { return visit(key, stored) };
-            match self.files.read(key, pointer, &mut buffer) {
-                Ok(value) => visit(key, value),
-                Err(error) => {
-                    result = Err(failed(error));
-                    ControlFlow::Break(())
-                }
+            count += 1;
+            if batch.is_empty() && Pointer::decode(key, stored).is_none() {
+                return visit(key, stored);
             }
+            batch.push(key, stored);
+            if !batch.is_full() && !count.is_multiple_of(batch_rows.max(1)) {
+                return ControlFlow::Continue(());
+            }
+            batch.drain(&self.files, visit).unwrap_or_else(|error| {
+                result = Err(error);
+                ControlFlow::Break(())
+            })
         })?;
-        result
+        result.and_then(|()| batch.drain(&self.files, visit)).map(drop).map_err(failed)
     }
 
     fn scan_sizes(

@@ -45,6 +45,10 @@ pub(crate) const STEP_PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(60);
 /// Bytes of a file in one part.
 const PART_BYTES: usize = 256 * 1024;
+/// An export reads this many rows at a time.
+const STEP_ROWS: usize = 256;
+/// Ends a step early. Rows of inline content do not reach it.
+const STEP_BYTES_MAX: usize = 4 << 20;
 /// Parts that are made before they are taken.
 pub(crate) const PARTS_AHEAD: usize = 4;
 
@@ -216,6 +220,8 @@ pub(crate) struct Export {
     pub(crate) view: Box<dyn View>,
     left: VecDeque<KeySpan>,
     bytes: SnapshotBytes,
+    /// Encoded, but not yet returned.
+    pending: Bytes,
     has_ended: bool,
 }
 
@@ -224,16 +230,27 @@ impl Export {
         let (last, membership) = read_applied(&*view, range.id)?;
         let contents = Contents { range: range.id.0, last, membership };
         let left = spans(&*view, range).map_err(io::Error::other)?.into();
-        Ok(Self { view, left, bytes: SnapshotBytes::new(&contents), has_ended: false })
+        Ok(Self {
+            view,
+            left,
+            bytes: SnapshotBytes::new(&contents),
+            pending: Bytes::new(),
+            has_ended: false,
+        })
     }
 
     /// The next bytes; `None`: that was all.
     pub(crate) fn next(&mut self) -> io::Result<Option<Bytes>> {
-        while !self.has_ended && self.bytes.ready().len() < PART_BYTES {
-            self.step()?;
+        if self.pending.is_empty() {
+            while !self.has_ended && self.bytes.ready().len() < PART_BYTES {
+                self.step()?;
+            }
+            self.pending = std::mem::take(self.bytes.ready()).into();
         }
-        let ready = std::mem::take(self.bytes.ready());
-        Ok((!ready.is_empty()).then(|| Bytes::from(ready)))
+        // The last part takes the remainder, which would otherwise cost a message of its own.
+        let left = self.pending.len();
+        let part = self.pending.split_to(if left < 2 * PART_BYTES { left } else { PART_BYTES });
+        Ok((!part.is_empty()).then_some(part))
     }
 
     fn step(&mut self) -> io::Result<()> {
@@ -242,10 +259,11 @@ impl Export {
             self.has_ended = true;
             return Ok(());
         };
-        let (bytes, mut behind) = (&mut self.bytes, None);
-        let scanned = self.view.scan(&from, to.as_deref(), &mut |key, value| {
+        let (bytes, mut behind, mut rows) = (&mut self.bytes, None, 0);
+        let scanned = self.view.scan_batched(&from, to.as_deref(), STEP_ROWS, &mut |key, value| {
             bytes.row(key, value);
-            if bytes.ready().len() < PART_BYTES {
+            rows += 1;
+            if rows < STEP_ROWS && bytes.ready().len() < STEP_BYTES_MAX {
                 return ControlFlow::Continue(());
             }
             // the first key behind this one

@@ -9,6 +9,7 @@
 //! leave the others where they are.
 
 use super::pace::Pace;
+use super::recent_keys::RecentKeys;
 use ashlar_host::Monotonic;
 use ashlar_types::{Epoch, KeyPoint, ListObjects, ListVersions, RangeAnswer, RangeQuery};
 use parking_lot::{Mutex, MutexGuard};
@@ -45,12 +46,16 @@ pub(crate) struct Load {
     pace: Pace,
     /// The pace of the commands alone: all replicas apply them, and only the leader answers reads.
     writes: Pace,
+    pub(crate) recent_keys: RecentKeys,
 }
 
 impl Load {
     /// Commands are sent to the range.
     pub(crate) fn note_commands<'k>(&self, epoch: Epoch, keys: impl Iterator<Item = &'k KeyPoint>) {
-        keys.for_each(|at| self.commands.note(epoch, at));
+        for at in keys {
+            self.commands.note(epoch, at);
+            self.recent_keys.record(at);
+        }
     }
 
     /// A read is sent to the range. What a page costs shows when it is there: it is noted then ([`Self::note_page`]), for the key at

@@ -7,6 +7,8 @@ use ashlar_types::{KeyPoint, RangeId};
 
 /// Into so many parts the limit is cut to find where half of the bytes are.
 const MARKS: u64 = 256;
+/// An uneven split leaves at most this many marks on the left, so that a few late writes do not split it again.
+const LEFT_MARKS_MAX: usize = 240;
 
 impl Inner {
     pub(super) fn busy_at(&self, range: RangeId, busy: &Busy) -> Option<KeyPoint> {
@@ -37,9 +39,52 @@ impl Inner {
             return Ok(None);
         };
         group.weighed.note(epoch, at_most, weight.bytes, bytes_max);
-        let marks: Vec<&KeyPoint> = weight.marks.iter().collect();
-        let at = even_part(&marks).filter(|_| weight.bytes > bytes_max);
+        let lowest_write = group.load.recent_keys.lowest();
+        let at =
+            split_key(&weight.marks, lowest_write.as_ref()).filter(|_| weight.bytes > bytes_max);
         tracing::debug!(%range, weight.bytes, bytes_max, parts = at.is_some(), "range size measured");
         Ok(at.cloned())
+    }
+}
+
+/// The middle mark, or a later one if all recent writes are beyond it, as with ascending keys. The right side is copied into a new
+/// snapshot and archive, so it should not include rows that would only be split off again.
+fn split_key<'k>(marks: &'k [KeyPoint], lowest_write: Option<&KeyPoint>) -> Option<&'k KeyPoint> {
+    let middle = even_part(&marks.iter().collect::<Vec<_>>())?;
+    let cold = marks.iter().take(LEFT_MARKS_MAX).rfind(|&mark| Some(mark) <= lowest_write);
+    cold.max(Some(middle))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::load::Load;
+    use ashlar_types::{BucketId, Epoch};
+
+    fn key(number: u64) -> KeyPoint {
+        KeyPoint::new(BucketId(1), format!("{number:06}"))
+    }
+
+    /// The range has a mark at every hundredth key.
+    fn split_after(marks: u64, writes: impl Iterator<Item = u64>) -> Option<KeyPoint> {
+        let load = Load::default();
+        load.note_commands(Epoch(1), writes.map(key).collect::<Vec<_>>().iter());
+        let marks: Vec<_> = (1..=marks).map(|mark| key(mark * 100)).collect();
+        split_key(&marks, load.recent_keys.lowest().as_ref()).cloned()
+    }
+
+    #[test]
+    fn ascending_writes_split_a_range_just_below_them() {
+        assert_eq!(split_after(260, 0..26_000), Some(key(24_000)));
+        assert_eq!(split_after(260, 0..20_000), Some(key(18_900)));
+    }
+
+    #[test]
+    fn other_ranges_are_split_in_the_middle() {
+        let scattered = (0..26_000).map(|number| number * 7919 % 26_000);
+        assert_eq!(split_after(260, scattered), Some(key(13_100)));
+        assert_eq!(split_after(260, (0..26_000).rev()), Some(key(13_100)));
+        assert_eq!(split_after(260, 25_900..26_000), Some(key(13_100)), "too few writes");
+        assert_eq!(split_after(600, 0..60_000), Some(key(30_100)), "far over the limit");
     }
 }

@@ -21,6 +21,8 @@ const TORN_TAIL_PATIENCE: Duration = Duration::from_secs(4);
 /// So many ranges may each have as much log as is configured, whatever their size. More of them share what these may have: each
 /// entry takes memory, and time at a start.
 const RANGES_IN_FULL: u64 = 32;
+/// New inline content extends a log by at most this many times the configured size. By default, that is the size of a full range.
+const NEW_CONTENT_FACTOR: u64 = 4;
 
 /// Runs until the node is gone or stops.
 pub(crate) async fn run(node: Weak<Inner>) {
@@ -91,6 +93,12 @@ fn log_bytes_each(configured: u64, ranges: usize) -> u64 {
     configured.saturating_mul(RANGES_IN_FULL) / ranges.max(RANGES_IN_FULL)
 }
 
+/// The size of log that causes a snapshot. Replacing a snapshot frees nothing of new inline content, so that does not count.
+fn log_limit(configured: u64, snapshot_bytes: Option<u64>, new_content_bytes: u64) -> u64 {
+    let extension = new_content_bytes.min(configured.saturating_mul(NEW_CONTENT_FACTOR));
+    snapshot_bytes.map_or(configured, |bytes| bytes.max(configured).saturating_add(extension))
+}
+
 /// `is_early`: it is to have a snapshot, whatever its log says. `log_bytes`: so much log is worth none, however small the range is.
 async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_bytes: u64) {
     let leads = group.leader() == Some(inner.node);
@@ -111,10 +119,10 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
     group.note_full(room::is_full(&inner.room, &inner.sender, group));
     members::tend_members(&inner.sender, &inner.directory, group);
     group.forget_arriving();
-    let size = group.state.newest().map_or(0, |file| file.length);
+    let size = group.state.newest().map(|file| file.length);
     let grown = group.state.log_bytes.load(Ordering::Relaxed);
     let is_due = is_early
-        || grown > size.max(log_bytes)
+        || grown > log_limit(log_bytes, size, group.state.new_content.bytes())
         || group.state.has_failed_snapshot()
         || members::waits_for_newer(inner.node, group)
         || inner.wants_proof(&group.state)

@@ -115,6 +115,16 @@ impl View for Timed<Box<dyn View>> {
         self.inner.scan(from, to, visit)
     }
 
+    fn scan_batched(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        batch_rows: usize,
+        visit: Visit<'_>,
+    ) -> Result<(), MapError> {
+        self.inner.scan_batched(from, to, batch_rows, visit)
+    }
+
     fn scan_sizes(
         &self,
         from: &[u8],

@@ -7,6 +7,7 @@
 use super::birth::{Birth, Births, Born, Created, Parted};
 use super::ledger::{Effect, Ledger, Reader, recount, removable_spans, spans};
 use super::marks::Marks;
+use super::new_content::NewContent;
 use super::tail::Tail;
 use super::time::EntryTime;
 use crate::codec::{
@@ -126,6 +127,7 @@ pub(crate) struct State {
     publishing: Mutex<()>,
     /// Bytes of entries applied since the newest snapshot.
     pub(crate) log_bytes: AtomicU64,
+    pub(crate) new_content: NewContent,
     /// A high estimate of the bytes that became obsolete since `reclaim` last measured the range.
     pub(crate) churn_bytes: AtomicU64,
     reader: Mutex<Option<Reader>>,
@@ -270,6 +272,7 @@ impl State {
             children: Mutex::default(),
             publishing: Mutex::default(),
             log_bytes: AtomicU64::new(log_bytes),
+            new_content: NewContent::default(),
             churn_bytes: AtomicU64::new(log_bytes * FREED_PER_LOG_BYTE),
             reader: Mutex::default(),
             marks: Mutex::default(),
@@ -701,6 +704,7 @@ impl State {
 
     fn write(&self, at: &Standing, entry: LogId, effect: Effect) -> io::Result<Results> {
         let Effect { results, mut writes, .. } = effect;
+        self.new_content.record(&writes);
         let removed = writes.0.iter().filter(|(key, value)| value.is_none() && is_scanned(key));
         self.churn_bytes.fetch_add((removed.count() * INLINE_BYTES_MAX) as u64, Ordering::Relaxed);
         if bug!("apply-loses-a-row") && self.host.random.next_u64().is_multiple_of(64) {
@@ -746,6 +750,9 @@ impl State {
         }
         let results = self.write(at, entry, effect)?;
         self.churn_bytes.fetch_add(self.stored_bytes(), Ordering::Relaxed);
+        // After an even split, the child has half of it. After an uneven one, this range gets no more writes, and the
+        // low estimate causes the snapshot that releases its log.
+        self.new_content.subtract(self.new_content.bytes() / 2);
         tracing::info!(range = %self.range, child = %child.id, "range split");
         self.answer(at, entry, began, waiting, results);
         Ok(())
@@ -773,6 +780,7 @@ impl State {
     fn build_alone(&self, view: &dyn View) -> io::Result<Arc<SnapshotFile>> {
         self.secure_children(view)?;
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
+        let content_bytes = self.new_content.bytes();
         let (last, membership) = read_applied(view, self.range)?;
         let last = if bug!("snapshot-says-too-much") { self.applied()? } else { last };
         let contents = Contents { range: self.range.0, last, membership };
@@ -791,6 +799,7 @@ impl State {
         // an installation may have set it to zero meanwhile
         let subtract = |now: u64| Some(now.saturating_sub(log_bytes));
         let _before = self.log_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        self.new_content.subtract(content_bytes);
         tracing::info!(range = %self.range, rows = file.sums.rows, bytes = file.length, "snapshot written");
         Ok(file)
     }
@@ -800,7 +809,7 @@ impl State {
         let mut writer = self.snapshots.begin(contents)?;
         for (from, to) in spans(view, &self.first).map_err(failed)? {
             let mut written = Ok(());
-            let scanned = view.scan(&from, to.as_deref(), &mut |key, value| {
+            let scanned = view.scan_batched(&from, to.as_deref(), usize::MAX, &mut |key, value| {
                 written = writer.row(key, value);
                 if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
@@ -892,6 +901,7 @@ impl State {
             self.map.write(writes).map_err(failed)
         })?;
         self.log_bytes.store(0, Ordering::Relaxed);
+        self.new_content.subtract(u64::MAX);
         let Some(last) = from.contents.last else { return Ok(()) };
         let mut done = Writes::default();
         done.put(applied_key(self.range), applied_value(last, &from.contents.membership));

@@ -1,8 +1,10 @@
 //! Nodes in one process, over real loopback connections.
 
 mod agreement;
+mod counted;
 mod disk;
 mod failover;
+mod inline;
 mod merge;
 mod outcomes;
 mod replicas;

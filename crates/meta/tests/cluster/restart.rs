@@ -1,59 +1,12 @@
 //! A start does not read large snapshots, and still notices damage in them.
 
+use super::counted::counting_reads;
 use super::disk::put_much;
 use super::*;
-use ashlar_host::{Disk, DiskUsage, File, RealDisk};
-use std::io::{self, IoSlice};
-use std::sync::atomic::{AtomicU64, Ordering};
+use ashlar_host::{Disk, RealDisk};
+use std::sync::atomic::Ordering;
 
 const ONLY: NodeId = NodeId(1);
-
-/// A disk or file that counts the bytes read from the snapshot of [`RANGE`].
-struct Counted<T>(T, Arc<AtomicU64>);
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&self, $($argument: $kind),*) -> $result { self.0.$name($($argument),*) })*
-    };
-}
-
-impl Disk for Counted<RealDisk> {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        let count =
-            if path.ends_with("range-1.snapshot") { self.1.clone() } else { Arc::default() };
-        Ok(Box::new(Counted(self.0.open(path, mode)?, count)))
-    }
-
-    forward! {
-        create_dir_all(path: &Path) -> io::Result<()>;
-        list(path: &Path) -> io::Result<Vec<PathBuf>>;
-        rename(from: &Path, to: &Path) -> io::Result<()>;
-        remove_file(path: &Path) -> io::Result<()>;
-        remove_dir_all(path: &Path) -> io::Result<()>;
-        sync_dir(path: &Path) -> io::Result<()>;
-        exists(path: &Path) -> bool;
-        usage(path: &Path) -> io::Result<DiskUsage>;
-        lock(path: &Path) -> io::Result<Box<dyn Send + Sync>>;
-    }
-}
-
-impl File for Counted<Box<dyn File>> {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let count = self.0.read_at(buffer, offset)?;
-        self.1.fetch_add(count as u64, Ordering::Relaxed);
-        Ok(count)
-    }
-
-    forward! {
-        write_vectored_at(slices: &[IoSlice<'_>], offset: u64) -> io::Result<()>;
-        sync_data() -> io::Result<()>;
-        len() -> io::Result<u64>;
-        set_len(length: u64) -> io::Result<()>;
-        allocate(offset: u64, length: u64) -> io::Result<()>;
-        punch_hole(offset: u64, length: u64) -> io::Result<()>;
-        forget_cached() -> io::Result<()>;
-    }
-}
 
 fn snapshot_path(cluster: &Cluster) -> PathBuf {
     cluster.dir(ONLY).join("snapshots").join("range-1.snapshot")
@@ -92,8 +45,8 @@ async fn stopped_with_damaged_snapshot() -> (Cluster, u64) {
 #[tokio::test]
 async fn a_start_reads_only_the_header_of_a_large_snapshot() {
     for bytes in [1 << 20, 3 << 20] {
-        let read = Arc::<AtomicU64>::default();
-        let host = Host::real().with_disk(Arc::new(Counted(RealDisk, read.clone())));
+        let (host, reads) = counting_reads(RealDisk, "range-1.snapshot");
+        let read = &reads.bytes;
         let (mut cluster, _) = with_snapshot(host, bytes).await;
         for is_clean in [false, true] {
             if is_clean {
