@@ -145,8 +145,12 @@ impl ShardReader {
         }
         // The first piece goes to the consumer at once, so a reader never waits for memory.
         let (leases, end) = self.lease(piece.end, self.window_frames() - 1);
-        let read = core.read_window(self.shard, access, piece.start..end, with_checksums);
-        let mut read = Box::pin(read).await?;
+        let (disk, shard) = (core.clone(), self.shard);
+        // In a task, because a caller that stops polling would block the disk's queue for all streams.
+        let read = core.spawn_owned("shard read", async move {
+            disk.read_window(shard, access, piece.start..end, with_checksums).await
+        });
+        let mut read = read.await.ok()??;
         let (_, bytes) = read.content.remove(0);
         self.checksums = self.checksums.take().or(read.checksums);
         self.window = core.read_ahead.keep(read.content, leases, core.host.clock.now());
