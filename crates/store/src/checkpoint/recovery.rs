@@ -74,7 +74,7 @@ struct Scan<'a> {
     highest: u64,
     /// Reservations that never became shards.
     abandoned: Vec<(ShardKey, Condemned)>,
-    /// Zeros between records: holes, or reservations to which nothing was written.
+    /// Zeros between and after records: holes, unused space, or reservations to which nothing was written.
     blank: Vec<Condemned>,
     scanned_bytes: u64,
     /// So many pages that cannot be read may still be passed over.
@@ -421,7 +421,11 @@ fn build(
             builder.condemned.push(condemned);
         }
     }
-    builder.condemned.extend(scan.blank);
+    builder.condemned.extend(scan.blank.into_iter().filter_map(|gap| {
+        // New records may be written after the end before the gap is punched.
+        let to = gap.to.min(gap.segment.taken().end);
+        (gap.from < to).then_some(Condemned { to, ..gap })
+    }));
     builder.finish();
     let Builder { index, graves, condemned, lost, damaged, .. } = builder;
     found.damaged = (damaged.len() + lost.len()) as u64;
@@ -577,29 +581,27 @@ impl Scan<'_> {
         Ok(verified.is_ok())
     }
 
-    /// Returns the offset of the first header after `from`. The gap is freed if it has only zeros after its first page, was read
-    /// without errors and lies beyond every record that a checkpoint knows (D4).
+    /// Returns the offset of the first header after `from`, or `length`. The gap is freed only if it was read without errors and
+    /// has only zeros after its first page, so that it cannot contain a trailer (D4).
     fn skip_gap(&mut self, segment: &Arc<Segment>, from: u64, length: u64) -> io::Result<u64> {
-        let (mut at, bad_pages_left) = (from + PAGE, self.bad_pages_left);
-        let mut is_blank = from >= segment.taken().end;
+        let (mut to, mut is_blank, bad_pages_left) = (length, true, self.bad_pages_left);
         let mut bytes = vec![0; size(SEARCH_BYTES)];
-        while at < length {
+        'search: for at in (from + PAGE..length).step_by(size(SEARCH_BYTES)) {
             let step = (length - at).min(SEARCH_BYTES);
             self.read(segment, &mut bytes[..size(step)], at)?;
             let pages = bytes[..size(step)].chunks_exact(size(PAGE));
-            for (to, page) in (at..).step_by(size(PAGE)).zip(pages) {
-                if RecordHeader::decode(page, segment.seed, to).is_some() {
-                    if is_blank && self.bad_pages_left == bad_pages_left {
-                        let segment = segment.clone();
-                        self.blank.push(Condemned { segment, from, to, copy: None, era: 0 });
-                    }
-                    return Ok(to);
+            for (offset, page) in (at..).step_by(size(PAGE)).zip(pages) {
+                if RecordHeader::decode(page, segment.seed, offset).is_some() {
+                    to = offset;
+                    break 'search;
                 }
                 is_blank = is_blank && page == [0; 4096];
             }
-            at += SEARCH_BYTES;
         }
-        Ok(length)
+        if is_blank && self.bad_pages_left == bad_pages_left {
+            self.blank.push(Condemned { segment: segment.clone(), from, to, copy: None, era: 0 });
+        }
+        Ok(to)
     }
 
     /// Reads what can be read. A page that cannot is as one of zeroes: a bad sector costs what lies there, and no disk.

@@ -13,6 +13,7 @@ use crate::{Damage, ShardReader, Store, StoreError};
 use ashlar_host::{CutStyle, Fault, Host, Monotonic, Operation, Trouble};
 use futures::FutureExt;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -183,13 +184,30 @@ async fn short_requests_overtake_streams_which_fail_if_the_disk_hangs() {
     put(&store, 1, MIB).await.unwrap();
     let mut long = reader(&store, 1, 0..MIB).await;
     let mut waiting = Box::pin(long.next());
-    assert_eq!((waiting.as_mut().now_or_never(), store.core.large_reads.waiting()), (None, 1));
+    assert_eq!(waiting.as_mut().now_or_never(), None);
+    settle(&store).await;
+    assert_eq!(store.core.large_reads.waiting(), 1);
     assert!(
         drain(&mut reader(&store, 1, 0..FRAME_BYTES).await).await.unwrap()
             == content(1, FRAME_BYTES)
     );
     let _hung = store.core.visits.enter(&store.core.host);
     assert!(matches!(put(&store, 2, 3 * MIB).await, Err(StoreError::Io(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn l1_a_read_that_is_no_longer_polled_does_not_block_other_streams() {
+    let (_, _, store) = local_store().await;
+    put(&store, 1, MIB).await.unwrap();
+    let busy = occupy(&store, &store.core.large_reads).await;
+    let (mut first, mut second) =
+        (reader(&store, 1, 0..MIB).await, reader(&store, 1, 0..MIB).await);
+    let mut suspended = Box::pin(first.next());
+    assert_eq!(suspended.as_mut().now_or_never(), None);
+    drop(busy);
+    let read = store.core.host.clock.timeout(Duration::from_secs(60), drain(&mut second)).await;
+    assert!(read.unwrap().unwrap() == content(1, MIB));
+    assert_eq!(suspended.await, Ok(Some(content(1, FRAME_BYTES))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,6 +261,38 @@ async fn d4_recovery_frees_a_blank_reservation_but_not_a_record_without_a_header
     for counter in [2, 4] {
         assert_reads(&store, counter, LARGE).await;
     }
+}
+
+#[tokio::test]
+async fn d3_recovery_frees_blank_reservations_that_a_checkpoint_covers() {
+    let (sim, _, store) = local_store().await;
+    let _between = store.core.try_reserve(meta(1, MIB)).unwrap();
+    put(&store, 2, LARGE).await.unwrap();
+    let _last = store.core.try_reserve(meta(3, MIB)).unwrap();
+    store.core.request_checkpoint();
+    let is_saved = |_: &_| store.core.checkpointed.load(Ordering::Acquire) > 0;
+    until(&store, "the checkpoint is written", is_saved).await;
+    sim.cut(CutStyle::DropAll);
+    let store = open(&sim).await;
+    put(&store, 5, LARGE).await.unwrap();
+    let space = until(&store, "the gaps are freed", |space| space.reclaimed_bytes > 0).await;
+    assert_eq!(space.reclaimed_bytes, 2 * large_span(MIB as u64));
+    for counter in [2, 5] {
+        assert_reads(&store, counter, LARGE).await;
+    }
+}
+
+#[tokio::test]
+async fn d3_recovery_frees_a_blank_reservation_at_the_end_of_an_older_segment() {
+    let (sim, _, store) = local_store().await;
+    let blank = store.core.try_reserve(meta(1, 7 * MIB)).unwrap();
+    put(&store, 2, MIB).await.unwrap();
+    assert_eq!(store.space().large_segments, 2);
+    sim.cut(CutStyle::DropAll);
+    let store = open(&sim).await;
+    let space = until(&store, "the gap is freed", |space| space.reclaimed_bytes > 0).await;
+    assert_eq!(space.reclaimed_bytes, blank.segment.header.bytes - blank.header.offset);
+    assert_eq!(store.scrub_step(u64::MAX).await.verified_shards, 2);
 }
 
 #[test]
