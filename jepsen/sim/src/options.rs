@@ -327,7 +327,7 @@ const FAULTS: [Fault; 14] = [
 ];
 
 /// What product code takes rarely, by the names that it has there.
-const RARE_TURNS: [&str; 9] = [
+const RARE_TURNS: [&str; 10] = [
     "answer-lost",
     "audit-short-batch",
     "bucket-forgotten",
@@ -336,6 +336,7 @@ const RARE_TURNS: [&str; 9] = [
     "directory-read-again",
     "log-file-ends-early",
     "log-index-early",
+    "prefill-large",
     "snapshot-early",
 ];
 
