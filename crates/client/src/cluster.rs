@@ -1,5 +1,6 @@
 //! The connection to a cluster: routes and retries calls, and keeps the map and the health of nodes current.
 
+pub(crate) mod busy_disks;
 pub(crate) mod call;
 pub(crate) mod deadline;
 pub(crate) mod handle;

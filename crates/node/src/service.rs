@@ -87,6 +87,9 @@ impl Data for DataService {
             response.metadata_mut(),
             self.node.stores().iter().filter_map(device),
         );
+        let stores = self.node.stores();
+        let busy = stores.values().filter(|store| store.is_busy()).map(Store::disk_id);
+        ashlar_wire::busy_disks::write(response.metadata_mut(), busy);
         Ok(response)
     }
 

@@ -1,5 +1,6 @@
 //! A data node through its router, as a client sees it.
 
+mod busy_disks;
 mod clock;
 mod disks;
 mod fleet;

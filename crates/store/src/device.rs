@@ -1,5 +1,6 @@
 //! Access to the device: open files, aligned buffers, threads and read errors.
 
+pub(crate) mod activity;
 pub(crate) mod bad_reads;
 pub(crate) mod buffer;
 pub(crate) mod chores;

@@ -12,6 +12,7 @@ pub(crate) mod space;
 
 use crate::StoreError;
 use crate::config::StoreConfig;
+use crate::device::activity::Activity;
 use crate::device::buffer::FramePool;
 use crate::device::chores::Chore;
 use crate::device::files::Files;
@@ -128,6 +129,9 @@ pub(crate) struct Core {
     /// of the same name.
     pub(crate) scrub_file: Mutex<()>,
     pub(crate) visits: Visits,
+    pub(crate) activity: Activity,
+    /// Held during a reservation that needs I/O. Others wait here, where their wait does not count as a hung disk operation.
+    pub(crate) reserve_turn: tokio::sync::Mutex<()>,
     pub(crate) sparse: Mutex<Sparse>,
     /// As the file system said last: nobody who asks how full the disk is waits for it.
     pub(crate) usage: Mutex<DiskUsage>,
@@ -167,6 +171,11 @@ impl Core {
     /// Whether a write that comes now is worth a try.
     pub(crate) fn takes_writes(&self) -> bool {
         self.is_writable() && self.visits.unanswered(&self.host).is_none()
+    }
+
+    /// Runs a blocking read, write or sync, and records it as [`Activity`].
+    pub(crate) fn transfer<T>(&self, bytes: u64, transfer: impl FnOnce() -> T) -> T {
+        self.activity.track(self.host.clock.as_ref(), bytes, transfer)
     }
 
     /// A write or sync has failed: what the kernel still has of it is unknown, so nothing is written any more.

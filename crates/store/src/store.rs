@@ -12,6 +12,7 @@ use crate::checkpoint::recovery::{self, BAD_PAGES_MAX};
 use crate::commit::committer::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committer, DELETE_KEYS_MAX};
 use crate::commit::reclaim::Reclaimer;
 use crate::config::StoreConfig;
+use crate::device::activity::Activity;
 use crate::device::buffer::{FRAME_BYTES, FramePool};
 use crate::device::chores::{Chore, run_chores};
 use crate::device::files::{Files, OPEN_MAX};
@@ -305,6 +306,8 @@ impl Store {
             scrub: Mutex::new(scrub),
             scrub_file: Mutex::default(),
             visits: Visits::default(),
+            activity: Activity::default(),
+            reserve_turn: tokio::sync::Mutex::default(),
             sparse: Mutex::default(),
             usage: Mutex::new(usage),
             reserved_room: AtomicU64::new(reserved_room),
@@ -428,6 +431,12 @@ impl Store {
     /// Whether the disk does not answer: what is asked of it may never end.
     pub fn is_silent(&self) -> bool {
         self.core.visits.unanswered(&self.core.host).is_some()
+    }
+
+    /// Whether the disk is saturated but makes progress, so that a slow request is worth waiting for.
+    pub fn is_busy(&self) -> bool {
+        let Core { host, visits, activity, .. } = self.core.as_ref();
+        activity.is_busy(host.clock.as_ref(), visits.oldest(host))
     }
 
     /// Asks the file system how full it is, for [`Store::usage`]. Fails with [`StoreError::NotMounted`] if the disk
@@ -608,9 +617,13 @@ impl Store {
         meta: ShardMeta,
         header: HeaderWrite,
     ) -> Result<Reservation, StoreError> {
-        if header == HeaderWrite::Deferred
-            && let Some(reservation) = self.core.try_reserve(meta)
-        {
+        let without_io =
+            || (header == HeaderWrite::Deferred).then(|| self.core.try_reserve(meta))?;
+        if let Some(reservation) = without_io() {
+            return Ok(reservation);
+        }
+        let _turn = self.core.reserve_turn.lock().await;
+        if let Some(reservation) = without_io() {
             return Ok(reservation);
         }
         let core = self.core.clone();
@@ -652,7 +665,10 @@ impl Store {
                 let is_direct = is_whole && core.choose_access(&entry, &(0..len)) == Access::Direct;
                 let read = move || {
                     let direct = is_direct.then(|| core.read_whole_direct(&entry)).flatten();
-                    let bytes = direct.map_or_else(|| core.read(&entry, offset, len), Ok);
+                    let buffered = || {
+                        core.transfer(len.min(entry.meta.length), || core.read(&entry, offset, len))
+                    };
+                    let bytes = direct.map_or_else(buffered, Ok);
                     drop(reading);
                     bytes
                 };

@@ -11,6 +11,7 @@ mod power_cut;
 mod prefill;
 mod restart;
 mod runs;
+mod saturation;
 mod scrub;
 mod sim;
 mod snapshot;

@@ -4,6 +4,7 @@
 //! the CPU. This crate is the door between roles: no role uses another one.
 
 mod admission;
+pub mod busy_disks;
 pub mod devices;
 mod dialer;
 mod foreign;

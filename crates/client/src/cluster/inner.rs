@@ -1,5 +1,6 @@
 //! What all handles of a client share, and the work in the background that keeps it fresh.
 
+use super::busy_disks::BusyDisks;
 use super::call::{Attempt, Target, Verb};
 use super::deadline::note_progress;
 use super::probes::Probes;
@@ -68,6 +69,7 @@ pub(crate) struct Inner {
     pub(crate) buckets: BucketCache,
     pub(crate) askers: Askers,
     pub(crate) health: Health,
+    pub(crate) busy_disks: BusyDisks,
     /// The next round of pings includes all nodes.
     pub(crate) pings_wanted: AtomicBool,
     pub(crate) queries: QueryLimit,
@@ -119,6 +121,7 @@ impl Inner {
             buckets: BucketCache::default(),
             askers: Askers::default(),
             health: Health::default(),
+            busy_disks: BusyDisks::default(),
             pings_wanted: AtomicBool::new(false),
             queries: QueryLimit::default(),
             streams: MetadataStreams::new(host.clone(), dialer.clone()),

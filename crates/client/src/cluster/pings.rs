@@ -148,6 +148,7 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
         answer.ok().and_then(Result::ok).filter(|answer| answer.get_ref().node == node.id.0);
     if let Some(answer) = &answer {
         inner.health.note_devices(node.id, ashlar_wire::devices::read(answer.metadata()));
+        inner.busy_disks.record(answer, inner.host.clock.now());
     }
     (node.id, answer.map(tonic::Response::into_inner))
 }

@@ -2,7 +2,7 @@
 //!
 //! All k+m acknowledgements are awaited. A slot is given up when its home is known down, refuses, or makes no progress
 //! while enough others do. Each slot has a queue of two cells, so the slowest live home sets the pace and memory stays
-//! bounded.
+//! bounded. A report that its disk is busy counts as progress of a slot.
 //!
 //! If stalled disks leave a readable extent but no quorum, as any one does with RS(2+1), the first attempt is abandoned just as
 //! early, provided that another group can do without them. If their nodes also leave pings unanswered, as in a partition, that
@@ -14,6 +14,7 @@
 use super::cell::Cell;
 use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append};
 use super::stripe::Stripe;
+use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
 use ashlar_erasure::{Codec, Geometry};
 use ashlar_host::Monotonic;
@@ -115,6 +116,8 @@ struct SlotWriter {
     crc: u32,
     end: ShardEnd,
     progress: Arc<Progress>,
+    /// When its disk was last reported busy while it waited.
+    busy_at: Option<Monotonic>,
     /// For how long it has been seen not to move.
     late: Duration,
     abort: Option<AbortHandle>,
@@ -131,6 +134,11 @@ enum SlotState {
 }
 
 impl SlotWriter {
+    /// The time since the shard or its busy disk made progress.
+    fn idle(&self, now: Monotonic) -> Duration {
+        self.progress.idle().min(self.busy_at.map_or(Duration::MAX, |at| now - at))
+    }
+
     /// All has been sent: what was queued is the whole shard. A slot that was given up never ends so, or its home would
     /// keep a part of the shard for the whole.
     fn end(&mut self) {
@@ -212,6 +220,7 @@ impl ExtentWriter {
                 crc: 0,
                 end: ShardEnd::default(),
                 progress,
+                busy_at: None,
                 late: Duration::ZERO,
                 abort: None,
             };
@@ -554,6 +563,7 @@ impl ExtentWriter {
     /// too few move, it may be this node that is slow, or all of them have too much to do: then only those whose nodes answer
     /// no pings, or that have not moved for very long.
     fn give_up_stalled(&mut self, suspects: &[usize]) {
+        self.check_busy(suspects);
         // The percentiles are costly, and matter only once a slot has waited for the minimum.
         let minimum = self.inner.config.stall_after_min;
         let may_stall = suspects.iter().any(|&index| self.idle(index) > minimum);
@@ -592,6 +602,22 @@ impl ExtentWriter {
         hopeless.into_iter().for_each(|index| self.give_up(index));
         if let Some(avoid) = avoid.filter(|_| self.hopeful() < self.needed()) {
             self.avoid = avoid;
+        }
+    }
+
+    /// Asks whether the disks of `suspects` are busy, early enough for the answer to arrive before they count as stalled.
+    fn check_busy(&mut self, suspects: &[usize]) {
+        for &index in suspects {
+            let slot = &mut self.slots[index];
+            let waited = slot.progress.idle();
+            let is_late =
+                slot.state == SlotState::Open && waited > self.inner.config.stall_after_min / 3;
+            let Some(disk) = slot.disk.filter(|_| is_late) else { continue };
+            self.inner.refresh_busy(disk);
+            if let Some(at) = self.inner.reported_busy(disk, waited) {
+                slot.busy_at = Some(at);
+                note_progress();
+            }
         }
     }
 
@@ -641,7 +667,7 @@ impl ExtentWriter {
     }
 
     fn idle(&self, index: usize) -> Duration {
-        self.slots[index].progress.idle()
+        self.slots[index].idle(self.inner.host.clock.now())
     }
 
     /// Notes for how long each home has been seen not to move, and enough of them to move. When all have stood still, the last
@@ -652,14 +678,14 @@ impl ExtentWriter {
         let counted = since.min(counted_max);
         self.others_moved = if enough_move { self.others_moved + counted } else { Duration::ZERO };
         for slot in &mut self.slots {
-            let idle = slot.progress.idle();
+            let idle = slot.idle(now);
             slot.late = if idle > since { slot.late + counted } else { idle.min(counted_max) };
         }
     }
 
     fn give_up(&mut self, index: usize) {
         metrics::counter!("ashlar_client_stalled_slots_total").increment(1);
-        let waited = self.idle(index);
+        let waited = self.slots[index].progress.idle();
         tracing::warn!(extent = %self.id, slot = index, ?waited, "cancelled a shard write to a stalled disk");
         let slot = &mut self.slots[index];
         if let Some(disk) = slot.disk {
@@ -770,7 +796,20 @@ mod tests {
         let body = CellBody::new(queue, end.clone(), progress.clone());
         cells.try_send(Cell(["ce", "ll"].map(Bytes::from).into())).expect("there is room");
         let (disk, late, abort) = (None, Duration::ZERO, None);
-        (SlotWriter { state, disk, cells: Some(cells), crc: 7, end, progress, late, abort }, body)
+        (
+            SlotWriter {
+                state,
+                disk,
+                cells: Some(cells),
+                crc: 7,
+                end,
+                progress,
+                busy_at: None,
+                late,
+                abort,
+            },
+            body,
+        )
     }
 
     #[tokio::test]

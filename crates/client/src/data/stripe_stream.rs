@@ -10,6 +10,7 @@ use super::shard::{Frames, Home, SLOW_MAX, ShardError};
 use super::shard_stream::ShardStream;
 use super::window::{count_failure, local_copy, stalled_after};
 use crate::Failure;
+use crate::cluster::busy_disks::REFRESH_INTERVAL;
 use crate::cluster::inner::Inner;
 use ashlar_erasure::{Codec, Geometry};
 use ashlar_types::{Extent, Slot, SlotSet, bug};
@@ -80,6 +81,7 @@ impl StripeStream {
             open.into_iter().map(|shard| self.read(shard)).collect();
         let mut cells = vec![None; usize::from(self.extent.profile.width())];
         let (timeouts, mut expired) = (self.timeouts(), 0);
+        let (started, mut is_overloaded) = (self.inner.host.clock.now(), false);
         // The pending reads that others stand in for.
         let mut hedged = SlotSet::EMPTY;
         while self.shards.len() < needed {
@@ -97,14 +99,15 @@ impl StripeStream {
                 }
             }
             // The timeout restarts with each cell, so a shard is late only in comparison with the others.
-            let timeout = *timeouts.get(expired)?;
+            let timeout = if is_overloaded { REFRESH_INTERVAL } else { *timeouts.get(expired)? };
             let Ok(read) = self.inner.host.clock.timeout(timeout, reads.next()).await else {
+                is_overloaded = self.is_overloaded(asked, self.inner.host.clock.now() - started);
+                if is_overloaded {
+                    continue;
+                }
                 if self.may_hedge(asked, expired) {
                     metrics::counter!("ashlar_client_hedged_reads_total").increment(1);
-                    let is_pending = |slot: &Slot| {
-                        cells[usize::from(slot.0)].is_none() && !self.failed.contains(*slot)
-                    };
-                    hedged = asked.iter().filter(is_pending).collect();
+                    hedged = self.pending(asked);
                     self.late = self.late.iter().chain(hedged.iter()).collect();
                 }
                 expired += 1;
@@ -138,6 +141,24 @@ impl StripeStream {
 
     fn open_slots(&self) -> SlotSet {
         self.shards.iter().map(|shard| shard.slot).collect()
+    }
+
+    /// The slots of `asked` that have neither delivered their cell nor failed.
+    fn pending(&self, asked: SlotSet) -> SlotSet {
+        let delivered = self.open_slots();
+        asked
+            .iter()
+            .filter(|&slot| !delivered.contains(slot) && !self.failed.contains(slot))
+            .collect()
+    }
+
+    /// Whether the pending shards and the best spare are all on busy disks, so that a hedge would only add load.
+    fn is_overloaded(&self, asked: SlotSet, waited: Duration) -> bool {
+        let map = self.inner.map.load();
+        let Some(group) = map.groups.get(&self.extent.pg) else { return false };
+        let (pending, spare) =
+            (self.pending(asked), self.spares(asked).first().map(ShardStream::disk));
+        self.inner.are_busy(pending.iter().flat_map(|slot| group.places(slot)).chain(spare), waited)
     }
 
     /// The successive waits for a cell. The first grows with the rest of the stream, as does the cost of changing shards.

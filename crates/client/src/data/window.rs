@@ -9,6 +9,7 @@
 
 use super::shard::{Frames, Home, Reader, SLOW_MAX, ShardError};
 use crate::Failure;
+use crate::cluster::busy_disks::REFRESH_INTERVAL;
 use crate::cluster::inner::Inner;
 use ashlar_erasure::{CellRange, Codec, Geometry};
 use ashlar_host::TaskKind;
@@ -196,6 +197,7 @@ impl<'a> Window<'a> {
     /// Reads it. The error is how many shards could be read. `first`: believed-down homes are not asked.
     async fn read(&mut self, first: bool) -> Result<Frames, u8> {
         self.start(first);
+        let started = self.inner.host.clock.now();
         let usual = self.inner.hedge_after();
         let stalled = stalled_after(usual);
         let mut alarm = self.inner.host.clock.sleep(usual);
@@ -222,6 +224,10 @@ impl<'a> Window<'a> {
                 biased;
                 Some(fetched) = self.fetches.next() => self.take(fetched),
                 () = &mut alarm => {
+                    if self.is_overloaded(self.inner.host.clock.now() - started) {
+                        alarm = self.inner.host.clock.sleep(REFRESH_INTERVAL);
+                        continue;
+                    }
                     let Some((earlier_alarms, wait)) = waits.find(|(_, wait)| !wait.is_zero()) else {
                         return Err(u8::try_from(self.answered.count()).unwrap_or(u8::MAX));
                     };
@@ -233,6 +239,18 @@ impl<'a> Window<'a> {
                 }
             }
         }
+    }
+
+    /// Whether the pending shards and the next spare are all on busy disks, so that a hedge would only add load.
+    fn is_overloaded(&self, waited: Duration) -> bool {
+        let pending = self.pending();
+        let disk = |slot| Some(self.home(slot, true)?.first()?.disk);
+        let is_spare = |&slot: &Slot| {
+            [pending, self.failed, self.band_asked].iter().all(|set| !set.contains(slot))
+        };
+        let spare = self.extent.profile.slots().filter(is_spare).find_map(disk);
+        let awaited = pending.iter().flat_map(|slot| self.disks(slot));
+        !pending.is_empty() && self.inner.are_busy(awaited.chain(spare), waited)
     }
 
     /// Slots whose bytes are still needed, as wanted or to decode others, and that have not failed.

@@ -67,6 +67,8 @@ pub(crate) enum Fault {
     DropsPings,
     /// Receives no shard data and answers no ping until the fault is cleared.
     Paused,
+    /// Pings report the disk as busy.
+    Busy,
 }
 
 /// By how much.
@@ -522,12 +524,17 @@ impl Data for FakeNode {
             ..DiskStatus::default()
         };
         let map_epoch = if is(Fault::IsStarting) { 0 } else { shared.map.epoch.0 };
-        Ok(tonic::Response::new(PingReply {
+        let mut reply = tonic::Response::new(PingReply {
             node: self.id,
             incarnation: 1,
             map_epoch,
             disks: vec![status],
-        }))
+        });
+        ashlar_wire::busy_disks::write(
+            reply.metadata_mut(),
+            is(Fault::Busy).then(|| disk(self.id)),
+        );
+        Ok(reply)
     }
 
     async fn inventory(

@@ -4,6 +4,7 @@
 
 mod audit;
 mod buckets;
+mod busy_disks;
 mod deadline;
 mod fake;
 mod idle;

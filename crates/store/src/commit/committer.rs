@@ -9,7 +9,9 @@ use super::reclaim::{Reclaimer, is_needed};
 use super::small::SmallWriter;
 use super::whole::{self, WHOLE_FRAMES_MAX, WholeRecord};
 use crate::checkpoint::addenda::{self, Capture, Changes};
+use crate::device::activity::SYNC_BYTES;
 use crate::device::chores::Chore;
+use crate::device::visits::Visit;
 use crate::engine::Core;
 use crate::engine::large::Reservation;
 use crate::engine::queue::{Answer, Filled, Job, Message, Work};
@@ -111,6 +113,8 @@ pub(crate) struct Committer {
     torn: Vec<ShardKey>,
     /// The least that was refused for want of room since the last news of it.
     refused: Option<u64>,
+    /// Times the current step of a commit.
+    visit: Option<Visit>,
     measures: Measures,
 }
 
@@ -202,6 +206,7 @@ impl Committer {
             changes,
             torn: Vec::new(),
             refused: None,
+            visit: None,
             measures,
         }
     }
@@ -369,7 +374,7 @@ impl Committer {
     }
 
     async fn commit(&mut self, jobs: Vec<Job>) {
-        let _visit = self.core.visits.enter(&self.core.host);
+        self.visit = Some(self.core.visits.enter(&self.core.host));
         let jobs = self.hold_back(jobs);
         if !self.waiting.is_empty() {
             // whoever had news for the moves that they wait for may have found the queue full
@@ -382,6 +387,14 @@ impl Committer {
             // a deletion that comes alone takes much more than it needs
             self.compactor.note(round_up(bytes, PAGE));
             self.carry_out(batch).await;
+        }
+        self.visit = None;
+    }
+
+    /// Each write of a batch may wait behind streams. Their total time must not make the disk look hung.
+    fn renew_visit(&mut self) {
+        if let Some(visit) = &mut self.visit {
+            *visit = self.core.visits.enter(&self.core.host);
         }
     }
 
@@ -625,7 +638,10 @@ impl Committer {
                 let reservation = filled.reservation.clone();
                 match filled.content.take() {
                     Some(content) => records.push(WholeRecord { reservation, content, trailer }),
-                    None => self.write_trailer(&reservation, &trailer)?,
+                    None => {
+                        self.write_trailer(&reservation, &trailer)?;
+                        self.renew_visit();
+                    }
                 }
                 item.offset = filled.reservation.header.offset;
                 item.segment = Some(segment.clone());
@@ -634,12 +650,14 @@ impl Committer {
                 }
             }
         }
-        whole::write(&self.core.pool, records)?;
+        let pool = self.core.pool.clone();
+        whole::write(&pool, records, || self.renew_visit())?;
         let large: Vec<_> = items.iter().filter_map(|item| item.act.reservation()).collect();
         self.large_prefill.extend(&self.core, &large)?;
         let began = self.core.host.clock.now();
         for segment in touched.values() {
             self.sync(segment)?;
+            self.renew_visit();
         }
         self.large_prefill.record_sync(self.core.host.clock.now() - began);
         let last = items.iter().map(|item| item.sequence).max().unwrap_or_default();
@@ -725,7 +743,8 @@ impl Committer {
     fn sync(&self, segment: &Segment) -> Result<(), StoreError> {
         let clock = &self.core.host.clock;
         let began = clock.now();
-        let synced = if bug!("shard-without-sync") { Ok(()) } else { segment.file.sync_data() };
+        let sync = || if bug!("shard-without-sync") { Ok(()) } else { segment.file.sync_data() };
+        let synced = self.core.transfer(SYNC_BYTES, sync);
         self.measures.sync_seconds.record(clock.now() - began);
         self.measures.syncs.increment(1);
         if bug!("failed-sync-of-shards-counts") {

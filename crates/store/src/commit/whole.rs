@@ -31,10 +31,11 @@ impl WholeRecord {
     }
 }
 
-/// Writes the records, without a sync. Blocks.
+/// Writes the records, without a sync, and calls `on_progress` after each write. Blocks.
 pub(crate) fn write(
     pool: &Arc<FramePool>,
     mut records: Vec<WholeRecord>,
+    mut on_progress: impl FnMut(),
 ) -> Result<(), StoreError> {
     records.sort_unstable_by_key(WholeRecord::start);
     for run in records.chunk_by_mut(|left, right| left.end() == right.start()) {
@@ -52,6 +53,7 @@ pub(crate) fn write(
             slices.push(IoSlice::new(after));
         }
         first.write_pages(&slices, first.header.offset)?;
+        on_progress();
     }
     Ok(())
 }

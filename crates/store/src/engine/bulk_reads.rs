@@ -87,7 +87,7 @@ impl Core {
 
     fn measured<T>(&self, access: Access, bytes: u64, read: impl FnOnce() -> T) -> T {
         let start = self.host.clock.now();
-        let result = read();
+        let result = self.transfer(bytes, read);
         // Cache hits would hide a slow disk, so buffered reads count only if there are no others.
         if access == Access::Direct || !self.config.direct_io {
             self.read_policy.lock().record(bytes, start, self.host.clock.now());

@@ -1,5 +1,6 @@
 //! Space in large segments: given out in order. A header is usually written together with the first content.
 
+use crate::device::activity::SYNC_BYTES;
 use crate::engine::Core;
 use crate::format::{Class, HEADER_BYTES, Kind, PAGE, RecordHeader, SegmentHeader, large_span};
 use crate::segment::entry::Condemned;
@@ -245,7 +246,8 @@ impl Core {
         };
         let disk = self.host.disk.as_ref();
         let recycled = recycled.as_ref().map(|recycled| recycled.path.as_path());
-        let made = Segment::create(disk, &self.files, &self.config, header, recycled);
+        let create = || Segment::create(disk, &self.files, &self.config, header, recycled);
+        let made = self.transfer(2 * SYNC_BYTES, create);
         let segment = Arc::new(made.inspect_err(|error| self.segment_failed(error))?);
         let mut segments = self.segments.lock();
         segments.insert(header.generation, segment.clone());
@@ -264,10 +266,11 @@ impl Core {
 impl Reservation {
     /// Writes aligned pages at an offset of the segment, bypassing the page cache if possible. Blocks.
     pub(crate) fn write_pages(&self, pages: &[IoSlice<'_>], offset: u64) -> Result<(), StoreError> {
-        let written = match &self.writing.direct {
+        let bytes = pages.iter().map(|slice| slice.len() as u64).sum();
+        let written = self.core.transfer(bytes, || match &self.writing.direct {
             Some(direct) => direct.write_vectored_at(pages, offset),
             None => self.segment.file.write_vectored_at(pages, offset),
-        };
+        });
         written.map_err(|error| {
             self.core.poison("write", &self.segment.path, &error);
             StoreError::io("write", &self.segment.path, &error)

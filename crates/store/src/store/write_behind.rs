@@ -23,9 +23,6 @@ const WRITE_FRAMES_MIN: usize = 4;
 const KEPT_FRAMES_MAX: usize = 9;
 /// How long frames or a header wait for more content. After that, a slow sender holds no memory.
 pub(crate) const WRITE_DELAY_MAX: Duration = Duration::from_secs(1);
-/// The target duration of a write, including its wait for the disk. A sender with a full queue pauses for as long, and gateways
-/// abandon a shard that pauses for 300 ms.
-pub(crate) const WRITE_TIME_TARGET: Duration = Duration::from_millis(150);
 
 /// The task that writes one shard. Dropping this discards the queued frames.
 pub(crate) struct WriteBehind {
@@ -59,8 +56,6 @@ struct Queue {
     phase: Phase,
     /// The queued frames are not to wait for more.
     is_due: bool,
-    /// The frames that can probably be written within [`WRITE_TIME_TARGET`].
-    limit: usize,
 }
 
 impl WriteBehind {
@@ -71,8 +66,7 @@ impl WriteBehind {
             && reservation.header_write == HeaderWrite::Deferred
             && reservation.header.kind != Kind::Move;
         let phase = if may_keep { Phase::Keeping } else { Phase::Streaming };
-        let queue =
-            Mutex::new(Queue { chunks: Vec::new(), phase, is_due: false, limit: WRITE_FRAMES_MIN });
+        let queue = Mutex::new(Queue { chunks: Vec::new(), phase, is_due: false });
         let shared = Arc::new(Shared {
             core: core.clone(),
             queue,
@@ -146,7 +140,7 @@ impl Shared {
             return true;
         } else {
             let share = stream_frames.load(Ordering::Relaxed) / 2 / (large_writes.waiting() + 1);
-            (WRITE_FRAMES_MIN, share.clamp(WRITE_FRAMES_MIN, queue.limit))
+            (WRITE_FRAMES_MIN, share.clamp(WRITE_FRAMES_MIN, TRANSFER_FRAMES_MAX))
         };
         if queue.chunks.len() >= due_at && !queue.is_due {
             queue.is_due = true;
@@ -156,7 +150,7 @@ impl Shared {
     }
 
     async fn write_all(self: Arc<Self>, reservation: Arc<Reservation>) -> Result<(), StoreError> {
-        let Core { host, visits, large_writes, coalesces_writes, .. } = self.core.as_ref();
+        let Core { host, visits, .. } = self.core.as_ref();
         let mut needs_header = reservation.header_write == HeaderWrite::Deferred;
         let mut offset = reservation.header.offset + if needs_header { 0 } else { PAGE };
         loop {
@@ -166,17 +160,7 @@ impl Shared {
                     return Ok(());
                 }
             }
-            let coalesces = coalesces_writes.load(Ordering::Relaxed);
-            if coalesces {
-                let due = self.until(|queue| queue.is_due);
-                host.clock.timeout(WRITE_DELAY_MAX, due).await.unwrap_or_default();
-            }
-            let (started, queued) = (host.clock.now(), || self.queue.lock().chunks.len());
-            let permit = match coalesces {
-                true => Some(large_writes.admit(host, visits, queued).await?),
-                false => None,
-            };
-            let count = permit.as_ref().map_or_else(queued, OwnedSemaphorePermit::num_permits);
+            let (count, permit) = self.next_write().await?;
             let Some(mut chunks) = self.take(count) else { return Ok(()) };
             let header = std::mem::take(&mut needs_header)
                 .then(|| reservation.header.encode(reservation.segment.seed));
@@ -194,17 +178,20 @@ impl Shared {
                 reservation.write_pages(&slices, offset).map(|()| length as u64)
             };
             offset += visits.run(host, write).await??;
-            self.resize_queue(count, host.clock.now() - started);
         }
     }
 
-    /// Scales the queue to the speed of the last write. It at most doubles.
-    fn resize_queue(&self, frames: usize, took: Duration) {
-        let in_time = frames as u128 * WRITE_TIME_TARGET.as_micros() / took.as_micros().max(1);
-        let mut queue = self.queue.lock();
-        let limit = usize::try_from(in_time).unwrap_or(usize::MAX).min(2 * queue.limit);
-        queue.limit = limit.clamp(WRITE_FRAMES_MIN, TRANSFER_FRAMES_MAX);
-        self.removed.notify_one();
+    /// Waits until a write may start, and returns the number of its chunks.
+    async fn next_write(&self) -> Result<(usize, Option<OwnedSemaphorePermit>), StoreError> {
+        let Core { host, visits, large_writes, coalesces_writes, .. } = self.core.as_ref();
+        let queued = || self.queue.lock().chunks.len();
+        if !coalesces_writes.load(Ordering::Relaxed) {
+            return Ok((queued(), None));
+        }
+        let due = self.until(|queue| queue.is_due);
+        host.clock.timeout(WRITE_DELAY_MAX, due).await.unwrap_or_default();
+        let permit = large_writes.admit(host, visits, queued).await?;
+        Ok((permit.num_permits(), Some(permit)))
     }
 
     /// Waits for a condition or the end of the content.

@@ -70,7 +70,7 @@ async fn a_whole_shard_is_not_acknowledged_after_a_failed_write_or_sync() {
 
 #[tokio::test(start_paused = true)]
 async fn queued_frames_share_a_write_unless_frames_are_scarce() {
-    for (taken, writes) in [(0, 3), (FRAMES_MAX - 10, 24)] {
+    for (taken, writes) in [(0, 1), (FRAMES_MAX - 10, 24)] {
         let (_, disk, store) = local_store().await;
         let _taken = store.core.frames.try_acquire_many(u32::try_from(taken).unwrap()).unwrap();
         let length = 24 * FRAME_BYTES - 5;

@@ -8,7 +8,7 @@ use crate::device::read_ahead::EVICTABLE_AFTER;
 use crate::device::read_policy::FAST_WINDOW_FRAMES;
 use crate::device::transfers::Transfers;
 use crate::format::{PAGE, TRAILER_HEAD_BYTES, large_span, trailer_offset};
-use crate::store::write_behind::{WRITE_DELAY_MAX, WRITE_TIME_TARGET};
+use crate::store::write_behind::WRITE_DELAY_MAX;
 use crate::{Damage, ShardReader, Store, StoreError};
 use ashlar_host::{CutStyle, Fault, Host, Monotonic, Operation, Trouble};
 use futures::FutureExt;
@@ -308,19 +308,4 @@ fn streams_need_no_timers_by_default() {
         }
         store.close().await;
     });
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_write_queue_grows_only_while_its_writes_are_fast() {
-    let (_, _, store) = local_store().await;
-    let mut writer = store.begin(meta(1, 32 * MIB)).await.unwrap();
-    let (frame, mut accepted) = (content(1, FRAME_BYTES), Vec::new());
-    for targets in [0, 0, 2, 9, 0] {
-        let busy = occupy(&store, &store.core.large_writes).await;
-        accepted.push(std::iter::from_fn(|| writer.write(frame.clone()).now_or_never()).count());
-        store.core.host.clock.sleep(targets * WRITE_TIME_TARGET).await;
-        drop(busy);
-        settle(&store).await;
-    }
-    assert!(matches!(accepted[..], [4, 8, 16, 7..=8, 4]), "{accepted:?}");
 }
