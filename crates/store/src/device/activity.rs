@@ -34,6 +34,8 @@ pub(crate) struct Activity(Mutex<State>);
 #[derive(Default)]
 struct State {
     pending_bytes: u64,
+    /// The bytes that were pending shortly after `progressed`. Later requests must not give a hung disk more time.
+    due_bytes: u64,
     /// When a transfer last ended, or started on an idle disk.
     progressed: Monotonic,
     /// Working time minus idle time, as of `progressed`.
@@ -70,6 +72,9 @@ impl State {
             (self.load, self.progressed) = (self.load_at(now), now);
         }
         self.pending_bytes += bytes;
+        if now - self.progressed < SLACK {
+            self.due_bytes = self.pending_bytes;
+        }
     }
 
     fn end(&mut self, bytes: u64, started: Monotonic, now: Monotonic) {
@@ -83,7 +88,7 @@ impl State {
         if now - started >= QUEUED_MIN {
             self.load =
                 (self.load.saturating_sub(from - self.progressed) + (now - from)).min(LOAD_MAX);
-            self.progressed = now;
+            (self.progressed, self.due_bytes) = (now, self.pending_bytes);
         }
     }
 
@@ -102,7 +107,7 @@ impl State {
         let is_faulty = rate < RATE_MIN && self.worked >= RATE_WINDOW / 2;
         !is_faulty
             && self.load_at(now) >= SATURATED_LOAD
-            && now - self.progressed < time_for(2 * self.pending_bytes)
+            && now - self.progressed < time_for(2 * self.due_bytes.min(self.pending_bytes))
             && oldest < time_for(OVERTAKING_BYTES_MAX).min(ANSWER_MAX)
     }
 }
@@ -161,6 +166,13 @@ mod tests {
         state.start(TRANSFER_BYTES_MIN, now);
         state.end(TRANSFER_BYTES_MIN, now, now + ms(1));
         assert!(!state.is_busy(now + ms(1), ms(201)));
+    }
+
+    #[test]
+    fn later_requests_do_not_hide_a_hung_disk() {
+        let mut state = disk(40, 0);
+        state.start(BYTES, state.progressed + ms(150));
+        assert!(!is_busy_after(&state, 180));
     }
 
     #[test]
