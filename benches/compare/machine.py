@@ -3,6 +3,7 @@
 import ctypes
 import os
 import subprocess
+import time
 from pathlib import Path
 
 # Distributed MinIO refuses loopback addresses in a container. This one exists only in our namespace.
@@ -58,6 +59,16 @@ def proc_field(file: str, name: str) -> str:
         if key.strip() == name:
             return value.strip().removesuffix(" kB")
     raise RuntimeError(f"/proc/{file} has no {name}")
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    """More precise than /proc, which counts in ticks."""
+    total, clock = 0.0, ctypes.c_int()
+    for pid in pids:
+        if code := LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
+            raise OSError(code, f"clock_getcpuclockid: {os.strerror(code)}")
+        total += time.clock_gettime(clock.value)
+    return total
 
 
 def disk_read_mib(pids: list[int]) -> float:
