@@ -35,3 +35,17 @@ async fn d1_a_node_that_recovers_while_the_client_is_idle_gets_the_next_write() 
     let (content, _ticket) = write(&cluster, &content_of(200_000)).await.unwrap();
     assert_eq!(missing(&content), [0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_gets_its_next_ping_when_the_last_one_times_out() {
+    let cluster =
+        FakeCluster::start_in_memory_as(|config| config.ping_every = Duration::from_millis(500))
+            .await;
+    cluster.fault(2, Fault::DropsPings);
+    assert_eq!(pinged_while_idle(&cluster).await, [2]);
+    for _ in 0..10 {
+        cluster.with(|shared| shared.pinged.clear());
+        cluster.host.clock.sleep(Duration::from_millis(1100)).await;
+        assert!(cluster.with(|shared| shared.pinged.contains(&2)));
+    }
+}
