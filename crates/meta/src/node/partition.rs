@@ -48,7 +48,7 @@ impl Inner {
                 || (self.is_isolated(range)
                     && (command.is_none() || leads() || self.host.clock.now() >= overdue_at))
         };
-        match self.run_until(work, gives_up).await {
+        match self.run_until(work, CHECK_EVERY, gives_up).await {
             Some(Err(NotDone::Busy { .. })) if is_cut_off() => Err(NotDone::Leader(None)),
             Some(result) => result,
             None if command.is_none_or(Submission::withdraw) => Err(NotDone::Leader(None)),
@@ -56,6 +56,16 @@ impl Inner {
                 "the range's leader has lost its quorum or stalled".to_owned(),
             )),
         }
+    }
+
+    /// As [`Self::unless_cut_off`] for a journal poll. One is always being held, so it is checked only with each heartbeat.
+    pub(super) async fn poll_unless_cut_off<T>(
+        &self,
+        work: impl Future<Output = Result<T, NotDone>> + Unpin,
+    ) -> Result<T, NotDone> {
+        let gives_up = || self.has_resigned(RangeId::ROOT) || self.is_isolated(RangeId::ROOT);
+        let every = self.opening.config.timing.heartbeat;
+        self.run_until(work, every, gives_up).await.unwrap_or(Err(NotDone::Leader(None)))
     }
 
     /// Twice the append timeout is longer than the lease, and shorter than the election timeout.
@@ -112,7 +122,7 @@ impl Inner {
                 Call::Query => leader.query(request).await,
             }
         });
-        let mut reply = match self.run_until(sending, is_lost).await {
+        let mut reply = match self.run_until(sending, CHECK_EVERY, is_lost).await {
             Some(Ok(reply)) => reply.into_inner(),
             Some(Err(status)) if relay::never_connected(&status) => return None,
             _ if call == Call::Query => return None,
@@ -131,9 +141,10 @@ impl Inner {
     async fn run_until<T>(
         &self,
         mut work: impl Future<Output = T> + Unpin,
+        every: Duration,
         gives_up: impl Fn() -> bool,
     ) -> Option<T> {
-        let mut pause = self.host.clock.sleep(CHECK_EVERY);
+        let mut pause = self.host.clock.sleep(every);
         loop {
             tokio::select! {
                 biased;
@@ -143,7 +154,7 @@ impl Inner {
             if gives_up() {
                 return None;
             }
-            pause = self.host.clock.tick(CHECK_EVERY);
+            pause = self.host.clock.tick(every);
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::replica::marks::ASKED_MAX;
 use crate::storage::log::has_had;
 use crate::storage::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
 use ashlar_host::{Clock, Monotonic, TaskKind};
+use ashlar_types::journal::JournalQuery;
 use ashlar_types::{
     Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RootAnswer, RootQuery, Versioned, bug,
     decode, encode,
@@ -701,8 +702,14 @@ impl metadata_server::Metadata for MetadataService {
         let (node, range, call) = (&self.0, RangeId(*range), Call::Query);
         let result = if range == RangeId::ROOT {
             let query = with_known(read_body(body)?, known_replicas.as_deref());
+            let is_poll = matches!(query, RootQuery::Journal(JournalQuery::Poll(_)));
             let work = pin!(node.root_query(query));
-            node.unless_cut_off(range, None, work).await.map(|answer| write_root_answer(&answer))
+            let answer = if is_poll {
+                node.poll_unless_cut_off(work).await
+            } else {
+                node.unless_cut_off(range, None, work).await
+            };
+            answer.map(|answer| write_root_answer(&answer))
         } else {
             let work = pin!(node.query(range, Epoch(*epoch), read_body(body)?));
             let answer = node.unless_cut_off(range, None, work).await;
