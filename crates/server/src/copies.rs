@@ -12,6 +12,7 @@
 
 mod balance;
 mod choice;
+mod devices;
 mod digest;
 mod disk;
 mod files;
@@ -81,6 +82,7 @@ impl Copies {
             assumes_separate_devices: config.data.assume_separate_devices,
             mirrors,
             failed: BTreeMap::new(),
+            devices: devices::DeviceCache::default(),
         };
         if set.root != config.dir {
             tracing::info!(dir = %set.root.display(), "using this node directory");
@@ -142,6 +144,12 @@ impl Copies {
     /// Whether other nodes can rebuild the log, as last recorded; `None` without a node record. Blocks.
     pub(crate) fn is_replicated(&self) -> Option<bool> {
         let register = self.set.register.lock();
+        register.is_established().then_some(register.state.is_replicated)
+    }
+
+    /// As [`Self::is_replicated`], but also `None` if it would block.
+    pub(crate) fn try_is_replicated(&self) -> Option<bool> {
+        let register = self.set.register.try_lock()?;
         register.is_established().then_some(register.state.is_replicated)
     }
 

@@ -14,6 +14,7 @@ pub mod member;
 pub mod node;
 pub mod operator;
 mod peers;
+mod periodic;
 pub mod recover;
 mod sealed;
 mod usage;

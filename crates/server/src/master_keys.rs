@@ -4,6 +4,7 @@
 //! an old backup needs the master key of its time.
 
 use crate::config::NodeConfig;
+use crate::periodic::next_round;
 use crate::sealed::{MASTER_KEY_PREFIX, SealingKeys};
 use ashlar_admin::Readiness;
 use ashlar_auth::{Auth, MasterKeyStore, missing_master_key};
@@ -71,8 +72,7 @@ impl MasterKeys {
     /// Copies the keys in use to every directory that lacks them, until the node stops.
     pub(crate) async fn maintain(self: Arc<Self>, auth: Auth, readiness: Readiness) {
         let mut reported = None;
-        while self.host.clock.timeout(CHECK_INTERVAL, self.host.shutdown.requested()).await.is_err()
-        {
+        while next_round(&self.host, CHECK_INTERVAL).await {
             let (needed, mut problem) = (auth.last_known().master_keys(), None);
             for fingerprint in needed {
                 problem = problem.or(match self.load(&fingerprint).await {

@@ -1,5 +1,6 @@
 //! Follows the node's disks: admits new ones, replaces lost copies, and moves copies off disks that are full or leaving. Blocks.
 
+use super::devices::DeviceCache;
 use super::location::{Location, Site, data_dir_beside, demote, remove_tree, set_aside};
 use super::record::Record;
 use super::scan::Found;
@@ -44,6 +45,7 @@ pub(super) struct Balancer {
     /// See [`super::start::Opened::Ready`].
     pub(super) mirrors: Vec<Arc<Location>>,
     pub(super) failed: BTreeMap<PathBuf, Failed>,
+    pub(super) devices: DeviceCache,
 }
 
 pub(super) struct Failed {
@@ -137,8 +139,9 @@ impl Balancer {
 
     fn plan(&self, demand: &Demand) -> Vec<Arc<Location>> {
         let device = |location: &Location| {
-            let (disk, dir) = (self.set.host.disk.clone(), location.dir.clone());
-            let device = location.run(&self.set.host, move || Ok(disk.device(&dir)));
+            let (host, devices, dir) =
+                (self.set.host.clone(), self.devices.clone(), location.dir.clone());
+            let device = location.run(&self.set.host, move || Ok(devices.device(&host, &dir)));
             device.ok().flatten().filter(|_| !self.assumes_separate_devices)
         };
         plan::choose(plan::candidates(&self.set, self.reserve_bytes, device), demand.copies)
@@ -291,13 +294,14 @@ impl Balancer {
     }
 
     fn data_dir_beside(&self, node_dir: &Location, demand: &Demand) -> Option<PathBuf> {
-        let (disk, dir, disks) =
-            (self.set.host.disk.clone(), node_dir.dir.clone(), demand.disks.clone());
+        let (host, devices) = (self.set.host.clone(), self.devices.clone());
+        let (dir, disks) = (node_dir.dir.clone(), demand.disks.clone());
         let find = move || {
-            let device = |dir: &Path, is_open: bool| is_open.then(|| disk.device(dir)).flatten();
+            let device =
+                |dir: &Path, is_open: bool| is_open.then(|| devices.device(&host, dir)).flatten();
             let data_dirs: Vec<_> =
                 disks.iter().map(|one| (one.dir.clone(), device(&one.dir, one.is_open))).collect();
-            Ok(data_dir_beside((&dir, disk.device(&dir)), &data_dirs))
+            Ok(data_dir_beside((&dir, device(&dir, true)), &data_dirs))
         };
         node_dir.run(&self.set.host, find).ok().flatten()
     }

@@ -4,6 +4,7 @@ use crate::config::{NodeConfig, layout};
 use crate::copies::{self, Copies, DataDisk, Demand, Files, Located};
 use crate::member::kept_map;
 use crate::operator::Member;
+use crate::periodic::next_round;
 use anyhow::{Context, Result};
 use ashlar_admin::Readiness;
 use ashlar_client::Client;
@@ -182,7 +183,9 @@ impl MetadataDisks {
         for check in 0_u64.. {
             let is_running = self.wait().await;
             let lost = self.blocking(Copies::probe).await.flatten();
-            if let Some(is_replicated) = self.is_replicated().filter(|_| is_running) {
+            if let Some(is_replicated) = self.is_replicated().filter(|_| is_running)
+                && self.copies.try_is_replicated() != Some(is_replicated)
+            {
                 self.blocking(move |copies| copies.record_replicated(is_replicated)).await;
             }
             let end = self.meta.as_ref().and_then(|meta| meta.log_end());
@@ -257,7 +260,10 @@ impl MetadataDisks {
     /// `None` until the cluster map is known.
     async fn demand(&self) -> Option<Demand> {
         let map = Some(self.client.map()).filter(|map| !map.nodes.is_empty())?;
-        let is_replicated = self.blocking(|copies| Ok(copies.is_replicated())).await??;
+        let is_replicated = match self.copies.try_is_replicated() {
+            Some(is_replicated) => is_replicated,
+            None => self.blocking(|copies| Ok(copies.is_replicated())).await??,
+        };
         let demand =
             demand(&self.config, &map, &self.data, is_replicated && has_enough_nodes(&map));
         Some(Demand { is_ready: self.is_ready(), ..demand })
@@ -282,7 +288,7 @@ impl MetadataDisks {
 
     /// Returns false when the node stops.
     async fn wait(&self) -> bool {
-        self.host.clock.timeout(CHECK_INTERVAL, self.host.shutdown.requested()).await.is_err()
+        next_round(&self.host, CHECK_INTERVAL).await
     }
 
     /// An error either halts the copies, which ends the node, or is retried by the next check.
