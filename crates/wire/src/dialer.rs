@@ -131,6 +131,8 @@ struct Peer {
     channels: Mutex<BTreeMap<Class, Channels>>,
     idle: Mutex<Vec<Idle>>,
     route: Arc<route::Route>,
+    /// The last result of [`Dialer::channel_through`], with its relay and the time of its creation.
+    relayed: Mutex<Option<(Channel, String, Monotonic)>>,
 }
 
 /// The channels of one class, which are used in turn.
@@ -217,13 +219,23 @@ impl Dialer {
         let mut classes = peer.channels.lock();
         let now = self.0.host.clock.now();
         let channels = classes.entry(class).or_insert_with(|| Channels {
-            lanes: (0..lanes).map(|_| self.new_channel(address, class)).collect(),
+            lanes: (0..lanes).map(|_| self.new_channel(address, class, None)).collect(),
             created: now,
             used: now,
         });
         channels.used = now;
         channels.lanes.rotate_left(1);
         channels.lanes[0].clone()
+    }
+
+    /// A channel for metadata calls to `address` that goes through the member at `relay`. It is replaced every few seconds,
+    /// because nothing else checks whether it still works.
+    pub fn channel_through(&self, relay: &str, address: &str) -> Channel {
+        let (peer, now) = (self.peer(address), self.0.host.clock.now());
+        let mut last = peer.relayed.lock();
+        last.take_if(|(_, through, created)| through != relay || now - *created >= CHANNEL_AGE_MIN);
+        let new = || self.new_channel(address, Class::Metadata, Some(relay.to_owned()));
+        last.get_or_insert_with(|| (new(), relay.to_owned(), now)).0.clone()
     }
 
     /// Closes the channels that no call has used for a while, once their open calls have ended.
@@ -247,7 +259,7 @@ impl Dialer {
         self.peer(address).channels.lock().clear();
     }
 
-    fn new_channel(&self, address: &str, class: Class) -> Channel {
+    fn new_channel(&self, address: &str, class: Class, relay: Option<String>) -> Channel {
         let keep_alive_timeout = match class {
             Class::Heartbeats | Class::Raft => RAFT_KEEP_ALIVE_TIMEOUT,
             Class::Metadata | Class::Snapshots | Class::Bulk => KEEP_ALIVE_TIMEOUT,
@@ -262,9 +274,12 @@ impl Dialer {
             .executor(ChannelExecutor(self.0.host.clone()));
         let (dialer, address) = (self.clone(), address.to_owned());
         endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
-            let (dialer, address) = (dialer.clone(), address.clone());
+            let (dialer, address, relay) = (dialer.clone(), address.clone(), relay.clone());
             async move {
-                let stream = if class == Class::Bulk {
+                let stream = if let Some(relay) = relay {
+                    Box::pin(async { dialer.secure(dialer.tunnel(&relay, &address).await?).await })
+                        .await
+                } else if class == Class::Bulk {
                     dialer.connect_routed(&address).await
                 } else {
                     dialer.connect(&address).await

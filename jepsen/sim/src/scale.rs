@@ -1,11 +1,13 @@
 //! `ashlar-sim scale`: measures what an idle control plane costs at several cluster sizes.
 //!
 //! Traffic is counted in virtual time, so it does not depend on the machine. The run fails if the root's load per node
-//! grows with the cluster, or if the mean node exceeds a message budget that is the same for all sizes.
+//! grows with the cluster, or if the mean node exceeds a message budget that is the same for all sizes. It also fails if a
+//! node is late to report a lost range.
 
 mod cluster;
 mod counters;
 mod planning;
+mod readiness;
 
 use anyhow::Result;
 use ashlar_host::Traffic;
@@ -22,6 +24,7 @@ const RANGE_MESSAGES_MAX: f64 = 65.0;
 const QUIET_AFTER: Duration = Duration::from_secs(6);
 /// Every node polls the root within this time.
 const PROPAGATION: Duration = Duration::from_secs(2);
+const RELAYED_READ_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(clap::Args)]
 pub(crate) struct ScaleArgs {
@@ -107,11 +110,27 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
     cluster.check_maps_are_newer(map.epoch)?;
     let bytes = counters.sum("ashlar_root_read_bytes_total", None);
     figures.push(Figure::of_root("Root answers in 2 s after a change, bytes", bytes as f64));
+    // In a smaller cluster, the root leader may hold every range.
+    if args.nodes.iter().all(|&nodes| nodes >= 7) {
+        figures.extend(Box::pin(partitions(&cluster)).await?);
+    }
     Box::pin(cluster.kill()).await;
 
     figures.push(Figure::new("Planning the first placement, CPU ms", planning::first(&map)?));
     figures.push(Figure::new("Planning 10% more nodes, CPU ms", planning::expansion(&map)?));
     Ok(figures)
+}
+
+async fn partitions(cluster: &Cluster) -> Result<Vec<Figure>> {
+    let (read, report) = readiness::measure(cluster).await?;
+    let time = |name, time: Duration, limit: Duration| Figure {
+        budget: 1000.0 * limit.as_secs_f64(),
+        ..Figure::new(name, 1000.0 * time.as_secs_f64())
+    };
+    Ok(vec![
+        time("Read without a link to any voter, ms", read, RELAYED_READ_MAX),
+        time("All nodes report a lost range after, ms", report, readiness::REPORTED_WITHIN),
+    ])
 }
 
 async fn idle(cluster: &Cluster, counters: &Counters, args: &ScaleArgs) -> Result<Vec<Figure>> {

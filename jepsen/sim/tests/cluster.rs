@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn idle_traffic_stays_within_its_budget_and_grows_no_faster_than_the_cluster() {
+fn idle_nodes_keep_their_traffic_budget_and_report_a_lost_range_in_time() {
     let output = Command::new(env!("CARGO_BIN_EXE_ashlar-sim"))
         .args(["scale", "--nodes", "7,13", "--disks", "1", "--ranges", "1", "--seconds", "8"])
         .output()

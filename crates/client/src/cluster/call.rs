@@ -12,6 +12,7 @@
 //! | busy, for want of room on the disks | the same, and it helps nobody to wait: done |
 //! | unknown, broken, late | it may have been proposed: the same bytes again (session and seq make it happen once) |
 //! | none, and the node is silent | the same, at another node: a silent one is asked only where there is no other |
+//! | none of most voters | go through the fallback relay, if there is one |
 //! | none soon, at the start of this client | a read is sent to another seed: this one may have just been started, too |
 //! | none of any that is known to hold the range | read the directory, if the root answers soon: others may hold it by now |
 //!
@@ -112,6 +113,8 @@ pub(crate) struct Attempt {
     began: Monotonic,
     /// Addresses to which this call could not connect.
     refused: BTreeSet<String>,
+    /// The last try went through the fallback relay and got no reply, so the next one is direct.
+    has_relay_failed: bool,
     wait: Duration,
     redirects: u32,
     /// Tries at which the leader was busy since he was last doubted.
@@ -131,6 +134,8 @@ struct Route {
     address: String,
     /// The node should relay the call if the leader is one of these.
     unreachable: Vec<String>,
+    /// The node that carries the connection, unless it is direct.
+    through: Option<String>,
 }
 
 /// An answered call.
@@ -147,6 +152,7 @@ impl Attempt {
         Self {
             began,
             refused: BTreeSet::new(),
+            has_relay_failed: false,
             deadline: began + charged.limit,
             _charged: charged,
             first_doubt: None,
@@ -310,6 +316,7 @@ impl Inner {
         let patience = self.try_patience(verb, attempt).min(attempt.deadline - sent);
         let answer = self.await_answer(range, &route, verb, request, patience).await;
         let answer = answer.filter(|_| !self.host.random.rarely("answer-lost"));
+        attempt.has_relay_failed = route.through.is_some() && !matches!(answer, Some(Ok(_)));
         if let Some(Ok(reply)) = &answer {
             self.note_reply(range, reply, sent, attempt);
         }
@@ -438,15 +445,20 @@ impl Inner {
     async fn await_answer(
         &self,
         range: Option<&RangeDescriptor>,
-        Route { address, unreachable }: &Route,
+        route: &Route,
         verb: Verb,
         request: MetadataRequest,
         patience: Duration,
     ) -> Option<Result<MetadataReply, tonic::Status>> {
-        let (clock, silence) = (&self.host.clock, &self.silence);
+        let (clock, silence, address) = (&self.host.clock, &self.silence, &route.address);
         let sent = clock.now();
         // on the heap: nearly every future of a client has one of these in it
-        let mut sending = Box::pin(self.send(address, unreachable, verb, request));
+        let mut sending = Box::pin(self.send(route, verb, request));
+        if route.through.is_some() {
+            // The probes show when the direct paths work again.
+            self.probe(self.candidates(range));
+            return clock.timeout(patience, sending).await.ok();
+        }
         // there was no other to ask
         if silence.is_silent(address, sent) {
             return clock.timeout(patience, sending).await.ok();
@@ -493,10 +505,9 @@ impl Inner {
         }
     }
 
-    pub(crate) async fn send(
+    async fn send(
         &self,
-        address: &str,
-        unreachable: &[String],
+        Route { address, unreachable, through }: &Route,
         verb: Verb,
         request: MetadataRequest,
     ) -> Result<MetadataReply, tonic::Status> {
@@ -509,7 +520,10 @@ impl Inner {
             return reply.inspect(|_| self.silence.heard(address, self.host.clock.now()));
         }
         let remote = || {
-            let channel = self.dialer.channel(address, Class::Metadata);
+            let channel = match through {
+                Some(relay) => self.dialer.channel_through(relay, address),
+                None => self.dialer.channel(address, Class::Metadata),
+            };
             MetadataClient::new(channel).max_decoding_message_size(METADATA_REPLY_BYTES_MAX)
         };
         let mut request = tonic::Request::new(request);
@@ -524,7 +538,7 @@ impl Inner {
             (Verb::Execute, None) => remote().execute(request).await,
             (Verb::Query, None) => remote().query(request).await,
         };
-        if reply.is_ok() {
+        if reply.is_ok() && through.is_none() {
             self.silence.heard(address, self.host.clock.now());
         }
         reply.map(tonic::Response::into_inner)
@@ -535,7 +549,7 @@ impl Inner {
         map.nodes.get(&node).is_some_and(|node| !self.is_reachable(&node.address, now))
     }
 
-    fn is_reachable(&self, address: &str, now: Monotonic) -> bool {
+    pub(super) fn is_reachable(&self, address: &str, now: Monotonic) -> bool {
         !self.silence.is_silent(address, now) && !self.probes.is_unreachable(address, now)
     }
 
@@ -548,7 +562,10 @@ impl Inner {
         if let Some(address) = self.directory.leader(id).and_then(|node| self.node_address(node))
             && is_reachable(&address)
         {
-            return Some(Route { address, unreachable: Vec::new() });
+            return Some(Route { address, unreachable: Vec::new(), through: None });
+        }
+        if let Some(route) = range.and_then(|range| self.fallback_route(range, attempt)) {
+            return Some(route);
         }
         let (mut asked, mut unreachable): (Vec<_>, Vec<_>) =
             self.candidates(range).into_iter().partition(is_reachable);
@@ -560,7 +577,23 @@ impl Inner {
         }
         unreachable.extend(attempt.refused.iter().cloned());
         let address = asked.swap_remove(attempt.turn.checked_rem(asked.len())?);
-        Some(Route { address, unreachable })
+        Some(Route { address, unreachable, through: None })
+    }
+
+    /// A route through the fallback relay to any unreachable voter, which passes the call on to its leader.
+    fn fallback_route(&self, range: &RangeDescriptor, attempt: &Attempt) -> Option<Route> {
+        if attempt.has_relay_failed {
+            return None;
+        }
+        let (mut unreachable, now) =
+            (Vec::from_iter(self.candidates(Some(range))), self.host.clock.now());
+        unreachable
+            .retain(|voter| !self.is_reachable(voter, now) || attempt.refused.contains(voter));
+        let is_late = now - attempt.began >= ELECTION_TIME;
+        let relay = self.fallback(unreachable.len(), range.voters.len(), is_late)?;
+        let index = self.host.random.next_u64().checked_rem(unreachable.len() as u64)?;
+        let address = unreachable.get(usize::try_from(index).ok()?)?.clone();
+        Some(Route { address, unreachable, through: Some(relay) })
     }
 
     /// The voters of a range. For the root, all metadata nodes and seeds that may hold it.
@@ -576,7 +609,7 @@ impl Inner {
         self.directory.root_among(known, self.host.clock.now())
     }
 
-    fn node_address(&self, node: NodeId) -> Option<String> {
+    pub(super) fn node_address(&self, node: NodeId) -> Option<String> {
         let known = self.map.load().nodes.get(&node).map(|node| node.address.clone());
         known.or_else(|| self.directory.address(node))
     }

@@ -19,9 +19,9 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ashlar_host::{Host, Monotonic, TaskKind, Turns};
 use ashlar_placement::Chooser;
 use ashlar_types::{
-    ApplyVersions, BUCKET_PROFILES_APPLY_VERSION, ClusterMap, DiskId, Epoch, ReplicaDirectory,
-    RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal, SessionId, bug, decode,
-    encode,
+    ApplyVersions, BUCKET_PROFILES_APPLY_VERSION, ClusterMap, DiskId, Epoch, NodeId,
+    ReplicaDirectory, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal,
+    SessionId, bug, decode, encode,
 };
 use ashlar_wire::metadata_stream::MetadataStreams;
 use ashlar_wire::{Dialer, Multiplexer};
@@ -72,6 +72,8 @@ pub(crate) struct Inner {
     pub(crate) busy_disks: BusyDisks,
     /// The next round of pings includes all nodes.
     pub(crate) pings_wanted: AtomicBool,
+    /// See [`crate::Client::set_fallback_relay`].
+    pub(super) fallback_relay: Mutex<Option<NodeId>>,
     pub(crate) queries: QueryLimit,
     pub(crate) streams: MetadataStreams,
     pub(crate) silence: Silence,
@@ -123,6 +125,7 @@ impl Inner {
             health: Health::default(),
             busy_disks: BusyDisks::default(),
             pings_wanted: AtomicBool::new(false),
+            fallback_relay: Mutex::default(),
             queries: QueryLimit::default(),
             streams: MetadataStreams::new(host.clone(), dialer.clone()),
             silence: Silence::default(),
@@ -556,7 +559,6 @@ async fn keep_tidy(client: Weak<Inner>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::NodeId;
     use ashlar_wire::Security;
 
     /// Else thousands of them could wait for a node that answers nothing.

@@ -5,10 +5,10 @@
 
 use crate::identity::{Identity, NodeDir};
 use crate::member::address_book::{AddressBook, addresses_of};
-use crate::member::health_report::{HealthReport, LastCheck, voters_to_probe};
+use crate::member::health_report::{HealthReport, LastCheck};
 use crate::member::incarnation::root_voters;
-use crate::member::probe::look_up;
 use crate::member::range_health::{self, Available, RangeHealth};
+use crate::periodic::next_round;
 use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
 use ashlar_control::worker::leading::Leading;
@@ -21,7 +21,7 @@ use ashlar_types::{
     RangeQuery, ReplicaDirectory, Role, RootCommand, RootOp, RootRefusal, bug,
 };
 use ashlar_wire::Dialer;
-use futures::future::{join_all, join3};
+use futures::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,6 +253,9 @@ impl Duties {
             let began = clock.now();
             available = health.check(directory, probe, began).await;
             let is_ready = available == Available::All;
+            if !is_ready {
+                self.client.set_fallback_relay(None);
+            }
             self.last_check.set(is_ready.then(|| (began, self.client.disk_health_digest())));
             self.readiness.bear("metadata", available != Available::TooFew);
             self.readiness.set("metadata", is_ready, REASON);
@@ -272,24 +275,23 @@ impl Duties {
         &self,
         key: Option<KeyPoint>,
     ) -> Option<(HealthReport, Arc<ReplicaDirectory>)> {
-        let report = HealthReport::fetch(&self.client, &self.dialer);
-        let all = join3(report, self.reachable_replicas(), self.can_read(key?));
-        let (report, directory, is_read) =
-            self.host.clock.timeout(SHORT_CHECK_TIMEOUT, all).await.ok()?;
-        report.zip(directory).filter(|_| is_read)
+        let reads = async {
+            let both = join(self.client.recent_replicas(), self.can_read(key?));
+            let (directory, is_read) =
+                self.host.clock.timeout(SHORT_CHECK_TIMEOUT, both).await.ok()?;
+            directory.ok().filter(|_| is_read)
+        };
+        let (report, directory) = join(self.adopt_report(), reads).await;
+        report.zip(directory)
     }
 
-    /// The directory, if this node reaches a majority of the voters of every range. The caller contacts the root leader.
-    async fn reachable_replicas(&self) -> Option<Arc<ReplicaDirectory>> {
-        let directory = self.client.recent_replicas().await.ok()?;
-        let leader = self.client.root_leader().filter(|leader| *leader != self.node)?;
-        let (map, mut probes) = (self.client.map(), Vec::new());
-        for node in voters_to_probe(&directory.ranges, &[self.node, leader]) {
-            let address = &map.nodes.get(&node)?.address;
-            probes.push(look_up(&self.host, &self.dialer, address, NodeId(0)));
-        }
-        let replies = join_all(probes).await;
-        replies.iter().all(Result::is_ok).then_some(directory)
+    /// Fetches the root leader's report. It holds for this node too, because the leader becomes its fallback relay.
+    async fn adopt_report(&self) -> Option<HealthReport> {
+        let leader = self.client.root_leader().filter(|leader| *leader != self.node);
+        let fetch = async { HealthReport::fetch(&self.client, &self.dialer, leader?).await };
+        let report = self.host.clock.timeout(SHORT_CHECK_TIMEOUT, fetch).await.ok().flatten();
+        self.client.set_fallback_relay(report.and(leader));
+        report
     }
 
     async fn can_read(&self, at: KeyPoint) -> bool {
@@ -378,11 +380,7 @@ impl Duties {
 
     /// `false`: the node stops.
     pub(crate) async fn waits(&self, span: Duration) -> bool {
-        tokio::select! {
-            biased;
-            () = self.host.shutdown.requested() => false,
-            () = self.host.clock.tick(span) => true,
-        }
+        next_round(&self.host, span).await
     }
 }
 

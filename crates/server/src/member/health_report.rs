@@ -4,12 +4,11 @@
 
 use ashlar_client::Client;
 use ashlar_host::Monotonic;
-use ashlar_types::{NodeId, RangeReplicas};
+use ashlar_types::NodeId;
 use ashlar_wire::proto::LookUpRequest;
 use ashlar_wire::proto::roster_client::RosterClient;
 use ashlar_wire::{Class, Dialer};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
@@ -28,9 +27,8 @@ pub(super) struct HealthReport {
 }
 
 impl HealthReport {
-    /// `None` if the root leader is this node, is unreachable or has no valid report.
-    pub(super) async fn fetch(client: &Client, dialer: &Dialer) -> Option<Self> {
-        let leader = client.root_leader().filter(|leader| *leader != client.local_node().0)?;
+    /// `None` if `leader` is unreachable or has no valid report.
+    pub(super) async fn fetch(client: &Client, dialer: &Dialer, leader: NodeId) -> Option<Self> {
         let channel = dialer.channel(&client.map().nodes.get(&leader)?.address, Class::Metadata);
         let reply = RosterClient::new(channel).look_up(LookUpRequest { node: 0 }).await.ok()?;
         Self::read(reply.metadata())
@@ -41,19 +39,6 @@ impl HealthReport {
         let valid_for = Duration::from_millis(number(VALID_MS)?).min(VALID_FOR);
         Some(Self { valid_for, disks: number(DISKS)? })
     }
-}
-
-/// Completes `reached` to a majority of the voters of every range. The report holds for a node that reaches these, because each
-/// majority includes the range's leader or a follower that can relay to it.
-pub(super) fn voters_to_probe(ranges: &[RangeReplicas], reached: &[NodeId]) -> BTreeSet<NodeId> {
-    let mut chosen = BTreeSet::<NodeId>::new();
-    for held in ranges {
-        let mut others = held.range.voters.clone();
-        let minority = others.len().saturating_sub(1) / 2;
-        others.retain(|node| !reached.contains(node) && !chosen.contains(node));
-        chosen.extend(others.into_iter().skip(minority));
-    }
-    chosen
 }
 
 /// The start and the disk digest of this node's last full check, if it succeeded.
@@ -78,18 +63,6 @@ impl LastCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::RangeDescriptor;
-
-    #[test]
-    fn probes_complete_a_majority_of_every_range() {
-        let voters = [vec![1, 2, 3], vec![1, 3, 4], vec![4, 5, 6, 7], vec![8], vec![]];
-        let ranges = voters.map(|ids: Vec<u64>| RangeReplicas {
-            range: RangeDescriptor::root(ids.into_iter().map(NodeId).collect()),
-            moving: None,
-        });
-        let chosen = voters_to_probe(&ranges, &[NodeId(1), NodeId(2)]);
-        assert_eq!(chosen, BTreeSet::from([4, 6, 7, 8].map(NodeId)));
-    }
 
     #[test]
     fn a_report_expires_with_the_check_that_it_describes() {

@@ -123,7 +123,11 @@ impl Dialer {
         }
     }
 
-    async fn tunnel(&self, relay: &str, address: &str) -> io::Result<Box<dyn Connection>> {
+    pub(super) async fn tunnel(
+        &self,
+        relay: &str,
+        address: &str,
+    ) -> io::Result<Box<dyn Connection>> {
         tunnel::open(self.connect(relay).await?, address).await
     }
 

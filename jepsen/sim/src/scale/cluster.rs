@@ -24,7 +24,7 @@ const POLL: Duration = Duration::from_millis(250);
 const SETTLE: Duration = Duration::from_secs(3);
 
 pub(super) struct Cluster {
-    world: World,
+    pub(super) world: World,
     /// The first node's client.
     pub(super) client: Client,
 }
