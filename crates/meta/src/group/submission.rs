@@ -19,7 +19,7 @@ impl Submission {
 
     /// If this returns `true`, the command has not been proposed and never will be (C7).
     pub(crate) fn withdraw(&self) -> bool {
-        self.decide(WITHDRAWN)
+        self.decide(WITHDRAWN) || self.0.load(Ordering::Acquire) == WITHDRAWN
     }
 
     fn decide(&self, state: u8) -> bool {

@@ -40,13 +40,18 @@ impl Inner {
         if command.is_some() && is_cut_off() {
             return Err(NotDone::Leader(None));
         }
-        // Commands also wait at a deposed leader. It has received no append while it led, so it looks isolated even during an
-        // orderly transfer, whose new leader is about to commit them.
-        let overdue_at = self.host.clock.now() + 2 * self.sender.patience;
+        // A proposed command waits a little longer at a deposed leader. That has received no append while it led, so it looks
+        // isolated even during an orderly transfer, whose new leader is about to commit the command.
+        let mut overdue_at = self.host.clock.now() + 2 * self.sender.patience;
+        let mut is_overdue = || {
+            let now = self.host.clock.now();
+            overdue_at = overdue_at.min(now + self.sender.patience);
+            now >= overdue_at
+        };
         let gives_up = || {
             self.has_resigned(range)
                 || (self.is_isolated(range)
-                    && (command.is_none() || leads() || self.host.clock.now() >= overdue_at))
+                    && (command.is_none_or(Submission::withdraw) || leads() || is_overdue()))
         };
         match self.run_until(work, CHECK_EVERY, gives_up).await {
             Some(Err(NotDone::Busy { .. })) if is_cut_off() => Err(NotDone::Leader(None)),
@@ -142,7 +147,7 @@ impl Inner {
         &self,
         mut work: impl Future<Output = T> + Unpin,
         every: Duration,
-        gives_up: impl Fn() -> bool,
+        mut gives_up: impl FnMut() -> bool,
     ) -> Option<T> {
         let mut pause = self.host.clock.sleep(every);
         loop {
