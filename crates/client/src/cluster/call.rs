@@ -115,6 +115,8 @@ pub(crate) struct Attempt {
     refused: BTreeSet<String>,
     /// The last try went through the fallback relay and got no reply, so the next one is direct.
     has_relay_failed: bool,
+    /// The target of each try through the fallback relay.
+    relayed_to: Vec<String>,
     wait: Duration,
     redirects: u32,
     /// Tries at which the leader was busy since he was last doubted.
@@ -153,6 +155,7 @@ impl Attempt {
             began,
             refused: BTreeSet::new(),
             has_relay_failed: false,
+            relayed_to: Vec::new(),
             deadline: began + charged.limit,
             _charged: charged,
             first_doubt: None,
@@ -317,6 +320,9 @@ impl Inner {
         let answer = self.await_answer(range, &route, verb, request, patience).await;
         let answer = answer.filter(|_| !self.host.random.rarely("answer-lost"));
         attempt.has_relay_failed = route.through.is_some() && !matches!(answer, Some(Ok(_)));
+        if route.through.is_some() {
+            attempt.relayed_to.push(route.address.clone());
+        }
         if let Some(Ok(reply)) = &answer {
             self.note_reply(range, reply, sent, attempt);
         }
@@ -580,7 +586,7 @@ impl Inner {
         Some(Route { address, unreachable, through: None })
     }
 
-    /// A route through the fallback relay to any unreachable voter, which passes the call on to its leader.
+    /// A route through the fallback relay to each unreachable voter in turn, which passes the call on to its leader.
     fn fallback_route(&self, range: &RangeDescriptor, attempt: &Attempt) -> Option<Route> {
         if attempt.has_relay_failed {
             return None;
@@ -591,8 +597,11 @@ impl Inner {
             .retain(|voter| !self.is_reachable(voter, now) || attempt.refused.contains(voter));
         let is_late = now - attempt.began >= ELECTION_TIME;
         let relay = self.fallback(unreachable.len(), range.voters.len(), is_late)?;
-        let index = self.host.random.next_u64().checked_rem(unreachable.len() as u64)?;
-        let address = unreachable.get(usize::try_from(index).ok()?)?.clone();
+        let tries = |voter: &str| attempt.relayed_to.iter().filter(|tried| *tried == voter).count();
+        let address = unreachable
+            .iter()
+            .min_by_key(|voter| (tries(voter), self.host.random.next_u64()))?
+            .clone();
         Some(Route { address, unreachable, through: Some(relay) })
     }
 

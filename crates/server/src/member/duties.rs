@@ -253,12 +253,13 @@ impl Duties {
             let began = clock.now();
             available = health.check(directory, probe, began).await;
             let is_ready = available == Available::All;
-            if !is_ready {
-                self.client.set_fallback_relay(None);
-            }
             self.last_check.set(is_ready.then(|| (began, self.client.disk_health_digest())));
             self.readiness.bear("metadata", available != Available::TooFew);
             self.readiness.set("metadata", is_ready, REASON);
+            if !is_ready {
+                // The next check may succeed through the root leader.
+                Box::pin(self.adopt_report()).await;
+            }
             if available != Available::All && pause >= CHECK_EVERY && bug!("never-ready-again") {
                 return;
             }
