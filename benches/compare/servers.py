@@ -157,11 +157,13 @@ class Ashlar(Server):
         self.spawn(node, arguments, environment)
 
     def plain_config(self, node: int) -> Path:
+        # Every founder with the meta role is a voter. A cluster that forms by itself has three.
+        roles = [f"roles = {json.dumps(['meta'] * (peer < 3) + ['data', 'gateway'])}" for peer in range(self.nodes)]
         lines = [f'dir = "{self.directory}/node{node}"', f"data.disks = {json.dumps(self.disks(node))}"]
-        lines += ["internal.tls = false", "[founding]", f'cluster = "{"1" * 32}"']
+        lines += [roles[node], "internal.tls = false", "[founding]", f'cluster = "{"1" * 32}"']
         for peer in range(self.nodes):
             lines += ["[[founding.nodes]]", f"id = {peer + 1}", f'name = "node{peer}"', 'zone = "zone-1"']
-            lines += [f'address = "127.0.0.1:{self.INTERNAL + peer}"', 'roles = ["meta", "data", "gateway"]']
+            lines += [f'address = "127.0.0.1:{self.INTERNAL + peer}"', roles[peer]]
         config = self.directory / f"node{node}.toml"
         config.write_text("\n".join(lines))
         return config
