@@ -186,7 +186,7 @@ async fn put_small(
             return Err(StoreError::TooLong.into());
         }
     }
-    let (crc, length) = (crc32c::crc32c(&content), content.len() as u64);
+    let (crc, length) = (ashlar_crc::crc32c(0, &content), content.len() as u64);
     incoming.check(meta.length, length, crc)?;
     let came = incoming.clock.now();
     let stored = store.put_small(meta, content).await;

@@ -12,10 +12,11 @@
 //! slots that are left have it: there the extent can be sealed, shorter than it was announced.
 
 use super::cell::Cell;
-use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append};
+use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
 use super::stripe::Stripe;
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
+use ashlar_crc::crc32c;
 use ashlar_erasure::{Codec, Geometry};
 use ashlar_host::Monotonic;
 use ashlar_types::{
@@ -23,7 +24,6 @@ use ashlar_types::{
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath};
 use bytes::{Buf, Bytes};
-use crc_fast::{CrcAlgorithm, Digest};
 use futures::future::{AbortHandle, BoxFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -86,10 +86,10 @@ pub(crate) struct ExtentWriter {
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
     room: Arc<Notify>,
     /// Of the complete stripes.
-    crc64: Digest,
+    crc64: u64,
     stripe: u64,
     /// The stripe that is being filled, and `crc64` continued over its content.
-    begun: Option<Box<(Stripe, Digest)>>,
+    begun: Option<Box<(Stripe, u64)>>,
     filled: usize,
     last_error: Option<String>,
     /// When stalled homes were last looked for.
@@ -177,7 +177,7 @@ impl ExtentWriter {
             slots: Vec::with_capacity(usize::from(group.profile.width())),
             answers: FuturesUnordered::new(),
             room: Arc::default(),
-            crc64: Digest::new(CrcAlgorithm::Crc64Nvme),
+            crc64: 0,
             stripe: 0,
             begun: None,
             filled: 0,
@@ -322,7 +322,7 @@ impl ExtentWriter {
             let (stripe, crc64) = &mut **self.begun.get_or_insert_with(begin);
             let piece = bytes.split_to(bytes.len().min(stripe.missing()));
             // The piece has just arrived, so it is still in the processor's cache.
-            crc64.update(&piece);
+            *crc64 = ashlar_crc::crc64(*crc64, &piece);
             self.filled += piece.len();
             stripe.push(piece);
             if stripe.missing() == 0 {
@@ -384,7 +384,7 @@ impl ExtentWriter {
         stripe.encode(&self.codec, &self.inner.pool, |band| {
             let mut crc = 0;
             for (index, slot) in self.slots.iter_mut().enumerate() {
-                crc = band.get(index).map_or(crc, |bytes| crc_append(slot.crc, bytes));
+                crc = band.get(index).map_or(crc, |bytes| crc32c(slot.crc, bytes));
                 slot.crc = crc;
             }
         })
@@ -774,7 +774,7 @@ impl ExtentWriter {
             length: self.geometry.length(),
             missing,
             ownership: Ownership::Owned,
-            crc64: self.crc64.finalize(),
+            crc64: self.crc64,
         }
     }
 

@@ -9,10 +9,10 @@ use super::window::geometry;
 use crate::cluster::inner::Inner;
 use crate::state::open_reads::OpenRead;
 use crate::{Client, Failure};
+use ashlar_crc::crc64;
 use ashlar_erasure::Geometry;
 use ashlar_types::{Extent, KeyPoint, ObjectId, Piece, RangeAnswer, RangeQuery, VersionName};
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
@@ -364,20 +364,20 @@ fn window_end(extent: &Extent, from: u64) -> u64 {
 /// Follows an extent that is read from its first byte on.
 #[derive(Default, Clone, Copy)]
 struct WholeExtent {
-    digest: Option<Digest>,
+    digest: Option<u64>,
     next: u64,
 }
 
 impl WholeExtent {
     fn update<'a>(&mut self, from: u64, frames: impl Iterator<Item = &'a Bytes>) {
         if from == 0 {
-            (self.digest, self.next) = (Some(Digest::new(CrcAlgorithm::Crc64Nvme)), 0);
+            (self.digest, self.next) = (Some(0), 0);
         } else if from != self.next {
             self.digest = None;
         }
         let Some(digest) = &mut self.digest else { return };
         for frame in frames {
-            digest.update(frame);
+            *digest = crc64(*digest, frame);
             self.next += frame.len() as u64;
         }
     }
@@ -385,7 +385,7 @@ impl WholeExtent {
     fn check(&mut self, part: &Part) -> Result<(), Failure> {
         let Some((extent, from, to)) = &part.extent else { return Ok(()) };
         self.update(*from, part.frames.iter());
-        if *to == extent.length && self.digest.is_some_and(|crc| crc.finalize() != extent.crc64) {
+        if *to == extent.length && self.digest.is_some_and(|crc| crc != extent.crc64) {
             metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
             tracing::error!(extent = %extent.id, "extent checksum does not match the metadata");
             return Err(Failure::Corrupt { extent: Box::new(Extent::clone(extent)) });

@@ -6,18 +6,18 @@
 //! nothing that was there is touched before or after).
 
 use super::cell::Cell;
-use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError, crc_append};
+use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
 use super::stripe::Stripe;
 use super::window::geometry;
 use crate::cluster::inner::{Inner, Turn};
 use crate::{Client, Failure};
+use ashlar_crc::{crc32c, crc64};
 use ashlar_erasure::{Codec, Geometry};
 use ashlar_types::{
     ClusterMap, DiskId, Extent, ExtentId, KeyPoint, MissingExtent, PlacementGroup, RangeAnswer,
     RangeOp, RangeQuery, Refusal, Slot, SlotSet, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath};
-use crc_fast::{CrcAlgorithm, Digest};
 use futures::future::join_all;
 use http_body_util::BodyExt;
 use std::pin::pin;
@@ -184,19 +184,19 @@ impl Inner {
         turn: &mut Turn<'_>,
     ) -> Result<Vec<(Slot, u32)>, Failure> {
         let codec = Codec::new(extent.profile);
-        let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+        let mut crc = 0;
         for stripe in 0..geometry.stripes() {
             let mut content = Stripe::new(geometry, stripe);
             let from = stripe * geometry.stripe_bytes();
             for frame in self.read_window(extent, from, from + content.missing() as u64).await? {
-                digest.update(&frame);
+                crc = crc64(crc, &frame);
                 content.push(frame);
             }
             let cells = content.encode(&codec, &self.pool, |_| ());
             turn.sends(geometry.cell_len(stripe));
             self.feed(&mut columns, &cells).await?;
         }
-        if digest.finalize() != extent.crc64 {
+        if crc != extent.crc64 {
             metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
             tracing::error!(extent = %extent.id, "extent checksum does not match the metadata");
             return Err(Failure::Corrupt { extent: Box::new(extent.clone()) });
@@ -225,7 +225,7 @@ impl Inner {
 
     /// Whether its home still takes it. One that hangs is given up, and the others get theirs.
     async fn feed_one(&self, column: &mut Column, cell: &Cell) -> bool {
-        column.crc = cell.0.iter().fold(column.crc, |crc, piece| crc_append(crc, piece));
+        column.crc = cell.0.iter().fold(column.crc, |crc, piece| crc32c(crc, piece));
         let Some(cells) = &column.cells else { return false };
         let sent = self.host.clock.timeout(self.config.patience, cells.send(cell.clone())).await;
         if sent.is_err() {

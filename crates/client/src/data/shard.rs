@@ -11,7 +11,6 @@ use ashlar_wire::shard::{
 use ashlar_wire::{DialError, Multiplexer, ShardBody};
 use axum::body::Body as ResponseBody;
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
@@ -395,13 +394,6 @@ fn report_acceptance(mut request: Request<ShardBody>) -> Request<ShardBody> {
         frame
     };
     request.map(|body| body.map_frame(accept).boxed())
-}
-
-/// Continues a CRC-32C.
-pub(crate) fn crc_append(crc: u32, bytes: &[u8]) -> u32 {
-    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
-    digest.update(bytes);
-    u32::try_from(digest.finalize()).expect("a CRC-32 has 32 bits")
 }
 
 /// Reads an answer to its end, so that its connection can be used again.

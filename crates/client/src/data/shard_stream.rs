@@ -5,11 +5,11 @@
 
 use super::shard::{Frames, Home, Reader, SLOW_MAX, ShardError, range_request};
 use crate::cluster::inner::Inner;
+use ashlar_crc::crc32c;
 use ashlar_types::{BLOCK_BYTES, DiskId, ExtentId, Slot};
 use ashlar_wire::shard::{BLOCK_CRCS_HEADER, ShardPath, parse_block_crcs};
 use axum::body::Body;
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
 use http::HeaderValue;
 use http_body_util::BodyExt;
 use std::ops::Range;
@@ -145,22 +145,18 @@ impl Response {
 /// Consumes one checksum for each block of `cell`, also after a mismatch.
 fn blocks_match(cell: &Frames, crcs: &mut impl Iterator<Item = u32>) -> bool {
     const BLOCK: usize = BLOCK_BYTES as usize;
-    let (mut digest, mut filled, mut all_match) = (Digest::new(CrcAlgorithm::Crc32Iscsi), 0, true);
-    let mut finish = |digest: &mut Digest| {
-        all_match &= crcs.next().map(u64::from) == Some(digest.finalize_reset());
-    };
+    let (mut crc, mut filled, mut all_match) = (0, 0, true);
     for frame in cell {
         let mut rest = &frame[..];
         while let Some((last, following)) = rest.split_at_checked(BLOCK - filled) {
-            digest.update(last);
-            finish(&mut digest);
-            (rest, filled) = (following, 0);
+            all_match &= crcs.next() == Some(crc32c(crc, last));
+            (rest, crc, filled) = (following, 0, 0);
         }
-        digest.update(rest);
+        crc = crc32c(crc, rest);
         filled += rest.len();
     }
     if filled > 0 {
-        finish(&mut digest);
+        all_match &= crcs.next() == Some(crc);
     }
     all_match
 }

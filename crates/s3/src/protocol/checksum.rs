@@ -121,6 +121,7 @@ pub(crate) struct Hasher {
 
 enum State {
     Crc(Box<crc_fast::Digest>),
+    Crc64(u64),
     Sha(Box<digest::Context>),
     Md5(Box<Md5>),
     XxHash64(Box<Xxh64>),
@@ -146,7 +147,7 @@ impl Hasher {
         let state = match algorithm {
             ChecksumAlgorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc),
             ChecksumAlgorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
-            ChecksumAlgorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
+            ChecksumAlgorithm::Crc64Nvme => State::Crc64(0),
             ChecksumAlgorithm::Sha1 => sha(&SHA1_FOR_LEGACY_USE_ONLY),
             ChecksumAlgorithm::Sha256 => sha(&SHA256),
             ChecksumAlgorithm::Sha512 => sha(&SHA512),
@@ -165,6 +166,7 @@ impl Hasher {
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {
             State::Crc(digest) => crc_fast::Digest::update(digest, bytes),
+            State::Crc64(crc) => *crc = ashlar_crc::crc64(*crc, bytes),
             State::Sha(hash) => hash.update(bytes),
             State::Md5(hash) => hash.update(bytes),
             State::XxHash64(hash) => hash.update(bytes),
@@ -176,6 +178,7 @@ impl Hasher {
         let Self { algorithm, state } = self;
         let value = match state {
             State::Crc(digest) => crc_bytes(algorithm, crc_fast::Digest::finalize(&digest)),
+            State::Crc64(crc) => crc_bytes(algorithm, crc),
             State::Sha(hash) => Bytes::copy_from_slice(hash.finish().as_ref()),
             State::Md5(hash) => Bytes::copy_from_slice(&hash.finalize()),
             State::XxHash64(hash) => Bytes::copy_from_slice(&hash.digest().to_be_bytes()),

@@ -1,6 +1,8 @@
 //! CRC-32C of shard content. The checksum of a large shard is derived from those of its blocks, so each byte is read once.
 
-pub(crate) use crc_fast::crc32_iscsi as checksum;
+pub(crate) fn checksum(bytes: &[u8]) -> u32 {
+    ashlar_crc::crc32c(0, bytes)
+}
 
 /// The Castagnoli polynomial, with the coefficient of x^0 in the highest bit.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
