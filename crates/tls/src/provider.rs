@@ -16,6 +16,10 @@ use rustls::{
 };
 use std::sync::{Arc, LazyLock};
 
+/// glibc makes longer copies with `rep movsb`. On Zen 3 that is ten times slower if the offsets within their pages differ by a few
+/// bytes, as those of a page-aligned buffer and of the content after a record header do.
+const COPY_BYTES_MAX: usize = 2048;
+
 static RING_SUITES: LazyLock<[Tls13CipherSuite; 2]> = LazyLock::new(|| {
     [
         replace_cipher(cipher_suite::TLS13_AES_128_GCM_SHA256, &RingGcm { key_bytes: 16 }),
@@ -94,7 +98,12 @@ impl MessageEncrypter for TrafficKey {
     ) -> Result<OutboundOpaqueMessage, Error> {
         let length = self.encrypted_payload_len(record.payload.len());
         let mut sealed = PrefixedPayload::with_capacity(length);
-        sealed.extend_from_chunks(&record.payload);
+        let mut rest = record.payload;
+        while !rest.is_empty() {
+            let (piece, following) = rest.split_at(COPY_BYTES_MAX);
+            sealed.extend_from_chunks(&piece);
+            rest = following;
+        }
         sealed.extend_from_slice(&[u8::from(record.typ)]);
         let Nonce(nonce) = Nonce::new(&self.iv, sequence);
         let tag = self.cipher.seal(nonce, &make_tls13_aad(length), sealed.as_mut());
