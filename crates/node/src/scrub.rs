@@ -24,6 +24,8 @@ const STEP_BYTES: u64 = 4 << 20;
 /// not wait.
 const STEP_EVERY_MIN: Duration = Duration::from_millis(20);
 const STEP_EVERY_MAX: Duration = Duration::from_secs(30);
+/// After damage, the scrub reads up to 20 MiB/s, in at most a quarter of the disk's time.
+const FAST_DELAY_MIN: Duration = Duration::from_millis(200);
 /// Shards that are tried before the disk rests. Where none of them is healed, the others wait for the next step.
 const HEALED_AT_ONCE: usize = 16;
 
@@ -58,6 +60,8 @@ pub(crate) struct Healing {
     /// What others could not make good, and from where on. That is asked for first when it is tried again: else all before it would
     /// be written each time, in vain.
     in_vain: BTreeMap<ShardKey, u64>,
+    /// The scrub runs faster until it has completed this many passes.
+    fast_until_pass: u64,
 }
 
 impl DataNode {
@@ -112,9 +116,7 @@ impl DataNode {
         let (disk, clock) = (store.disk_id(), &self.host.clock);
         let mut worked = Duration::ZERO;
         while self.store(disk).is_some_and(|served| served.incarnation() == store.incarnation()) {
-            let usage = store.usage();
-            let used = usage.capacity.saturating_sub(usage.free);
-            clock.sleep(rest(pause(self.config.scrub_cycle, used), worked)).await;
+            clock.sleep(self.scrub_delay(&store, worked)).await;
             let began = clock.now();
             if self.is_paused(WorkKind::Scrub, None) {
                 // what readers have found damaged is healed all the same
@@ -129,6 +131,17 @@ impl DataNode {
             worked = clock.now() - began;
         }
         disk
+    }
+
+    /// The wait after a step that took `worked`.
+    pub(crate) fn scrub_delay(&self, store: &Store, worked: Duration) -> Duration {
+        let (usage, progress) = (store.usage(), store.scrub_progress());
+        let used = usage.capacity.saturating_sub(usage.free);
+        let usual = rest(pause(self.config.scrub_cycle, used), worked);
+        // Each step retries the shards that could not be repaired, which must not become more frequent.
+        let is_fast = progress.damaged == 0
+            && progress.passes < self.healing(store, |healing| healing.fast_until_pass);
+        if is_fast { usual.min(FAST_DELAY_MIN.max(3 * worked)) } else { usual }
     }
 
     /// `true`: it was the last one of a pass.
@@ -175,6 +188,9 @@ impl DataNode {
             let missed = self.healing(store, |healing| healing.in_vain.get(&key).copied());
             match heal(store, meta, missed, source).await {
                 Ok(()) => {
+                    // More damage is likely, also before the scrub's position, and clients do not read parity.
+                    let passes = store.scrub_progress().passes;
+                    self.healing(store, |healing| healing.fast_until_pass = passes + 2);
                     metrics::counter!("ashlar_scrub_healed_total").increment(1);
                     tracing::info!(disk = %store.disk_id(), extent = %key.extent, slot = key.slot.0, "a damaged shard was healed");
                 }

@@ -127,3 +127,21 @@ async fn l1_a_disk_is_not_asked_again_for_what_is_damaged_there() {
     assert!(fleet.has(fleet.disks[0], 2, SLOT).await);
     fleet.stop().await;
 }
+
+#[tokio::test]
+async fn d5_a_repair_speeds_up_the_scrub_until_a_whole_pass_is_clean() {
+    let fleet = Arc::new(Fleet::start(Profile::RS_2_1, 3).await);
+    fleet.put_extent(1, 100).await;
+    let (node, store) = (&fleet.nodes[0], fleet.store(fleet.disks[0]));
+    let others = Others { fleet: fleet.clone(), lost_up_to: extent(0) };
+    let is_fast = || node.scrub_delay(&store, Duration::ZERO) < Duration::from_secs(1);
+    assert!(!is_fast());
+    fleet.rot(0, 1, SLOT, 7).await;
+    node.heal_disk(&store, &others).await;
+    for _ in 0..2 {
+        assert!(is_fast());
+        node.scrub_once(&others).await;
+    }
+    assert!(!is_fast());
+    fleet.stop().await;
+}
