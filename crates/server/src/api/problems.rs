@@ -160,6 +160,9 @@ fn of_disk(disk: &DiskInfo, node: &NodeStatus) -> Option<Problem> {
         ("dead", 0) => format!("its data has been rebuilt; run `ashlar disk remove {id}`"),
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
         ("dead", _) => format!("run `ashlar disk replace {id} NEW_DIRECTORY --wait`"),
+        ("healthy" | "draining" | "full", _) if disk.free_bytes.is_some() => format!(
+            "wait for the automatic repair; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
+        ),
         _ => format!(
             "check the device and its mount and restart the node, or run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
         ),
