@@ -233,8 +233,7 @@ fn mark_value_log(disk: &(dyn Disk + 'static), dir: &Path) -> bool {
 
 fn open_fjall(dir: &Path, may_append: bool) -> Result<Arc<dyn OrderedMap>, MapError> {
     let files = Files::new(Arc::new(RealDisk), dir, on_fjall::cached_files() / 2);
-    let rows = on_fjall::version_guard::lifted(dir, may_append, || on_fjall::FjallMap::open(dir))?;
-    let rows = rows.syncing_first(files.clone());
+    let rows = on_fjall::FjallMap::open(dir)?.syncing_first(files.clone());
     let limits = Limits::for_disk(RealDisk.usage(dir).map_or(u64::MAX, |usage| usage.total_bytes));
     Ok(Arc::new(ValueLog::open(rows, files, limits.appending_if(may_append))?))
 }

@@ -23,7 +23,6 @@ mod span_cache;
 mod span_finder;
 #[cfg(test)]
 mod span_tests;
-pub(crate) mod version_guard;
 mod views;
 
 pub(crate) use sizing::seal_bytes;

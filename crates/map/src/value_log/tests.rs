@@ -89,21 +89,6 @@ fn only_an_older_release_discards_the_store() {
     assert!(is_half_discarded(&disk, dir));
 }
 
-#[test]
-fn an_older_release_cannot_open_the_store_after_its_mark_is_deleted() {
-    let parent = tempfile::tempdir().unwrap();
-    let dir = parent.path().join("map");
-    let open_as_older = || fjall::Database::builder(&dir).open().map(drop);
-    put(&*open(Engine::Fjall, &dir).unwrap(), 0..5);
-    open_as_older().unwrap();
-    put(&*open_store(Arc::new(RealDisk), Engine::Fjall, &dir).unwrap(), 5..10);
-    RealDisk.remove_file(&dir.with_extension("discarded")).unwrap();
-    for _ in 0..2 {
-        assert!(matches!(open_as_older(), Err(fjall::Error::InvalidVersion(_))));
-        assert_rows(&*open(Engine::Fjall, &dir).unwrap().view(), 0..10);
-    }
-}
-
 /// fjall on the real disk, with its values on a simulated one.
 fn over_fjall(disk: &SimDisk, dir: &Path) -> ValueLog<FjallMap> {
     let files = Files::new(Arc::new(disk.boot()), Path::new(DIR), 2);
