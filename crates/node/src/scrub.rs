@@ -140,6 +140,7 @@ impl DataNode {
         let usual = rest(pause(self.config.scrub_cycle, used), worked);
         // Each step retries the shards that could not be repaired, which must not become more frequent.
         let is_fast = progress.damaged == 0
+            && !self.is_paused(WorkKind::Scrub, None)
             && progress.passes < self.healing(store, |healing| healing.fast_until_pass);
         if is_fast { usual.min(FAST_DELAY_MIN.max(3 * worked)) } else { usual }
     }
