@@ -622,7 +622,7 @@ impl Store {
         if let Some(reservation) = without_io() {
             return Ok(reservation);
         }
-        let _turn = self.core.reserve_turn.lock().await;
+        let _turn = self.core.visits.wait(&self.core.host, self.core.reserve_turn.lock()).await?;
         if let Some(reservation) = without_io() {
             return Ok(reservation);
         }

@@ -3,11 +3,9 @@
 //! The limit saturates an SSD and takes a hard disk about 40 ms. Small reads and commits bypass it, so they wait for that much
 //! at most, however many streams there are.
 
-use super::visits::{ANSWER_MAX, Visits, no_answer};
+use super::visits::Visits;
 use crate::StoreError;
 use ashlar_host::Host;
-use futures::FutureExt;
-use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
@@ -40,22 +38,12 @@ impl Transfers {
         visits: &Visits,
         frames: impl FnOnce() -> usize,
     ) -> Result<OwnedSemaphorePermit, StoreError> {
-        let mut admission = pin!(async {
+        let admission = async {
             let _head = self.head.clone().lock_owned().await;
             let count =
                 u32::try_from(frames().min(TRANSFER_FRAMES_MAX)).expect("the limit is small");
             self.frames.clone().acquire_many_owned(count).await.map_err(|_| StoreError::Closed)
-        });
-        if let Some(admitted) = admission.as_mut().now_or_never() {
-            return admitted;
-        }
-        loop {
-            if let Some(since) = visits.unanswered(host) {
-                return Err(no_answer(since));
-            }
-            if let Ok(admitted) = host.clock.timeout(ANSWER_MAX, admission.as_mut()).await {
-                return admitted;
-            }
-        }
+        };
+        visits.wait(host, admission).await?
     }
 }

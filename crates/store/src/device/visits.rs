@@ -4,8 +4,10 @@
 
 use crate::StoreError;
 use ashlar_host::{Host, Monotonic};
+use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -77,6 +79,26 @@ impl Visits {
     /// For how long the disk has not answered; `None`: it does.
     pub(crate) fn unanswered(&self, host: &Host) -> Option<Duration> {
         Some(self.oldest(host)).filter(|oldest| *oldest >= ANSWER_MAX)
+    }
+
+    /// Waits in a queue for the disk. Fails if the disk stops responding.
+    pub(crate) async fn wait<T>(
+        &self,
+        host: &Host,
+        turn: impl Future<Output = T>,
+    ) -> Result<T, StoreError> {
+        let mut turn = pin!(turn);
+        if let Some(turn) = turn.as_mut().now_or_never() {
+            return Ok(turn);
+        }
+        loop {
+            if let Some(since) = self.unanswered(host) {
+                return Err(no_answer(since));
+            }
+            if let Ok(turn) = host.clock.timeout(ANSWER_MAX, turn.as_mut()).await {
+                return Ok(turn);
+            }
+        }
     }
 
     /// A request goes to the disk. Where too many are there it waits, but not at a disk that does not answer.
