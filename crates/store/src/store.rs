@@ -622,7 +622,12 @@ impl Store {
         if let Some(reservation) = without_io() {
             return Ok(reservation);
         }
-        let _turn = self.core.visits.wait(&self.core.host, self.core.reserve_turn.lock()).await?;
+        let Core { host, visits, reserve_turn, coalesces_writes, .. } = self.core.as_ref();
+        // The queue needs timers, which a caller that does not coalesce writes may lack.
+        let _turn = match coalesces_writes.load(Ordering::Relaxed) {
+            true => Some(visits.wait(host, reserve_turn.lock()).await?),
+            false => None,
+        };
         if let Some(reservation) = without_io() {
             return Ok(reservation);
         }
