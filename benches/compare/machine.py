@@ -41,6 +41,16 @@ def flush(directory: Path) -> None:
         os.close(descriptor)
 
 
+def read_files(directory: Path) -> None:
+    """Load the files below a directory into the page cache."""
+    buffer = bytearray(2**20)
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with open(os.path.join(parent, name), "rb", buffering=0) as file:
+                while file.readinto(buffer):
+                    pass
+
+
 def evict(directory: Path) -> None:
     """Drop the clean pages of the files below a directory from the page cache."""
     for parent, _, names in os.walk(directory):

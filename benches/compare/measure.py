@@ -76,15 +76,22 @@ class Bench:
         if row.mode == "put":
             self.load([*replace(row, size=min(row.size, MIB)).arguments(), f"--count={row.clients}"])
             return
-        # ashlar caches a large shard on its second read.
-        count = 1 if row.mode == "list" or row.cold else 2 * row.objects
-        self.load([*replace(row, range_size=None).arguments(), f"--count={count}", "--prepared"])
+        if row.mode == "list" or row.cold:
+            limit = "--count=1"
+        elif isinstance(self.server, Minio):
+            self.server.fill_page_cache(row.prefix)
+            limit = "--seconds=1"
+        else:
+            # ashlar caches a large shard on its second read.
+            limit = f"--count={2 * row.objects}"
+        self.load([*replace(row, range_size=None).arguments(), limit, "--prepared"])
 
     def sample(self, row: Row) -> Sample:
         server = self.server
         # No sample should pay for writes that an earlier one left in the page cache.
-        for disk in server.disks(0):
-            machine.flush(Path(disk))
+        # The images of modelled disks are in the server's directory, which is therefore flushed last.
+        for directory in [*map(Path, server.disks(0)), server.directory]:
+            machine.flush(directory)
         arguments = [*row.arguments(), f"--seconds={self.seconds}"]
         if row.cold:
             for node in range(server.nodes):

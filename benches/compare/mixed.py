@@ -9,7 +9,7 @@ from pathlib import Path
 
 import machine
 import pages
-from compare import find_program
+from compare import find_program, log
 from measure import Bench
 from results import figure
 from servers import SERVERS
@@ -52,6 +52,7 @@ def measure(bench: Bench, minutes: float) -> list[list[str]]:
             cycle += 1
         rates.append(figure(requests / (time.monotonic() - started)))
         memory.append(figure(max(machine.peak_memory_mib([pid]) for pid in server.pids)))
+        log(f"{server.name}: {rates[-1]} requests/s, {memory[-1]} MiB")
     return [rates, memory]
 
 

@@ -10,6 +10,7 @@ import urllib.request
 from abc import ABC, abstractmethod
 from pathlib import Path
 
+import machine
 from machine import ADDRESS
 from workloads import Topology
 
@@ -206,6 +207,8 @@ class Minio(Server):
             environment |= {
                 "MINIO_ERASURE_SET_DRIVE_COUNT": "6",
                 "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
+                # By default MinIO writes more parity while a drive is offline.
+                "MINIO_STORAGE_CLASS_OPTIMIZE": "capacity",
                 "MINIO_CI_CD": "on",  # Allows drives on the root file system.
             }
         options = [f"--address={ADDRESS}:{self.S3 + node}", f"--certs-dir={self.certificate.parent}"]
@@ -214,6 +217,11 @@ class Minio(Server):
     def probe(self) -> None:
         for port in self.s3_ports:
             self.get(port, "/minio/health/cluster")
+
+    def fill_page_cache(self, prefix: str) -> None:
+        """Read all shards below a prefix. Requests would miss some, because each node prefers its own drives."""
+        for directory in self.directory.glob(f"node*-disk*/*/{prefix}"):
+            machine.read_files(directory)
 
     def shards(self, prefix: str) -> int:
         """The number of shards on all drives for the objects below a prefix."""

@@ -33,11 +33,15 @@ class Row:
     def objects(self) -> int:
         return OBJECTS[self.size] if self.mode == "list" else max(1, round(OBJECTS[self.size] * self.working_set))
 
+    @property
+    def prefix(self) -> str:
+        return f"size-{self.size}"
+
     def arguments(self) -> list[str]:
         """The arguments for ashlar-load."""
         arguments = [self.mode, f"--size={self.size}", f"--concurrency={self.clients}"]
         if self.mode != "put":
-            arguments += [f"--objects={self.objects}", f"--prefix=size-{self.size}"]
+            arguments += [f"--objects={self.objects}", f"--prefix={self.prefix}"]
         if self.range_size:
             arguments.append(f"--range={self.range_size}")
         if self.part_size:
