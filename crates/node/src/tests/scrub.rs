@@ -5,7 +5,7 @@ use crate::ColumnSource;
 use crate::copy::MoveSource;
 use ashlar_client::{Column, Failure};
 use ashlar_host::{Fault, Host, Operation, Trouble};
-use ashlar_types::{ExtentId, Profile, Slot};
+use ashlar_types::{ExtentId, Pause, Pauses, Profile, Slot, WorkKind};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
@@ -138,6 +138,10 @@ async fn d5_a_repair_speeds_up_the_scrub_until_a_whole_pass_is_clean() {
     assert!(!is_fast());
     fleet.rot(0, 1, SLOT, 7).await;
     node.heal_disk(&store, &others).await;
+    let pause = Pause { kind: WorkKind::Scrub, since_ms: 1, until_ms: None, all: false };
+    node.set_pauses(Pauses(vec![pause]));
+    assert!(!is_fast());
+    node.set_pauses(Pauses::default());
     for _ in 0..2 {
         assert!(is_fast());
         node.scrub_once(&others).await;

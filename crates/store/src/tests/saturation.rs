@@ -1,9 +1,10 @@
 //! A disk that is slow but makes progress is reported as busy, and never as hung.
 
+use super::io_paths::local_store;
 use super::sim::{LARGE, new_disk, open_as};
 use super::{content, futures_join, key, meta, put};
-use crate::Store;
 use crate::engine::Core;
+use crate::{Store, StoreError};
 use ashlar_host::{Clock, FaultyDisk, Host, LocalTasks, Monotonic, Operation};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -105,4 +106,13 @@ async fn the_wait_for_other_new_segments_is_not_timed() {
         longest.push(*clock.longest_visit.lock());
     }
     assert_eq!(longest[0], longest[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_other_new_segments_ends_if_the_disk_hangs() {
+    let (_, _, store) = local_store().await;
+    let Core { host, visits, reserve_turn, .. } = store.core.as_ref();
+    let _hung = (reserve_turn.lock().await, visits.enter(host));
+    let begun = host.clock.timeout(Duration::from_secs(60), store.begin(meta(1, 8 << 20))).await;
+    assert!(matches!(begun, Ok(Err(StoreError::Io(_)))));
 }
