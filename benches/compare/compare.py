@@ -40,7 +40,6 @@ def parse_arguments() -> argparse.Namespace:
     add("--commit", help="the commit of a prebuilt ashlar (default: the working tree's)")
     add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data and compare.jsonl")
     add("--publish", action="store_true", help="record the results in the repository and regenerate the docs")
-    add("--update", type=Path, metavar="FILE", help="keep the saved results of the topologies that are not selected")
     add("--report", type=Path, metavar="FILE", help="use saved results instead of measuring")
     arguments = parser.parse_args()
     if min(arguments.rounds, arguments.seconds, arguments.working_set) <= 0:
@@ -70,10 +69,8 @@ def run(arguments: argparse.Namespace) -> Results:
     commit = arguments.commit or subprocess.check_output(describe, cwd=pages.ROOT, text=True).strip()
     date = time.strftime("%Y-%m-%d", time.gmtime())
     results = Results(Setup(date, commit, machine.describe(directory), 0, arguments.seconds, {}), [])
-    topologies = [name for name in dict.fromkeys(arguments.topologies) if selected_rows(arguments, name)]
-    if arguments.update:
-        results.keep(Results.load(arguments.update), except_topologies=topologies)
     machine.isolate_network()
+    topologies = [name for name in dict.fromkeys(arguments.topologies) if selected_rows(arguments, name)]
     deadline = time.monotonic() + 60 * (arguments.minutes or float("inf"))
     for number, name in enumerate(topologies):
         topology = TOPOLOGIES[name]

@@ -1,7 +1,7 @@
 """The results of a run. They are stored as JSON lines: the setup, then one line per sample."""
 
 import json
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import median
 
@@ -54,15 +54,6 @@ class Results:
         temporary = path.with_suffix(".tmp")
         temporary.write_text("".join(json.dumps(record) + "\n" for record in records))
         temporary.replace(path)
-
-    def keep(self, saved: "Results", except_topologies: list[str]) -> None:
-        """Start from the results of an earlier run with the same setup."""
-        for name in ["commit", "machine", "seconds"]:
-            before, now = getattr(saved.setup, name), getattr(self.setup, name)
-            if before != now:
-                raise RuntimeError(f"the saved results were measured with {name} {before}, not {now}")
-        self.setup = replace(saved.setup, date=self.setup.date)
-        self.samples = [sample for sample in saved.samples if sample.topology not in except_topologies]
 
     def servers(self, topology: str) -> list[str]:
         return list(dict.fromkeys(sample.server for sample in self.samples if sample.topology == topology))

@@ -43,16 +43,6 @@ class Pages(unittest.TestCase):
         results.samples.pop()
         self.assertEqual(pages.tables(results), "")
 
-    def test_an_update_keeps_other_topologies_of_the_same_setup(self) -> None:
-        saved = example()
-        saved.samples[0].topology = "one"
-        results = Results(example().setup, [])
-        results.keep(saved, except_topologies=["six"])
-        self.assertEqual(results.samples, saved.samples[:1])
-        results.setup.commit = "other"
-        with self.assertRaisesRegex(RuntimeError, "commit commit, not other"):
-            results.keep(saved, except_topologies=[])
-
     def test_a_loss_mirrors_an_equal_gain_in_the_chart(self) -> None:
         svg = ElementTree.fromstring(chart.draw(example()))
         loss, gain = (svg.findall(f"*[@fill='{color}']")[-1].attrib for color in chart.COLORS.values())
