@@ -138,19 +138,18 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Keeps the quota slice and the migration mode.
+    /// Keeps the quota slice, the migration mode and the change feed.
     fn put_bucket(&mut self, row: &BucketRow) -> Result<(), CatalogError> {
-        let (slice, mode) =
-            self.known_bucket(row.bucket)?.map_or((None, None), |known| (known.slice, known.mode));
-        self.txn.put(
-            key::bucket(self.range, row.bucket),
-            &KnownBucket { row: row.clone(), slice, mode },
-        );
+        let known = match self.known_bucket(row.bucket)? {
+            Some(known) => KnownBucket { row: row.clone(), ..known },
+            None => KnownBucket { row: row.clone(), slice: None, mode: None, has_feed: false },
+        };
+        self.txn.put(key::bucket(self.range, row.bucket), &known);
         self.head.sweeping.retain(|&bucket| bucket != row.bucket);
         Ok(())
     }
 
-    fn overlapping(&self, bucket: BucketId) -> Result<(), Refusal> {
+    pub(crate) fn overlapping(&self, bucket: BucketId) -> Result<(), Refusal> {
         if self.interval.overlaps_bucket(bucket) { Ok(()) } else { Err(Refusal::OutsideRange) }
     }
 

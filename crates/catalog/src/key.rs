@@ -16,6 +16,8 @@ use std::ops::Deref;
 
 /// The families of rows: the first byte of a key.
 pub(crate) mod family {
+    /// Range: the change feed of a bucket.
+    pub(crate) const FEED: u8 = b'a';
     /// Range: the bucket as the range knows it.
     pub(crate) const BUCKET: u8 = b'b';
     /// Object: the live current object.
@@ -24,6 +26,8 @@ pub(crate) mod family {
     pub(crate) const INLINE: u8 = b'd';
     /// Object: reserved, the referrers of a shared extent.
     pub(crate) const REFERRERS: u8 = b'e';
+    /// Range: the events of change feeds.
+    pub(crate) const EVENT: u8 = b'f';
     /// Range: extents to delete.
     pub(crate) const GARBAGE: u8 = b'g';
     /// Object: the migration mark of a key.
@@ -75,7 +79,8 @@ pub(crate) mod family {
         EXTENTS,
     ];
     /// Keyed by range, in byte order.
-    pub(crate) const OF_RANGES: [u8; 7] = [BUCKET, GARBAGE, EXPIRY, USAGE, REPAIR, STATE, RESULT];
+    pub(crate) const OF_RANGES: [u8; 9] =
+        [FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, REPAIR, STATE, RESULT];
 }
 
 /// An interval of the map's keys: the first key inside, and the first behind.
@@ -248,16 +253,34 @@ pub(crate) fn part(at: &KeyPoint, upload: UploadId, number: u16) -> Vec<u8> {
     row
 }
 
-pub(crate) fn bucket(range: RangeId, bucket: BucketId) -> Vec<u8> {
-    let mut row = of_range(family::BUCKET, range);
+fn of_bucket(family: u8, range: RangeId, bucket: BucketId) -> Vec<u8> {
+    let mut row = of_range(family, range);
     row.extend_from_slice(&bucket.0.to_be_bytes());
     row
 }
 
+pub(crate) fn bucket(range: RangeId, bucket: BucketId) -> Vec<u8> {
+    of_bucket(family::BUCKET, range, bucket)
+}
+
 pub(crate) fn usage(range: RangeId, bucket: BucketId) -> Vec<u8> {
-    let mut row = of_range(family::USAGE, range);
-    row.extend_from_slice(&bucket.0.to_be_bytes());
+    of_bucket(family::USAGE, range, bucket)
+}
+
+pub(crate) fn feed(range: RangeId, bucket: BucketId) -> Vec<u8> {
+    of_bucket(family::FEED, range, bucket)
+}
+
+pub(crate) fn event(range: RangeId, bucket: BucketId, sequencer: Generation) -> Vec<u8> {
+    let mut row = of_bucket(family::EVENT, range, bucket);
+    row.extend_from_slice(&sequencer.0.to_be_bytes());
     row
+}
+
+pub(crate) fn events_after(range: RangeId, bucket: BucketId, after: Generation) -> KeySpan {
+    let mut from = event(range, bucket, after);
+    from.push(0);
+    (from, successor(&of_bucket(family::EVENT, range, bucket)))
 }
 
 pub(crate) fn garbage(range: RangeId, extent: ExtentId) -> Vec<u8> {

@@ -4,6 +4,7 @@ use crate::change::{Cause, Edit};
 use crate::key;
 use crate::row::VersionRow;
 use crate::step::{Step, Stop};
+use ashlar_types::feed::Source;
 use ashlar_types::lifecycle::{Action, LifecycleBatch, SCANNED_ATTRIBUTES, Scanned};
 use ashlar_types::lock::LockCheck;
 use ashlar_types::{
@@ -17,6 +18,7 @@ impl Step<'_, '_> {
         if self.is_migrating(batch.bucket)? {
             return Ok(Applied::Done);
         }
+        self.source = Some(Source::Lifecycle(batch.now_ms.max(self.head.time_ms)));
         for (key, action) in &batch.actions {
             let at = KeyPoint::new(batch.bucket, &key[..]);
             // A refused operation writes nothing. The next scan sees the key again.

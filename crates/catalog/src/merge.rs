@@ -134,6 +134,7 @@ impl Range {
         for row in buckets {
             self.inherit_bucket(txn, row)?;
         }
+        self.step(txn).interrupt_feed(gone.interval.start.bucket)?;
         self.merges.note_joint(gone.interval.start.clone(), index);
         let whole = self.descriptor.clone();
         self.merges.untold = Some(MergeDone { base: *base, whole, gone: gone.id });
@@ -182,6 +183,9 @@ fn in_use(
         if has_rows(key::range_interval(family, range.id))? && !bug!("ends-with-its-garbage") {
             return Ok(Some(Refusal::RangeInUse(InUse::Extents)));
         }
+    }
+    if has_rows(key::range_interval(family::FEED, range.id))? {
+        return Ok(Some(Refusal::HasFeed));
     }
     let (from, to) = key::range_interval(family::BUCKET, range.id);
     let buckets = txn.rows(&from, to.as_deref(), BUCKETS_MAX + 1)?;

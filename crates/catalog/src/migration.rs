@@ -6,6 +6,7 @@ use crate::key::{self, family};
 use crate::row::{KnownBucket, MarkerRow, UploadStateRow, Version, VersionRow};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
+use ashlar_types::feed::Source;
 use ashlar_types::lock::LockCheck;
 use ashlar_types::migration::{Import, ImportAction, Mark, Mode, Phase, SetMode, UPDATES_MAX};
 use ashlar_types::{
@@ -123,6 +124,7 @@ impl Step<'_, '_> {
         let is_staging = op.action.is_staging();
         require(op.settle.is_none() || (op.mode.phase == Phase::Switched && !is_staging))?;
         self.importing = Some(known);
+        self.source = Some(Source::Import(self.head.time_ms));
         self.import_action(op, &mut mark.uploads)?;
         if !is_staging {
             self.abort_staged(&op.at, std::mem::take(&mut mark.uploads))?;

@@ -2,9 +2,8 @@
 //!
 //! Per command: is the session refused, is the result remembered, are the extents its own, then the operation; what it
 //! came to is remembered. Refusals that a caller mends and sends again under the same seq (`BucketEpoch`, `NoRoom`,
-//! `OutsideRange`) are not remembered, and their extents are not freed: the resend names them again.
+//! `OutsideRange`, `RequesterRequired`) are not remembered, and their extents are not freed: the resend names them again.
 
-use crate::change::{Cause, Edit};
 use crate::key::{self, family};
 use crate::restored::Restoration;
 use crate::retry::{Admission, RetryTable};
@@ -13,11 +12,11 @@ use crate::split::{AtEnd, BEFORE_BIRTH, is_of};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, KNOWN_VERSIONS, KeySpan, View, Writes};
-use ashlar_types::lock::LockCheck;
+use ashlar_types::feed::{Requester, Source};
 use ashlar_types::{
-    Abandon, Applied, ApplyVersions, Attributes, Batch, Caller, Command, Content, Extent, ExtentId,
-    Generation, Orphan, Outcome, Ownership, RangeDescriptor, RangeId, RangeOp, Refusal,
-    RefusalClass, SlotSet, bug, decode, encode,
+    Abandon, Applied, ApplyVersions, Batch, Caller, Command, Content, Extent, ExtentId, Generation,
+    Orphan, Outcome, Ownership, RangeDescriptor, RangeId, RangeOp, Refusal, RefusalClass, SlotSet,
+    bug, decode, encode,
 };
 use std::ops::ControlFlow;
 
@@ -262,6 +261,7 @@ impl Range {
             interval: &self.descriptor.interval,
             head: &mut self.head,
             importing: None,
+            source: None,
         }
     }
 
@@ -335,37 +335,28 @@ impl Range {
         op: &RangeOp,
     ) -> Result<Applied, Stop> {
         match op {
-            RangeOp::Put(op) => self.step(txn).put(op, &Attributes::default()),
-            RangeOp::PutWith(op, attributes) => self.step(txn).put(op, attributes),
-            RangeOp::Delete(op) => self.step(txn).delete(op, Cause::Delete),
-            RangeOp::DeleteVersion(op) => {
-                self.step(txn).delete_version(op, LockCheck::default(), Cause::DeleteVersion)
+            RangeOp::Put(_)
+            | RangeOp::PutWith(..)
+            | RangeOp::Delete(_)
+            | RangeOp::DeleteVersion(_)
+            | RangeOp::DeleteVersionWith(..)
+            | RangeOp::CreateUpload(_)
+            | RangeOp::CreateUploadWith(..)
+            | RangeOp::PutPart(_)
+            | RangeOp::CompleteUpload(_)
+            | RangeOp::CompleteUploadWith(..)
+            | RangeOp::AbortUpload(_)
+            | RangeOp::Redescribe(_)
+            | RangeOp::RedescribeWith(..)
+            | RangeOp::ChangeAttribute(_)
+            | RangeOp::ChangeRetention(..) => self.step(txn).request(op),
+            RangeOp::Attributed(requester, op) => {
+                let source = Some(Source::Request(Requester::clone(requester)));
+                Step { source, ..self.step(txn) }.request(op)
             }
-            RangeOp::DeleteVersionWith(op, check) => {
-                self.step(txn).delete_version(op, *check, Cause::DeleteVersion)
-            }
+            RangeOp::Feed(op) => self.step(txn).feed(op),
             RangeOp::Lifecycle(batch) => self.step(txn).lifecycle(batch),
             RangeOp::ChangeSlice(step) => self.step(txn).change_slice(step),
-            RangeOp::CreateUpload(op) => self.step(txn).create_upload(op, &Attributes::default()),
-            RangeOp::CreateUploadWith(op, attributes) => {
-                self.step(txn).create_upload(op, attributes)
-            }
-            RangeOp::PutPart(op) => self.step(txn).put_part(op),
-            RangeOp::CompleteUpload(op) => self.step(txn).complete_upload(op, None),
-            RangeOp::CompleteUploadWith(op, default) => {
-                self.step(txn).complete_upload(op, Some(*default))
-            }
-            RangeOp::AbortUpload(op) => self.step(txn).abort_upload(op),
-            RangeOp::Redescribe(op) => self.step(txn).redescribe(op, None),
-            RangeOp::RedescribeWith(op, attributes) => {
-                self.step(txn).redescribe(op, Some(attributes))
-            }
-            RangeOp::ChangeAttribute(op) => {
-                self.step(txn).change_attribute(op, LockCheck::default(), Edit::Attribute)
-            }
-            RangeOp::ChangeRetention(op, check) => {
-                self.step(txn).change_attribute(op, *check, Edit::Attribute)
-            }
             RangeOp::Abandon(op) => self.abandon(txn, caller, op),
             RangeOp::SetBucket(row) => self.step(txn).set_bucket(row),
             RangeOp::FenceBucket { bucket, epoch } => self.step(txn).fence_bucket(*bucket, *epoch),

@@ -86,7 +86,7 @@ impl<'a> RangeReader<'a> {
                 return Ok(Some(CommandReply { index, outcome }));
             }
         }
-        let (at, token, etag) = match &command.op {
+        let (at, token, etag) = match command.op.unattributed() {
             RangeOp::Put(op) | RangeOp::PutWith(op, _) => (&op.at, op.token, Some(op.etag)),
             RangeOp::Redescribe(op) | RangeOp::RedescribeWith(op, _) => (&op.at, op.token, None),
             RangeOp::PutPart(op) => return self.recall_part(op),
@@ -248,6 +248,10 @@ impl<'a> RangeReader<'a> {
             }
             RangeQuery::Cursor(id) => Ok(RangeAnswer::Cursor(self.txn.cursor(self.id(), *id)?)),
             RangeQuery::Migration(query) => self.migration(query).map(RangeAnswer::Migration),
+            RangeQuery::Feed(query) => {
+                let head = self.head()?.generation;
+                Ok(crate::feed::answer(&self.txn, &self.descriptor, head, query)?)
+            }
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
                 Ok(RangeAnswer::MergeState(Box::new(state)))

@@ -1,7 +1,7 @@
 //! Makes ranges that were salvaged at different times consistent with each other and with the root.
 //!
 //! The caller assigns each key to one range. Every range is then cut to its interval, and its derived rows are computed again.
-//! Splits, merges and quota steps in progress are dropped. The root's directory, buckets and quotas follow the ranges.
+//! Splits, merges and quota steps in progress are dropped, and so are change feeds. The root's directory, buckets and quotas follow the ranges.
 
 use crate::key::{self, family};
 use crate::range::{MERGE_FIELD, export_intervals, head_rows};
@@ -149,14 +149,15 @@ impl Reconciliation {
             if self.buckets.get(&row.bucket).is_none_or(|newest| newest.epoch < row.epoch) {
                 self.buckets.insert(row.bucket, row.clone());
             }
-            known.insert(row.bucket, KnownBucket { row, slice: None, mode });
+            known.insert(row.bucket, KnownBucket { row, slice: None, mode, has_feed: false });
         }
         for row in self.root.buckets_with_quota() {
             let bytes = Some(usage.get(&row.bucket).map_or(0, UsageRow::used));
             let slice =
                 Some(Slice { bytes, asks: true, number: 0, changed: SliceChanged::default() });
             let mode = known.get(&row.bucket).and_then(|known| known.mode);
-            known.insert(row.bucket, KnownBucket { row: row.clone(), slice, mode });
+            known
+                .insert(row.bucket, KnownBucket { row: row.clone(), slice, mode, has_feed: false });
         }
         known.retain(|&bucket, _| target.interval.overlaps_bucket(bucket));
         Ok(known.iter().map(|(&id, known)| (key::bucket(target.id, id), encode(known))).collect())

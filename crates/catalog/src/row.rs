@@ -324,6 +324,13 @@ pub(crate) enum Version<'a> {
 }
 
 impl<'a> Version<'a> {
+    pub(crate) fn object(self) -> Option<&'a ObjectRow> {
+        match self {
+            Self::Current(row) | Self::Noncurrent(row) => Some(row),
+            Self::Marker(_) => None,
+        }
+    }
+
     pub(crate) fn foreign_id(self) -> Option<&'a ForeignId> {
         match self {
             Self::Current(row) | Self::Noncurrent(row) => row.attributes.foreign_id(),
@@ -513,7 +520,7 @@ pub(crate) struct MissingRow {
 
 /// `b`: a bucket as this range knows it.
 ///
-/// Format 1: without a slice. Format 2: with one. Format 3: with a mode.
+/// Format 1: without a slice. Format 2: with one. Format 3: with a mode. Format 4: with a change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct KnownBucket {
     pub(crate) row: BucketRow,
@@ -521,6 +528,8 @@ pub(crate) struct KnownBucket {
     pub(crate) slice: Option<Slice>,
     /// `None` if the bucket was never migrated.
     pub(crate) mode: Option<Mode>,
+    /// Whether the range records the bucket's changes.
+    pub(crate) has_feed: bool,
 }
 
 impl KnownBucket {
@@ -534,7 +543,8 @@ impl Serialize for KnownBucket {
         match self.version() {
             1 => self.row.serialize(serializer),
             2 => (&self.row, self.slice).serialize(serializer),
-            _ => (&self.row, self.slice, self.mode).serialize(serializer),
+            3 => (&self.row, self.slice, self.mode).serialize(serializer),
+            _ => (&self.row, self.slice, self.mode, self.has_feed).serialize(serializer),
         }
     }
 }
@@ -553,9 +563,12 @@ pub(crate) struct Slice {
 
 impl Versioned for KnownBucket {
     const NAME: &'static str = "bucket row of a range";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
 
     fn version(&self) -> u8 {
+        if self.has_feed {
+            return 4;
+        }
         if self.mode.is_some() {
             return 3;
         }
@@ -563,8 +576,12 @@ impl Versioned for KnownBucket {
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        let known = |(row, slice)| Self { row, slice, mode: None };
-        with_optional_field(Self::NAME, version, body).map(|fields| fields.map(known))
+        let known = |(row, slice, mode)| Self { row, slice, mode, has_feed: false };
+        if version == 3 {
+            return Some(whole(Self::NAME, version, body).map(known));
+        }
+        let fields = with_optional_field(Self::NAME, version, body)?;
+        Some(fields.map(|(row, slice)| known((row, slice, None))))
     }
 }
 

@@ -11,6 +11,7 @@
 //! the split, a few an entry. Its gc queue is the parent's whole: it says whose extents it has freed, wherever their
 //! keys lie now.
 
+use crate::feed::EventRow;
 use crate::key::{self, family};
 use crate::quota::divide_slice;
 use crate::range::{DESCRIPTOR_FIELD, Range};
@@ -30,13 +31,22 @@ use std::collections::BTreeMap;
 /// takes a new version of apply.
 const ROWS_PER_STEP: usize = if cfg!(test) { 3 } else { 512 };
 /// What is keyed by the range, and copied for the right side.
-const COPIED: [u8; 4] = [family::BUCKET, family::EXPIRY, family::REPAIR, family::RESULT];
+const COPIED: [u8; 6] =
+    [family::FEED, family::BUCKET, family::EVENT, family::EXPIRY, family::REPAIR, family::RESULT];
 /// What is keyed by the range, and of which the left side keeps only its own. All results stay: a resend finds its own
 /// on the side where its key is now.
-const TRIMMED: [u8; 4] = [family::BUCKET, family::EXPIRY, family::USAGE, family::REPAIR];
+const TRIMMED: [u8; 6] =
+    [family::FEED, family::BUCKET, family::EVENT, family::EXPIRY, family::USAGE, family::REPAIR];
 /// What the right side has under its own id before it is a range.
-pub(crate) const BEFORE_BIRTH: [u8; 5] =
-    [family::BUCKET, family::EXPIRY, family::USAGE, family::REPAIR, family::RESULT];
+pub(crate) const BEFORE_BIRTH: [u8; 7] = [
+    family::FEED,
+    family::BUCKET,
+    family::EVENT,
+    family::EXPIRY,
+    family::USAGE,
+    family::REPAIR,
+    family::RESULT,
+];
 
 /// What the commands of an entry have asked of its end: there all that the entry writes is known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -85,6 +95,9 @@ impl Side {
         if row[0] == family::RESULT {
             return Ok(!bug!("child-without-results"));
         }
+        if row[0] == family::EVENT && bug!("child-without-events") {
+            return Ok(false);
+        }
         belongs(&self.right, row, value)
     }
 
@@ -106,7 +119,13 @@ pub(crate) fn is_of(interval: &Interval, row: &[u8]) -> bool {
 /// Whether a row that is keyed by a range says something of keys in an interval.
 pub(crate) fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<bool, CatalogError> {
     match row[0] {
-        family::BUCKET | family::USAGE => Ok(interval.overlaps_bucket(bucket_of(row)?)),
+        family::FEED | family::BUCKET | family::USAGE => {
+            Ok(interval.overlaps_bucket(bucket_of(row)?))
+        }
+        family::EVENT => {
+            let key = decode::<EventRow>(value)?.event.key;
+            Ok(interval.contains(&KeyPoint::new(bucket_of(row)?, key)))
+        }
         family::EXPIRY => Ok(row.get(17..).is_some_and(|expires| is_of(interval, expires))),
         family::REPAIR => Ok(interval.contains(decode::<MissingRow>(value)?.owner.at())),
         _ => {
@@ -115,7 +134,7 @@ pub(crate) fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<b
     }
 }
 
-fn bucket_of(row: &[u8]) -> Result<BucketId, CatalogError> {
+pub(crate) fn bucket_of(row: &[u8]) -> Result<BucketId, CatalogError> {
     let bucket = row.get(9..17).and_then(key::read_u64);
     bucket.map(BucketId).ok_or(CatalogError::Inconsistent("malformed key in a bucket row"))
 }

@@ -3,6 +3,7 @@
 use crate::row::{ExtentRow, HeadRow, KnownBucket, Slice, UsageRow};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
+use ashlar_types::feed::Source;
 use ashlar_types::{
     BucketId, BucketState, Content, Epoch, Extent, Generation, Interval, KeyPoint, RangeId,
     Refusal, Versioning, bug,
@@ -37,6 +38,8 @@ pub(crate) struct Step<'s, 'v> {
     pub(crate) head: &'s mut HeadRow,
     /// Set once an import is admitted: the bucket as the operation inside it sees it. Object locks do not apply then.
     pub(crate) importing: Option<KnownBucket>,
+    /// What causes the changes of this command, for the change feed.
+    pub(crate) source: Option<Source>,
 }
 
 impl Step<'_, '_> {
@@ -63,6 +66,9 @@ impl Step<'_, '_> {
             return Ok((known.row.versioning, known.slice));
         }
         let known = self.admit_bucket(at, epoch)?;
+        if known.has_feed && self.source.is_none() && !bug!("change-without-event") {
+            return Err(Refusal::RequesterRequired.into());
+        }
         match self.txn.write_refusal(at, known.mode)? {
             Some(refusal) => Err(refusal.into()),
             None => Ok((known.row.versioning, known.slice)),

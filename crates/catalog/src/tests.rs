@@ -7,6 +7,7 @@ pub(crate) mod changes;
 mod cursor;
 mod deleted;
 mod encryption;
+mod feed;
 mod format;
 mod identities;
 mod interval;

@@ -4,6 +4,7 @@ mod account_usage;
 mod buckets;
 pub(crate) mod execute;
 pub(crate) mod fan_out;
+mod feed;
 mod journal;
 mod lifecycle;
 pub(crate) mod listing;

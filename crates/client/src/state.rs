@@ -3,6 +3,7 @@
 pub(crate) mod bucket_cache;
 mod demand;
 pub(crate) mod directory;
+pub(crate) mod feeds;
 pub(crate) mod health;
 pub(crate) mod open_reads;
 pub(crate) mod pool;

@@ -106,6 +106,7 @@ impl BucketSetting {
             | Self::LifecycleTagOrder(_)
             | Self::MfaDeleteDisabled(())
             | Self::MinioPathsReserved(())
+            | Self::ChangeFeed(_)
             | Self::QuotaPending(()) => return 0,
         };
         (encode(self).len() + rules * RULE_BYTES + items * ITEM_BYTES) as u64

@@ -16,6 +16,7 @@ mod collect;
 mod content;
 pub mod cursor;
 pub mod encryption;
+pub mod feed;
 mod foreign_id;
 mod id;
 pub mod identity;

@@ -159,6 +159,11 @@ pub enum RangeOp {
     SetMode(crate::migration::SetMode),
     /// Changes an unsettled key of a bucket that is being migrated.
     Import(Box<crate::migration::Import>),
+    /// Starts, stops or trims the change feed of a bucket.
+    Feed(crate::feed::FeedOp),
+    /// A client's command on an object or an upload, with the request behind it. A range that records the bucket's
+    /// changes accepts such commands only in this form.
+    Attributed(Box<crate::feed::Requester>, Box<RangeOp>),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).
@@ -448,6 +453,13 @@ pub enum Applied {
     },
     /// Some migration marks were removed, and more may be left.
     MarksLeft,
+    /// Events were removed from a change feed.
+    FeedTrimmed {
+        /// How many.
+        events: u64,
+        /// Whether the command should be repeated.
+        more: bool,
+    },
 }
 
 /// Why a command was not applied. The same on every replica.
@@ -570,6 +582,18 @@ pub enum Refusal {
     /// The bucket's mode or the key's mark is not the one that the sender read.
     #[error("the migration state changed concurrently")]
     StaleImport,
+    /// The range records the bucket's changes: send the command again as [`RangeOp::Attributed`].
+    #[error("the bucket has a change feed, so the command must name its request")]
+    RequesterRequired,
+    /// The range cannot end, because the cursors of a change feed rely on its boundaries.
+    #[error("the range covers a bucket that has a change feed")]
+    HasFeed,
+    /// A read of a change feed would miss events.
+    #[error(
+        "the cursor has expired: changes after it were removed or not recorded, or it belongs to another bucket; \
+         get a new cursor, then list the bucket"
+    )]
+    FeedGap,
 }
 
 /// What keeps a range from ending.

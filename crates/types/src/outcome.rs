@@ -25,9 +25,10 @@ impl Refusal {
     /// What this refusal means for the command and its extents.
     pub fn class(&self) -> RefusalClass {
         match self {
-            Self::BucketEpoch { .. } | Self::OutsideRange | Self::NoRoom { .. } => {
-                RefusalClass::Retryable
-            }
+            Self::BucketEpoch { .. }
+            | Self::OutsideRange
+            | Self::NoRoom { .. }
+            | Self::RequesterRequired => RefusalClass::Retryable,
             Self::SessionFenced | Self::Forgotten => RefusalClass::Indeterminate,
             Self::Abandoned => RefusalClass::Abandoned,
             Self::ForeignExtent => RefusalClass::Foreign,
@@ -56,6 +57,8 @@ impl Refusal {
             | Self::Migrating
             | Self::Unsettled
             | Self::StaleImport
+            | Self::HasFeed
+            | Self::FeedGap
             | Self::LockNeedsVersioning
             | Self::DeleteMarker { .. } => RefusalClass::Final,
         }

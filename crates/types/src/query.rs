@@ -155,6 +155,8 @@ pub enum RangeQuery {
     Cursor(crate::cursor::CursorId),
     /// Migration state.
     Migration(crate::migration::MigrationQuery),
+    /// A read of change feeds.
+    Feed(crate::feed::FeedQuery),
 }
 
 /// Which bytes of an object a read wants.
@@ -334,6 +336,8 @@ pub enum RangeAnswer {
     Cursor(Option<Vec<u8>>),
     /// Migration state.
     Migration(crate::migration::MigrationAnswer),
+    /// The answer to [`RangeQuery::Feed`].
+    Feed(crate::feed::FeedAnswer),
 }
 
 /// A page, and where the next one begins.

@@ -113,6 +113,8 @@ table! {
     LifecycleTagOrder(crate::lifecycle::TagOrder) since crate::TENANT_VERSIONS.root,
     /// A tenant's bucket named `minio`, which does not receive the paths of MinIO's health and admin APIs.
     MinioPathsReserved(()) since crate::MIGRATION_VERSIONS.root,
+    /// The bucket records its changes.
+    ChangeFeed(crate::feed::FeedSetting) since crate::FEED_VERSIONS.root,
 }
 
 table! {

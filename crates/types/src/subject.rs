@@ -35,7 +35,9 @@ impl RangeOp {
                 ImportAction::Part(part) => (&op.at, Some(&part.content)),
                 _ => (&op.at, None),
             },
+            Self::Attributed(_, op) => return op.subject(),
             Self::SetBucket(_)
+            | Self::Feed(_)
             | Self::SetMode(_)
             | Self::FenceBucket { .. }
             | Self::UnfenceBucket { .. }
@@ -57,6 +59,14 @@ impl RangeOp {
             | Self::RefuseBucket { .. } => return None,
         };
         Some(Subject { at, content })
+    }
+
+    /// The command inside [`RangeOp::Attributed`], or else this one.
+    pub fn unattributed(&self) -> &Self {
+        match self {
+            Self::Attributed(_, op) => op,
+            other => other,
+        }
     }
 
     /// The key that it is for.
@@ -83,7 +93,9 @@ impl RangeOp {
             Self::CreateUploadWith(op, _) => &mut op.bucket_epoch,
             Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => &mut op.bucket_epoch,
             Self::Import(op) => &mut op.bucket_epoch,
+            Self::Attributed(_, op) => return op.set_bucket_epoch(epoch),
             Self::Abandon(_)
+            | Self::Feed(_)
             | Self::SetMode(_)
             | Self::SetBucket(_)
             | Self::FenceBucket { .. }

@@ -208,6 +208,36 @@ pub const TESTED: &[Tested] = &[
         test: "clients_cannot_use_an_unsettled_key",
     },
     Tested {
+        id: "change-without-event",
+        what: "a write from a gateway that does not know of the change feed is applied without an event",
+        target: "-p ashlar-catalog --lib",
+        test: "c13_a_write_without_its_requester_is_refused_and_can_be_sent_again",
+    },
+    Tested {
+        id: "child-without-events",
+        what: "the right side of a split does not inherit its events",
+        target: "-p ashlar-catalog --lib",
+        test: "c13_a_cursor_from_before_a_split_sees_each_event_on_exactly_one_side",
+    },
+    Tested {
+        id: "feed-ignores-interval",
+        what: "the left side of a split returns events of the right side",
+        target: "-p ashlar-catalog --lib",
+        test: "c13_a_cursor_from_before_a_split_sees_each_event_on_exactly_one_side",
+    },
+    Tested {
+        id: "feed-trimmed-silently",
+        what: "a cursor stays valid although later events were removed",
+        target: "-p ashlar-catalog --lib",
+        test: "c13_trimming_expires_exactly_the_cursors_that_it_overtakes",
+    },
+    Tested {
+        id: "feed-ignores-revision",
+        what: "a late command of a former leader stops or trims a feed that was enabled again",
+        target: "-p ashlar-catalog --lib",
+        test: "c13_a_late_command_of_a_worker_does_not_affect_a_feed_that_was_enabled_again",
+    },
+    Tested {
         id: "list-ends-at-a-silent-range",
         what: "a listing ends early at an unreachable range",
         target: "-p ashlar-client --test client",

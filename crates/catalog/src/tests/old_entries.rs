@@ -136,7 +136,18 @@ fn of_ranges(version: u32) -> Vec<String> {
     if version >= MIGRATION_VERSIONS.ranges {
         migration(&mut log);
     }
+    if version >= FEED_VERSIONS.ranges {
+        feed(&mut log);
+    }
     log.lines
+}
+
+fn feed(log: &mut Log) {
+    (log.range, log.epoch) = (Replicas::applying_by(log.version), EPOCH);
+    for op in super::feed::recorded_commands() {
+        let caller = log.range.caller();
+        log.entry(LEFT, Some(caller), op);
+    }
 }
 
 fn migration(log: &mut Log) {

@@ -7,6 +7,7 @@ use super::probes::Probes;
 use super::topology::{SHARED_FOR, TopologyCache};
 use crate::state::bucket_cache::BucketCache;
 use crate::state::directory::Directory;
+use crate::state::feeds::Feeds;
 use crate::state::health::{Health, Hedges};
 use crate::state::open_reads::OpenReads;
 use crate::state::pool::Pool;
@@ -68,6 +69,7 @@ pub(crate) struct Inner {
     pub(crate) replicas: ArcSwapOption<(u128, ReplicaDirectory)>,
     pub(crate) buckets: BucketCache,
     pub(crate) askers: Askers,
+    pub(crate) feeds: Feeds,
     pub(crate) health: Health,
     pub(crate) busy_disks: BusyDisks,
     /// The next round of pings includes all nodes.
@@ -122,6 +124,7 @@ impl Inner {
             replicas: ArcSwapOption::empty(),
             buckets: BucketCache::default(),
             askers: Askers::default(),
+            feeds: Feeds::default(),
             health: Health::default(),
             busy_disks: BusyDisks::default(),
             pings_wanted: AtomicBool::new(false),

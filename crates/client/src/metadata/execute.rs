@@ -11,6 +11,7 @@ use crate::cluster::inner::Inner;
 use crate::state::session::OpenSeq;
 use crate::{Client, Failure};
 use ashlar_host::TaskKind;
+use ashlar_types::feed::Requester;
 use ashlar_types::{
     Abandon, Applied, ApplyVersions, BucketId, Caller, Command, CommandReply, Content, Generation,
     KeyPoint, Outcome, RangeDescriptor, RangeId, RangeOp, Refusal, RefusalClass, bug, decode,
@@ -274,12 +275,22 @@ impl Inner {
 impl Client {
     /// Executes a command exactly once, or says that its outcome is not known. `ticket` is the one under which the
     /// content that `op` names was written; without content none is needed.
+    ///
+    /// The requester of [`RangeOp::Attributed`] is sent only to buckets that have a change feed.
     pub async fn execute(
         &self,
         ticket: Option<Ticket>,
         at: &KeyPoint,
         op: RangeOp,
     ) -> Result<Applied, Failure> {
+        let (op, requester) = match op {
+            RangeOp::Attributed(requester, op)
+                if !self.0.feeds.attributed.contains(at.bucket, self.0.host.clock.now()) =>
+            {
+                (*op, Some(requester))
+            }
+            other => (other, None),
+        };
         let needed = ApplyVersions { ranges: op.apply_version(), ..ApplyVersions::FIRST };
         if !ApplyVersions::METADATA_ONLY.include(&needed) {
             Box::pin(self.0.await_versions(needed)).await?;
@@ -297,7 +308,7 @@ impl Client {
         claim.at.clone_from(at);
         // whoever is dropped while the command is under way abandons it: it may or may not have been proposed
         let mut guard = Ticket(Some(claim));
-        let reply = self.execute_claimed(&mut guard, at, op).await?;
+        let reply = self.execute_claimed(&mut guard, at, op, requester).await?;
         note_progress();
         // apply has judged the command, and so dealt with what it named; unless another one had done the same before
         if reply.index > 0 {
@@ -309,12 +320,20 @@ impl Client {
         }
     }
 
+    /// Stands for a command that no request caused.
+    fn own_requester(&self) -> Box<Requester> {
+        let mut requester = Box::<Requester>::default();
+        requester.time_ms = self.0.host.clock.wall_ms().max(self.majority_clock_ms());
+        requester
+    }
+
     /// What apply has made of the command. A failure: it has not judged it, or nobody knows.
     async fn execute_claimed(
         &self,
         guard: &mut Ticket,
         at: &KeyPoint,
         mut op: RangeOp,
+        mut requester: Option<Box<Requester>>,
     ) -> Result<CommandReply, Failure> {
         let inner = &*self.0;
         let mut attempt = Attempt::new(inner);
@@ -395,6 +414,11 @@ impl Client {
                     if !attempt.pause(inner, Duration::ZERO).await {
                         return Err(attempt.give_up(refusal.to_string()));
                     }
+                }
+                Refusal::RequesterRequired if !matches!(op, RangeOp::Attributed(..)) => {
+                    inner.feeds.attributed.insert(at.bucket, inner.host.clock.now());
+                    let requester = requester.take().unwrap_or_else(|| self.own_requester());
+                    op = RangeOp::Attributed(requester, Box::new(op));
                 }
                 Refusal::Abandoned => {
                     let outcome = Outcome::Refused(cancelled_for.unwrap_or(refusal));

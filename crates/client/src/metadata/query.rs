@@ -99,6 +99,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::StorageClasses(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
+        | RangeQuery::Feed(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => {}
     }

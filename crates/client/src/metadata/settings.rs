@@ -37,8 +37,17 @@ impl Client {
             return Ok(());
         }
         self.0.await_versions(versions_for(change.kind())).await?;
-        let (name, bucket) = (bucket.name.clone(), bucket.row.bucket);
-        self.root(RootOp::ChangeSetting { name, bucket, change }).await?;
+        let enables_feed = matches!(change.value(), Some(BucketSetting::ChangeFeed(_)));
+        let name = bucket.name.clone();
+        self.root(RootOp::ChangeSetting { name, bucket: bucket.row.bucket, change }).await?;
+        // The setting comes first, because range leaders disable a feed that has none.
+        if enables_feed {
+            Box::pin(self.enable_feed(bucket)).await.map_err(|failure| {
+                Failure::unknown(format!(
+                    "the change feed has not started in every range; repeat the request: {failure}"
+                ))
+            })?;
+        }
         self.await_gateways().await
     }
 

@@ -89,6 +89,7 @@ impl Load {
             | RangeQuery::StorageClasses(_)
             | RangeQuery::Cursor(_)
             | RangeQuery::Migration(_)
+            | RangeQuery::Feed(_)
             | RangeQuery::MergeState => return None,
         };
         Some(KeyPoint::new(bucket, prefix.max(after).clone()))

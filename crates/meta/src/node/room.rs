@@ -200,7 +200,9 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
             op.change.value().is_some()
         }
         RangeOp::Import(op) => !matches!(op.action, ImportAction::AbortUpload(_)),
+        RangeOp::Attributed(_, op) => adds_rows(op),
         RangeOp::Delete(_)
+        | RangeOp::Feed(_)
         | RangeOp::SetMode(_)
         | RangeOp::DeleteVersion(_)
         | RangeOp::DeleteVersionWith(..)

@@ -35,8 +35,10 @@ impl Inner {
             let reason = "the metadata disk is nearly full".to_owned();
             return Err(NotDone::Busy { retry_after_ms: 100, reason });
         }
-        if matches!(command.op, RangeOp::CompleteUpload(_) | RangeOp::CompleteUploadWith(..))
-            && !group.state.time.is_known()
+        if matches!(
+            command.op.unattributed(),
+            RangeOp::CompleteUpload(_) | RangeOp::CompleteUploadWith(..)
+        ) && !group.state.time.is_known()
         {
             // its result is kept for some days from now (C10), and now is nowhere in a new range
             return Err(NotDone::Busy {
@@ -268,6 +270,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::ListVersions(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
+        | RangeQuery::Feed(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => true,
     }

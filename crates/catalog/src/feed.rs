@@ -1,0 +1,180 @@
+//! Starts, stops and trims change feeds. `docs/internals/change-feed.md` describes the protocol.
+//!
+//! A feed has a row in `a` and its events in `f`. The flag that it is recording lies in the bucket's `b` row, which every write
+//! reads anyway, so other buckets pay nothing.
+
+mod read;
+mod record;
+
+pub(crate) use read::answer;
+
+use crate::row::KnownBucket;
+use crate::step::{Step, Stop};
+use crate::txn::Txn;
+use crate::{CatalogError, key};
+use ashlar_types::feed::{Event, FeedOp};
+use ashlar_types::{
+    Applied, BucketId, BucketName, BucketRow, FEED_VERSIONS, Generation, LOST, RangeId, Refusal,
+    Versioned, bug, decode,
+};
+use serde::{Deserialize, Serialize};
+
+/// Part of apply: changing it needs a new apply version.
+const TRIMMED_PER_COMMAND: usize = if cfg!(test) { 3 } else { 1024 };
+
+/// `a`: the feed of one bucket in one range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FeedRow {
+    name: BucketName,
+    /// The generation of the latest `Enable`.
+    revision: Generation,
+    /// Every change after this generation has a stored event.
+    floor: Generation,
+    /// No event up to this generation is stored. Scans start here, and so skip the engine's tombstones.
+    removed: Generation,
+    /// The total size of all events that were ever recorded.
+    appended_bytes: u64,
+    /// The part of that total before the oldest stored event.
+    removed_bytes: u64,
+}
+
+/// `f`: an event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EventRow {
+    /// The feed's `appended_bytes` before it. Unlike a count of stored bytes, it needs no correction in a split.
+    offset: u64,
+    pub(crate) event: Event,
+}
+
+impl Versioned for FeedRow {
+    const NAME: &'static str = "change feed row";
+    const VERSION: u8 = 1;
+}
+
+impl Versioned for EventRow {
+    const NAME: &'static str = "event row";
+    const VERSION: u8 = 1;
+}
+
+impl FeedRow {
+    /// The oldest valid position in a range whose generation is `head`.
+    ///
+    /// A restore advances the generation by a multiple of [`LOST`]. A reader from before it may have seen changes that the
+    /// backup lacks, so its cursor must expire.
+    fn floor(&self, head: Generation) -> Generation {
+        self.floor.max(Generation(head.0 / LOST * LOST))
+    }
+}
+
+impl Txn<'_> {
+    fn events(
+        &self,
+        range: RangeId,
+        bucket: BucketId,
+        after: Generation,
+        limit: usize,
+    ) -> Result<Vec<EventRow>, CatalogError> {
+        let (from, to) = key::events_after(range, bucket, after);
+        let rows = self.rows(&from, to.as_deref(), limit)?;
+        rows.iter().map(|(_, value)| Ok(decode(value)?)).collect()
+    }
+}
+
+impl Step<'_, '_> {
+    pub(crate) fn feed(&mut self, op: &FeedOp) -> Result<Applied, Stop> {
+        if self.head.apply_version < FEED_VERSIONS.ranges {
+            return Err(Refusal::Unsupported.into());
+        }
+        let (bucket, revision) = match *op {
+            FeedOp::Enable { ref bucket, ref name } => return self.enable_feed(bucket, name),
+            FeedOp::Disable { bucket, revision } | FeedOp::Expire { bucket, revision, .. } => {
+                (bucket, Some(revision))
+            }
+            FeedOp::Shrink { bucket, .. } => (bucket, None),
+        };
+        self.overlapping(bucket)?;
+        let is_current = |feed: &FeedRow| {
+            revision.is_none_or(|seen| seen == feed.revision) || bug!("feed-ignores-revision")
+        };
+        let Some(feed) = self.feed_row(bucket)?.filter(is_current) else {
+            return Ok(Applied::FeedTrimmed { events: 0, more: false });
+        };
+        let appended_bytes = feed.appended_bytes;
+        if matches!(op, FeedOp::Disable { .. }) {
+            self.set_recording(bucket, false)?;
+        }
+        Ok(self.trim_feed(bucket, feed, |row| match *op {
+            FeedOp::Expire { before_ms, .. } => row.event.source.time_ms() < before_ms,
+            FeedOp::Shrink { bytes, .. } => appended_bytes.saturating_sub(row.offset) > bytes,
+            FeedOp::Enable { .. } | FeedOp::Disable { .. } => true,
+        })?)
+    }
+
+    /// Expires every cursor of the bucket, because the range takes over keys whose changes were not recorded.
+    pub(crate) fn interrupt_feed(&mut self, bucket: BucketId) -> Result<(), CatalogError> {
+        if let Some(feed) = self.feed_row(bucket)? {
+            let floor = self.next_generation();
+            self.txn.put(key::feed(self.range, bucket), &FeedRow { floor, ..feed });
+        }
+        Ok(())
+    }
+
+    fn feed_row(&self, bucket: BucketId) -> Result<Option<FeedRow>, CatalogError> {
+        self.txn.get(&key::feed(self.range, bucket))
+    }
+
+    fn enable_feed(&mut self, row: &BucketRow, name: &BucketName) -> Result<Applied, Stop> {
+        self.set_bucket(row)?;
+        let (was_recording, now) = (self.set_recording(row.bucket, true)?, self.next_generation());
+        let feed = match self.feed_row(row.bucket)? {
+            Some(feed) if was_recording => FeedRow { revision: now, ..feed },
+            Some(feed) => FeedRow { revision: now, floor: now, ..feed },
+            None => FeedRow {
+                name: name.clone(),
+                revision: now,
+                floor: now,
+                removed: now,
+                appended_bytes: 0,
+                removed_bytes: 0,
+            },
+        };
+        self.txn.put(key::feed(self.range, row.bucket), &feed);
+        Ok(Applied::Done)
+    }
+
+    /// Returns the previous value.
+    fn set_recording(&mut self, bucket: BucketId, has_feed: bool) -> Result<bool, CatalogError> {
+        let known = self.known_bucket(bucket)?;
+        let known = known.ok_or(CatalogError::Inconsistent("a change feed has no bucket row"))?;
+        let before = known.has_feed;
+        self.txn.put(key::bucket(self.range, bucket), &KnownBucket { has_feed, ..known });
+        Ok(before)
+    }
+
+    /// Removes the oldest events while they are due or no cursor can reach them. A disabled feed goes with its last event.
+    fn trim_feed(
+        &mut self,
+        bucket: BucketId,
+        mut feed: FeedRow,
+        is_due: impl Fn(&EventRow) -> bool,
+    ) -> Result<Applied, CatalogError> {
+        let rows = self.txn.events(self.range, bucket, feed.removed, TRIMMED_PER_COMMAND + 1)?;
+        let floor = feed.floor(self.head.generation);
+        let due = rows.iter().take_while(|row| row.event.sequencer <= floor || is_due(row)).count();
+        let (removed, kept) = rows.split_at(due.min(TRIMMED_PER_COMMAND));
+        for EventRow { event, .. } in removed {
+            self.txn.remove(key::event(self.range, bucket, event.sequencer));
+            feed.removed = event.sequencer;
+        }
+        if !bug!("feed-trimmed-silently") {
+            feed.floor = feed.floor.max(feed.removed);
+        }
+        feed.removed_bytes = kept.first().map_or(feed.appended_bytes, |row| row.offset);
+        if kept.is_empty() && !self.known_bucket(bucket)?.is_some_and(|known| known.has_feed) {
+            self.txn.remove(key::feed(self.range, bucket));
+        } else {
+            self.txn.put(key::feed(self.range, bucket), &feed);
+        }
+        Ok(Applied::FeedTrimmed { events: removed.len() as u64, more: due > removed.len() })
+    }
+}

@@ -1,0 +1,139 @@
+//! Answers the queries of change feeds.
+
+use super::FeedRow;
+use crate::CatalogError;
+use crate::key::{self, family};
+use crate::row::KnownBucket;
+use crate::split::bucket_of;
+use crate::txn::Txn;
+use ashlar_types::feed::{
+    FeedAnswer, FeedQuery, FeedStatus, PAGE_EVENTS_MAX, Position, RangeEvents,
+};
+use ashlar_types::{
+    BucketId, BucketState, Generation, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, bug,
+    decode,
+};
+use std::ops::ControlFlow::{self, Break, Continue};
+
+/// The most events that one read examines, however few match.
+const EXAMINED_MAX: usize = if cfg!(test) { 5 } else { 4096 };
+/// The least events that are fetched at once.
+const BATCH_MIN: usize = if cfg!(test) { 2 } else { 128 };
+
+/// `head` is the range's generation in the view of `txn`.
+pub(crate) fn answer(
+    txn: &Txn<'_>,
+    range: &RangeDescriptor,
+    head: Generation,
+    query: &FeedQuery,
+) -> Result<RangeAnswer, CatalogError> {
+    let reader = Reader { txn, range, head };
+    Ok(match query {
+        FeedQuery::List => RangeAnswer::Feed(FeedAnswer::Feeds(reader.list()?)),
+        FeedQuery::Read { at, prefix, position, limit } => match reader.start(at, *position)? {
+            Break(refusal) => refusal,
+            Continue(after) => {
+                let limit = (*limit).min(PAGE_EVENTS_MAX) as usize;
+                RangeAnswer::Feed(FeedAnswer::Events(reader.read(at.bucket, prefix, after, limit)?))
+            }
+        },
+    })
+}
+
+struct Reader<'a, 'v> {
+    txn: &'a Txn<'v>,
+    range: &'a RangeDescriptor,
+    head: Generation,
+}
+
+impl Reader<'_, '_> {
+    fn known_bucket(&self, bucket: BucketId) -> Result<Option<KnownBucket>, CatalogError> {
+        self.txn.get(&key::bucket(self.range.id, bucket))
+    }
+
+    /// The generation after which the read starts, if all later events are stored.
+    fn start(
+        &self,
+        at: &KeyPoint,
+        position: Position,
+    ) -> Result<ControlFlow<RangeAnswer, Generation>, CatalogError> {
+        if !self.range.interval.contains(at) {
+            return Ok(Break(RangeAnswer::Refused(QueryRefusal::OutsideRange)));
+        }
+        let known = self.known_bucket(at.bucket)?;
+        if known.as_ref().is_some_and(|known| known.row.state == BucketState::Fenced) {
+            return Ok(Break(RangeAnswer::Refused(QueryRefusal::BucketFenced)));
+        }
+        let feed: Option<FeedRow> = self.txn.get(&key::feed(self.range.id, at.bucket))?;
+        let Some(feed) = feed.filter(|_| known.is_some_and(|known| known.has_feed)) else {
+            return Ok(Break(RangeAnswer::Feed(FeedAnswer::Gap)));
+        };
+        let floor = feed.floor(self.head);
+        Ok(match position {
+            Position::Oldest => Continue(floor),
+            Position::Latest => Continue(self.head),
+            Position::After(after) if (floor..=self.head).contains(&after) => Continue(after),
+            Position::After(_) => Break(RangeAnswer::Feed(FeedAnswer::Gap)),
+        })
+    }
+
+    fn read(
+        &self,
+        bucket: BucketId,
+        prefix: &[u8],
+        after: Generation,
+        limit: usize,
+    ) -> Result<RangeEvents, CatalogError> {
+        let interval = &self.range.interval;
+        let end = interval.end.as_ref();
+        let end = end.filter(|end| end.bucket == bucket && end.key.starts_with(prefix));
+        let end = end.map(|end| end.key.clone());
+        let mut page = RangeEvents { events: Vec::new(), position: after, more: true, end };
+        let mut examined = 0;
+        while examined < EXAMINED_MAX {
+            let wanted = (limit - page.events.len() + 1).max(BATCH_MIN);
+            let rows = self.txn.events(self.range.id, bucket, page.position, wanted)?;
+            let is_last = rows.len() < wanted;
+            for row in rows {
+                // After a split, the left side holds the events of the right side for a while.
+                let is_own = interval.contains(&KeyPoint::new(bucket, &row.event.key[..]))
+                    || bug!("feed-ignores-interval");
+                let is_wanted = is_own && row.event.key.starts_with(prefix);
+                if is_wanted && page.events.len() == limit {
+                    return Ok(page);
+                }
+                page.position = row.event.sequencer;
+                page.events.extend(is_wanted.then_some(row.event));
+            }
+            if is_last {
+                return Ok(RangeEvents { position: self.head, more: false, ..page });
+            }
+            examined += wanted;
+        }
+        Ok(page)
+    }
+
+    fn list(&self) -> Result<Vec<FeedStatus>, CatalogError> {
+        let mut feeds = Vec::new();
+        for (row, value) in self.txn.rows_under(&key::of_range(family::FEED, self.range.id))? {
+            let (bucket, feed) = (bucket_of(&row)?, decode::<FeedRow>(&value)?);
+            if !self.range.interval.overlaps_bucket(bucket) {
+                continue;
+            }
+            let oldest = self.txn.events(self.range.id, bucket, feed.removed, 1)?.pop();
+            let floor = feed.floor(self.head);
+            feeds.push(FeedStatus {
+                bucket,
+                is_recording: self.known_bucket(bucket)?.is_some_and(|known| known.has_feed),
+                revision: feed.revision,
+                bytes: feed.appended_bytes.saturating_sub(feed.removed_bytes),
+                oldest_ms: oldest.map(|row| match row.event.sequencer > floor {
+                    true => row.event.source.time_ms(),
+                    false => 0,
+                }),
+                name: feed.name,
+            });
+        }
+        Ok(feeds)
+    }
+}

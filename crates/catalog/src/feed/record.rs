@@ -1,0 +1,76 @@
+//! Writes the event of a change, in the same batch as the change.
+
+use super::EventRow;
+use crate::change::{Cause, Change, Edit};
+use crate::row::Version;
+use crate::step::Step;
+use crate::{CatalogError, key};
+use ashlar_types::feed::{Current, Event, EventKind, EventVersion};
+use ashlar_types::{AttributeKind, Versioning, encode};
+
+impl Step<'_, '_> {
+    /// Call it after the version rows are written.
+    pub(crate) fn record_event(&mut self, change: &Change<'_>) -> Result<(), CatalogError> {
+        // Without a source, `admit` has found that the bucket has no feed.
+        let Some(source) = self.source.clone() else { return Ok(()) };
+        let (Some(kind), Some(version)) = (kind_of(change), change.after.or(change.before)) else {
+            return Ok(());
+        };
+        let at = change.at;
+        let Some(known) = self.known_bucket(at.bucket)?.filter(|known| known.has_feed) else {
+            return Ok(());
+        };
+        let feed = self.feed_row(at.bucket)?;
+        let mut feed = feed.ok_or(CatalogError::Inconsistent("a change feed row is missing"))?;
+        let versioning = known.row.versioning;
+        let current = match change.after {
+            Some(Version::Current(_)) => Current::Same,
+            _ => self.txn.current(at)?.map_or(Current::Absent, |row| {
+                Current::Other(describe(Version::Current(&row), versioning))
+            }),
+        };
+        // An event takes a generation of its own, because an attribute change has none, and a reader may be at the latest.
+        let (sequencer, version) = (self.next_generation(), describe(version, versioning));
+        let event = Event { sequencer, key: at.key.clone(), kind, source, version, current };
+        let row = key::event(self.range, at.bucket, sequencer);
+        let value = encode(&EventRow { offset: feed.appended_bytes, event });
+        feed.appended_bytes = feed.appended_bytes.saturating_add((row.len() + value.len()) as u64);
+        self.txn.put_bytes(row, value);
+        self.txn.put(key::feed(self.range, at.bucket), &feed);
+        Ok(())
+    }
+}
+
+/// `None` if clients cannot observe the change.
+fn kind_of(change: &Change<'_>) -> Option<EventKind> {
+    match change.cause {
+        Cause::Put | Cause::Edit(Edit::Redescribe) => Some(EventKind::Written),
+        Cause::CompleteUpload => Some(EventKind::Completed),
+        Cause::Delete | Cause::DeleteVersion | Cause::Expiration => {
+            Some(if change.after.is_some() { EventKind::Marked } else { EventKind::Removed })
+        }
+        Cause::Edit(Edit::Attribute | Edit::Transition) => {
+            let [before, after] = [change.before?.object()?, change.after?.object()?];
+            let differs =
+                |kind: &AttributeKind| before.attributes.get(*kind) != after.attributes.get(*kind);
+            let kind = AttributeKind::ALL.iter().copied().find(differs)?;
+            Some(match after.attributes.get(kind) {
+                Some(_) => EventKind::AttributePut(kind),
+                None => EventKind::AttributeDeleted(kind),
+            })
+        }
+        Cause::Edit(Edit::Repair | Edit::ShardLoss | Edit::Recode) => None,
+    }
+}
+
+fn describe(version: Version<'_>, versioning: Versioning) -> EventVersion {
+    let name = match version {
+        Version::Current(row) | Version::Noncurrent(row) => row.name(),
+        Version::Marker(row) => row.version,
+    };
+    EventVersion {
+        name: (versioning != Versioning::Off).then_some(name),
+        foreign_id: version.foreign_id().cloned(),
+        content: version.object().map(|row| (row.size, row.etag)),
+    }
+}
