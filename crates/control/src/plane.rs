@@ -2,6 +2,7 @@
 
 use crate::archive::Archive;
 use crate::buckets::deletions::Deletions;
+use crate::buckets::feeds::FeedTrimmer;
 use crate::buckets::lifecycle::LifecycleJob;
 use crate::buckets::stale_uploads::StaleUploads;
 use crate::buckets::stored_bytes::StoredBytes;
@@ -145,6 +146,12 @@ impl ControlPlane {
             runner.start(StaleUploads { host: host(), client: client(), kept_for });
         }
         runner.start(Deletions { client: client() });
+    }
+
+    /// Starts the worker of a metadata node that keeps the change feeds of each range within `bytes_max`.
+    pub fn start_feed_trimmer(&self, runner: &mut Runner, leading: &Leading, bytes_max: u64) {
+        let trimmer = FeedTrimmer::new(self.host.clone(), self.client.clone(), bytes_max);
+        runner.start(RangeScope(leading.clone(), trimmer));
     }
 }
 

@@ -222,6 +222,9 @@ pub struct MetaSection {
     /// Split a range whose records, including inline objects, exceed this size. 0 disables the limit.
     #[serde(deserialize_with = "units::bytes")]
     pub range_bytes_max: u64,
+    /// The size of the change feed events that one range keeps. Beyond it, the largest feeds lose their oldest events.
+    #[serde(deserialize_with = "units::bytes")]
+    pub feed_bytes_max: u64,
     /// Split a range that sustains more writes per second than this. 0 disables the limit.
     pub range_commands_max: u64,
     /// Split a range that sustains more reads per second than this; listings count by their length. 0 disables the
@@ -571,6 +574,7 @@ impl Default for MetaSection {
             // about 256 MiB of records: what a replica that was away is sent in some seconds
             range_objects_max: 500_000,
             range_bytes_max: 256 << 20,
+            feed_bytes_max: 128 << 20,
             // what S3 itself promises for one part of an index
             range_commands_max: 3_500,
             // the same part of what one leader was measured to do: two fifths

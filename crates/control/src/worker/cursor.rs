@@ -35,11 +35,10 @@ impl LedRange<'_> {
         {
             return;
         }
-        let Some(current) = meta.descriptor(range) else { return };
         let command = Command { caller: None, op: RangeOp::SetCursor(C::ID, position) };
-        let saving = Box::pin(meta.execute(range, current.epoch, command));
+        let saving = Box::pin(self.execute(command));
         match host.clock.timeout(SAVE_TIMEOUT, saving).await {
-            Ok(Ok(reply)) if matches!(reply.outcome, Outcome::Applied(_)) => {}
+            Ok(Ok(Outcome::Applied(_))) => {}
             result => tracing::debug!(%range, cursor = C::NAME, ?result, "cannot save a cursor"),
         }
     }

@@ -3,6 +3,7 @@
 
 use ashlar_client::{Client, Failure};
 use ashlar_meta::MetaNode;
+use ashlar_types::feed::FeedAnswer;
 use ashlar_types::{Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RangeQuery, bug};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -48,6 +49,7 @@ impl Leading {
             let is_idle = match self.meta.peek(range, head.clone()).await {
                 Ok(RangeAnswer::Garbage { extents, more, .. }) => extents.is_empty() && !more,
                 Ok(RangeAnswer::Missing { entries, more }) => entries.is_empty() && !more,
+                Ok(RangeAnswer::Feed(FeedAnswer::Feeds(feeds))) => feeds.is_empty(),
                 _ => false,
             };
             if !is_idle {

@@ -9,7 +9,7 @@
 use crate::worker::leading::{Leading, answered};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use anyhow::{Result, anyhow};
-use ashlar_types::{KeyPoint, RangeDescriptor, RangeQuery};
+use ashlar_types::{Command, KeyPoint, Outcome, RangeAnswer, RangeDescriptor, RangeQuery};
 use futures::future::join_all;
 
 /// Values that each belong to a range.
@@ -73,6 +73,18 @@ impl<'a> LedRange<'a> {
     /// Fails once another node leads the range, or a merge has ended it.
     pub(crate) fn check(self) -> Result<(), Deposed> {
         self.check_key(self.start())
+    }
+
+    /// Reads the local replica, which may be behind.
+    pub(crate) async fn peek(self, query: RangeQuery) -> Result<RangeAnswer> {
+        Ok(self.leading.meta.peek(self.descriptor.id, query).await?)
+    }
+
+    /// Proposes a command to the range as it is now. The caller bounds the time.
+    pub(crate) async fn execute(self, command: Command) -> Result<Outcome> {
+        let (meta, id) = (&self.leading.meta, self.descriptor.id);
+        let epoch = meta.descriptor(id).ok_or(Deposed)?.epoch;
+        Ok(meta.execute(id, epoch, command).await?.outcome)
     }
 
     /// Also fails once a split has given `key` to another range.

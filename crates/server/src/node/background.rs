@@ -142,6 +142,7 @@ fn start_roles(
         runner.spawn("place", duty.clone().place(leading.clone()));
         let settings = control_config(config, duty.settings());
         control.start_leader_workers(runner, &leading, &settings, Some(archive.clone()));
+        control.start_feed_trimmer(runner, &leading, config.meta.feed_bytes_max);
         let meta = leading.meta.clone();
         let stalls =
             report_stalls(duty.host.clock.clone(), duty.readiness.clone(), move || meta.stall());

@@ -1,0 +1,219 @@
+//! Keeps the change feeds of the ranges that this node leads within their retention and size, and disables unused ones.
+
+use crate::worker::cluster_time::TimeNow;
+use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
+use crate::worker::runner::{Next, Schedule};
+use anyhow::{Result, anyhow, bail};
+use ashlar_client::Client;
+use ashlar_host::{Host, Monotonic};
+use ashlar_types::feed::{FeedAnswer, FeedOp, FeedQuery, FeedStatus, TEMPORARY_RETENTION};
+use ashlar_types::{
+    Applied, BucketId, BucketSetting, Command, Generation, Outcome, RangeAnswer, RangeId, RangeOp,
+    RangeQuery, RootAnswer, RootQuery, RootRefusal, SettingKind,
+};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// How long a bucket's setting is relied on while its feed keeps its revision.
+const SETTING_VALID: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+const LIST: RangeQuery = RangeQuery::Feed(FeedQuery::List);
+
+pub(crate) struct FeedTrimmer {
+    host: Host,
+    client: Client,
+    /// For all feeds of one range together.
+    bytes_max: u64,
+    seen: BTreeMap<(RangeId, BucketId), Seen>,
+}
+
+/// What this node has learned about one revision of a feed.
+struct Seen {
+    revision: Generation,
+    since: Monotonic,
+    /// Read after the revision was seen, so that it is no older than the setting behind that revision.
+    setting: Option<(Monotonic, Setting)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Setting {
+    Retention(Duration),
+    Absent,
+    BucketDeleted,
+}
+
+impl RangeWorker for FeedTrimmer {
+    type Backlog = Vec<FeedStatus>;
+    type Task = FeedOp;
+    const NAME: &'static str = "trim change feeds";
+    const QUEUE: Option<RangeQuery> = Some(LIST);
+
+    fn schedule(&self) -> Schedule {
+        Schedule::every(INTERVAL)
+    }
+
+    async fn survey(&self, range: LedRange<'_>) -> Result<Vec<FeedStatus>> {
+        match range.peek(LIST).await? {
+            RangeAnswer::Feed(FeedAnswer::Feeds(feeds)) => Ok(feeds),
+            _ => bail!("unexpected response to a list of change feeds"),
+        }
+    }
+
+    async fn plan(&mut self, ranges: PerRange<Vec<FeedStatus>>) -> Result<PerRange<FeedOp>> {
+        let has_events = self.observe(&ranges);
+        let now_ms = if has_events { TimeNow::ask(&self.client).await?.for_dates() } else { 0 };
+        let mut tasks = Vec::new();
+        for (range, feeds) in &ranges {
+            for feed in feeds {
+                let op = self.by_setting(range.id, feed, now_ms).await?;
+                tasks.extend(op.map(|op| (range.clone(), op)));
+            }
+            let bytes = size_limit(feeds.iter().map(|feed| feed.bytes).collect(), self.bytes_max);
+            let large = feeds.iter().filter(|feed| feed.bytes > bytes);
+            tasks.extend(
+                large.map(|feed| (range.clone(), FeedOp::Shrink { bucket: feed.bucket, bytes })),
+            );
+        }
+        Ok(tasks)
+    }
+
+    async fn run(&mut self, range: LedRange<'_>, op: FeedOp) -> Result<()> {
+        let reason = match op {
+            FeedOp::Shrink { .. } => "size",
+            FeedOp::Expire { .. } => "age",
+            FeedOp::Enable { .. } | FeedOp::Disable { .. } => "disabled",
+        };
+        loop {
+            range.check()?;
+            let command = Command { caller: None, op: RangeOp::Feed(op.clone()) };
+            let executing = Box::pin(range.execute(command));
+            let outcome = self.host.clock.timeout(COMMAND_TIMEOUT, executing).await;
+            match outcome.map_err(|_| anyhow!("the range did not answer"))?? {
+                Outcome::Applied(Applied::FeedTrimmed { events, more }) => {
+                    metrics::counter!("ashlar_feed_removed_events_total", "reason" => reason)
+                        .increment(events);
+                    if !more {
+                        return Ok(());
+                    }
+                }
+                other => bail!("cannot trim a change feed: {other:?}"),
+            }
+        }
+    }
+
+    fn finish(&mut self, outcome: Result<()>) -> Result<Next> {
+        outcome.map(|()| Next::Regular)
+    }
+}
+
+impl FeedTrimmer {
+    pub(crate) fn new(host: Host, client: Client, bytes_max: u64) -> Self {
+        Self { host, client, bytes_max, seen: BTreeMap::new() }
+    }
+
+    /// Notes the revision and size of each feed, and returns whether any has events.
+    fn observe(&mut self, ranges: &PerRange<Vec<FeedStatus>>) -> bool {
+        let (mut earlier, now) = (std::mem::take(&mut self.seen), self.host.clock.now());
+        let (mut bytes, mut has_events) = (0.0, false);
+        for (range, feeds) in ranges {
+            for feed in feeds {
+                let (id, revision) = ((range.id, feed.bucket), feed.revision);
+                let same = earlier.remove(&id).filter(|seen| seen.revision == revision);
+                self.seen.insert(id, same.unwrap_or(Seen { revision, since: now, setting: None }));
+                bytes += feed.bytes as f64;
+                has_events |= feed.oldest_ms.is_some();
+            }
+        }
+        metrics::gauge!("ashlar_feed_bytes").set(bytes);
+        has_events
+    }
+
+    /// The command that the bucket's setting calls for, if any.
+    async fn by_setting(
+        &mut self,
+        range: RangeId,
+        feed: &FeedStatus,
+        now_ms: u64,
+    ) -> Result<Option<FeedOp>> {
+        let now = self.host.clock.now();
+        let Some(seen) = self.seen.get_mut(&(range, feed.bucket)) else { return Ok(None) };
+        if seen.setting.is_none_or(|(read, _)| now - read >= SETTING_VALID) {
+            seen.setting = read_setting(&self.client, feed).await?.map(|setting| (now, setting));
+        }
+        Ok(seen.setting.and_then(|(_, setting)| decide(feed, setting, now - seen.since, now_ms)))
+    }
+}
+
+/// `None` while the bucket is being deleted, which may still be rolled back.
+async fn read_setting(client: &Client, feed: &FeedStatus) -> Result<Option<Setting>> {
+    let (name, bucket, kind) = (feed.name.clone(), feed.bucket, SettingKind::ChangeFeed);
+    Ok(match client.root_query(RootQuery::Setting { name, bucket, kind }).await? {
+        RootAnswer::Setting(Ok(Some(BucketSetting::ChangeFeed(setting)))) => {
+            Some(Setting::Retention(setting.retention()))
+        }
+        RootAnswer::Setting(Ok(None)) => Some(Setting::Absent),
+        RootAnswer::Setting(Err(RootRefusal::NoSuchBucket)) => Some(Setting::BucketDeleted),
+        _ => None,
+    })
+}
+
+/// `unchanged` is the time for which no reader has renewed the feed.
+fn decide(feed: &FeedStatus, setting: Setting, unchanged: Duration, now_ms: u64) -> Option<FeedOp> {
+    let (bucket, revision) = (feed.bucket, feed.revision);
+    let retention = match setting {
+        Setting::Retention(retention) if feed.is_recording => retention,
+        Setting::Absent if feed.is_recording && unchanged < TEMPORARY_RETENTION => {
+            TEMPORARY_RETENTION
+        }
+        _ => return Some(FeedOp::Disable { bucket, revision }),
+    };
+    let before_ms = now_ms.saturating_sub(retention.as_secs() * 1000);
+    (feed.oldest_ms? < before_ms).then_some(FeedOp::Expire { bucket, revision, before_ms })
+}
+
+/// The largest size per feed with which all fit into `total`. Small feeds therefore lose nothing to a large one.
+fn size_limit(mut sizes: Vec<u64>, mut total: u64) -> u64 {
+    sizes.sort_unstable();
+    for (size, count) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
+        if *size > total / count {
+            return total / count;
+        }
+        total -= size;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::BucketName;
+
+    #[test]
+    fn only_the_largest_feeds_are_cut() {
+        assert_eq!(size_limit(vec![], 100), u64::MAX);
+        assert_eq!(size_limit(vec![90, 10], 100), u64::MAX);
+        assert_eq!(size_limit(vec![500, 10], 100), 90);
+        assert_eq!(size_limit(vec![500, 10, 60, 20], 100), 35);
+    }
+
+    #[test]
+    fn a_feed_stops_when_neither_a_setting_nor_a_reader_needs_it() {
+        let (bucket, revision, hour) = (BucketId(1), Generation(5), Duration::from_hours(1));
+        let name = BucketName::parse("photos").unwrap();
+        let oldest_ms = Some(1_000);
+        let feed = FeedStatus { bucket, name, is_recording: true, revision, bytes: 9, oldest_ms };
+        let expire = Some(FeedOp::Expire { bucket, revision, before_ms: 1_001 });
+        let disable = Some(FeedOp::Disable { bucket, revision });
+
+        assert_eq!(decide(&feed, Setting::Retention(hour), hour, 3_601_000), None);
+        assert_eq!(decide(&feed, Setting::Retention(hour), hour, 3_601_001), expire);
+        assert_eq!(decide(&feed, Setting::Retention(hour), hour, 0), None, "the time is unknown");
+        assert_eq!(decide(&feed, Setting::Absent, Duration::ZERO, 301_000), None);
+        assert_eq!(decide(&feed, Setting::Absent, Duration::ZERO, 301_001), expire);
+        assert_eq!(decide(&feed, Setting::Absent, TEMPORARY_RETENTION, 0), disable);
+        assert_eq!(decide(&feed, Setting::BucketDeleted, Duration::ZERO, 0), disable);
+        let stopped = FeedStatus { is_recording: false, ..feed };
+        assert_eq!(decide(&stopped, Setting::Retention(hour), Duration::ZERO, 0), disable);
+    }
+}
