@@ -5,6 +5,7 @@ use ashlar_client::{
     Client, ContentName, Failure, ListUploads, ObjectReader, ObjectWriter, OpenRead, ReadAhead,
     Ticket,
 };
+use ashlar_types::feed::{FeedPage, FeedRequest};
 use ashlar_types::{
     Applied, AttributeKind, Bucket, BucketId, BucketName, BucketSetting, Content, KeyPoint,
     ListEntry, ListObjects, ListVersions, PageWith, Piece, RangeAnswer, RangeOp, RangeQuery,
@@ -56,6 +57,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         change: SettingChange,
     ) -> Result<bool, Failure>;
     async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure>;
+    async fn read_feed(&self, bucket: &Bucket, request: &FeedRequest) -> Result<FeedPage, Failure>;
     /// Whether every node is known to answer [`RangeQuery::ObjectSpan`].
     fn reads_spans(&self) -> bool;
     /// A recent time that most clocks of the cluster have reached, or 0.
@@ -189,6 +191,10 @@ impl Cluster for Client {
 
     async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure> {
         Self::query(self, at, query).await
+    }
+
+    async fn read_feed(&self, bucket: &Bucket, request: &FeedRequest) -> Result<FeedPage, Failure> {
+        Self::read_feed(self, bucket, request).await
     }
 
     fn reads_spans(&self) -> bool {

@@ -47,6 +47,7 @@ fn refused(refusal: &Refusal) -> Failure {
         Refusal::LockNeedsVersioning | Refusal::Migrating | Refusal::Unsettled => {
             Failure::Unavailable(refusal.to_string())
         }
+        Refusal::FeedGap => S3Error::new(Code::ExpiredCursor, refusal.to_string()).into(),
         Refusal::NoSuchKey => Failure::NoSuchKey,
         Refusal::NoSuchVersion => Failure::NoSuchVersion,
         Refusal::DeleteMarker { version, modified_ms } => {

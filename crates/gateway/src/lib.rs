@@ -162,6 +162,7 @@ impl Gateway {
             host: host.clone(),
             cluster: Arc::new(cluster),
             grant: None,
+            requester: None,
             settler: Arc::default(),
             quotas: Arc::default(),
             md5: Md5Lanes::new(host),

@@ -5,6 +5,7 @@
 
 mod buckets;
 mod delete;
+mod feed;
 mod list;
 mod metadata;
 mod migration;
@@ -30,6 +31,7 @@ use ashlar_s3::storage::{
     PutPartRequest, PutRequest, RedescribeRequest, RestrictRequest, SettingRequest, Storage,
 };
 use ashlar_s3::{Deleted, Failure, Found, KeyService, Parts, Place, Share, Upload, Written};
+use ashlar_types::feed::{FeedPage, FeedRequest, Requester};
 use ashlar_types::lock::LockCheck;
 use ashlar_types::{
     AbortUpload, Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard,
@@ -53,6 +55,8 @@ pub(crate) struct Store<C> {
     pub(crate) quotas: Arc<StorageQuotas>,
     /// In the copy that serves one request: the buckets that it may use.
     pub(crate) grant: Option<Arc<Grant>>,
+    /// In the copy that serves one write: who sent it.
+    pub(crate) requester: Option<Arc<Requester>>,
 }
 
 impl<C> Clone for Store<C> {
@@ -66,6 +70,7 @@ impl<C> Clone for Store<C> {
             md5: self.md5.clone(),
             quotas: Arc::clone(&self.quotas),
             grant: self.grant.clone(),
+            requester: self.requester.clone(),
             settler: Arc::clone(&self.settler),
         }
     }
@@ -102,7 +107,8 @@ impl<C: Cluster> Storage for Store<C> {
     }
 
     fn restricted(&self, request: RestrictRequest<'_>) -> Result<Box<dyn Storage>, Failure> {
-        Ok(Box::new(Self { grant: Some(Arc::clone(request.grant)), ..self.clone() }))
+        let (grant, requester) = (Some(Arc::clone(request.grant)), request.requester.cloned());
+        Ok(Box::new(Self { grant, requester, ..self.clone() }))
     }
 
     fn key_service(&self) -> Option<&dyn KeyService> {
@@ -230,6 +236,14 @@ impl<C: Cluster> Storage for Store<C> {
         request: ListRequest<'_>,
     ) -> Result<PageWith<UploadEntry>, Failure> {
         self.scan_uploads(request).await
+    }
+
+    async fn read_feed(
+        &self,
+        name: &BucketName,
+        request: &FeedRequest,
+    ) -> Result<FeedPage, Failure> {
+        self.feed_page(name, request).await
     }
 
     async fn create_upload(&self, request: CreateUploadRequest<'_>) -> Result<UploadId, Failure> {

@@ -11,6 +11,7 @@ use crate::{Gateway, GatewayConfig, TlsConfig, serve};
 use ashlar_client::{ContentName, Failure, ListUploads, ReadAhead, SMALL_FRAME_BYTES};
 use ashlar_host::Host;
 use ashlar_s3::{Place, SecretKey};
+use ashlar_types::feed::{FeedPage, FeedRequest};
 use ashlar_types::{
     Applied, AttributeKind, Bucket, BucketId, BucketName, BucketRow, BucketSetting, BucketState,
     Content, Description, Epoch, Generation, INLINE_BYTES_MAX, KeyPoint, ListEntry, ListObjects,
@@ -286,6 +287,10 @@ impl Cluster for Fake {
         panic!("settings are tested against a real cluster")
     }
 
+    async fn read_feed(&self, _: &Bucket, _: &FeedRequest) -> Result<FeedPage, Failure> {
+        Err(Failure::Refused(Refusal::Unsupported))
+    }
+
     fn reads_spans(&self) -> bool {
         false
     }
@@ -374,7 +379,7 @@ impl Cluster for Fake {
         if let Some(failure) = state.failure.take() {
             return Err(failure);
         }
-        let put = match op {
+        let put = match op.unattributed().clone() {
             RangeOp::Put(put) => put,
             RangeOp::PutPart(part) => {
                 let size = part.content.length();

@@ -2,12 +2,14 @@
 
 mod acl;
 mod buckets;
+mod changes;
 mod control;
 mod copy;
 mod encryption;
 mod enforce;
 pub(crate) mod keep_alive;
 mod lifecycle;
+mod listen;
 mod lists;
 mod multipart;
 mod object_attributes;
@@ -20,7 +22,7 @@ mod versions;
 
 use crate::access::token::token_of;
 use crate::access::{Authorizer, Caller, Origin, RequestRecord};
-use crate::config::{AccessRules, S3Config};
+use crate::config::{AccessRules, S3Config, WallClock};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{Request, RequestBody};
 use crate::protocol::response::Answer;
@@ -47,6 +49,8 @@ pub(crate) struct Handler<'a> {
     pub(crate) operation: Operation,
     pub(crate) encryption_headers: ResponseHeaders,
     pub(crate) lifecycle_day_ms: u64,
+    pub(crate) clock: &'a WallClock,
+    pub(crate) timer: Option<&'a keep_alive::Timer>,
 }
 
 impl Handler<'_> {
@@ -71,6 +75,8 @@ impl Handler<'_> {
             Operation::ListObjectsV2 => self.list_objects_v2().await,
             Operation::ListObjectVersions => self.list_versions().await,
             Operation::ListMultipartUploads => self.list_uploads().await,
+            Operation::ListBucketChanges => Box::pin(self.list_changes(upload)).await,
+            Operation::ListenBucketNotification => Box::pin(self.listen()).await,
             Operation::DeleteObjects => self.delete_objects(upload()?).await,
             Operation::PutObject => self.put_object(upload()?).await,
             Operation::CopyObject => self.with_expiration(self.copy_object().await?).await,

@@ -280,7 +280,8 @@ impl S3Service {
             return Ok(answer.map(|body| Full::new(body).map_err(Into::into).boxed_unsync()));
         }
         let query = query_of(&parts.uri)?;
-        let request = Request::parse(parts, query, domains)?;
+        let mut request = Request::parse(parts, query, domains)?;
+        request.id = u64::from_str_radix(request_id, 16).unwrap_or_default();
         (record.bucket, record.key) = (request.bucket.clone(), request.key.clone());
         record.version = request.query.get("versionId").map(str::to_owned);
         if form::is_form(&request) && Signature::parse(&request.headers, &request.query)?.is_none()
@@ -380,7 +381,8 @@ impl S3Service {
                 scope.require_region(&self.0.config.region)?;
             }
         }
-        let mut authorizer = Authorizer::new(authority, request, operation, signer, origin)?;
+        let mut authorizer =
+            Authorizer::new(authority, Arc::new(request), operation, signer, origin)?;
         let admitted = authorizer.begin().await;
         let bucket = authorizer.grant.target.as_ref();
         record.bucket_account = bucket.map(|bucket| bucket.account().to_owned());
@@ -413,6 +415,8 @@ impl S3Service {
             config: &self.0.config,
             strict_region: self.is_region_strict(),
             lifecycle_day_ms: self.0.lifecycle_day_ms,
+            clock: &self.0.clock,
+            timer: self.0.timer.as_ref(),
             access_rules: &self.0.access_rules,
             request: Arc::clone(&authorizer.request),
             caller: &authorizer.signer.caller,

@@ -3,6 +3,7 @@
 //! Each feature supplies its parsing and rendering, and is listed in the tables below. Routing, version
 //! ids, body checks and backend calls are shared.
 
+mod change_feed;
 pub(crate) mod cors;
 pub(crate) mod encryption;
 pub(crate) mod lifecycle;
@@ -29,6 +30,7 @@ pub(crate) static SETTINGS: &[SettingResource] = &[
     object_lock::BUCKET,
     website::BUCKET,
     encryption::BUCKET,
+    change_feed::BUCKET,
 ];
 pub(crate) static ATTRIBUTES: &[AttributeResource] =
     &[tagging::OBJECT, object_lock::RETENTION, object_lock::LEGAL_HOLD];

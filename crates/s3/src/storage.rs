@@ -22,6 +22,7 @@ pub use requests::{
 };
 pub use results::{Content, Deleted, Found, Parts, Share, Written};
 
+use ashlar_types::feed::{FeedPage, FeedRequest};
 use ashlar_types::{
     Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard, PageWith,
     SettingKind, UploadEntry, UploadId, VersionEntry, VersionId, VersionName, Versioning,
@@ -121,6 +122,15 @@ pub trait Storage: Send + Sync + 'static {
         &self,
         request: ListRequest<'_>,
     ) -> Result<PageWith<UploadEntry>, Failure>;
+
+    /// The next events of a bucket's change feed.
+    async fn read_feed(
+        &self,
+        _name: &BucketName,
+        _request: &FeedRequest,
+    ) -> Result<FeedPage, Failure> {
+        Err(crate::S3Error::not_implemented("the change feed").into())
+    }
 
     /// Starts an upload.
     async fn create_upload(&self, request: CreateUploadRequest<'_>) -> Result<UploadId, Failure>;

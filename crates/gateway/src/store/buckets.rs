@@ -90,7 +90,7 @@ impl<C: Cluster> Store<C> {
         let _turn = ticket::take_turn().await;
         for _ in 1..TRIES_MAX {
             let at = point(&bucket, &place.key);
-            match self.cluster.execute(None, &at, op(&bucket, at.clone())).await {
+            match self.cluster.execute(None, &at, self.attributed(op(&bucket, at.clone()))).await {
                 Err(failure) if is_stale_bucket(&failure) => {
                     bucket = self.bucket_now(&place.bucket).await?;
                 }

@@ -123,7 +123,7 @@ impl<C: Cluster> Store<C> {
         let stored = Stored { content, size, etag, checksums };
         for _ in 1..TRIES_MAX {
             let at = point(&bucket, &place.key);
-            let command = op(&bucket, at.clone(), &stored);
+            let command = self.attributed(op(&bucket, at.clone(), &stored));
             match self.cluster.execute(Some(ticket), &at, command).await {
                 Err(failure) if is_stale_bucket(&failure) => {
                     bucket = self.bucket_now(&place.bucket).await?;

@@ -121,7 +121,7 @@ impl Presence {
     pub(super) fn suits(self, action: &str) -> bool {
         let parts: &[&str] = match self {
             Self::Any | Self::Never => return true,
-            Self::Listing => &[":listbucket"],
+            Self::Listing => &[":listbucket", ":listenbucket"],
             Self::StoredObject => &[
                 ":getobject",
                 "tagging",

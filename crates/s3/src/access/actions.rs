@@ -37,6 +37,8 @@ pub(crate) fn required(operation: Operation, method: &Method) -> (&'static str, 
         Op::HeadBucket | Op::ListObjects | Op::ListObjectsV2 => ("s3:ListBucket", Path),
         Op::ListObjectVersions => ("s3:ListBucketVersions", Path),
         Op::ListMultipartUploads => ("s3:ListBucketMultipartUploads", Path),
+        Op::ListBucketChanges => (crate::feed::LIST_CHANGES, Path),
+        Op::ListenBucketNotification => ("s3:ListenBucketNotification", Path),
         Op::GetBucketLocation => ("s3:GetBucketLocation", Path),
         Op::GetBucketVersioning => ("s3:GetBucketVersioning", Path),
         Op::PutBucketVersioning => ("s3:PutBucketVersioning", Path),
@@ -93,6 +95,7 @@ macro_rules! actions {
 const fn of_setting(parameter: &str) -> [&'static str; 3] {
     match parameter.as_bytes() {
         b"accelerate" => actions!("AccelerateConfiguration"),
+        b"changeFeed" => actions!("BucketChangeFeed"),
         b"cors" => actions!("BucketCORS"),
         b"encryption" => actions!("EncryptionConfiguration"),
         b"lifecycle" => actions!("LifecycleConfiguration"),

@@ -26,6 +26,7 @@ use crate::storage::{Failure, RestrictRequest, Storage};
 use ashlar_policy::{Budget, Decision};
 use ashlar_types::access::Initiator;
 use ashlar_types::encryption::KeyName;
+use ashlar_types::feed::{Method, Requester};
 use ashlar_types::{Attributes, BucketName, ForeignId, ObjectKey, VersionName, WriteCondition};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -86,7 +87,7 @@ pub(crate) struct Check<'a> {
 impl Authorizer {
     pub(crate) fn new(
         authority: &Authority,
-        request: Request,
+        request: Arc<Request>,
         operation: Operation,
         signer: Signer,
         origin: Origin,
@@ -104,7 +105,7 @@ impl Authorizer {
             version: version.map(parse_version).transpose()?,
             source,
             foreign_ids,
-            request: Arc::new(request),
+            request,
             operation,
             signer,
             origin,
@@ -145,8 +146,37 @@ impl Authorizer {
     pub(crate) fn restricted_storage(&self) -> S3Result<Box<dyn Storage>> {
         let caller = self.caller();
         let account = (!caller.is_anonymous()).then_some(caller.account.id.as_str());
-        let request = RestrictRequest { grant: &self.grant, account, is_root: caller.is_root() };
-        done(self.storage.restricted(request))
+        let requester = (!self.request.method.is_safe()).then(|| Arc::new(self.requester()));
+        let (is_root, requester) = (caller.is_root(), requester.as_ref());
+        done(self.storage.restricted(RestrictRequest {
+            grant: &self.grant,
+            account,
+            is_root,
+            requester,
+        }))
+    }
+
+    fn requester(&self) -> Requester {
+        let mut requester = Requester::default();
+        requester.method = match self.operation {
+            Operation::CopyObject => Method::Copy,
+            _ if self.request.is_form => Method::Post,
+            _ => Method::Put,
+        };
+        requester.principal = self.caller().arn().into_owned();
+        (requester.address, requester.request_id) = (self.origin.source, self.request.id);
+        requester
+    }
+
+    /// Like [`Self::confirm`], but repeatable, for a request that waits or streams.
+    pub(crate) async fn check_again(&self, now_ms: u64) -> S3Result<()> {
+        let (storage, identities) = (Arc::clone(&self.storage), Arc::clone(&self.identities));
+        let authority = Authority { storage, identities, region: Arc::clone(&self.region) };
+        let (request, origin) = (Arc::clone(&self.request), Origin { now_ms, ..self.origin });
+        let mut again =
+            Self::new(&authority, request, self.operation, self.signer.clone(), origin)?;
+        again.grant = Arc::clone(&self.grant);
+        again.confirm().await
     }
 
     /// Decides again with the present keys, policies and settings.

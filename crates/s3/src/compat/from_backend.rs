@@ -39,7 +39,7 @@ struct FromBackend {
 impl FromBackend {
     /// Enforces the limits of a backend without [`Backend::restricted`].
     fn admit_unrestricted(&self, request: RestrictRequest<'_>) -> Result<(), Failure> {
-        let RestrictRequest { grant, account, is_root } = request;
+        let RestrictRequest { grant, account, is_root, .. } = request;
         let account = account.ok_or_else(needs_restriction)?;
         let mut buckets = grant.target.iter().chain(&grant.source);
         let is_safe = buckets.all(|bucket| {

@@ -81,7 +81,7 @@ impl S3Service {
         let success = Success::of(&request, &fields);
         request.headers = headers_of(&fields, &request.headers)?;
         request.headers.insert(CONTENT_LENGTH, length.min(*sizes.end()).into());
-        request.method = Method::PUT;
+        (request.method, request.is_form) = (Method::PUT, true);
         request.query.0.clear();
         let call = Call { request, framing: Framing::FormFile, signer, scope, origin };
         Ok(success.answer(self.run(call, file.into_body(sizes), record).await?))

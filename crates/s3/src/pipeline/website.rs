@@ -164,6 +164,8 @@ impl Visit<'_> {
 
     fn call(&self, method: Method, key: &str, headers: HeaderMap) -> S3Result<Call> {
         let request = Request {
+            is_form: false,
+            id: 0,
             method,
             resource: self.parts.uri.path().to_owned(),
             host: self.host.clone(),

@@ -115,6 +115,8 @@ codes! {
     MalformedPOSTRequest = 400, "the body is not well-formed multipart/form-data";
     MaxPostPreDataLengthExceededError = 400, "the form's fields exceed 32 KiB; send the content in the field 'file'";
     TooManyBuckets = 400, "the account has reached its limit on buckets";
+    ExpiredCursor = 410, "the cursor has expired";
+    NoSuchChangeFeed = 404, "the bucket has no change feed; enable it with `ashlar bucket feed` or PUT ?changeFeed";
 }
 
 /// A refusal as the client sees it.

@@ -80,7 +80,8 @@ impl Query {
 
 fn is_known(parameter: &str) -> bool {
     PARAMETERS.contains(&parameter)
-        || subresource::exists(parameter)
+        // A listener names a set of events, in any order.
+        || (subresource::exists(parameter) && parameter != "events")
         || parameter.starts_with("response-")
         || parameter.to_ascii_lowercase().starts_with("x-amz-")
 }
@@ -107,6 +108,10 @@ pub(crate) struct Request {
     pub(crate) key: Option<ObjectKey>,
     /// Whether the client uses TLS, to us or to a proxy. Only for building URLs.
     pub(crate) is_https: bool,
+    /// Whether a browser form has been turned into this PUT.
+    pub(crate) is_form: bool,
+    /// The request id, as a number.
+    pub(crate) id: u64,
     pub(crate) extensions: http::Extensions,
 }
 
@@ -169,6 +174,8 @@ impl Request {
             bucket,
             key,
             is_https,
+            is_form: false,
+            id: 0,
             extensions: parts.extensions,
         })
     }

@@ -1,6 +1,6 @@
 //! Answers: status, headers, and a body of nothing or XML.
 
-use super::error::S3Error;
+use super::error::{Code, S3Error, S3Result};
 use super::request::BodyError;
 use super::xml::Xml;
 use bytes::Bytes;
@@ -29,6 +29,16 @@ pub(crate) fn xml(status: StatusCode, text: String) -> Answer {
     *answer.status_mut() = status;
     set(&mut answer, "content-type", "application/xml");
     answer
+}
+
+/// A JSON document of success.
+pub(crate) fn json(value: &impl serde::Serialize) -> S3Result<Answer> {
+    let text = serde_json::to_string(value);
+    let text = text.map_err(|error| S3Error::new(Code::InternalError, error.to_string()))?;
+    let mut answer = xml(StatusCode::OK, text);
+    set(&mut answer, "content-type", "application/json");
+    set(&mut answer, "cache-control", "no-store");
+    Ok(answer)
 }
 
 /// A document of success.

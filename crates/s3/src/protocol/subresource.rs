@@ -43,6 +43,7 @@ static OF_BUCKET: &[Subresource] = &[
     row!("accelerate", "BucketAccelerateConfiguration", Get, Put),
     row!("acl", "BucketAcl", Get, Put),
     row!("analytics", "BucketAnalyticsConfiguration", Get, Put, Delete),
+    row!("changeFeed", "BucketChangeFeed", Get, Put, Delete),
     row!("cors", "BucketCors", Get, Put, Delete),
     row!("encryption", "BucketEncryption", Get, Put, Delete),
     row!("intelligent-tiering", "BucketIntelligentTieringConfiguration", Get, Put, Delete),
@@ -63,6 +64,7 @@ static OF_BUCKET: &[Subresource] = &[
     row!("tagging", "BucketTagging", Get, Put, Delete),
     row!("versioning", "BucketVersioning", Get, Put),
     row!("website", "BucketWebsite", Get, Put, Delete),
+    Subresource("changes", ["ListBucketChanges", "", "", "ListBucketChanges"]),
     Subresource("delete", ["", "", "", "DeleteObjects"]),
     Subresource("events", ["ListenBucketNotification", "", "", ""]),
     Subresource(

@@ -28,12 +28,14 @@ pub struct RestrictRequest<'a> {
     pub account: Option<&'a str>,
     /// Whether the caller is the root of that account.
     pub is_root: bool,
+    /// Describes the request in the change feed, except for its time. `None` for a read.
+    pub requester: Option<&'a Arc<ashlar_types::feed::Requester>>,
 }
 
 impl<'a> RestrictRequest<'a> {
     /// A request with no options set.
     pub fn new(grant: &'a Arc<Grant>) -> Self {
-        Self { grant, account: None, is_root: false }
+        Self { grant, account: None, is_root: false, requester: None }
     }
 }
 

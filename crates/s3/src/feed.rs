@@ -1,0 +1,120 @@
+//! The JSON form of the change feed, which the S3 port and the admin API share.
+
+use crate::protocol::error::{Code, S3Error, S3Result};
+use crate::protocol::time::iso_exact;
+use ashlar_types::feed::{
+    Event, EventKind, EventVersion, FeedCursor, FeedStart, Method, Requester, Source,
+};
+use ashlar_types::{AttributeKind, KEY_BYTES_MAX};
+use serde::Serialize;
+use std::borrow::Cow;
+
+/// The policy action for reading a feed.
+pub const LIST_CHANGES: &str = "s3:ListBucketChanges";
+
+/// An event as clients see it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Change<'a> {
+    pub(crate) event: &'static str,
+    pub(crate) key: Cow<'a, str>,
+    #[serde(flatten)]
+    pub(crate) version: Version,
+    pub(crate) time: String,
+    pub(crate) sequencer: String,
+    pub(crate) principal: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_address: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) request_id: Option<String>,
+    current: Option<Version>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Version {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    e_tag: Option<String>,
+}
+
+impl<'a> From<&'a Event> for Change<'a> {
+    fn from(event: &'a Event) -> Self {
+        let (principal, requester) = match &event.source {
+            Source::Request(requester) if requester.principal.is_empty() => ("ashlar", None),
+            Source::Request(requester) => (requester.principal.as_str(), Some(requester)),
+            Source::Lifecycle(_) => ("ashlar:lifecycle", None),
+            Source::Import(_) => ("ashlar:migration", None),
+        };
+        Self {
+            event: name(event),
+            key: String::from_utf8_lossy(&event.key),
+            version: Version::of(&event.version),
+            time: iso_exact(event.source.time_ms()),
+            sequencer: format!("{:016X}", event.sequencer.0),
+            principal,
+            source_address: requester.and_then(|it| it.address).map(|address| address.to_string()),
+            request_id: requester.map(|it| format!("{:016X}", it.request_id)),
+            current: event.current_object().map(Version::of),
+        }
+    }
+}
+
+impl Version {
+    fn of(version: &EventVersion) -> Self {
+        let foreign_id = version.foreign_id.as_ref().map(|id| id.as_str().to_owned());
+        Self {
+            version_id: foreign_id.or_else(|| version.name.map(|name| name.to_string())),
+            size: version.content.map(|(size, _)| size),
+            e_tag: version.content.map(|(_, etag)| etag.to_string()),
+        }
+    }
+}
+
+/// The name of an event, as in S3's notifications.
+fn name(event: &Event) -> &'static str {
+    use EventKind::{AttributeDeleted, AttributePut, Completed, Marked, Removed, Written};
+    match (event.kind, &event.source) {
+        (Written, Source::Request(Requester { method: Method::Post, .. })) => "ObjectCreated:Post",
+        (Written, Source::Request(Requester { method: Method::Copy, .. })) => "ObjectCreated:Copy",
+        (Written, _) => "ObjectCreated:Put",
+        (Completed, _) => "ObjectCreated:CompleteMultipartUpload",
+        (Removed, Source::Lifecycle(_)) => "LifecycleExpiration:Delete",
+        (Marked, Source::Lifecycle(_)) => "LifecycleExpiration:DeleteMarkerCreated",
+        (Removed, _) => "ObjectRemoved:Delete",
+        (Marked, _) => "ObjectRemoved:DeleteMarkerCreated",
+        (AttributeDeleted(AttributeKind::Tags), _) => "ObjectTagging:Delete",
+        (AttributePut(kind) | AttributeDeleted(kind), _) => match kind {
+            AttributeKind::Tags => "ObjectTagging:Put",
+            AttributeKind::Acl => "ObjectAcl:Put",
+            AttributeKind::StorageClass => "LifecycleTransition",
+            AttributeKind::Retention => "ObjectRetention:Put",
+            AttributeKind::LegalHold => "ObjectLegalHold:Put",
+            _ => "ObjectAttribute:Put",
+        },
+    }
+}
+
+/// Where a read starts. `start` is `latest`, which is the default, or `oldest`; a cursor takes precedence.
+///
+/// The cursor must be for `prefix`, because that is what the request is authorised for.
+pub fn parse_start(prefix: &str, start: Option<&str>, cursor: Option<&str>) -> S3Result<FeedStart> {
+    let invalid = |message: &str| S3Error::new(Code::InvalidArgument, message);
+    if prefix.len() > KEY_BYTES_MAX {
+        return Err(invalid("the prefix is longer than 1024 bytes"));
+    }
+    let first = match start {
+        None | Some("latest") => FeedStart::Latest(prefix.into()),
+        Some("oldest") => FeedStart::Oldest(prefix.into()),
+        Some(_) => return Err(invalid("'start' must be latest or oldest")),
+    };
+    let Some(text) = cursor else { return Ok(first) };
+    let cursor = text.trim().parse::<FeedCursor>().map_err(|error| invalid(&error.to_string()))?;
+    if cursor.prefix() != prefix.as_bytes() {
+        return Err(invalid("the cursor was issued for another prefix; use the same prefix"));
+    }
+    Ok(FeedStart::After(cursor))
+}
