@@ -11,6 +11,7 @@ mod waiting;
 pub mod access;
 pub mod action;
 pub mod buckets;
+pub mod changes;
 pub mod encryption;
 pub mod groups;
 pub mod iam;

@@ -31,6 +31,7 @@ mod token;
 mod trace;
 mod usage;
 mod user;
+mod watch;
 
 use crate::logging::LogFormat;
 use anyhow::Result;
@@ -59,6 +60,8 @@ pub(crate) enum Command {
     Status(status::StatusArgs),
     /// Show recent S3 requests and errors from all gateways.
     Trace(trace::TraceArgs),
+    /// Print the changes to a bucket's objects as they happen.
+    Watch(watch::WatchArgs),
     /// Print a one-time token that lets a new node join the cluster.
     Token(token::TokenArgs),
     /// List, join, drain and remove nodes.
@@ -67,7 +70,7 @@ pub(crate) enum Command {
     Disk(disk::DiskArgs),
     /// List, split, merge and move metadata ranges.
     Range(range::RangeArgs),
-    /// Show bucket usage, and set quotas and erasure-coding profiles.
+    /// Show bucket usage, and set quotas, erasure-coding profiles and change feeds.
     Bucket(bucket::BucketArgs),
     /// Map S3 storage classes to erasure-coding profiles.
     StorageClass(storage_class::StorageClassArgs),
@@ -121,6 +124,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Status(args) => status::run(host, args).await,
         Command::Completions { shell } => completions(shell),
         Command::Trace(args) => trace::run(host, args).await,
+        Command::Watch(args) => watch::run(host, args).await,
         Command::Token(args) => token::run(host, args).await,
         Command::Node(args) => node::run(host, args).await,
         Command::Disk(args) => disk::run(host, args).await,

@@ -2,7 +2,9 @@
 
 mod access;
 mod all_nodes;
+mod bucket_access;
 mod buckets;
+mod changes;
 mod compat;
 mod encryption;
 pub(crate) mod gauges;
@@ -36,6 +38,7 @@ pub(crate) fn routes() -> Routes {
     quotas::add(&mut routes);
     jobs::add(&mut routes);
     buckets::add(&mut routes);
+    changes::add(&mut routes);
     storage_classes::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);

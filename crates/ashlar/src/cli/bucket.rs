@@ -1,5 +1,6 @@
 //! `ashlar bucket ls | quota`.
 
+mod feed;
 mod profile;
 
 use crate::cli::output::format::{as_json, bytes, table};
@@ -50,6 +51,8 @@ enum BucketVerb {
         #[arg(long, conflicts_with = "dry_run")]
         wait: bool,
     },
+    /// Show, enable or disable the change feed of a bucket, which `ashlar watch` reads.
+    Feed(feed::FeedArgs),
 }
 
 pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
@@ -57,6 +60,7 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
     match args.verb {
         BucketVerb::Ls => list(&member, args.ask.json).await,
         BucketVerb::Quota { bucket, size } => quota(&member, &bucket, &size, args.ask.json).await,
+        BucketVerb::Feed(options) => feed::run(&member.api(), options, args.ask.json).await,
         BucketVerb::Profile { bucket, profile, dry_run, accept, wait } => {
             let how = profile::How { dry_run, accept, wait, json: args.ask.json };
             profile::run(&host, &member, &bucket, profile.as_deref(), how).await

@@ -1,13 +1,13 @@
 //! Previews lifecycle rules with the scan that the background job uses.
 
+use crate::api::bucket_access::authorized_bucket;
 use crate::api::services::{Routes, Services, failed};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_api::lifecycle::{DRY_RUN, DryRun, DryRunResult, DueAction};
 use ashlar_control::buckets::lifecycle::{Planned, Scan};
-use ashlar_s3::access::{BucketState, explain};
 use ashlar_types::lifecycle::Action;
-use ashlar_types::{Attributes, Bucket, BucketName, Interval, KeyPoint, Versioning};
+use ashlar_types::{Interval, KeyPoint, Versioning};
 use std::sync::Arc;
 
 const LISTED_MAX: usize = 1000;
@@ -22,7 +22,8 @@ async fn dry_run(
     call: Call,
     request: DryRun,
 ) -> Result<DryRunResult, ApiError> {
-    let bucket = readable_bucket(&services, &call, &request.bucket).await?;
+    let actions = ["s3:GetLifecycleConfiguration", "s3:ListBucketVersions"];
+    let bucket = authorized_bucket(&services, &call, &request.bucket, &actions, &()).await?.bucket;
     let mut lifecycle = match &request.configuration {
         Some(xml) => ashlar_s3::parse_lifecycle(xml.as_bytes()).map_err(ApiError::invalid)?,
         None => services.client.lifecycle(&bucket).await.map_err(failed)?.ok_or_else(|| {
@@ -57,26 +58,6 @@ async fn dry_run(
         (result.scanned, result.truncated) = (scan.visited, scan.visited >= SCANNED_MAX);
     }
     Ok(result)
-}
-
-async fn readable_bucket(services: &Services, call: &Call, name: &str) -> Result<Bucket, ApiError> {
-    call.set_resource(name);
-    let name = BucketName::parse(name).map_err(ApiError::invalid)?;
-    let bucket = services.client.bucket_now(&name).await.map_err(failed)?;
-    let bucket =
-        bucket.ok_or_else(|| ApiError::not_found(format!("the bucket {name} does not exist")))?;
-    let state = BucketState {
-        settings: services.auth.bucket_settings(&bucket).await.map_err(failed)?,
-        bucket,
-    };
-    for action in ["s3:GetLifecycleConfiguration", "s3:ListBucketVersions"] {
-        if !explain(&call.caller, &state, None, &Attributes::default(), action, &call.origin, &())
-            .is_allowed()
-        {
-            return Err(ApiError::denied(format!("this key lacks {action} on the bucket {name}")));
-        }
-    }
-    Ok(state.bucket)
 }
 
 fn describe(Planned { key, size, rule, action }: Planned, versioning: Versioning) -> DueAction {

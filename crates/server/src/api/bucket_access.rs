@@ -1,0 +1,35 @@
+//! Authorises a call on a bucket by the rules of S3.
+
+use crate::api::services::{Services, failed};
+use ashlar_admin::Call;
+use ashlar_api::ApiError;
+use ashlar_policy::Context;
+use ashlar_s3::access::{BucketState, explain};
+use ashlar_types::{Attributes, BucketName};
+
+/// The bucket and its settings, if the caller is allowed all `actions`. `keys` are the request's condition keys.
+pub(super) async fn authorized_bucket(
+    services: &Services,
+    call: &Call,
+    name: &str,
+    actions: &[&str],
+    keys: &(impl Context + Sync),
+) -> Result<BucketState, ApiError> {
+    call.set_resource(name);
+    let name = BucketName::parse(name).map_err(ApiError::invalid)?;
+    let bucket = services.client.bucket_now(&name).await.map_err(failed)?;
+    let bucket =
+        bucket.ok_or_else(|| ApiError::not_found(format!("the bucket {name} does not exist")))?;
+    let state = BucketState {
+        settings: services.auth.bucket_settings(&bucket).await.map_err(failed)?,
+        bucket,
+    };
+    for action in actions {
+        if !explain(&call.caller, &state, None, &Attributes::default(), action, &call.origin, keys)
+            .is_allowed()
+        {
+            return Err(ApiError::denied(format!("this key lacks {action} on the bucket {name}")));
+        }
+    }
+    Ok(state)
+}
