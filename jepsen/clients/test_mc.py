@@ -191,5 +191,26 @@ def health_and_info_follow_the_cluster(new_node):
     equal(mc.unsigned("minio/health/live"), 200)
 
 
+@on_both
+def watch_prints_writes_and_deletes(mc):
+    output = mc.dir / "events"
+    command = [TARGET / "tools/bin/mc", "--config-dir", "mc", "--json", "watch", "s/data", "--prefix", "logs/"]
+
+    def has_seen(kind, line):
+        # mc does not say when it has connected, so the change is repeated.
+        mc("cp file 's/data/logs/a b'")
+        mc(line)
+        events = [json.loads(text)["events"] for text in output.read_text().splitlines()]
+        assert all(event["path"].endswith("/data/logs/a b") for event in events), events
+        return kind in [event["type"] for event in events]
+
+    with output.open("w") as file, subprocess.Popen(command, cwd=mc.dir, env=mc.env, stdout=file) as watch:
+        try:
+            wait("a write", lambda: has_seen("s3:ObjectCreated:Put", "cp file s/data/other"))
+            wait("a delete", lambda: has_seen("s3:ObjectRemoved:Delete", "rm 's/data/logs/a b'"))
+        finally:
+            watch.kill()
+
+
 if __name__ == "__main__":
     main(nodes.site)

@@ -4,6 +4,7 @@
 //! [`Seen`] compares in the end.
 
 pub(crate) mod arrived;
+pub(crate) mod c13;
 pub(crate) mod d1;
 pub(crate) mod d2;
 pub(crate) mod d3;

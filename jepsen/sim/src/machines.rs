@@ -183,6 +183,7 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
             wal_file_bytes: WAL_FILE_BYTES,
             snapshot_log_bytes: options.snapshot_log_bytes,
             reserve_bytes: RESERVE_BYTES,
+            feed_bytes_max: if options.trims_feeds() { 2 << 10 } else { 128 << 20 },
             node_lost_after_seconds: options.node_lost_after_seconds,
             ..MetaSection::default()
         },

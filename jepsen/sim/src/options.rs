@@ -248,6 +248,8 @@ pub(crate) enum Work {
     Locks,
     /// They write and read objects of 1 to 12 MiB, on six nodes with direct I/O. No seed draws it.
     Large,
+    /// They read the bucket's change feed. It cannot be combined with `uploads` or `versions`. No seed draws it.
+    Feed,
 }
 
 impl Work {
@@ -553,6 +555,11 @@ impl Options {
     fn measure_stalls(&mut self) {
         (self.ranges, self.disks, self.clients, self.think_ms_max) = (1, 1, 1, 200);
         (self.safety, self.node_lost_after_seconds) = (Duration::from_secs(5), 300);
+    }
+
+    /// Whether change feeds are so small that they lose events during the run.
+    pub(crate) fn trims_feeds(&self) -> bool {
+        self.seed % 4 == 3
     }
 
     /// Whether gateways stop serving as soon as their identity lease ends.

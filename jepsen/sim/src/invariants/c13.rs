@@ -1,0 +1,274 @@
+//! C13: a reader of the change feed gets every acknowledged change once and in order, and no refused one, or else an error.
+//!
+//! One reader follows the bucket throughout. Another takes its cursor at the start and reads only at the end, after all
+//! splits and trims. Either may meet a gap only in a run whose feeds are small enough to be trimmed.
+
+use crate::client::{PATIENCE, bucket};
+use crate::content::content_of;
+use crate::options::{Dice, Options};
+use crate::record::Recorder;
+use crate::world::{World, within};
+use anyhow::{Context as _, Result};
+use ashlar_check::{Action, Kind};
+use ashlar_client::{Client, Failure};
+use ashlar_types::feed::{Event, FeedCursor, FeedPage, FeedRequest, FeedSetting, FeedStart};
+use ashlar_types::{Bucket, BucketSetting, Etag, ListEntry, ListObjects, Refusal, SettingChange};
+use md5::{Digest as _, Md5};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+const ID: &str = "C13";
+const DRAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The two readers of a run.
+pub(crate) struct Readers {
+    follower: JoinHandle<Reader>,
+    late: Reader,
+}
+
+#[derive(Clone)]
+struct Reader {
+    world: World,
+    bucket: Bucket,
+    /// `None` after a gap.
+    cursor: Option<FeedCursor>,
+    events: Vec<Event>,
+}
+
+/// A client's write. `end_us` is set if it was acknowledged.
+struct Write {
+    key: Vec<u8>,
+    /// `None` for a delete.
+    md5: Option<[u8; 16]>,
+    invoke_us: u64,
+    end_us: Option<u64>,
+    is_refused: bool,
+}
+
+impl Readers {
+    /// Enables the feed of the empty bucket.
+    pub(crate) async fn start(world: &World, options: &Options) -> Result<Self> {
+        let enabling = ask(world, 0, |client| async move {
+            let bucket = client.bucket_now(&bucket()).await?.expect("the bucket was created");
+            let setting = SettingChange::Put(BucketSetting::ChangeFeed(FeedSetting::DEFAULT));
+            client.change_bucket_setting(&bucket, setting).await?;
+            let page =
+                client.read_feed(&bucket, &FeedRequest::new(FeedStart::Latest(Vec::new()))).await?;
+            Ok((bucket, page.cursor))
+        });
+        let (bucket, cursor) = enabling.await.context("the first node does not answer")??;
+        let late =
+            Reader { world: world.clone(), bucket, cursor: Some(cursor), events: Vec::new() };
+        let follower = tokio::spawn(late.clone().follow(Dice::new(options.seed ^ 0xfeed)));
+        Ok(Self { follower, late })
+    }
+
+    /// Reads to the end of the feed, after the faults are over.
+    pub(crate) async fn check(self, recorder: &Recorder, options: &Options) -> Result<()> {
+        let writes = writes(recorder);
+        for (name, mut reader) in [("following", self.follower.await?), ("late", self.late)] {
+            let listing = reader.drain().await;
+            recorder.note(&format!(
+                "the {name} reader has {} events; gap: {}",
+                reader.events.len(),
+                reader.cursor.is_none()
+            ));
+            let mut problems = wrong_events(&reader.events, &writes);
+            match listing {
+                Some(listing) => problems.extend(missing_events(&reader.events, &writes, &listing)),
+                None if reader.cursor.is_some() => {
+                    problems.push("cannot reach the end of the feed".into());
+                }
+                None if options.trims_feeds() => {}
+                None => problems.push("met a gap although nothing was trimmed".into()),
+            }
+            if let Some(problem) = problems.first() {
+                recorder.find(ID, format!("the {name} reader: {problem}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Reader {
+    async fn follow(mut self, dice: Dice) -> Self {
+        while !self.world.is_safety_over() {
+            let (node, limit) = (dice.index(self.world.count()), dice.pick(&[1, 3, 1000]));
+            self.read(node, limit, dice.millis(0, 300)).await;
+            tokio::time::sleep(dice.millis(1, 50)).await;
+        }
+        self
+    }
+
+    /// Whether the page was the last and empty.
+    async fn read(&mut self, node: usize, limit: u32, wait: Duration) -> bool {
+        let Some(cursor) = &self.cursor else { return false };
+        let cursor = cursor.to_string().parse().expect("a cursor reads back");
+        let (bucket, mut request) =
+            (self.bucket.clone(), FeedRequest::new(FeedStart::After(cursor)));
+        (request.limit, request.wait) = (limit, wait);
+        match ask(
+            &self.world,
+            node,
+            |client| async move { client.read_feed(&bucket, &request).await },
+        )
+        .await
+        {
+            Some(Ok(FeedPage { events, cursor, more, .. })) => {
+                let is_end = events.is_empty() && !more;
+                self.cursor = Some(cursor);
+                self.events.extend(events);
+                return is_end;
+            }
+            Some(Err(Failure::Refused(Refusal::FeedGap))) => self.cursor = None,
+            Some(Err(_)) | None => {}
+        }
+        false
+    }
+
+    /// The listing at a moment when the reader is at the end of the feed.
+    async fn drain(&mut self) -> Option<BTreeMap<Vec<u8>, Etag>> {
+        let (began, mut listing) = (Instant::now(), None);
+        while self.cursor.is_some() && began.elapsed() < DRAIN_MAX {
+            match self.read(0, 100, Duration::ZERO).await {
+                true if listing.is_some() => return listing,
+                true => listing = self.list().await,
+                false => listing = None,
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+        None
+    }
+
+    async fn list(&self) -> Option<BTreeMap<Vec<u8>, Etag>> {
+        let (bucket, bucket_epoch) = (self.bucket.row.bucket, self.bucket.row.epoch);
+        let listing = ask(&self.world, 0, |client| async move {
+            let mut all = BTreeMap::new();
+            loop {
+                let after = all.keys().next_back().cloned().unwrap_or_default();
+                let list = ListObjects {
+                    bucket,
+                    bucket_epoch,
+                    prefix: Vec::new(),
+                    delimiter: None,
+                    after,
+                    limit: 1000,
+                };
+                let page = client.list(list).await?;
+                for entry in page.entries {
+                    if let ListEntry::Key { key, summary } = entry {
+                        all.insert(key, summary.etag);
+                    }
+                }
+                if !page.more {
+                    return Ok(all);
+                }
+            }
+        });
+        listing.await?.ok()
+    }
+}
+
+/// `None` if the node is down, or dies meanwhile.
+async fn ask<T, F>(
+    world: &World,
+    node: usize,
+    call: impl FnOnce(Client) -> F,
+) -> Option<Result<T, Failure>>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Failure>> + Send + 'static,
+{
+    let (client, process) = world.client(node).zip(world.process(node))?;
+    within(PATIENCE, process.life.spawn(call(client))).await
+}
+
+fn writes(recorder: &Recorder) -> Vec<Write> {
+    let mut writes = BTreeMap::new();
+    for event in recorder.history().events {
+        let (key, value) = match event.action {
+            Action::Put { key, value, .. }
+            | Action::Create { key, value, .. }
+            | Action::Swap { key, value, .. } => (key, Some(value)),
+            Action::Delete { key, version: _ } => (key, None),
+            _ => continue,
+        };
+        let write = writes.entry(event.operation).or_insert_with(|| {
+            let content = value.and_then(|value| Some(content_of(value, recorder.length(value)?)));
+            let md5 = content.map(|content| Md5::digest(content).into());
+            Write { key: key.into(), md5, invoke_us: event.at_us, end_us: None, is_refused: false }
+        });
+        write.end_us = (event.kind == Kind::Ok).then_some(event.at_us);
+        write.is_refused = event.kind == Kind::Fail;
+    }
+    writes.into_values().collect()
+}
+
+fn written_by<'w>(event: &Event, writes: &'w [Write]) -> Option<&'w Write> {
+    let (_, etag) = event.current_object()?.content?;
+    writes.iter().find(|write| write.key == event.key && write.md5 == Some(etag.md5))
+}
+
+/// Events that must not be there, or not in this place.
+fn wrong_events(events: &[Event], writes: &[Write]) -> Vec<String> {
+    let (mut problems, mut sequencers, mut seen) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+    let mut latest_invoke_us = BTreeMap::new();
+    for event in events {
+        let mut report = |what| problems.push(format!("{what}: {event:?}"));
+        if sequencers.insert(&event.key, event.sequencer) >= Some(event.sequencer) {
+            report("the sequencer does not increase");
+        }
+        let Some(write) = written_by(event, writes) else { continue };
+        if write.is_refused || !seen.insert(write.md5) {
+            report("the write was refused, or has two events");
+        }
+        let invoke_us = latest_invoke_us.entry(&event.key).or_insert(0);
+        if write.end_us.is_some_and(|end_us| end_us < *invoke_us) {
+            report("the write ended before an earlier event's began");
+        }
+        *invoke_us = write.invoke_us.max(*invoke_us);
+    }
+    problems
+}
+
+/// Acknowledged changes that a complete feed lacks.
+fn missing_events(
+    events: &[Event],
+    writes: &[Write],
+    listing: &BTreeMap<Vec<u8>, Etag>,
+) -> Vec<String> {
+    let (mut problems, mut replayed, mut seen) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+    // For each key whose last event is an acknowledged write: when that ended.
+    let mut present_since_us = BTreeMap::new();
+    let is_deleted = |key: &[u8], from_us: u64, to_us: u64| {
+        let is_between = |write: &Write| {
+            write.invoke_us > from_us && write.end_us.is_some_and(|end| end < to_us)
+        };
+        writes.iter().any(|write| write.md5.is_none() && write.key == key && is_between(write))
+    };
+    for event in events {
+        match event.current_object().and_then(|object| object.content) {
+            Some((_, etag)) => replayed.insert(event.key.clone(), etag),
+            None => replayed.remove(&event.key),
+        };
+        let since_us = present_since_us.remove(&event.key);
+        let Some(write) = written_by(event, writes) else { continue };
+        seen.insert(write.md5);
+        if since_us.is_some_and(|since_us| is_deleted(&event.key, since_us, write.invoke_us)) {
+            problems.push(format!("an acknowledged delete is missing before {event:?}"));
+        }
+        present_since_us.extend(write.end_us.map(|end_us| (&event.key, end_us)));
+    }
+    let acknowledged = writes.iter().filter(|write| write.md5.is_some() && write.end_us.is_some());
+    let lost = acknowledged.filter(|write| !seen.contains(&write.md5));
+    problems.extend(
+        lost.map(|write| format!("the write that began at {} us has no event", write.invoke_us)),
+    );
+    if replayed != *listing {
+        problems.push(format!("replaying gives {replayed:?}, but the listing is {listing:?}"));
+    }
+    problems
+}
