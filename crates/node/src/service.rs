@@ -90,6 +90,8 @@ impl Data for DataService {
         let stores = self.node.stores();
         let busy = stores.values().filter(|store| store.is_busy()).map(Store::disk_id);
         ashlar_wire::busy_disks::write(response.metadata_mut(), busy);
+        let stalled = stores.values().filter(|store| store.is_stalled()).map(Store::disk_id);
+        ashlar_wire::busy_disks::write_stalled(response.metadata_mut(), stalled);
         Ok(response)
     }
 

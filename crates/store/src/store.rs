@@ -439,6 +439,12 @@ impl Store {
         activity.is_busy(host.clock.as_ref(), visits.oldest(host))
     }
 
+    /// Whether the disk has work and has completed none lately. It may be pausing or hung.
+    pub fn is_stalled(&self) -> bool {
+        let Core { host, visits, activity, .. } = self.core.as_ref();
+        activity.is_stalled(host.clock.as_ref(), visits.oldest(host))
+    }
+
     /// Asks the file system how full it is, for [`Store::usage`]. Fails with [`StoreError::NotMounted`] if the disk
     /// was wiped or unmounted, which writes to open files do not reveal.
     pub async fn measure(&self) -> Result<(), StoreError> {

@@ -1,7 +1,7 @@
 //! Learns from data nodes which disks are busy: saturated, but making progress.
 //!
 //! To a single request, a long queue looks like a hung disk. Replacing its shard would cost redundancy and add load. Every ping
-//! reply lists the node's busy disks, and requests that wait cause additional pings.
+//! reply lists the node's busy and stalled disks, and requests that wait cause additional pings.
 
 use super::inner::Inner;
 use ashlar_host::Monotonic;
@@ -18,6 +18,8 @@ use std::time::Duration;
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_millis(75);
 /// A little longer than the interval of the regular pings.
 const VALID_FOR: Duration = Duration::from_millis(600);
+/// A stall can end at any moment, so its report expires after a few refresh intervals.
+const STALL_VALID_FOR: Duration = Duration::from_millis(250);
 /// A longer wait is not attributed to load: the request's connection may have failed silently.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -28,6 +30,7 @@ pub(crate) struct BusyDisks(Mutex<BTreeMap<NodeId, Report>>);
 #[derive(Debug, Default)]
 struct Report {
     disks: Vec<DiskId>,
+    stalled: Vec<DiskId>,
     received: Monotonic,
     next_refresh: Monotonic,
 }
@@ -35,7 +38,8 @@ struct Report {
 impl BusyDisks {
     pub(super) fn record(&self, reply: &tonic::Response<PingReply>, now: Monotonic) {
         let disks = ashlar_wire::busy_disks::read(reply.metadata());
-        let report = Report { disks, received: now, next_refresh: now + REFRESH_INTERVAL };
+        let stalled = ashlar_wire::busy_disks::read_stalled(reply.metadata());
+        let report = Report { disks, stalled, received: now, next_refresh: now + REFRESH_INTERVAL };
         self.0.lock().insert(NodeId(reply.get_ref().node), report);
     }
 
@@ -58,6 +62,16 @@ impl Inner {
         let reports = self.busy_disks.0.lock();
         let report = reports.get(&node).filter(|report| report.disks.contains(&disk))?;
         (waited < WAIT_MAX && now < report.received + VALID_FOR).then_some(report.received)
+    }
+
+    /// Whether the node of `disk` has just reported that the disk completes no work.
+    pub(crate) fn is_reported_stalled(&self, disk: DiskId) -> bool {
+        let (map, now) = (self.map.load(), self.host.clock.now());
+        let reports = self.busy_disks.0.lock();
+        let report = map.disks.get(&disk).and_then(|known| reports.get(&known.node));
+        report.is_some_and(|report| {
+            now < report.received + STALL_VALID_FOR && report.stalled.contains(&disk)
+        })
     }
 
     /// Whether all `disks` are busy. Keeps the reports fresh while they are.

@@ -2,7 +2,8 @@
 //!
 //! All k+m acknowledgements are awaited. A slot is given up when its home is known down, refuses, or makes no progress
 //! while enough others do. Each slot has a queue of two cells, so the slowest live home sets the pace and memory stays
-//! bounded. A report that its disk is busy counts as progress of a slot.
+//! bounded. A report that its disk is busy counts as progress of a slot. Reports that too many disks are stalled at once
+//! postpone giving up.
 //!
 //! If stalled disks leave a readable extent but no quorum, as any one does with RS(2+1), the first attempt is abandoned just as
 //! early, provided that another group can do without them. If their nodes also leave pings unanswered, as in a partition, that
@@ -584,7 +585,8 @@ impl ExtentWriter {
         let enough = if hopeful >= self.needed() { self.needed() } else { self.readable() };
         let moving = hopeful - stalled.len();
         let avoid = (moving < enough).then(|| self.avoidable(&stalled)).flatten();
-        self.look(moving >= enough || avoid.is_some(), stall_after / LOOKS_MIN);
+        let enough_move = (moving >= enough || avoid.is_some()) && !self.is_common_pause(suspects);
+        self.look(enough_move, stall_after / LOOKS_MIN);
         let map = self.inner.map.load_full();
         let is_down = |index: usize| {
             let disk = self.slots[index].disk;
@@ -619,6 +621,25 @@ impl ExtentWriter {
                 note_progress();
             }
         }
+    }
+
+    /// Whether `suspects` wait in a pause of more disks than the extent can be read without, as when they share a controller or a
+    /// hypervisor. Buffers hide that from the other slots, so their nodes are asked. Giving up would gain nothing, because the
+    /// write needs some of those disks. This holds for two stall timeouts at most.
+    fn is_common_pause(&self, suspects: &[usize]) -> bool {
+        let minimum = self.inner.config.stall_after_min;
+        let open = suspects.iter().filter(|&&index| self.slots[index].state == SlotState::Open);
+        let waited = open.map(|&index| self.idle(index)).max().unwrap_or_default();
+        if !(minimum / 2..minimum * 2).contains(&waited) {
+            return false;
+        }
+        let slots = self.slots.iter().filter(|slot| slot.state != SlotState::Missing);
+        let mut paused = 0;
+        for disk in slots.filter_map(|slot| slot.disk) {
+            self.inner.refresh_busy(disk);
+            paused += usize::from(self.inner.is_reported_stalled(disk));
+        }
+        paused > 1 && self.hopeful() - paused < self.readable()
     }
 
     /// The disks to avoid because of the `stalled` slots, if the write may move and another group can do without them. At first a

@@ -69,6 +69,8 @@ pub(crate) enum Fault {
     Paused,
     /// Pings report the disk as busy.
     Busy,
+    /// Pings report the disk as stalled.
+    ReportsStall,
 }
 
 /// By how much.
@@ -533,6 +535,10 @@ impl Data for FakeNode {
         ashlar_wire::busy_disks::write(
             reply.metadata_mut(),
             is(Fault::Busy).then(|| disk(self.id)),
+        );
+        ashlar_wire::busy_disks::write_stalled(
+            reply.metadata_mut(),
+            is(Fault::ReportsStall).then(|| disk(self.id)),
         );
         Ok(reply)
     }

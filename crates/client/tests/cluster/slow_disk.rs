@@ -113,6 +113,37 @@ async fn d1_after_all_homes_have_stood_still_the_last_one_to_go_on_is_not_given_
     assert_eq!(missing(&written.unwrap().0), [0]);
 }
 
+/// Only some slots wait: the others have been acknowledged, or their buffers have room.
+#[tokio::test(start_paused = true)]
+async fn a_pause_of_all_disks_costs_no_shard_and_no_rewrite() {
+    for (length, waiting) in [(70_000, 1), (70_000, 2), (12 * MIB, 1), (12 * MIB, 2)] {
+        let (cluster, bytes) = (FakeCluster::start_in_memory().await, content_of(length));
+        (1..=6).for_each(|node| cluster.fault(node, Fault::ReportsStall));
+        (1..=waiting).for_each(|node| cluster.fault(node, Fault::StallsWrites));
+        let recovery = async {
+            cluster.host.clock.sleep(Duration::from_millis(700)).await;
+            cluster.with(|shared| shared.faults.clear());
+        };
+        let (written, ()) = futures::join!(write(&cluster, &bytes), recovery);
+        assert_eq!(missing(&written.unwrap().0), [0], "{length} bytes, {waiting} waiting");
+        assert_eq!(cluster.with(|shared| shared.begun.len()), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn l1_reports_of_stalls_delay_a_write_only_beyond_the_parity_and_for_under_a_second() {
+    for (reporting, limit_ms) in [(1, 400), (2, 400), (6, 1000)] {
+        let cluster = FakeCluster::start_in_memory().await;
+        (1..=reporting).for_each(|node| cluster.fault(node, Fault::ReportsStall));
+        cluster.fault(1, Fault::StallsWrites);
+        let asked = cluster.host.clock.now();
+        let (content, _ticket) = write(&cluster, &content_of(70_000)).await.unwrap();
+        let took = cluster.host.clock.now() - asked;
+        assert_eq!(missing(&content), [1]);
+        assert!(took.as_millis() < limit_ms, "{reporting} reporting: {took:?}");
+    }
+}
+
 /// Its process was stopped, or its machine. What has come meanwhile it has still to read.
 #[tokio::test(start_paused = true)]
 async fn d1_a_client_that_has_stood_still_gives_up_no_home_for_that() {

@@ -26,6 +26,8 @@ pub(crate) const SYNC_BYTES: u64 = 512 << 10;
 const SLACK: Duration = Duration::from_millis(100);
 /// An operation hangs if the disk could have transferred this much meanwhile. A commit passes the device's queue several times.
 const OVERTAKING_BYTES_MAX: u64 = 128 << 20;
+/// A disk that has work and completes none for this long is stalled. Gateways must learn that before their stall timeout.
+const STALLED_AFTER: Duration = Duration::from_millis(150);
 
 /// The reads, writes and syncs of shards on one disk.
 #[derive(Default)]
@@ -64,6 +66,11 @@ impl Activity {
     pub(crate) fn is_busy(&self, clock: &dyn Clock, oldest: Duration) -> bool {
         self.0.lock().is_busy(clock.now(), oldest)
     }
+
+    /// Whether the disk has work and has completed none lately. `oldest` is as for [`Self::is_busy`].
+    pub(crate) fn is_stalled(&self, clock: &dyn Clock, oldest: Duration) -> bool {
+        self.0.lock().is_stalled(clock.now(), oldest)
+    }
 }
 
 impl State {
@@ -97,6 +104,10 @@ impl State {
             0 => self.load.saturating_sub(now - self.progressed),
             _ => (self.load + (now - self.progressed)).min(LOAD_MAX),
         }
+    }
+
+    fn is_stalled(&self, now: Monotonic, oldest: Duration) -> bool {
+        oldest.min(now - self.progressed) >= STALLED_AFTER
     }
 
     fn is_busy(&self, now: Monotonic, oldest: Duration) -> bool {
@@ -144,6 +155,15 @@ mod tests {
             let busy = [0, due_ms - 1, due_ms].map(|wait| is_busy_after(&state, wait));
             assert_eq!(busy, [true, true, false], "{transfer_ms} ms");
         }
+    }
+
+    #[test]
+    fn a_disk_is_stalled_only_if_it_has_old_work_and_completes_none() {
+        let state = disk(40, 1);
+        let cases = [(149, 149), (150, 150), (20, 500), (500, 0)];
+        let stalled =
+            cases.map(|(wait, age)| state.is_stalled(state.progressed + ms(wait), ms(age)));
+        assert_eq!(stalled, [false, true, false, false]);
     }
 
     #[test]
