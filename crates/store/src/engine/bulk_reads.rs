@@ -17,8 +17,8 @@ impl Core {
         let is_long = range.end - range.start >= entry.meta.length.clamp(1, FRAME_BYTES as u64);
         let may_bypass =
             self.config.direct_io && entry.segment.header.class == Class::Large && is_long;
-        if may_bypass && !self.read_policy.lock().admit(blocks_of(entry, range)) {
-            Access::Direct
+        if may_bypass {
+            self.read_policy.lock().admit(blocks_of(entry, range))
         } else {
             Access::Buffered
         }
@@ -69,6 +69,14 @@ impl Core {
         let read = move || {
             let _held = (permit, Reading::enter(&core));
             let entry = core.current_entry(&shard, &core.row(shard.meta.key).ok()??)?;
+            let access = match access {
+                Access::BufferedIfCached(blocks) => {
+                    // A miss in `read_recent` may have loaded the start of the window.
+                    let is_cached = entry.is_cached(range.end - 1);
+                    core.read_policy.lock().after_probe(blocks, is_cached)
+                }
+                decided => decided,
+            };
             let read = || entry.read_pieces(&core.pool, access, range.clone(), with_checksums);
             let pieces = core.measured(access, length, read)?;
             if access == Access::Buffered {

@@ -5,6 +5,7 @@
 
 use super::entry::Entry;
 use crate::device::buffer::{FRAME_BYTES, FramePool};
+use crate::device::recent::BlockRange;
 use crate::format::{
     PAGE, TRAILER_HEAD_BYTES, blocks, crc, get_u32, round_up, size, trailer_offset,
 };
@@ -18,6 +19,8 @@ use std::sync::Arc;
 pub(crate) enum Access {
     Direct,
     Buffered,
+    /// The range was cached earlier. A stream reads it directly if it has been evicted.
+    BufferedIfCached(BlockRange),
     /// Fails instead of waiting for the device.
     CacheOnly,
 }
@@ -28,6 +31,8 @@ pub(crate) struct Pieces {
     pub(crate) content: Vec<(u64, Bytes)>,
     /// The CRC of each block of the shard, if requested.
     pub(crate) checksums: Option<Vec<u32>>,
+    /// How they were read.
+    pub(crate) access: Access,
 }
 
 /// Splits a range at multiples of the frame size.
@@ -62,7 +67,14 @@ impl Entry {
         Some(Pieces {
             content: split(range).map(|piece| piece.start).zip(read).collect(),
             checksums,
+            access,
         })
+    }
+
+    /// Whether the byte at `offset` of the shard is in the page cache. May block.
+    pub(crate) fn is_cached(&self, offset: u64) -> bool {
+        let at = self.offset + PAGE + offset;
+        self.segment.file.open().is_ok_and(|file| file.read_cached(&mut [0], at))
     }
 
     /// Reads ranges of the file that start on a page and are adjacent when padded to whole pages.
@@ -84,7 +96,9 @@ impl Entry {
             Access::Direct => {
                 file.open_direct().ok()?.read_scattered_at(&mut buffers, start).ok()?;
             }
-            Access::Buffered => file.open().ok()?.read_scattered_at(&mut buffers, start).ok()?,
+            Access::Buffered | Access::BufferedIfCached(_) => {
+                file.open().ok()?.read_scattered_at(&mut buffers, start).ok()?;
+            }
             Access::CacheOnly => {
                 let mut reads = buffers.into_iter().zip(places);
                 reads.all(|(buffer, place)| file.read_cached(buffer, place.start)).then_some(())?;

@@ -154,8 +154,8 @@ impl ShardReader {
         let (_, bytes) = read.content.remove(0);
         self.checksums = self.checksums.take().or(read.checksums);
         self.window = core.read_ahead.keep(read.content, leases, core.host.clock.now());
-        self.requested = end;
-        self.read_ahead(access);
+        (self.requested, self.access) = (end, Some(read.access));
+        self.read_ahead(read.access);
         Some(bytes)
     }
 
