@@ -176,8 +176,10 @@ impl Opening {
         founded: Founded,
     ) -> Result<Arc<Inner>, MetaError> {
         let Founded { stored, lost } = founded;
+        let exists = |name: &str| self.host.disk.exists(&self.config.dir.join(name));
+        let has_crashed = exists("map") && !exists(CLEAN_MARK);
         let map = self.open_map(&stored)?;
-        self.tell_of_rebuilding(&*map, &stored);
+        self.tell_of_rebuilding(&*map, &stored, has_crashed);
         let map = self.breakage.watch(self.stall_timer.watch(self.read_timer.watch(map)));
         let config = &self.config;
         let own = Boot { incarnation: config.incarnation, nonce: self.host.random.next_u64() };
@@ -581,7 +583,8 @@ impl Opening {
     }
 
     /// Says so where the map has nothing and the logs have: it was thrown away just now, or was gone, which nobody else says.
-    fn tell_of_rebuilding(&self, map: &dyn OrderedMap, stored: &[Created]) {
+    /// After a crash that is normal for a map that was never flushed.
+    fn tell_of_rebuilding(&self, map: &dyn OrderedMap, stored: &[Created], has_crashed: bool) {
         let has_begun = |created: &Created| {
             let state = self.wal.state(created.range());
             state.last.is_some() || state.purged.is_some()
@@ -590,9 +593,15 @@ impl Opening {
         let has_nothing =
             |created: &Created| matches!(read_applied(&*view, created.range()), Ok((None, _)));
         if stored.iter().any(has_begun) && stored.iter().all(has_nothing) {
-            tracing::warn!(
-                "the metadata store is empty; recovering its contents from snapshots, logs or peers"
-            );
+            if has_crashed {
+                tracing::info!(
+                    "restoring the metadata store from snapshots and logs after a crash"
+                );
+            } else {
+                tracing::warn!(
+                    "the metadata store is empty; recovering its contents from snapshots, logs or peers"
+                );
+            }
             metrics::counter!("ashlar_raft_rebuilt_maps_total").increment(1);
         }
     }
