@@ -39,7 +39,7 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
     problems.extend(status.nodes.iter().filter(|node| !node.online).map(offline));
     for node in status.nodes.iter().filter(|node| node.online) {
         let disks = status.disks.iter().filter(|disk| disk.node == node.node);
-        problems.extend(disks.filter_map(|disk| of_disk(disk, node)));
+        problems.extend(disks.filter_map(|disk| of_disk(disk, &node.name)));
     }
     if let Some(assessment) = &evidence.assessment {
         problems.extend(redundancy(status, assessment));
@@ -142,12 +142,12 @@ fn offline(NodeStatus { node, name, address, .. }: &NodeStatus) -> Problem {
     problem(Degraded, format!("{name} does not respond at {address}"), remedy)
 }
 
-fn of_disk(disk: &DiskInfo, node: &NodeStatus) -> Option<Problem> {
+fn of_disk(disk: &DiskInfo, node: &str) -> Option<Problem> {
     let id = &disk.disk;
     let condition = match &*disk.state {
         "draining" if disk.free_bytes.is_none() => "is offline",
         "healthy" | "draining" | "full" if disk.damaged_shards > Some(0) => {
-            "has damaged shards that await repair"
+            "has damaged shards, so some objects may be unreadable"
         }
         "healthy" | "draining" | "drained" | "full" => return None,
         "dead" => "is dead",
@@ -161,7 +161,7 @@ fn of_disk(disk: &DiskInfo, node: &NodeStatus) -> Option<Problem> {
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
         ("dead", _) => format!("run `ashlar disk replace {id} NEW_DIRECTORY --wait`"),
         ("healthy" | "draining" | "full", _) if disk.free_bytes.is_some() => format!(
-            "wait for the automatic repair; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
+            "shards are repaired automatically if enough others are intact; if this persists, run `ashlar cluster audit` and list the lost objects with `ashlar cluster durability`; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
         ),
         _ => format!(
             "check the device and its mount and restart the node, or run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
@@ -169,7 +169,7 @@ fn of_disk(disk: &DiskInfo, node: &NodeStatus) -> Option<Problem> {
     };
     Some(problem(
         Degraded,
-        format!("disk {} on {} {condition}", disk.directory.as_ref().unwrap_or(id), node.name),
+        format!("disk {} on {node} {condition}", disk.directory.as_ref().unwrap_or(id)),
         remedy,
     ))
 }
@@ -260,4 +260,31 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
 
 fn problem(severity: Health, summary: impl Into<String>, remedy: impl Into<String>) -> Problem {
     Problem { severity, summary: summary.into(), remedy: remedy.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_shards_are_not_promised_to_be_repairable() {
+        let disk = DiskInfo {
+            disk: "d1".to_owned(),
+            node: "1".to_owned(),
+            zone: String::new(),
+            state: "healthy".to_owned(),
+            capacity_bytes: 2,
+            free_bytes: Some(1),
+            shards: Some(1),
+            shard_bytes: Some(1),
+            damaged_shards: Some(1),
+            slots: 1,
+            leaving: 0,
+            arriving: 0,
+            directory: None,
+        };
+        let found = of_disk(&disk, "one").expect("damage is a problem");
+        assert!(found.summary.ends_with("some objects may be unreadable"), "{}", found.summary);
+        assert!(found.remedy.contains("`ashlar cluster durability`"), "{}", found.remedy);
+    }
 }
