@@ -42,7 +42,7 @@ def enabled(new_node, *flags):
 
 
 def ask(node, keys=None, **query):
-    return send(node, "GET", "changes&" + urlencode(query, quote_via=quote), keys=keys)
+    return send(node, "GET", urlencode({"changes": ""} | query, quote_via=quote), keys=keys)
 
 
 def page(node, **query):
