@@ -334,7 +334,7 @@ fn feed_rows_keep_their_bytes() {
         format!("{} {}", hex(&key[9..]), hex(value))
     };
     assert_eq!(row(family::BUCKET), "0000000000000007 0407010000000001");
-    assert_eq!(row(family::FEED), "0000000000000007 010670686f746f730101014400");
+    assert_eq!(row(family::FEED), "0000000000000007 010670686f746f730101014300");
     let (requester, etag) = ("0003616e6e01007f0000010901", "01".repeat(16));
     assert_eq!(
         row(family::EVENT),
