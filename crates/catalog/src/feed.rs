@@ -14,8 +14,8 @@ use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::feed::{Event, FeedOp};
 use ashlar_types::{
-    Applied, BucketId, BucketName, BucketRow, FEED_VERSIONS, Generation, LOST, RangeId, Refusal,
-    Versioned, bug, decode,
+    Applied, BucketId, BucketName, BucketRow, BucketState, FEED_VERSIONS, Generation, LOST,
+    RangeId, Refusal, Versioned, bug, decode,
 };
 use serde::{Deserialize, Serialize};
 
@@ -124,6 +124,10 @@ impl Step<'_, '_> {
     }
 
     fn enable_feed(&mut self, row: &BucketRow, name: &BucketName) -> Result<Applied, Stop> {
+        // Installing a fence would bypass the deletion's check that the bucket is empty (C11).
+        if row.state != BucketState::Open {
+            return Err(Refusal::BucketFenced.into());
+        }
         self.set_bucket(row)?;
         let (was_recording, now) = (self.set_recording(row.bucket, true)?, self.next_generation());
         let feed = match self.feed_row(row.bucket)? {

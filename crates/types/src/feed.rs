@@ -16,8 +16,13 @@ use std::time::Duration;
 pub const PAGE_EVENTS_MAX: u32 = 1000;
 /// The longest time that a reader waits for an event.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
-/// A temporary feed keeps its events for this time, and stops this long after its last reader.
+/// A temporary feed keeps its events for this time, and records for at least this long after its last reader.
 pub const TEMPORARY_RETENTION: Duration = Duration::from_secs(5 * 60);
+/// How often the readers of a temporary feed renew it.
+pub const RENEW_EVERY: Duration = Duration::from_secs(60);
+/// The metadata entry by which `mc mirror` recognises its own copies. Two mirrors would otherwise copy an object back and
+/// forth for ever, and overwrite newer content.
+pub const MIRROR_TIME: &str = "mm-source-mtime";
 
 /// The setting of a bucket that records its changes whether or not anybody reads them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +69,8 @@ pub struct Requester {
     pub request_id: u64,
     /// The gateway's time, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The user agent, if it is `mc mirror`, which recognises its own deletes by it.
+    pub mirror_agent: Option<String>,
 }
 
 /// The S3 operations that all become [`crate::RangeOp::Put`].
@@ -115,6 +122,8 @@ pub struct Event {
     pub version: EventVersion,
     /// The key's current object afterwards.
     pub current: Current,
+    /// The object's metadata entry [`MIRROR_TIME`].
+    pub mirror_time: Option<String>,
 }
 
 impl Event {
@@ -172,7 +181,7 @@ pub enum Current {
 pub enum FeedOp {
     /// Starts recording unless the range already does, and raises the feed's revision.
     Enable {
-        /// Installed if the range has no newer row.
+        /// Installed if the range has no newer row. It must be open.
         bucket: BucketRow,
         /// Lets the range's leader find the bucket's setting.
         name: BucketName,

@@ -5,8 +5,11 @@ use crate::change::{Cause, Change, Edit};
 use crate::row::Version;
 use crate::step::Step;
 use crate::{CatalogError, key};
-use ashlar_types::feed::{Current, Event, EventKind, EventVersion};
+use ashlar_types::feed::{Current, Event, EventKind, EventVersion, MIRROR_TIME};
 use ashlar_types::{AttributeKind, Versioning, encode};
+
+/// More than any time takes. Part of apply: changing it needs a new apply version.
+const MIRROR_TIME_BYTES_MAX: usize = 64;
 
 impl Step<'_, '_> {
     /// Call it after the version rows are written.
@@ -31,7 +34,9 @@ impl Step<'_, '_> {
         };
         // An event takes a generation of its own, because an attribute change has none, and a reader may be at the latest.
         let (sequencer, version) = (self.next_generation(), describe(version, versioning));
-        let event = Event { sequencer, key: at.key.clone(), kind, source, version, current };
+        let mirror_time = change.after.and_then(mirror_time);
+        let event =
+            Event { sequencer, key: at.key.clone(), kind, source, version, current, mirror_time };
         let row = key::event(self.range, at.bucket, sequencer);
         let value = encode(&EventRow { offset: feed.appended_bytes, event });
         feed.appended_bytes = feed.appended_bytes.saturating_add((row.len() + value.len()) as u64);
@@ -61,6 +66,12 @@ fn kind_of(change: &Change<'_>) -> Option<EventKind> {
         }
         Cause::Edit(Edit::Repair | Edit::ShardLoss | Edit::Recode) => None,
     }
+}
+
+fn mirror_time(version: Version<'_>) -> Option<String> {
+    let mut metadata = version.object()?.description.metadata.iter();
+    let (_, time) = metadata.find(|(name, _)| name == MIRROR_TIME)?;
+    (time.len() <= MIRROR_TIME_BYTES_MAX).then(|| time.clone())
 }
 
 fn describe(version: Version<'_>, versioning: Versioning) -> EventVersion {

@@ -171,6 +171,18 @@ fn c13_a_write_without_its_requester_is_refused_and_can_be_sent_again() {
 }
 
 #[test]
+fn c11_enabling_a_feed_does_not_fence_a_bucket_whose_deletion_has_begun() {
+    let mut range = recording();
+    write(&mut range, "k", 1);
+    let (epoch, name) = (EPOCH.next(), BucketName::parse("photos").unwrap());
+    let bucket = BucketRow { state: BucketState::Fenced, ..bucket_row(epoch) };
+    let enabled = range.duty(RangeOp::Feed(FeedOp::Enable { bucket, name }));
+    assert_eq!(enabled, Outcome::Refused(Refusal::BucketFenced));
+    let checked = range.duty(RangeOp::RefuseBucket { bucket: BUCKET, epoch });
+    assert_eq!(checked, Outcome::Refused(Refusal::BucketNotEmpty));
+}
+
+#[test]
 fn only_commands_of_clients_can_be_attributed() {
     let mut range = recording();
     let nested = attributed(1, put_op("k", 1, inline("text")));
@@ -334,11 +346,11 @@ fn feed_rows_keep_their_bytes() {
         format!("{} {}", hex(&key[9..]), hex(value))
     };
     assert_eq!(row(family::BUCKET), "0000000000000007 0407010000000001");
-    assert_eq!(row(family::FEED), "0000000000000007 010670686f746f730101014300");
-    let (requester, etag) = ("0003616e6e01007f0000010901", "01".repeat(16));
+    assert_eq!(row(family::FEED), "0000000000000007 010670686f746f730101014500");
+    let (requester, etag) = ("0003616e6e01007f000001090100", "01".repeat(16));
     assert_eq!(
         row(family::EVENT),
-        format!("00000000000000070000000000000003 010003016b0000{requester}00000104{etag}0001")
+        format!("00000000000000070000000000000003 010003016b0000{requester}00000104{etag}000100")
     );
     assert_eq!(hex(&encode(&BucketSetting::ChangeFeed(FeedSetting::DEFAULT))), "010e18");
 }

@@ -7,9 +7,13 @@ use ashlar_types::feed::{
     PAGE_EVENTS_MAX, Position, RangeEvents, Segment, WAIT_MAX,
 };
 use ashlar_types::{
-    Bucket, BucketId, FEED_VERSIONS, KeyPoint, RangeAnswer, RangeOp, RangeQuery, Refusal,
+    Bucket, BucketId, FEED_VERSIONS, Generation, KeyPoint, RangeAnswer, RangeOp, RangeQuery,
+    Refusal,
 };
-use futures::future::join_all;
+use futures::future::{Either, join_all, select};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+use std::pin::pin;
 use std::time::Duration;
 
 /// The most ranges that one reader queries at once.
@@ -19,11 +23,27 @@ const POLL_MIN: Duration = Duration::from_millis(25);
 const POLL_MAX: Duration = Duration::from_millis(400);
 const GAP: Failure = Failure::Refused(Refusal::FeedGap);
 
+/// The position of each segment, by its start.
+type Positions = BTreeMap<Vec<u8>, Generation>;
+
 impl Client {
     /// Reads the next events of a bucket. The caller checks that it has a feed setting, unless the request is temporary.
     ///
     /// Fails with [`Refusal::FeedGap`] if any event after the cursor is missing.
     pub async fn read_feed(
+        &self,
+        bucket: &Bucket,
+        request: &FeedRequest,
+    ) -> Result<FeedPage, Failure> {
+        // A reader must not delay the shutdown. Its only command is idempotent, so it can be dropped anywhere.
+        let reading = Box::pin(self.read_or_enable(bucket, request));
+        match select(pin!(self.0.host.shutdown.requested()), reading).await {
+            Either::Left(_) => Err(Failure::unavailable("the node is stopping")),
+            Either::Right((page, _)) => page,
+        }
+    }
+
+    async fn read_or_enable(
         &self,
         bucket: &Bucket,
         request: &FeedRequest,
@@ -82,59 +102,71 @@ impl Client {
         mut cursor: FeedCursor,
         request: &FeedRequest,
     ) -> Result<FeedPage, Failure> {
-        let host = &self.0.host;
-        let (began, wait, mut pause) = (host.clock.now(), request.wait.min(WAIT_MAX), POLL_MIN);
+        let clock = &self.0.host.clock;
+        let (began, wait, mut pause) = (clock.now(), request.wait.min(WAIT_MAX), POLL_MIN);
         loop {
             let page = self.next_page(&cursor, request.limit.clamp(1, PAGE_EVENTS_MAX)).await?;
-            let left = wait.saturating_sub(host.clock.now() - began);
-            if !page.events.is_empty() || left.is_zero() || host.shutdown.is_requested() {
+            let left = wait.saturating_sub(clock.now() - began);
+            if !page.events.is_empty() || left.is_zero() {
                 return Ok(page);
             }
-            cursor = page.cursor;
             if !page.more {
-                let windows = cursor.segments().len().div_ceil(WINDOW_RANGES);
+                let windows = page.cursor.segments().len().div_ceil(WINDOW_RANGES);
                 let scaled = pause.saturating_mul(u32::try_from(windows).unwrap_or(u32::MAX));
-                host.clock.sleep(scaled.min(left)).await;
+                clock.sleep(scaled.min(left)).await;
+                if scaled >= left {
+                    return Ok(page);
+                }
                 pause = (pause * 2).min(POLL_MAX);
             }
+            cursor = page.cursor;
         }
     }
 
-    /// Reads each segment once, until the page is full. An unavailable range does not withhold the events of the others.
+    /// Reads the segments in turn until the page is full. An unavailable range does not withhold the events of the others.
     async fn next_page(&self, cursor: &FeedCursor, limit: u32) -> Result<FeedPage, Failure> {
-        let (bucket, old) = (cursor.bucket(), cursor.segments());
-        let mut unread = (cursor.first()..old.len()).chain(0..cursor.first()).peekable();
-        let (mut page, mut segments, mut failure) =
-            (FeedPage::new(cursor.clone()), old.to_vec(), None);
-        while unread.peek().is_some() && page.events.len() < limit as usize {
-            let space = limit as usize - page.events.len();
-            let window: Vec<usize> = unread.by_ref().take(space.min(WINDOW_RANGES)).collect();
-            let share = u32::try_from(space / window.len()).unwrap_or(limit);
-            let reads = window.iter().map(|&index| {
-                let Segment { start, position } = &old[index];
+        let (bucket, limit) = (cursor.bucket(), limit as usize);
+        let mut queue = VecDeque::from(cursor.segments().to_vec());
+        queue.rotate_left(cursor.first());
+        let mut positions: Positions =
+            queue.iter().map(|one| (one.start.clone(), one.position)).collect();
+        let (mut page, mut failure) = (FeedPage::new(cursor.clone()), None);
+        while !queue.is_empty() && page.events.len() < limit {
+            let space = limit - page.events.len();
+            let window: Vec<Segment> =
+                queue.drain(..queue.len().min(space).min(WINDOW_RANGES)).collect();
+            let share = u32::try_from(space / window.len()).unwrap_or(PAGE_EVENTS_MAX);
+            let reads = window.iter().map(|Segment { start, position }| {
                 self.range_events(bucket, start, cursor.prefix(), Position::After(*position), share)
             });
-            for (&index, read) in window.iter().zip(join_all(reads).await) {
+            let reads = join_all(reads).await;
+            for (segment, read) in window.into_iter().zip(reads) {
                 match read {
-                    Ok(read) => {
-                        let right = split_off(&old[index..], read.end)?;
-                        page.more |= read.more || right.is_some();
-                        page.events.extend(read.events);
-                        segments[index].position = read.position;
-                        segments.extend(right);
+                    Ok(RangeEvents { events, position, more, end }) => {
+                        queue.extend(split_off(&mut positions, &segment, end)?);
+                        positions.insert(segment.start.clone(), position);
+                        // A segment that only skipped other keys waits for the next page, which bounds the work of this one.
+                        if more && !events.is_empty() {
+                            queue.push_back(Segment { position, ..segment });
+                        } else {
+                            page.more |= more;
+                        }
+                        page.events.extend(events);
                     }
                     Err(outage @ Failure::Unavailable { .. }) => failure = Some(outage),
                     Err(other) => return Err(other),
                 }
             }
         }
-        page.more |= failure.is_some() || unread.peek().is_some();
+        page.more |= failure.is_some() || !queue.is_empty();
         if let Some(failure) = failure.filter(|_| page.events.is_empty()) {
             return Err(failure);
         }
-        segments.sort_by(|left, right| left.start.cmp(&right.start));
-        let first = unread.next().unwrap_or_else(|| cursor.first());
-        page.cursor = FeedCursor::new(bucket, segments, first).map_err(bad_boundaries)?;
+        let first = queue
+            .front()
+            .map_or(0, |next| positions.keys().take_while(|start| **start < next.start).count());
+        let segments = positions.into_iter().map(|(start, position)| Segment { start, position });
+        page.cursor = FeedCursor::new(bucket, segments.collect(), first).map_err(bad_boundaries)?;
         Ok(page)
     }
 
@@ -156,15 +188,22 @@ impl Client {
     }
 }
 
-/// The part of `segments[0]` after `end`, where its range now ends. That part keeps the old position.
+/// Adds and returns the part of `segment` after `end`, where its range now ends. That part keeps the old position.
 ///
 /// Ranges do not merge while they record, so one that reaches into the next segment means a gap or a forged cursor.
-fn split_off(segments: &[Segment], end: Option<Vec<u8>>) -> Result<Option<Segment>, Failure> {
-    let expected = segments.get(1).map(|next| &next.start);
+fn split_off(
+    positions: &mut Positions,
+    segment: &Segment,
+    end: Option<Vec<u8>>,
+) -> Result<Option<Segment>, Failure> {
+    let mut later =
+        positions.range::<Vec<u8>, _>((Bound::Excluded(&segment.start), Bound::Unbounded));
+    let expected = later.next().map(|(start, _)| start);
     match end {
         _ if end.as_ref() == expected => Ok(None),
         Some(start) if expected.is_none_or(|expected| start < *expected) => {
-            Ok(Some(Segment { start, position: segments[0].position }))
+            positions.insert(start.clone(), segment.position);
+            Ok(Some(Segment { start, position: segment.position }))
         }
         _ => Err(GAP),
     }

@@ -6,7 +6,7 @@ use ashlar_types::migration::{
     KeyPage, KeyState, MigrationAnswer, MigrationQuery, Mode, Phase, SetMode,
 };
 use ashlar_types::{
-    Bucket, Generation, KeyPoint, MIGRATION_VERSIONS, RangeAnswer, RangeOp, RangeQuery,
+    Bucket, Generation, KeyPoint, MIGRATION_VERSIONS, RangeAnswer, RangeOp, RangeQuery, Refusal,
 };
 
 impl Client {
@@ -15,6 +15,10 @@ impl Client {
     ///
     /// [`Phase::Copy`] requires an empty bucket. [`Phase::Ended`] can follow any phase, and removes the marks.
     pub async fn set_migration_mode(&self, bucket: &Bucket, mode: Mode) -> Result<(), Failure> {
+        // The command installs the row, and a fence would bypass the deletion's check that the bucket is empty (C11).
+        if !bucket.is_open() {
+            return Err(Failure::Refused(Refusal::BucketFenced));
+        }
         self.0.await_versions(MIGRATION_VERSIONS).await?;
         let keys = keys_of(bucket.row.bucket);
         let set = |phase| {

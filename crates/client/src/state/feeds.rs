@@ -3,15 +3,13 @@
 use super::bucket_cache::REMEMBERED_MAX;
 use ashlar_host::Monotonic;
 use ashlar_types::BucketId;
-use ashlar_types::feed::TEMPORARY_RETENTION;
+use ashlar_types::feed::RENEW_EVERY;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long commands name their request after a range has required it.
 const ATTRIBUTED_FOR: Duration = Duration::from_secs(10 * 60);
-/// How often the readers of a temporary feed renew it.
-const RENEW_EVERY: Duration = Duration::from_secs(TEMPORARY_RETENTION.as_secs() / 5);
 
 #[derive(Debug)]
 pub(crate) struct Feeds {
