@@ -38,6 +38,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const REFUSAL_INTERVAL: Duration = Duration::from_millis(5);
 /// Short, because a waiting stranger occupies a connection.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The requests of one account that read change feeds. Each polls ranges for as long as it lasts.
+const FEED_READERS_MAX: usize = 128;
 
 pub(crate) struct Fairness {
     clock: Arc<dyn Clock>,
@@ -70,6 +72,7 @@ struct Account {
     requests: AtomicU32,
     load: AtomicU32,
     memory: Arc<Semaphore>,
+    feed_readers: Arc<Semaphore>,
     turns: AtomicU32,
     window: Mutex<f64>,
     /// Held by the request that gets the next turn.
@@ -135,6 +138,7 @@ impl Fairness {
             requests: AtomicU32::new(0),
             load: AtomicU32::new(0),
             memory: Arc::new(Semaphore::new(self.memory_units)),
+            feed_readers: Arc::new(Semaphore::new(FEED_READERS_MAX)),
             turns: AtomicU32::new(0),
             window: Mutex::new(f64::INFINITY),
             queue: tokio::sync::Mutex::default(),

@@ -11,6 +11,8 @@ use std::borrow::Cow;
 
 /// The policy action for reading a feed.
 pub const LIST_CHANGES: &str = "s3:ListBucketChanges";
+/// A feed shows what these show, so a `Deny` of either also denies reading it.
+pub const LISTINGS: [&str; 2] = ["s3:ListBucket", "s3:ListBucketVersions"];
 
 /// An event as clients see it.
 #[derive(Debug, Serialize)]
@@ -22,7 +24,8 @@ pub struct Change<'a> {
     pub(crate) version: Version,
     pub(crate) time: String,
     pub(crate) sequencer: String,
-    pub(crate) principal: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) principal: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_address: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,8 +44,9 @@ pub(crate) struct Version {
     e_tag: Option<String>,
 }
 
-impl<'a> From<&'a Event> for Change<'a> {
-    fn from(event: &'a Event) -> Self {
+impl<'a> Change<'a> {
+    /// Only a member of the account that owns the bucket sees callers and their addresses.
+    pub fn new(event: &'a Event, is_member: bool) -> Self {
         let (principal, requester) = match &event.source {
             Source::Request(requester) if requester.principal.is_empty() => ("ashlar", None),
             Source::Request(requester) => (requester.principal.as_str(), Some(requester)),
@@ -55,8 +59,11 @@ impl<'a> From<&'a Event> for Change<'a> {
             version: Version::of(&event.version),
             time: iso_exact(event.source.time_ms()),
             sequencer: format!("{:016X}", event.sequencer.0),
-            principal,
-            source_address: requester.and_then(|it| it.address).map(|address| address.to_string()),
+            principal: is_member.then_some(principal),
+            source_address: requester
+                .and_then(|it| it.address)
+                .filter(|_| is_member)
+                .map(|address| address.to_string()),
             request_id: requester.map(|it| format!("{:016X}", it.request_id)),
             current: event.current_object().map(Version::of),
         }

@@ -101,6 +101,10 @@ impl Operation {
         }
     }
 
+    pub(crate) fn reads_feed(self) -> bool {
+        matches!(self, Self::ListBucketChanges | Self::ListenBucketNotification)
+    }
+
     /// Finds the operation, and rejects a request for a feature that we lack.
     pub(crate) fn of(request: &Request) -> S3Result<Self> {
         if request.is_control {

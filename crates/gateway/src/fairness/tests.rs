@@ -38,6 +38,24 @@ async fn an_account_leaves_connections_to_others_and_its_visitors_leave_some_to_
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_feed_readers_of_an_account_are_limited_until_one_ends() {
+    let fairness = Arc::new(Fairness::new(&Host::real(), Arc::default(), 512, [0; 2]));
+    let reader = async |account| {
+        let ticket = request(&fairness, account, false).await.unwrap();
+        let twice = || ticket::admit_feed_reader() && ticket::admit_feed_reader();
+        CURRENT.sync_scope(Arc::clone(&ticket), twice).then_some(ticket)
+    };
+    let mut held = Vec::new();
+    while let Some(ticket) = reader("a").await {
+        held.push(ticket);
+    }
+    assert_eq!(held.len(), FEED_READERS_MAX);
+    assert!(reader("b").await.is_some());
+    held.pop();
+    assert!(reader("a").await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_account_and_strangers_together_leave_memory_to_others() {
     let admission = Admission::new(&Host::real(), 128 << 20);
     let (fairness, mut held) = (fairness(admission.shares()), Vec::new());

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A request that takes this many turns, such as a stream or a batch of deletes, adds [`LONG_WEIGHT`] to its account's load.
 const LONG_TURNS: u64 = 8;
@@ -23,6 +23,7 @@ pub(crate) struct Ticket {
     account: OnceLock<Arc<Account>>,
     turn: Mutex<Option<Turn>>,
     turns_taken: AtomicU64,
+    feed_reader: OnceLock<Option<OwnedSemaphorePermit>>,
 }
 
 impl Ticket {
@@ -32,6 +33,7 @@ impl Ticket {
             account: OnceLock::new(),
             turn: Mutex::default(),
             turns_taken: AtomicU64::new(0),
+            feed_reader: OnceLock::new(),
         })
     }
 
@@ -106,6 +108,14 @@ pub(crate) fn end_turn() {
     if let Some(ticket) = current() {
         ticket.end_turn();
     }
+}
+
+/// Counts the request among its account's readers of change feeds, unless there are too many.
+pub(crate) fn admit_feed_reader() -> bool {
+    let Some(ticket) = current() else { return true };
+    let Some(account) = ticket.account.get() else { return true };
+    let acquire = || Arc::clone(&account.feed_readers).try_acquire_owned().ok();
+    ticket.feed_reader.get_or_init(acquire).is_some()
 }
 
 /// Whether the request has been neither authenticated nor authorised.

@@ -24,15 +24,21 @@ impl<C: Cluster> Store<C> {
         name: &BucketName,
         request: &FeedRequest,
     ) -> Result<FeedPage, Failure> {
-        // Not `Unavailable`, which a listener would wait out.
-        if self.host.shutdown.is_requested() {
-            return Err(S3Error::new(Code::ServiceUnavailable, "the node is stopping").into());
+        if !ticket::admit_feed_reader() {
+            let message = "the account has too many readers of change feeds on this gateway";
+            return Err(S3Error::new(Code::SlowDown, message).into());
         }
-        // A waiting reader does no work.
-        ticket::end_turn();
+        // Each page waits for a turn, but does not hold it, because it may wait for events.
+        drop(ticket::take_turn().await);
         // One request of a listener can outlast many outages, so each page has its own deadline.
         let deadline = Deadline::new(Arc::clone(&self.host.clock));
-        deadline.scope(self.read_current_feed(name, request)).await
+        match deadline.scope(self.read_current_feed(name, request)).await {
+            // Not `Unavailable`, which a listener would wait out.
+            Err(_) if self.host.shutdown.is_requested() => {
+                Err(S3Error::new(Code::ServiceUnavailable, "the node is stopping").into())
+            }
+            other => other,
+        }
     }
 
     async fn read_current_feed(

@@ -26,7 +26,6 @@ use crate::storage::{Failure, RestrictRequest, Storage};
 use ashlar_policy::{Budget, Decision};
 use ashlar_types::access::Initiator;
 use ashlar_types::encryption::KeyName;
-use ashlar_types::feed::{Method, Requester};
 use ashlar_types::{Attributes, BucketName, ForeignId, ObjectKey, VersionName, WriteCondition};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -156,18 +155,6 @@ impl Authorizer {
         }))
     }
 
-    fn requester(&self) -> Requester {
-        let mut requester = Requester::default();
-        requester.method = match self.operation {
-            Operation::CopyObject => Method::Copy,
-            _ if self.request.is_form => Method::Post,
-            _ => Method::Put,
-        };
-        requester.principal = self.caller().arn().into_owned();
-        (requester.address, requester.request_id) = (self.origin.source, self.request.id);
-        requester
-    }
-
     /// Like [`Self::confirm`], but repeatable, for a request that waits or streams.
     pub(crate) async fn check_again(&self, now_ms: u64) -> S3Result<()> {
         let (storage, identities) = (Arc::clone(&self.storage), Arc::clone(&self.identities));
@@ -240,6 +227,12 @@ impl Authorizer {
             Subject::Control if !self.is_member() => return Err(self.denial(&check)),
             Subject::Control => {
                 self.check_owner(crate::protocol::control::ACCOUNT_ID, check.bucket)?;
+            }
+            Subject::Path if self.operation.reads_feed() => {
+                self.require(&check)?;
+                for action in crate::feed::LISTINGS {
+                    self.require_not_denied(&Check { action, ..check })?;
+                }
             }
             Subject::Path => self.require(&check)?,
             Subject::Object => self.require_or_defer(&check)?,

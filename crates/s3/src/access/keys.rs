@@ -137,11 +137,7 @@ impl<'a> RequestKeys<'a> {
                 header(&key[3..]).or(Some(Cow::Borrowed("UNSIGNED-PAYLOAD")))
             }
             "s3:versionid" => Some(self.authorizer.foreign_ids.text(self.check.version?).into()),
-            "s3:prefix"
-                if matches!(operation, Op::ListBucketChanges | Op::ListenBucketNotification) =>
-            {
-                request.query.get("prefix").map(Cow::from)
-            }
+            "s3:prefix" if operation.reads_feed() => request.query.get("prefix").map(Cow::from),
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
                 request.query.get(&key[3..]).map(Cow::from)
             }

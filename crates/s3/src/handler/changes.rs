@@ -34,7 +34,11 @@ impl Handler<'_> {
         }
         let page = done(self.storage.read_feed(self.bucket()?, &request).await)?;
         self.authorizer.check_again((self.clock)()).await?;
-        let changes = page.events.iter().map(Change::from).collect();
+        let changes = page
+            .events
+            .iter()
+            .map(|event| Change::new(event, self.authorizer.is_member()))
+            .collect();
         let answer = json(&Page { changes, cursor: page.cursor.to_string(), more: page.more })?;
         // The pipeline charges only the responses of safe methods.
         if is_post { response_memory::charge(self.storage, answer).await } else { Ok(answer) }

@@ -25,7 +25,9 @@ use std::time::Duration;
 /// A line without records, which clients ignore. It keeps the connection open.
 const PING: &str = "{\"Records\":null}\n";
 const PING_SECONDS: u64 = 10;
-/// Keeps a page about as small as a connection's own buffer, so that it needs no share of the memory budget.
+/// Each ping follows a scan of all ranges.
+const PING_SECONDS_MIN: u64 = 5;
+/// Pages are not charged to the memory budget. With this and the limit on an account's readers, they stay small.
 const PAGE_EVENTS: u32 = 64;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -42,7 +44,9 @@ struct Listener {
 impl Handler<'_> {
     pub(crate) async fn listen(&self) -> S3Result<Answer> {
         let filter = Filter::of(&self.request.query)?;
-        let ping = Duration::from_secs(self.request.number("ping")?.unwrap_or(PING_SECONDS).max(1));
+        let ping = Duration::from_secs(
+            self.request.number("ping")?.unwrap_or(PING_SECONDS).max(PING_SECONDS_MIN),
+        );
         let prefix = self.request.query.get("prefix").unwrap_or_default();
         let mut request = FeedRequest::new(parse_start(prefix, None, None)?);
         (request.limit, request.is_temporary) = (PAGE_EVENTS, true);
@@ -56,7 +60,7 @@ impl Handler<'_> {
             timer: self.timer.cloned(),
             request,
             filter,
-            records: Records::new(self.state()?, &self.config.region),
+            records: Records::new(self.state()?, &self.config.region, self.authorizer.is_member()),
         };
         let first = listener.advance(first);
         let rest = stream::unfold(Some(listener), |listener| async {

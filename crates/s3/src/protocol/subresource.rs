@@ -179,6 +179,11 @@ fn check_misplaced(request: &Request) -> S3Result<()> {
     if matches!(request.method, Method::GET | Method::HEAD) {
         return Ok(());
     }
+    // No SDK spells this name for its users, and ignoring a mistake in it would delete or create the bucket.
+    let is_misspelt = |name: &str| name.replace(['-', '_'], "").eq_ignore_ascii_case("changeFeed");
+    if request.key.is_none() && request.query.0.iter().any(|(name, _)| is_misspelt(name)) {
+        return Err(S3Error::new(Code::InvalidArgument, "the parameter is spelt changeFeed"));
+    }
     let misplaced = request.query.0.iter().find(|(name, value)| match request.key {
         // With a value, as in `?session=42`, the parameter is the application's own.
         Some(_) => exists(name) && value.is_empty(),

@@ -143,7 +143,7 @@ impl Signature {
     ) -> S3Result<Authenticated> {
         self.validity.check(now_ms)?;
         self.check_coverage(&request.headers)?;
-        let query = canonical_query(&request.query);
+        let (query, as_sent) = (canonical_query(&request.query), listener_query(&request.query));
         let headers = self.canonical_headers(&request.headers)?;
         if self.validity.is_presigned() {
             request.query.0.retain(|(name, _)| !QUERY_FIELDS.contains(&name.as_str()));
@@ -155,7 +155,9 @@ impl Signature {
         query_headers::move_to_headers(&mut request)?;
 
         let key = SigningKey::new(secret, &self.scope, &self.time);
-        self.compare(&key, &request, &query, &headers)?;
+        if as_sent.is_none_or(|query| self.compare(&key, &request, &query, &headers).is_err()) {
+            self.compare(&key, &request, &query, &headers)?;
+        }
         let framing = payload::framing(&request, Some(ChunkSigner { key, previous: self.value }))?;
         // An unsigned hash can only make an upload fail. Unsigned framing would change the stored bytes.
         if matches!(framing, Framing::Chunked { .. }) && !payload_is_signed {
@@ -357,10 +359,23 @@ fn canonical_path(path: &str) -> String {
 }
 
 fn canonical_query(query: &Query) -> String {
+    sorted_query(query, Ord::cmp)
+}
+
+/// The canonical query of minio-go for a listener with several events, whose values it does not sort.
+fn listener_query(query: &Query) -> Option<String> {
+    let has_several = query.0.iter().filter(|(name, _)| name == "events").nth(1).is_some();
+    has_several.then(|| sorted_query(query, |left, right| left[0].cmp(&right[0])))
+}
+
+fn sorted_query(
+    query: &Query,
+    order: fn(&[String; 2], &[String; 2]) -> std::cmp::Ordering,
+) -> String {
     let encode = |text: &str| percent_encode(text.as_bytes(), ESCAPED).to_string();
     let signed = query.0.iter().filter(|(name, _)| name != "X-Amz-Signature");
     let mut pairs: Vec<_> = signed.map(|(name, value)| [encode(name), encode(value)]).collect();
-    pairs.sort_unstable();
+    pairs.sort_by(order);
     pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&")
 }
 

@@ -5,7 +5,7 @@ use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::Query;
 use crate::storage::bucket::BucketState;
 use ashlar_types::BucketName;
-use ashlar_types::feed::Event;
+use ashlar_types::feed::{Event, Source};
 use serde_json::json;
 
 /// The name of an event in the feed, and MinIO's name for it. MinIO has none for ACLs.
@@ -71,17 +71,18 @@ pub(super) struct Records {
     pub(super) bucket: BucketName,
     account: String,
     region: String,
+    is_member: bool,
 }
 
 impl Records {
-    pub(super) fn new(state: &BucketState, region: &str) -> Self {
+    pub(super) fn new(state: &BucketState, region: &str, is_member: bool) -> Self {
         let (bucket, account) = (state.bucket.name.clone(), state.account().to_owned());
-        Self { bucket, account, region: region.to_owned() }
+        Self { bucket, account, region: region.to_owned(), is_member }
     }
 
     /// `None` if the filter excludes the event. As in MinIO, the key is not URL-encoded.
     pub(super) fn line(&self, event: &Event, filter: &Filter) -> Option<String> {
-        let change = Change::from(event);
+        let change = Change::new(event, self.is_member);
         let (_, name) = filter.names.iter().find(|(ours, _)| *ours == change.event)?;
         if !change.key.ends_with(&filter.suffix) {
             return None;
@@ -89,6 +90,13 @@ impl Records {
         let mut object = json!(change.version);
         object["key"] = change.key.into();
         object["sequencer"] = change.sequencer.into();
+        if let Some(time) = &event.mirror_time {
+            object["userMetadata"] = json!({ "X-Amz-Meta-Mm-Source-Mtime": time });
+        }
+        let agent = match &event.source {
+            Source::Request(requester) => requester.mirror_agent.as_deref().unwrap_or_default(),
+            Source::Lifecycle(_) | Source::Import(_) => "",
+        };
         let address = change.source_address.unwrap_or_default();
         let record = json!({
             "eventVersion": "2.0",
@@ -96,7 +104,7 @@ impl Records {
             "awsRegion": self.region,
             "eventTime": change.time,
             "eventName": name,
-            "userIdentity": { "principalId": change.principal },
+            "userIdentity": { "principalId": change.principal.unwrap_or_default() },
             "requestParameters": { "sourceIPAddress": address },
             "responseElements": { "x-amz-request-id": change.request_id.unwrap_or_default() },
             "s3": {
@@ -109,7 +117,7 @@ impl Records {
                 },
                 "object": object,
             },
-            "source": { "host": address, "port": "", "userAgent": "" },
+            "source": { "host": address, "port": "", "userAgent": agent },
         });
         Some(format!("{}\n", json!({ "Records": [record] })))
     }
