@@ -1,6 +1,7 @@
 //! Workers that maintain buckets.
 
 pub(crate) mod deletions;
+pub(crate) mod feed_starts;
 pub(crate) mod feeds;
 pub mod lifecycle;
 pub(crate) mod stale_uploads;

@@ -2,6 +2,7 @@
 
 use crate::archive::Archive;
 use crate::buckets::deletions::Deletions;
+use crate::buckets::feed_starts::FeedStarts;
 use crate::buckets::feeds::FeedTrimmer;
 use crate::buckets::lifecycle::LifecycleJob;
 use crate::buckets::stale_uploads::StaleUploads;
@@ -146,6 +147,7 @@ impl ControlPlane {
             runner.start(StaleUploads { host: host(), client: client(), kept_for });
         }
         runner.start(Deletions { client: client() });
+        runner.start(FeedStarts { client: client() });
     }
 
     /// Starts the worker of a metadata node that keeps the change feeds of each range within `bytes_max`.

@@ -6,7 +6,9 @@ use crate::worker::runner::{Next, Schedule};
 use anyhow::{Result, anyhow, bail};
 use ashlar_client::Client;
 use ashlar_host::{Host, Monotonic};
-use ashlar_types::feed::{FeedAnswer, FeedOp, FeedQuery, FeedStatus, TEMPORARY_RETENTION};
+use ashlar_types::feed::{
+    FeedAnswer, FeedOp, FeedQuery, FeedStatus, RENEW_EVERY, TEMPORARY_RETENTION,
+};
 use ashlar_types::{
     Applied, BucketId, BucketSetting, Command, Generation, Outcome, RangeAnswer, RangeId, RangeOp,
     RangeQuery, RootAnswer, RootQuery, RootRefusal, SettingKind,
@@ -17,6 +19,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How long a bucket's setting is relied on while its feed keeps its revision.
 const SETTING_VALID: Duration = Duration::from_secs(60);
+/// The last renewal of a feed can precede its last read.
+const UNUSED_AFTER: Duration = TEMPORARY_RETENTION.saturating_add(RENEW_EVERY);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST: RangeQuery = RangeQuery::Feed(FeedQuery::List);
 
@@ -163,9 +167,7 @@ fn decide(feed: &FeedStatus, setting: Setting, unchanged: Duration, now_ms: u64)
     let (bucket, revision) = (feed.bucket, feed.revision);
     let retention = match setting {
         Setting::Retention(retention) if feed.is_recording => retention,
-        Setting::Absent if feed.is_recording && unchanged < TEMPORARY_RETENTION => {
-            TEMPORARY_RETENTION
-        }
+        Setting::Absent if feed.is_recording && unchanged < UNUSED_AFTER => TEMPORARY_RETENTION,
         _ => return Some(FeedOp::Disable { bucket, revision }),
     };
     let before_ms = now_ms.saturating_sub(retention.as_secs() * 1000);
@@ -211,7 +213,8 @@ mod tests {
         assert_eq!(decide(&feed, Setting::Retention(hour), hour, 0), None, "the time is unknown");
         assert_eq!(decide(&feed, Setting::Absent, Duration::ZERO, 301_000), None);
         assert_eq!(decide(&feed, Setting::Absent, Duration::ZERO, 301_001), expire);
-        assert_eq!(decide(&feed, Setting::Absent, TEMPORARY_RETENTION, 0), disable);
+        assert_eq!(decide(&feed, Setting::Absent, TEMPORARY_RETENTION, 0), None);
+        assert_eq!(decide(&feed, Setting::Absent, UNUSED_AFTER, 0), disable);
         assert_eq!(decide(&feed, Setting::BucketDeleted, Duration::ZERO, 0), disable);
         let stopped = FeedStatus { is_recording: false, ..feed };
         assert_eq!(decide(&stopped, Setting::Retention(hour), Duration::ZERO, 0), disable);
