@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from urllib.parse import quote, urlencode
 
+import minio
 import nodes
 import raw
 import urllib3
@@ -158,6 +159,51 @@ def a_cursor_survives_splits_and_the_loss_of_each_node(new_node):
 
 
 @check
+def one_busy_range_fills_a_page(new_node):
+    node = enabled(new_node)
+    for key in "bc":
+        node.ask("range", "split", "--bucket", "bucket", "--key", key)
+    cursor = page(node)["cursor"]
+    for index in range(31):
+        node.s3.put_object(**B, Key=f"z{index}")
+    one = page(node, cursor=cursor, limit=30)
+    equal([len(one["changes"]), one["more"]], [30, True])
+
+
+@check
+def a_denied_listing_denies_the_feed_and_outsiders_see_no_callers(new_node):
+    node = enabled(new_node)
+    node.s3.put_object(**B, Key="open/k")
+    common = {"Principal": "*", "Resource": "arn:aws:s3:::bucket"}
+    allow = {"Effect": "Allow", "Action": "s3:List*"}
+    deny = {"Effect": "Deny", "Action": "s3:ListBucket", "Condition": {"StringNotLike": {"s3:prefix": "open/*"}}}
+    node.s3.delete_public_access_block(**B)
+    node.s3.put_bucket_policy(**B, Policy=json.dumps({"Version": "2012-10-17", "Statement": [common | allow, common | deny]}))
+    for query in ["changes", "events"]:
+        equal(outcome(send(node, "GET", query, sign=False)), (403, "AccessDenied"), query)
+    equal([node.accepts("watch", "bucket", "--once", *flags) for flags in [[], ["--prefix=open/"]]], [False, True])
+    [change] = json.loads(send(node, "GET", "changes&start=oldest&prefix=open/", sign=False).body)["changes"]
+    equal([change["key"], change.get("principal"), change.get("sourceAddress")], ["open/k", None, None])
+
+
+@check
+def minios_client_sees_the_marks_of_a_mirror_and_is_told_of_a_shutdown(new_node):
+    node = started(new_node)
+    keys = site_of(node)
+    with minio.Minio(node.public, keys.access_key, keys.secret_key, secure=False).listen_bucket_notification("bucket") as events:
+        with ThreadPoolExecutor(1) as pool:
+            first = pool.submit(next, events)
+            # The client connects on its first read, so the write is repeated.
+            wait("an event", lambda: node.s3.put_object(**B, Key="k", Metadata={"mm-source-mtime": "then"}) and first.done())
+        equal(first.result()["Records"][0]["s3"]["object"]["userMetadata"], {"X-Amz-Meta-Mm-Source-Mtime": "then"})
+    with listener(node, "events") as lines:
+        raw.send(keys, "DELETE", "/bucket/k", {"User-Agent": "MinIO mc-mirror:site/1"})
+        equal(next(lines)["Records"][0]["source"]["userAgent"], "MinIO mc-mirror:site/1")
+        node.process.terminate()
+        equal(list(lines), [{"Err": "ServiceUnavailable: the node is stopping"}])
+
+
+@check
 def a_long_poll_returns_with_the_next_change_under_its_prefix(new_node):
     node = enabled(new_node)
     cursor = page(node, prefix="logs/")["cursor"]
@@ -177,7 +223,8 @@ def bad_input_is_refused_and_the_setting_stays(new_node):
     equal(send(node, "PUT", "changeFeed", document.format(48).encode()).status, 200)
     for hours in [0, 721, -1, "1.5", "<a/>"]:
         equal(send(node, "PUT", "changeFeed", document.format(hours).encode()).status, 400, hours)
-    for keep in ["90m", "0h", "31d"]:
+    equal(outcome(send(node, "DELETE", "changefeed")), (400, "InvalidArgument"))
+    for keep in ["24", "90m", "0h", "31d"]:
         assert not node.accepts("bucket", "feed", "bucket", "--keep", keep), keep
     equal(json.loads(node.ask("bucket", "feed", "bucket", "--json"))["retention_hours"], 48)
     cursor = page(node)["cursor"]
@@ -223,6 +270,9 @@ def a_listener_needs_no_setting_and_ends_when_its_key_is_deleted(new_node):
 def watch_resumes_from_its_file_and_outlasts_a_restart(new_node):
     node = enabled(new_node)
     once = ["watch", "bucket", "--once", "--cursor-file", "cursor"]
+    (node.dir / "empty").touch()
+    for file in ["empty", "missing/cursor"]:
+        assert not node.accepts(*once[:-1], node.dir / file), file
     equal(node.ask(*once), "")
     node.s3.put_object(**B, Key=ODD_KEY)
     [line] = node.ask(*once).splitlines()

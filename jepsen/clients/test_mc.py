@@ -212,5 +212,35 @@ def watch_prints_writes_and_deletes(mc):
             watch.kill()
 
 
+@check
+def two_mirrors_do_not_copy_their_copies_back(new_node):
+    sites = [new_node().start(), new_node().start()]
+    mc = mc_of(sites[0])
+    mc.env["MC_HOST_t"] = mc_of(sites[1]).env["MC_HOST_s"]
+    for alias, node in zip("st", sites):
+        node.ready()
+        mc(f"mb {alias}/data")
+        node.ask("bucket", "feed", "data", "--keep", "1h")
+
+    def mirrored(source, key):
+        # mc does not say when it has connected, so the write is repeated.
+        source.s3.put_object(Bucket="data", Key=key)
+        return all(key in mc(f"ls {alias}/data") for alias in "st")
+
+    command = [TARGET / "tools/bin/mc", "--config-dir", "mc", "mirror", "--quiet", "--active-active"]
+    mirrors = [subprocess.Popen([*command, *pair], cwd=mc.dir, env=mc.env, stdout=subprocess.DEVNULL) for pair in [("s/data", "t/data"), ("t/data", "s/data")]]
+    try:
+        for number, key in enumerate(["ready-s", "ready-t"]):
+            wait("a mirror", functools.partial(mirrored, sites[number], key))
+        sites[0].s3.put_object(Bucket="data", Key="once", Body=b"text")
+        wait("the copy", lambda: "once" in mc("ls t/data"))
+        wait("the way back", functools.partial(mirrored, sites[1], "later"))
+    finally:
+        for mirror in mirrors:
+            mirror.kill()
+            mirror.wait()
+    equal([node.ask("watch", "data", "--once", "--from-oldest").count('"once"') for node in sites], [1, 1])
+
+
 if __name__ == "__main__":
     main(nodes.site)

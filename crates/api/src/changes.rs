@@ -61,7 +61,7 @@ pub struct ReadChanges {
     pub cursor: Option<String>,
     /// Where to start without a cursor: `latest`, the default, or `oldest`.
     pub start: Option<String>,
-    /// Wait this long for a change, up to 20 seconds.
+    /// Wait this long for a change, up to 20 seconds. The response then has `more` set, and the next call returns the change.
     pub wait_seconds: u64,
 }
 

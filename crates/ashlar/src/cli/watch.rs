@@ -2,10 +2,11 @@
 
 use crate::cli::path::expanded_path;
 use crate::cli::target::{self, AskArgs};
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use ashlar_api::changes::{Changes, EXPIRED_CURSOR, READ_CHANGES, ReadChanges};
 use ashlar_api::{ApiClient, WAIT_MAX};
 use ashlar_host::Host;
+use ashlar_types::feed::FeedCursor;
 use clap::Args;
 use serde_json::Value;
 use std::io::{self, Write as _};
@@ -43,13 +44,16 @@ pub(crate) async fn run(host: Host, args: WatchArgs) -> Result<()> {
     request.start = args.from_oldest.then(|| "oldest".to_owned());
     request.cursor = file.as_deref().map(|path| load_cursor(&host, path)).transpose()?.flatten();
     let mut page = read(&host, &api, &request, file.as_deref()).await?;
-    if page.retention_hours.is_none() {
-        notice(&format!(
-            "{0} records changes only while it is watched, and for 5 minutes afterwards; see `ashlar bucket feed {0} --keep 24h`",
-            request.bucket
-        ));
-    }
+    let mut was_temporary = false;
     loop {
+        let is_temporary = page.retention_hours.is_none();
+        if is_temporary && !was_temporary {
+            notice(&format!(
+                "{0} records changes only while it is watched, and for 5 minutes afterwards; see `ashlar bucket feed {0} --keep 24h`",
+                request.bucket
+            ));
+        }
+        was_temporary = is_temporary;
         match print(&page.changes, args.ask.json) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             printed => printed?,
@@ -69,14 +73,21 @@ pub(crate) async fn run(host: Host, args: WatchArgs) -> Result<()> {
     }
 }
 
+/// Only a missing file means that there is no cursor. Starting over from a damaged one would skip changes silently.
 fn load_cursor(host: &Host, path: &Path) -> Result<Option<String>> {
+    let has_directory = path.parent().is_some_and(|parent| host.disk.exists(parent));
     match host.disk.read(path) {
         Ok(bytes) => {
             let text = String::from_utf8_lossy(&bytes);
             let text = text.trim_start_matches('\u{feff}').trim();
-            Ok((!text.is_empty()).then(|| text.to_owned()))
+            ensure!(
+                text.parse::<FeedCursor>().is_ok(),
+                "{} does not hold a cursor; delete it to start over",
+                path.display()
+            );
+            Ok(Some(text.to_owned()))
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && has_directory => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }
 }

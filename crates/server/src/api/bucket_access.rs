@@ -28,7 +28,13 @@ pub(super) async fn authorized_bucket(
         if !explain(&call.caller, &state, None, &Attributes::default(), action, &call.origin, keys)
             .is_allowed()
         {
-            return Err(ApiError::denied(format!("this key lacks {action} on the bucket {name}")));
+            let remedy = match call.source {
+                None => "; for another account's bucket, pass --endpoint and a key of that account",
+                Some(_) => "",
+            };
+            return Err(ApiError::denied(format!(
+                "this key lacks {action} on the bucket {name}{remedy}"
+            )));
         }
     }
     Ok(state)

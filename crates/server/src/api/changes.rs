@@ -7,10 +7,10 @@ use ashlar_api::ApiError;
 use ashlar_api::buckets::SelectBucket;
 use ashlar_api::changes::{self as api, ChangeFeed, Changes, ReadChanges};
 use ashlar_client::Failure;
-use ashlar_s3::access::BucketState;
-use ashlar_s3::feed::{Change, parse_start};
-use ashlar_types::feed::{FeedRequest, FeedSetting};
-use ashlar_types::{BucketSetting, Refusal, SettingChange, SettingKind};
+use ashlar_s3::access::{BucketState, explain};
+use ashlar_s3::feed::{Change, LISTINGS, parse_start};
+use ashlar_types::feed::{FeedPage, FeedRequest, FeedSetting, FeedStart};
+use ashlar_types::{Attributes, BucketSetting, Refusal, SettingChange, SettingKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,24 +56,52 @@ async fn read_changes(
     let keys = BTreeMap::from([("s3:prefix".to_owned(), vec![request.prefix.clone()])]);
     let actions = [api::READ_CHANGES.spec.action];
     let state = authorized_bucket(&services, &call, &request.bucket, &actions, &keys).await?;
+    let (caller, object) = (&call.caller, Attributes::default());
+    let is_denied = |action: &&str| {
+        explain(caller, &state, None, &object, action, &call.origin, &keys).is_explicit_deny()
+    };
+    if let Some(action) = LISTINGS.into_iter().find(is_denied) {
+        return Err(ApiError::denied(format!(
+            "this key is denied {action} on the bucket {}",
+            request.bucket
+        )));
+    }
     let start = parse_start(&request.prefix, request.start.as_deref(), request.cursor.as_deref());
-    let mut read = FeedRequest::new(start.map_err(|error| ApiError::invalid(error.message))?);
-    read.wait = Duration::from_secs(request.wait_seconds);
-    // Renewing also while there is a setting lets the reader continue if that is removed.
-    read.is_temporary = true;
-    let page =
-        services.client.read_feed(&state.bucket, &read).await.map_err(|failure| match failure {
-            Failure::Refused(gap @ Refusal::FeedGap) => {
-                ApiError::new(410, api::EXPIRED_CURSOR, gap)
-            }
-            other => failed(other),
-        })?;
+    let start = start.map_err(|error| ApiError::invalid(error.message))?;
+    let mut page = read(&services, &state, start, Duration::ZERO).await?;
+    if page.events.is_empty() && !page.more && request.wait_seconds > 0 {
+        let (start, wait) =
+            (FeedStart::After(page.cursor.clone()), Duration::from_secs(request.wait_seconds));
+        // The caller's key may be revoked during the wait, so the events are left to the next call.
+        match read(&services, &state, start, wait).await? {
+            later if later.events.is_empty() => page = later,
+            _ => page.more = true,
+        }
+    }
+    let is_member = caller.account.id == state.account();
     let mut reply = Changes::default();
     reply.changes =
-        page.events.iter().map(|event| serde_json::json!(Change::from(event))).collect();
+        page.events.iter().map(|event| serde_json::json!(Change::new(event, is_member))).collect();
     (reply.cursor, reply.more) = (page.cursor.to_string(), page.more);
     reply.retention_hours = retention_hours(&state);
     Ok(reply)
+}
+
+async fn read(
+    services: &Services,
+    state: &BucketState,
+    start: FeedStart,
+    wait: Duration,
+) -> Result<FeedPage, ApiError> {
+    let mut request = FeedRequest::new(start);
+    // Renewing also while there is a setting lets the reader continue if that is removed.
+    (request.wait, request.is_temporary) = (wait, true);
+    services.client.read_feed(&state.bucket, &request).await.map_err(|failure| match failure {
+        Failure::Refused(gap @ Refusal::FeedGap) => ApiError::new(410, api::EXPIRED_CURSOR, gap),
+        // The deletion of the bucket may still be rolled back.
+        Failure::Refused(Refusal::BucketFenced) => ApiError::unavailable(failure),
+        other => failed(other),
+    })
 }
 
 fn retention_hours(state: &BucketState) -> Option<u32> {

@@ -215,13 +215,25 @@ fn written_by<'w>(event: &Event, writes: &'w [Write]) -> Option<&'w Write> {
 /// Events that must not be there, or not in this place.
 fn wrong_events(events: &[Event], writes: &[Write]) -> Vec<String> {
     let (mut problems, mut sequencers, mut seen) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
-    let mut latest_invoke_us = BTreeMap::new();
+    let (mut latest_invoke_us, mut removals) = (BTreeMap::new(), BTreeMap::new());
     for event in events {
         let mut report = |what| problems.push(format!("{what}: {event:?}"));
         if sequencers.insert(&event.key, event.sequencer) >= Some(event.sequencer) {
             report("the sequencer does not increase");
         }
-        let Some(write) = written_by(event, writes) else { continue };
+        let of_key = || writes.iter().filter(|write| write.key == event.key);
+        let Some(write) = written_by(event, writes) else {
+            let count = removals.entry(&event.key).or_insert(0);
+            *count += 1;
+            let deletes = of_key().filter(|write| write.md5.is_none() && !write.is_refused);
+            // Some faults write keys of their own, outside the history.
+            if of_key().next().is_some()
+                && (event.current_object().is_some() || *count > deletes.count())
+            {
+                report("no request explains the event");
+            }
+            continue;
+        };
         if write.is_refused || !seen.insert(write.md5) {
             report("the write was refused, or has two events");
         }
