@@ -187,15 +187,15 @@ def a_denied_listing_denies_the_feed_and_outsiders_see_no_callers(new_node):
 
 
 @check
-def minios_client_sees_the_marks_of_a_mirror_and_is_told_of_a_shutdown(new_node):
+def a_listener_gets_metadata_and_the_agent_of_a_mirror_and_is_told_of_a_shutdown(new_node):
     node = started(new_node)
     keys = site_of(node)
     with minio.Minio(node.public, keys.access_key, keys.secret_key, secure=False).listen_bucket_notification("bucket") as events:
         with ThreadPoolExecutor(1) as pool:
             first = pool.submit(next, events)
             # The client connects on its first read, so the write is repeated.
-            wait("an event", lambda: node.s3.put_object(**B, Key="k", Metadata={"mm-source-mtime": "then"}) and first.done())
-        equal(first.result()["Records"][0]["s3"]["object"]["userMetadata"], {"X-Amz-Meta-Mm-Source-Mtime": "then"})
+            wait("an event", lambda: node.s3.put_object(**B, Key="k", ContentType="text/x", Metadata={"two-words": "v"}) and first.done())
+        equal(first.result()["Records"][0]["s3"]["object"]["userMetadata"], {"content-type": "text/x", "X-Amz-Meta-Two-Words": "v"})
     with listener(node, "events") as lines:
         raw.send(keys, "DELETE", "/bucket/k", {"User-Agent": "MinIO mc-mirror:site/1"})
         equal(next(lines)["Records"][0]["source"]["userAgent"], "MinIO mc-mirror:site/1")
@@ -257,8 +257,9 @@ def a_listener_needs_no_setting_and_ends_when_its_key_is_deleted(new_node):
     query = "events=s3%3AObjectCreated%3A%2A&events=s3%3AObjectAccessed%3A%2A&ping=1&prefix=logs%2F&suffix=.txt"
     with listener(node, query, keys) as lines:
         for key in ["other.txt", "logs/a.bin", "logs/a b.txt"]:
-            node.s3.put_object(**B, Key=key, Body=b"text")
+            node.s3.put_object(**B, Key=key, Body=b"text", Metadata={"private": "v", "mm-source-mtime": "then"})
         [record] = next(lines)["Records"]
+        equal(record["s3"]["object"]["userMetadata"], {"X-Amz-Meta-Mm-Source-Mtime": "then"}, "metadata without s3:GetObject")
         equal([record["eventName"], record["s3"]["object"]["key"], record["s3"]["object"]["size"]], ["s3:ObjectCreated:Put", "logs/a b.txt", 4])
         node.s3.delete_object(**B, Key="logs/a b.txt")
         node.ask("key", "rm", keys[0])

@@ -29,7 +29,7 @@ pub use hooks::{PathApi, QueryApi, RequestRecord, Scheduler, Throttle};
 pub use identities::{AccountRef, Identities, StaticIdentities};
 pub use origin::{Origin, Region, TlsVersion};
 
-pub(crate) use authorizer::{Authority, Authorizer};
+pub(crate) use authorizer::{Authority, Authorizer, Check};
 pub(crate) use hooks::schedule;
 pub(crate) use key_use::{DECRYPT, GENERATE};
 pub(crate) use keys::{BodyKeys, of_tags as keys_of_tags};

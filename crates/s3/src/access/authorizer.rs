@@ -155,15 +155,15 @@ impl Authorizer {
         }))
     }
 
-    /// Like [`Self::confirm`], but repeatable, for a request that waits or streams.
-    pub(crate) async fn check_again(&self, now_ms: u64) -> S3Result<()> {
+    /// Like [`Self::confirm`], but repeatable, for a request that waits or streams. Returns the up-to-date authoriser.
+    pub(crate) async fn check_again(&self, now_ms: u64) -> S3Result<Self> {
         let (storage, identities) = (Arc::clone(&self.storage), Arc::clone(&self.identities));
         let authority = Authority { storage, identities, region: Arc::clone(&self.region) };
         let (request, origin) = (Arc::clone(&self.request), Origin { now_ms, ..self.origin });
         let mut again =
             Self::new(&authority, request, self.operation, self.signer.clone(), origin)?;
         again.grant = Arc::clone(&self.grant);
-        again.confirm().await
+        again.confirm().await.map(|()| again)
     }
 
     /// Decides again with the present keys, policies and settings.

@@ -6,15 +6,19 @@ mod record;
 
 use super::Handler;
 use super::keep_alive::Timer;
-use crate::access::Authorizer;
+use crate::access::{Authorizer, Check};
 use crate::config::WallClock;
-use crate::feed::parse_start;
+use crate::feed::{Change, parse_start};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::{self, Answer};
-use crate::storage::failure::{done, refusal};
-use crate::storage::{Failure, Storage};
-use ashlar_types::feed::{Event, FeedPage, FeedRequest, FeedStart, WAIT_MAX};
+use crate::storage::failure::done;
+use crate::storage::response_memory::reserve;
+use crate::storage::{Failure, GetRequest, Place, Share, Storage};
+use ashlar_types::encryption::Scheme;
+use ashlar_types::feed::{Current, Event, FeedPage, FeedRequest, FeedStart, WAIT_MAX};
+use ashlar_types::{Description, ObjectKey, Span};
 use bytes::Bytes;
+use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -27,7 +31,7 @@ const PING: &str = "{\"Records\":null}\n";
 const PING_SECONDS: u64 = 10;
 /// Each ping follows a scan of all ranges.
 const PING_SECONDS_MIN: u64 = 5;
-/// Pages are not charged to the memory budget. With this and the limit on an account's readers, they stay small.
+/// Also the most objects whose metadata is read at once.
 const PAGE_EVENTS: u32 = 64;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -39,6 +43,8 @@ struct Listener {
     request: FeedRequest,
     filter: Filter,
     records: Records,
+    /// The memory of the lines that are being sent.
+    shares: Vec<Share>,
 }
 
 impl Handler<'_> {
@@ -60,9 +66,10 @@ impl Handler<'_> {
             timer: self.timer.cloned(),
             request,
             filter,
-            records: Records::new(self.state()?, &self.config.region, self.authorizer.is_member()),
+            records: Records::new(self.state()?, &self.config.region),
+            shares: Vec::new(),
         };
-        let first = listener.advance(first);
+        let first = done(listener.deliver(first).await)?;
         let rest = stream::unfold(Some(listener), |listener| async {
             let mut listener = listener?;
             Some(match listener.next().await {
@@ -83,27 +90,79 @@ impl Handler<'_> {
 impl Listener {
     /// The next lines. An outage only delays them, because the cursor stays where it was.
     async fn next(&mut self) -> S3Result<String> {
-        let outage = match self.storage.read_feed(&self.records.bucket, &self.request).await {
-            Ok(page) => match self.authorizer.check_again((self.clock)()).await {
-                Ok(()) => return Ok(self.advance(page)),
-                Err(error) if matches!(error.code, Code::ServiceUnavailable | Code::SlowDown) => {
-                    error
-                }
-                Err(denial) => return Err(denial),
-            },
-            Err(failure @ (Failure::Unavailable(_) | Failure::BucketBusy)) => refusal(&failure),
-            Err(failure) => return Err(refusal(&failure)),
+        self.shares.clear();
+        let lines = match self.storage.read_feed(&self.records.bucket, &self.request).await {
+            Ok(page) => self.deliver(page).await,
+            Err(failure) => Err(failure),
         };
-        let pause = self.timer.as_ref().ok_or(outage)?(RETRY_AFTER);
-        pause.await;
-        Ok(PING.to_owned())
+        match (lines, self.timer.clone()) {
+            (
+                Err(Failure::Unavailable(_) | Failure::Overloaded | Failure::BucketBusy),
+                Some(timer),
+            ) => {
+                timer(RETRY_AFTER).await;
+                Ok(PING.to_owned())
+            }
+            (lines, _) => done(lines),
+        }
     }
 
-    fn advance(&mut self, page: FeedPage) -> String {
+    /// The lines of a page. The cursor advances only if this succeeds.
+    async fn deliver(&mut self, page: FeedPage) -> Result<String, Failure> {
+        let authorizer = self.authorizer.check_again((self.clock)()).await.map_err(|error| {
+            match error.code {
+                Code::ServiceUnavailable | Code::SlowDown => Failure::Unavailable(error.message),
+                _ => error.into(),
+            }
+        })?;
+        let mut reads = Vec::new();
+        for event in &page.events {
+            reads.push(self.line(event, &authorizer));
+        }
+        let lines = try_join_all(reads).await?.concat();
+        self.shares =
+            reserve(&*self.storage, lines.len()).await.map_err(|_| Failure::Overloaded)?;
         self.request.start = FeedStart::After(page.cursor);
-        let line = |event: &Event| self.records.line(event, &self.filter);
-        let lines: String = page.events.iter().filter_map(line).collect();
-        if lines.is_empty() { PING.to_owned() } else { lines }
+        Ok(if lines.is_empty() { PING.to_owned() } else { lines })
+    }
+
+    /// Empty if the listener does not want the event.
+    async fn line(&self, event: &Event, authorizer: &Authorizer) -> Result<String, Failure> {
+        let change = Change::new(event, authorizer.is_member());
+        let Some(name) = self.filter.name_of(&change) else { return Ok(String::new()) };
+        let description = self.description(event, &change.key, authorizer).await?;
+        Ok(self.records.line(name, event, change, description.as_ref()))
+    }
+
+    /// The metadata of the event's object, if that is still current and the caller could read it with HEAD.
+    /// `mc mirror` gives a server-side copy only the metadata in the record.
+    async fn description(
+        &self,
+        event: &Event,
+        key: &str,
+        authorizer: &Authorizer,
+    ) -> Result<Option<Description>, Failure> {
+        let (Current::Same, Ok(key)) = (&event.current, ObjectKey::parse(key)) else {
+            return Ok(None);
+        };
+        let place = Place { bucket: self.records.bucket.clone(), key };
+        let (found, attributes) =
+            match self.storage.get(GetRequest::new(&place, None, Span::Nothing)).await {
+                Err(Failure::NoSuchKey | Failure::DeleteMarker { .. }) => return Ok(None),
+                found => found?,
+            };
+        let (key, object) = (Some(&place.key), Some(&attributes));
+        let is_shown = event.version.content == Some((found.record.size, found.record.etag))
+            && attributes
+                .encryption()
+                .is_none_or(|encryption| encryption.scheme != Scheme::Customer)
+            && authorizer.allows(&Check {
+                action: "s3:GetObject",
+                key,
+                object,
+                ..authorizer.on_target()
+            });
+        Ok(is_shown.then_some(found.record.description))
     }
 }
 

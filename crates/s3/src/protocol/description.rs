@@ -50,6 +50,15 @@ pub(crate) fn of_response(headers: &http::HeaderMap) -> Description {
     Description { headers: content.filter(|(_, value)| !value.is_empty()).collect(), metadata }
 }
 
+/// The content headers, by their names.
+pub(crate) fn content_headers(
+    description: &Description,
+) -> impl Iterator<Item = (&'static str, &str)> {
+    description.headers.iter().filter_map(|(header, value)| {
+        Some((HEADERS.iter().find(|(known, _)| known == header)?.1, value.as_str()))
+    })
+}
+
 /// `aws-chunked` is how the body travelled, not what the object is.
 fn without_framing(encoding: &str) -> String {
     let is_kept = |coding: &str| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked");

@@ -1,12 +1,14 @@
 //! The records and event names of MinIO's listeners.
 
 use crate::feed::Change;
+use crate::protocol::description::content_headers;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::Query;
 use crate::storage::bucket::BucketState;
-use ashlar_types::BucketName;
-use ashlar_types::feed::{Event, Source};
+use ashlar_types::feed::{Event, MIRROR_TIME, Source};
+use ashlar_types::{BucketName, Description};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// The name of an event in the feed, and MinIO's name for it. MinIO has none for ACLs.
 const NAMES: &[(&str, &str)] = &[
@@ -60,6 +62,12 @@ impl Filter {
         let names = NAMES.iter().copied().filter(is_wanted).collect();
         Ok(Self { names, suffix: query.get("suffix").unwrap_or_default().to_owned() })
     }
+
+    /// MinIO's name for a change, if the listener wants it.
+    pub(super) fn name_of(&self, change: &Change<'_>) -> Option<&'static str> {
+        let (_, name) = self.names.iter().find(|(ours, _)| *ours == change.event)?;
+        change.key.ends_with(&self.suffix).then_some(name)
+    }
 }
 
 fn matches(pattern: &str, name: &str) -> bool {
@@ -71,27 +79,37 @@ pub(super) struct Records {
     pub(super) bucket: BucketName,
     account: String,
     region: String,
-    is_member: bool,
 }
 
 impl Records {
-    pub(super) fn new(state: &BucketState, region: &str, is_member: bool) -> Self {
+    pub(super) fn new(state: &BucketState, region: &str) -> Self {
         let (bucket, account) = (state.bucket.name.clone(), state.account().to_owned());
-        Self { bucket, account, region: region.to_owned(), is_member }
+        Self { bucket, account, region: region.to_owned() }
     }
 
-    /// `None` if the filter excludes the event. As in MinIO, the key is not URL-encoded.
-    pub(super) fn line(&self, event: &Event, filter: &Filter) -> Option<String> {
-        let change = Change::new(event, self.is_member);
-        let (_, name) = filter.names.iter().find(|(ours, _)| *ours == change.event)?;
-        if !change.key.ends_with(&filter.suffix) {
-            return None;
-        }
+    /// As in MinIO, the key is not URL-encoded.
+    pub(super) fn line(
+        &self,
+        name: &str,
+        event: &Event,
+        change: Change<'_>,
+        description: Option<&Description>,
+    ) -> String {
         let mut object = json!(change.version);
         object["key"] = change.key.into();
         object["sequencer"] = change.sequencer.into();
-        if let Some(time) = &event.mirror_time {
-            object["userMetadata"] = json!({ "X-Amz-Meta-Mm-Source-Mtime": time });
+        if let Some(description) = description {
+            let headers =
+                content_headers(description).map(|(name, value)| (name.to_owned(), value));
+            let metadata = description
+                .metadata
+                .iter()
+                .map(|(name, value)| (metadata_header(name), value.as_str()));
+            let all: BTreeMap<String, &str> = headers.chain(metadata).collect();
+            object["contentType"] = all.get("content-type").copied().unwrap_or_default().into();
+            object["userMetadata"] = json!(all);
+        } else if let Some(time) = &event.mirror_time {
+            object["userMetadata"] = json!({ metadata_header(MIRROR_TIME): time });
         }
         let agent = match &event.source {
             Source::Request(requester) => requester.mirror_agent.as_deref().unwrap_or_default(),
@@ -119,6 +137,15 @@ impl Records {
             },
             "source": { "host": address, "port": "", "userAgent": agent },
         });
-        Some(format!("{}\n", json!({ "Records": [record] })))
+        format!("{}\n", json!({ "Records": [record] }))
     }
+}
+
+/// Go's spelling of the header, such as `X-Amz-Meta-Two-Words`, under which MinIO's clients look it up.
+fn metadata_header(name: &str) -> String {
+    let mut header = String::from("X-Amz-Meta-");
+    for letter in name.chars() {
+        header.push(if header.ends_with('-') { letter.to_ascii_uppercase() } else { letter });
+    }
+    header
 }
