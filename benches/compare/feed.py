@@ -13,7 +13,7 @@ import pages
 from compare import find_program, log
 from measure import Bench
 from results import Sample, figure
-from servers import ACCESS_KEY, ADDRESS, SECRET_KEY, Ashlar
+from servers import ACCESS_KEY, SECRET_KEY, Ashlar
 from workloads import ROWS, TOPOLOGIES
 
 [ROW] = [row for row in ROWS if row.name == "put-4k"]
@@ -23,7 +23,7 @@ OFF, ON, READ, BASELINE = "No feed", "Feed", "Feed and a reader", "Baseline"
 
 def measure(bench: Bench, mode: str) -> Sample:
     server = bench.server
-    endpoint = f"--endpoint=http://{ADDRESS}:{Ashlar.ADMIN}"
+    endpoint = f"--endpoint={server.origin}:{Ashlar.ADMIN}"
     environment = os.environ | {"ASHLAR_ACCESS_KEY": ACCESS_KEY, "ASHLAR_SECRET_KEY": SECRET_KEY}
     watch = [str(server.program), "watch", BUCKET, "--from-oldest", endpoint]
     bench.warm_up(ROW)
