@@ -18,6 +18,8 @@ from workloads import ROWS, TOPOLOGIES
 
 [ROW] = [row for row in ROWS if row.name == "put-4k"]
 BUCKET = "ashlar-load"
+# A new cluster takes about five seconds to reach the apply version that a feed needs. All modes are measured after that.
+WARM_UP_SECONDS = 6
 OFF, ON, READ, BASELINE = "No feed", "Feed", "Feed and a reader", "Baseline"
 
 
@@ -26,7 +28,7 @@ def measure(bench: Bench, mode: str) -> Sample:
     endpoint = f"--endpoint={server.origin}:{Ashlar.ADMIN}"
     environment = os.environ | {"ASHLAR_ACCESS_KEY": ACCESS_KEY, "ASHLAR_SECRET_KEY": SECRET_KEY}
     watch = [str(server.program), "watch", BUCKET, "--from-oldest", endpoint]
-    bench.warm_up(ROW)
+    bench.load([*ROW.arguments(), f"--seconds={WARM_UP_SECONDS}"])
     if mode in (OFF, BASELINE):
         return bench.sample(ROW)
     subprocess.run([server.program, "bucket", "feed", BUCKET, "--keep=1h", endpoint], env=environment, stdout=subprocess.DEVNULL, check=True)
@@ -54,7 +56,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("--topology", choices=["one", "six"], default="six")
-    add("--rounds", type=int, default=5)
+    add("--rounds", type=int, default=8)
     add("--seconds", type=float, default=5, help="length of a sample")
     add("--baseline", type=Path, metavar="PATH", help="also measure another build, without a feed")
     for program in ["ashlar", "ashlar-load"]:
