@@ -17,6 +17,7 @@ use crate::device::buffer::{FRAME_BYTES, FramePool};
 use crate::device::chores::{Chore, run_chores};
 use crate::device::files::{Files, OPEN_MAX};
 use crate::device::read_ahead::ReadAhead;
+use crate::device::read_policy::Access;
 use crate::device::transfers::Transfers;
 use crate::device::visits::{Visits, no_answer};
 use crate::engine::large::{HeaderWrite, LargeAllocator, Reservation};
@@ -32,7 +33,6 @@ use crate::format::{
 };
 use crate::index::BUFFER_RECORDS;
 use crate::index::cache::PageCache;
-use crate::segment::bulk::Access;
 use crate::segment::entry::Entry;
 use crate::segment::{FREE_DIR, SEGMENT_DIR, Segment};
 use crate::shard::{ShardKey, ShardMeta};

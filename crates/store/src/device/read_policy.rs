@@ -6,7 +6,6 @@
 
 use super::recent::BlockRange;
 use super::transfers::TRANSFER_FRAMES_MAX;
-use crate::segment::bulk::Access;
 use ashlar_host::Monotonic;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +19,17 @@ const SLOW_LAG: Duration = Duration::from_millis(100);
 pub(crate) const FAST_WINDOW_FRAMES: usize = 8;
 /// The ranges of one generation. Two generations take about 2 MiB.
 const RANGES_MAX: usize = 16 * 1024;
+
+/// How a read uses the page cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Direct,
+    Buffered,
+    /// The range was cached earlier. A stream reads it directly if it has been evicted.
+    BufferedIfCached(BlockRange),
+    /// Fails instead of waiting for the device.
+    CacheOnly,
+}
 
 #[derive(Default)]
 pub(crate) struct ReadPolicy {

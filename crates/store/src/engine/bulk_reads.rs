@@ -3,9 +3,10 @@
 use super::Core;
 use super::readers::Reading;
 use crate::device::buffer::FRAME_BYTES;
+use crate::device::read_policy::Access;
 use crate::device::recent::BlockRange;
 use crate::format::{Class, PAGE, crc};
-use crate::segment::bulk::{Access, Pieces, split};
+use crate::segment::bulk::{Pieces, split};
 use crate::segment::entry::{Entry, Row};
 use bytes::Bytes;
 use std::ops::Range;

@@ -5,7 +5,7 @@
 
 use super::entry::Entry;
 use crate::device::buffer::{FRAME_BYTES, FramePool};
-use crate::device::recent::BlockRange;
+use crate::device::read_policy::Access;
 use crate::format::{
     PAGE, TRAILER_HEAD_BYTES, blocks, crc, get_u32, round_up, size, trailer_offset,
 };
@@ -13,17 +13,6 @@ use ashlar_types::BLOCK_BYTES;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
-
-/// How a read uses the page cache.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
-    Direct,
-    Buffered,
-    /// The range was cached earlier. A stream reads it directly if it has been evicted.
-    BufferedIfCached(BlockRange),
-    /// Fails instead of waiting for the device.
-    CacheOnly,
-}
 
 /// The result of [`Entry::read_pieces`].
 pub(crate) struct Pieces {

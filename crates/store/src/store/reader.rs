@@ -6,10 +6,11 @@
 
 use super::Store;
 use crate::device::read_ahead::{Lease, Window};
+use crate::device::read_policy::Access;
 use crate::device::transfers::TRANSFER_FRAMES_MAX;
 use crate::engine::readers::Reading;
 use crate::format::{Class, blocks, crc, round_up, size};
-use crate::segment::bulk::{Access, split};
+use crate::segment::bulk::split;
 use crate::segment::entry::Row;
 use crate::{ShardKey, StoreError};
 use ashlar_types::BLOCK_BYTES;
