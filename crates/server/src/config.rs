@@ -223,7 +223,7 @@ pub struct MetaSection {
     #[serde(deserialize_with = "units::bytes")]
     pub range_bytes_max: u64,
     /// The size of the change feed events that one range keeps. Beyond it, the largest feeds lose their oldest events.
-    #[serde(deserialize_with = "units::bytes")]
+    #[serde(skip_serializing_if = "defaults::is_feed_bytes", deserialize_with = "units::bytes")]
     pub feed_bytes_max: u64,
     /// Split a range that sustains more writes per second than this. 0 disables the limit.
     pub range_commands_max: u64,
@@ -415,6 +415,10 @@ mod defaults {
 
     pub(super) fn is_bucket_metrics_max(count: &usize) -> bool {
         *count == super::AdminConfig::default().bucket_metrics_max
+    }
+
+    pub(super) fn is_feed_bytes(bytes: &u64) -> bool {
+        *bytes == super::MetaSection::default().feed_bytes_max
     }
 
     pub(super) fn is_replicate_up_to(bytes: &u64) -> bool {
