@@ -25,6 +25,14 @@ from test_access import Account, allow, policy, post_form
 CHECKS.clear()  # Importing test_access has registered its checks.
 PAGE = Path(__file__).resolve().parents[2] / "docs/s3-compatibility.md"
 ACTIONS = dict(re.findall(r"^\| (\w+) \| `(s3:\w+)` \|", PAGE.read_text(encoding="utf-8"), re.MULTILINE))
+del ACTIONS["ListenBucketNotification"]  # Its response never ends. test_changes.py checks its action.
+# The method and query of the operations that boto3 lacks.
+EXTENSIONS = {
+    "GetBucketChangeFeed": ("GET", "changeFeed"),
+    "PutBucketChangeFeed": ("PUT", "changeFeed"),
+    "DeleteBucketChangeFeed": ("DELETE", "changeFeed"),
+    "ListBucketChanges": ("GET", "changes&temporary=true"),
+}
 SIGNED_CHUNKS = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
 # A value for each parameter that some operation needs.
 VALUES = {
@@ -127,6 +135,9 @@ class Matrix:
 
     def prepare(self, operation, bucket):
         """Creates what one successful call uses up, and returns its request."""
+        if operation in EXTENSIONS:
+            method, query = EXTENSIONS[operation]
+            return method, f"{self.cluster.endpoints[0]}/{bucket}?{query}", {}, b""
         if operation in ("CreateBucket", "DeleteBucket"):
             bucket = self.owner.bucket() if operation == "DeleteBucket" else uuid.uuid4().hex
         values = VALUES | {"Bucket": bucket, "CopySource": f"{bucket}/k", "MetadataDirective": "REPLACE"}
@@ -186,7 +197,7 @@ class Matrix:
                     yield operation, kind, caller, answer.status, answer.code
             for caller, keys in accepted.items():
                 answer = self.send(built if caller == "owner" else self.prepare(operation, bucket), signer, keys)
-                is_unset = answer.status == 404 and re.search("Configuration|Policy|TagSet", answer.code or "")
+                is_unset = answer.status == 404 and re.search("ChangeFeed|Configuration|Policy|TagSet", answer.code or "")
                 if not is_unset and (answer.status >= 300 or answer.code):
                     yield operation, kind, caller, answer.status, answer.code
 

@@ -96,7 +96,8 @@ async fn of_fifty_creators_one_wins(ground: &Ground) -> Result<String> {
     ))
 }
 
-/// The cluster is one of processes that speak to each other: under load each node's calls to its peers rise.
+/// The cluster is one of processes that speak to each other: under load the calls of each voter and gateway rise, and every
+/// node writes shards. A node that only holds data stops pinging its peers a few seconds after its start.
 async fn every_node_talks_to_its_peers(ground: &Ground) -> Result<String> {
     let cluster = Cluster::start(ground).await?;
     let recorder = Recorder::begin(cluster.client()).await?;
@@ -112,7 +113,12 @@ async fn every_node_talks_to_its_peers(ground: &Ground) -> Result<String> {
     let written_after = cluster.counter_of_each(written).await?;
     let mut facts = Vec::new();
     for ((node, before), after) in cluster.nodes().iter().zip(before).zip(after) {
-        ensure!(after > before, "{} made no call to a peer: {calls} stayed at {after}", node.name);
+        let only_answers = node.roles.iter().all(|role| role == "data");
+        ensure!(
+            after > before || only_answers,
+            "{} made no call to a peer: {calls} stayed at {after}",
+            node.name
+        );
         facts.push(format!("{} +{}", node.name, after - before));
     }
     for ((node, before), after) in cluster.nodes().iter().zip(written_before).zip(written_after) {
