@@ -16,6 +16,8 @@ pub(crate) enum Target {
     Cluster,
     Key,
     Identity,
+    /// A notification target.
+    Queue,
     /// A kind that does not exist here, such as an access point.
     Other,
 }
@@ -40,6 +42,7 @@ static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
             Some("cluster") => Target::Cluster,
             Some("key") => Target::Key,
             Some("identity") => Target::Identity,
+            Some("queue") => Target::Queue,
             _ => Target::Other,
         };
         for name in words.map(|word| format!("{service}:{word}")) {

@@ -13,7 +13,7 @@ pub(super) fn targets(
     bucket: Option<&str>,
     scope: &Scope<'_>,
 ) -> Vec<Target> {
-    use Target::{Account, Bucket, Cluster, Identity, Key, Object};
+    use Target::{Account, Bucket, Cluster, Identity, Key, Object, Queue};
     let patterns = || resources.values.iter();
     let Some(bucket) = bucket else {
         let is_reached = |target: &Target| {
@@ -23,7 +23,7 @@ pub(super) fn targets(
                 patterns().any(|pattern| may_match(pattern, *target, scope))
             }
         };
-        return [Object, Bucket, Account, Cluster, Key, Identity]
+        return [Object, Bucket, Account, Cluster, Key, Identity, Queue]
             .into_iter()
             .filter(is_reached)
             .collect();
@@ -58,6 +58,7 @@ fn may_match(pattern: &Pattern, target: Target, scope: &Scope<'_>) -> bool {
         Target::Cluster => pattern.matches("*", scope),
         Target::Key => under("arn:aws:kms:") || under("arn:minio:kms:"),
         Target::Identity => under("arn:aws:iam::") || under("arn:aws:sts::"),
+        Target::Queue => under("arn:aws:sqs:"),
         Target::Other => true,
     }
 }
@@ -70,6 +71,7 @@ pub(super) fn example(target: Target, bucket: Option<&str>) -> String {
         Target::Bucket => format!("{S3}{name}"),
         Target::Key => "arn:aws:kms:REGION:ACCOUNT:key/NAME".to_owned(),
         Target::Identity => "an ARN that begins with arn:aws:iam::".to_owned(),
+        Target::Queue => "arn:aws:sqs:REGION:ACCOUNT:NAME".to_owned(),
         Target::Account | Target::Cluster | Target::Other => {
             "\"*\" in an identity policy".to_owned()
         }

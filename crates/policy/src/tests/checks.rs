@@ -100,3 +100,22 @@ fn a_denial_that_also_covers_the_default_key_is_reported() {
         assert_eq!(findings.iter().any(|one| one.kind == FindingKind::Restrictive), expected);
     }
 }
+
+#[test]
+fn the_actions_of_notification_targets_are_checked() {
+    let check = |action: &str, resource: &str| {
+        policy(Kind::Identity, &json!({"Action": action, "Resource": resource})).check(None)
+    };
+    let queue = "arn:aws:sqs:us-east-1:123456789012:uploads";
+    for action in ["sqs:*", "sqs:CreateQueue", "sqs:SendMessage", "sqs:ReceiveMessage"] {
+        assert_eq!(check(action, queue), [], "{action}");
+    }
+    assert_eq!(check("admin:ManageOperatorTargets", "*"), []);
+    for (action, resource, advice) in [
+        ("sqs:DeleteQueues", queue, "did you mean sqs:DeleteQueue?"),
+        ("sqs:DeleteQueue", BUCKET, "needs arn:aws:sqs:REGION:ACCOUNT:NAME"),
+    ] {
+        let findings = check(action, resource);
+        assert!(findings.iter().any(|one| one.message.contains(advice)), "{findings:?}");
+    }
+}
