@@ -16,6 +16,7 @@ import { overviewPage } from "./overview.js";
 import { requestsPage } from "./requests.js";
 import { settingsPage } from "./settings.js";
 import { returnFromProvider, showSignIn } from "./sign-in.js";
+import { targetsPage } from "./targets.js";
 import { button, empty, facts, link } from "./ui.js";
 
 const PAGES = [
@@ -28,6 +29,7 @@ const PAGES = [
   { path: "buckets/objects", render: objectsPage },
   { path: "buckets/settings", render: settingsPage },
   { path: "encryption", group: "Storage", title: "KMS keys", symbol: "lock", render: encryptionPage },
+  { path: "targets", group: "Storage", title: "Targets", symbol: "bell", render: targetsPage },
   { path: "accounts", group: "Access", title: "Accounts and usage", symbol: "account", render: accountsPage },
   { path: "users", group: "Access", title: "Users", symbol: "user", render: usersPage },
   { path: "groups", group: "Access", title: "Groups", symbol: "group", render: groupsPage },

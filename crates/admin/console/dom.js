@@ -21,6 +21,7 @@ const ICONS = {
   lock: "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4",
   list: "M4 6h.01M9 6h11M4 12h.01M9 12h11M4 18h.01M9 18h11",
   move: "M14 4h6v16h-6M3 12h11M10 8l4 4-4 4",
+  bell: "M4 17h16l-2-3V9A6 6 0 0 0 6 9v5zM10 21h4",
   menu: "M4 6h16M4 12h16M4 18h16",
   exit: "M10 4H4v16h6M10 12h11M17 8l4 4-4 4",
 };

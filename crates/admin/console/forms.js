@@ -19,8 +19,8 @@ export function checkbox(label, name, attributes = {}) {
   return h("label.check", h("input", { type: "checkbox", name, ...attributes }), label);
 }
 
-export function editor(label, name, text) {
-  return labelled(label, h("textarea", { name, rows: 16, required: true, spellcheck: "false" }, text));
+export function editor(label, name, text, attributes = {}) {
+  return labelled(label, h("textarea", { name, rows: 16, required: true, spellcheck: "false", ...attributes }, text));
 }
 
 export function copyable(label, value) {

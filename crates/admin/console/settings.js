@@ -6,6 +6,7 @@ import { bucketHeading, setVersioning, usageByName } from "./buckets.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
 import { ask, checkbox, choice, confirm, editor, field } from "./forms.js";
+import { notificationRules } from "./notifications.js";
 import { publicSwitch } from "./public.js";
 import { RULE_LISTS, ruleList } from "./rules.js";
 import { s3, s3Xml, xml } from "./s3.js";
@@ -184,6 +185,7 @@ export function settingsPage({ bucket }) {
     card("Access", null, publicSwitch(bucket), rows(POLICY, PUBLIC_ACCESS, WEBSITE)),
     me.can_view_cluster && card("Capacity", null, rows(QUOTA, PROFILE)),
     RULE_LISTS.map((kind) => ruleList(bucket, kind)),
+    notificationRules(bucket),
   ];
 }
 

@@ -34,6 +34,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_admin.py target/debug/ashlar"),
     (Tier::Cluster, "test_console.py target/debug/ashlar"),
     (Tier::Deep, "test_console_pages.py target/debug/ashlar"),
+    (Tier::Deep, "test_console_targets.py target/debug/ashlar"),
     (Tier::Quick, "test_web_identity.py target/debug/ashlar"),
     (Tier::Cluster, "ashlar-kill --ashlar target/debug/ashlar"),
     (Tier::Cluster, "test_lifecycle.py target/debug/ashlar"),

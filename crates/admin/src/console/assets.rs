@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = embed![
     "migration.js",
     "move.js",
     "nodes.js",
+    "notifications.js",
     "objects.js",
     "overview.js",
     "public.js",
@@ -41,6 +42,7 @@ const FILES: &[(&str, &str)] = embed![
     "settings.js",
     "sign-in.js",
     "style.css",
+    "targets.js",
     "ui.js",
     "upload.js",
 ];
