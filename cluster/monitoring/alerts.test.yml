@@ -54,3 +54,25 @@ tests:
         eval_time: 140m
         exp_samples:
           - {labels: '{alertname="AshlarNoClusterStatus"}', value: 1}
+  - name: a short failure of a target is quiet; a lasting one is not; alerts about losses end
+    interval: 1m
+    input_series:
+      - {series: 'ashlar_target_failing{account="a", target="t"}', values: 0x5 1x5 0x10 1x30 0x90}
+      - {series: 'ashlar_target_lag_seconds{account="a", target="t"}', values: 0x5 0+60x5 0x10 0+60x30 0x90}
+      - {series: 'ashlar_target_last_loss_timestamp_seconds{account="a", target="t"}', values: 0x44 2700x100}
+      - {series: 'ashlar_notification_backlogs_discarded_total{instance="first"}', values: _x45 1x100}
+      - {series: 'ashlar_notification_backlogs_discarded_total{instance="again"}', values: 0x44 1x100}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="AshlarNotificationsDiscarded"}', value: 2}
+          - {labels: '{alertname="AshlarNotificationsLost"}', value: 1}
+          - {labels: '{alertname="AshlarTargetFailing"}', value: 1}
+          - {labels: '{alertname="AshlarTargetLagging"}', value: 1}
+      - expr: ALERTS
+        eval_time: 120m
+        exp_samples: []

@@ -134,3 +134,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The metadata archive of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind. Check the data disks with `ashlar status`."
+      - alert: AshlarTargetFailing
+        expr: max by (job, account, target) (ashlar_target_failing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Notifications to the target {{ $labels.target }} of {{ $labels.account }} fail. Find the error with `ashlar target ls --all`."
+      - alert: AshlarTargetLagging
+        expr: max by (job, account, target) (ashlar_target_lag_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The target {{ $labels.target }} of {{ $labels.account }} is {{ $value | humanizeDuration }} behind. Check that its receiver keeps up."
+      - alert: AshlarNotificationsLost
+        expr: time() - (max by (job, account, target) (ashlar_target_last_loss_timestamp_seconds) > 0) < 3600
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "The target {{ $labels.target }} of {{ $labels.account }} lost events in the last hour. Run `ashlar target ls --all`, and reconcile the receiver with a listing."
+      # The second term covers the first increment, at which the counter appears.
+      - alert: AshlarNotificationsDiscarded
+        expr: >-
+          increase(ashlar_notification_backlogs_discarded_total[15m]) > 0
+          or (ashlar_notification_backlogs_discarded_total > 0 unless last_over_time(ashlar_notification_backlogs_discarded_total[1h] offset 15m))
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} discarded the undelivered events of a deleted bucket or a removed target. Check that the removal was intended."
