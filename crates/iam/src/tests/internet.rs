@@ -5,6 +5,7 @@ use ashlar_host::{Connection, Host, Listener, MemoryNetwork, Network};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls_pki_types::PrivateKeyDer;
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +33,9 @@ impl Internet {
     pub(super) async fn new() -> Arc<Self> {
         let issued = rcgen::generate_simple_self_signed(["id.test".to_owned()]).unwrap();
         let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-        let config = ServerConfig::builder()
+        let config = ServerConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_no_client_auth()
             .with_single_cert(vec![issued.cert.der().clone()], key);
         let network = MemoryNetwork::new(1 << 20);
