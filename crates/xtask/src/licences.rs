@@ -7,13 +7,14 @@ use cargo_metadata::{CargoOpt, MetadataCommand};
 use spdx::{Expression, ParseMode};
 
 /// SPDX identifiers. None of these licences is copyleft.
-const PERMITTED: [&str; 12] = [
+const PERMITTED: [&str; 13] = [
     "0BSD",
     "Apache-2.0",
     "BSD-2-Clause",
     "BSD-3-Clause",
     "BSL-1.0",
     "CC0-1.0",
+    "CDLA-Permissive-2.0",
     "ISC",
     "MIT",
     "MIT-0",
