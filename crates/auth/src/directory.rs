@@ -290,6 +290,7 @@ fn index_entries(entity: &Entity) -> Vec<IndexEntry> {
         Entity::OidcProvider(provider) => vec![name(&provider.account, &provider.url)],
         Entity::MigrationRecord(record) => vec![name("", &record.id)],
         Entity::NamedKey(key) => vec![name(&key.account, &key.name)],
+        Entity::Target(target) => vec![name(&target.account, &target.name)],
         Entity::AccessKey(key) => vec![
             name(&key.account, &key.id),
             entry(Index::KeyOwner, &key.account, key.user.as_deref().unwrap_or_default()),

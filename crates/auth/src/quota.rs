@@ -139,6 +139,7 @@ fn account_of(entity: &Entity) -> Option<&str> {
         Entity::OidcProvider(provider) => &provider.account,
         Entity::KeyDetails(key) => &key.account,
         Entity::NamedKey(key) => &key.account,
+        Entity::Target(target) => &target.account,
         _ => return None,
     })
 }

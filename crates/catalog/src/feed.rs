@@ -3,9 +3,12 @@
 //! A feed has a row in `a` and its events in `f`. The flag that it is recording lies in the bucket's `b` row, which every write
 //! reads anyway, so other buckets pay nothing.
 
+mod consumers;
 mod read;
 mod record;
+mod undelivered;
 
+pub(crate) use consumers::ConsumersRow;
 pub(crate) use read::answer;
 
 use crate::row::KnownBucket;
@@ -57,6 +60,11 @@ impl Versioned for EventRow {
 }
 
 impl FeedRow {
+    /// A feed that records the changes after `now`.
+    pub(crate) fn new(name: BucketName, now: Generation) -> Self {
+        Self { name, revision: now, floor: now, removed: now, appended_bytes: 0, removed_bytes: 0 }
+    }
+
     /// The oldest valid position in a range whose generation is `head`.
     ///
     /// A restore advances the generation by a multiple of [`LOST`]. A reader from before it may have seen changes that the
@@ -87,6 +95,7 @@ impl Step<'_, '_> {
         }
         let (bucket, revision) = match *op {
             FeedOp::Enable { ref bucket, ref name } => return self.enable_feed(bucket, name),
+            FeedOp::Consumer(bucket, ref op) => return self.change_consumers(bucket, op),
             FeedOp::Disable { bucket, revision } | FeedOp::Expire { bucket, revision, .. } => {
                 (bucket, Some(revision))
             }
@@ -99,15 +108,14 @@ impl Step<'_, '_> {
         let Some(feed) = self.feed_row(bucket)?.filter(is_current) else {
             return Ok(Applied::FeedTrimmed { events: 0, more: false });
         };
-        let appended_bytes = feed.appended_bytes;
+        let consumers = self.txn.consumers(self.range, bucket)?;
         if matches!(op, FeedOp::Disable { .. }) {
+            if !consumers.consumers.is_empty() {
+                return Ok(Applied::FeedTrimmed { events: 0, more: false });
+            }
             self.set_recording(bucket, false)?;
         }
-        Ok(self.trim_feed(bucket, feed, |row| match *op {
-            FeedOp::Expire { before_ms, .. } => row.event.source.time_ms() < before_ms,
-            FeedOp::Shrink { bytes, .. } => appended_bytes.saturating_sub(row.offset) > bytes,
-            FeedOp::Enable { .. } | FeedOp::Disable { .. } => true,
-        })?)
+        Ok(self.trim_feed(bucket, feed, consumers, op)?)
     }
 
     /// Expires every cursor of the bucket, because the range takes over keys whose changes were not recorded.
@@ -133,14 +141,7 @@ impl Step<'_, '_> {
         let feed = match self.feed_row(row.bucket)? {
             Some(feed) if was_recording => FeedRow { revision: now, ..feed },
             Some(feed) => FeedRow { revision: now, floor: now, ..feed },
-            None => FeedRow {
-                name: name.clone(),
-                revision: now,
-                floor: now,
-                removed: now,
-                appended_bytes: 0,
-                removed_bytes: 0,
-            },
+            None => FeedRow::new(name.clone(), now),
         };
         self.txn.put(key::feed(self.range, row.bucket), &feed);
         Ok(Applied::Done)
@@ -155,17 +156,34 @@ impl Step<'_, '_> {
         Ok(before)
     }
 
-    /// Removes the oldest events while they are due or no cursor can reach them. A disabled feed goes with its last event.
+    /// Removes the oldest events while they are due or no cursor can reach them. Only a size limit removes one that a consumer
+    /// needs. A disabled feed goes with its last event.
     fn trim_feed(
         &mut self,
         bucket: BucketId,
         mut feed: FeedRow,
-        is_due: impl Fn(&EventRow) -> bool,
+        consumers: ConsumersRow,
+        op: &FeedOp,
     ) -> Result<Applied, CatalogError> {
         let rows = self.txn.events(self.range, bucket, feed.removed, TRIMMED_PER_COMMAND + 1)?;
         let floor = feed.floor(self.head.generation);
-        let due = rows.iter().take_while(|row| row.event.sequencer <= floor || is_due(row)).count();
+        let is_needed = |event: &Event| {
+            consumers.consumers.iter().any(|one| self.is_undelivered(bucket, one, event))
+                && !bug!("undelivered-event-expires")
+        };
+        let is_due = |EventRow { offset, event }: &&EventRow| match *op {
+            FeedOp::Shrink { bytes, .. } if feed.appended_bytes.saturating_sub(*offset) > bytes => {
+                true
+            }
+            FeedOp::Expire { before_ms, .. } if event.source.time_ms() < before_ms => {
+                !is_needed(event)
+            }
+            FeedOp::Disable { .. } => true,
+            _ => event.sequencer <= floor && !is_needed(event),
+        };
+        let due = rows.iter().take_while(is_due).count();
         let (removed, kept) = rows.split_at(due.min(TRIMMED_PER_COMMAND));
+        self.count_losses(bucket, consumers, &Vec::from_iter(removed.iter().map(|row| &row.event)));
         for EventRow { event, .. } in removed {
             self.txn.remove(key::event(self.range, bucket, event.sequencer));
             feed.removed = event.sequencer;
@@ -176,6 +194,9 @@ impl Step<'_, '_> {
         feed.removed_bytes = kept.first().map_or(feed.appended_bytes, |row| row.offset);
         if kept.is_empty() && !self.known_bucket(bucket)?.is_some_and(|known| known.has_feed) {
             self.txn.remove(key::feed(self.range, bucket));
+            if self.txn.get_bytes(&key::consumers(self.range, bucket))?.is_some() {
+                self.txn.remove(key::consumers(self.range, bucket));
+            }
         } else {
             self.txn.put(key::feed(self.range, bucket), &feed);
         }

@@ -16,7 +16,7 @@ use std::ops::Deref;
 
 /// The families of rows: the first byte of a key.
 pub(crate) mod family {
-    /// Range: the change feed of a bucket.
+    /// Range: the change feed of a bucket, and its consumers.
     pub(crate) const FEED: u8 = b'a';
     /// Range: the bucket as the range knows it.
     pub(crate) const BUCKET: u8 = b'b';
@@ -269,6 +269,12 @@ pub(crate) fn usage(range: RangeId, bucket: BucketId) -> Vec<u8> {
 
 pub(crate) fn feed(range: RangeId, bucket: BucketId) -> Vec<u8> {
     of_bucket(family::FEED, range, bucket)
+}
+
+pub(crate) fn consumers(range: RangeId, bucket: BucketId) -> Vec<u8> {
+    let mut row = feed(range, bucket);
+    row.push(0);
+    row
 }
 
 pub(crate) fn event(range: RangeId, bucket: BucketId, sequencer: Generation) -> Vec<u8> {

@@ -10,6 +10,7 @@ mod lifecycle;
 pub(crate) mod listing;
 mod metering;
 mod migration;
+mod notifications;
 mod query;
 mod quotas;
 mod replicas;

@@ -24,6 +24,7 @@ use crate::worker::range_scope::RangeScope;
 use crate::worker::runner::Runner;
 use crate::worker::work::Work;
 use ashlar_admin::Readiness;
+use ashlar_auth::Auth;
 use ashlar_client::Client;
 use ashlar_host::Host;
 use ashlar_node::DataNode;
@@ -147,11 +148,17 @@ impl ControlPlane {
             runner.start(StaleUploads { host: host(), client: client(), kept_for });
         }
         runner.start(Deletions { client: client() });
-        runner.start(FeedStarts { client: client() });
     }
 
-    /// Starts the worker of a metadata node that keeps the change feeds of each range within `bytes_max`.
-    pub fn start_feed_trimmer(&self, runner: &mut Runner, leading: &Leading, bytes_max: u64) {
+    /// Starts the workers of a metadata node that maintain change feeds, and keep those of each range within `bytes_max`.
+    pub fn start_feed_workers(
+        &self,
+        runner: &mut Runner,
+        leading: &Leading,
+        auth: &Auth,
+        bytes_max: u64,
+    ) {
+        runner.start(FeedStarts { auth: auth.clone() });
         let trimmer = FeedTrimmer::new(self.host.clone(), self.client.clone(), bytes_max);
         runner.start(RangeScope(leading.clone(), trimmer));
     }

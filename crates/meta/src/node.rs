@@ -311,6 +311,14 @@ impl MetaNode {
         self.0.groups().iter().for_each(|group| group.state.time.note(time_ms));
     }
 
+    /// Returns once the local replica has applied an entry since the last call, or at once if there is no replica.
+    /// Only one task may wait for each range.
+    pub async fn until_applied(&self, range: RangeId) {
+        if let Some(state) = self.0.group(range).map(|group| group.state.clone()) {
+            state.applied.notified().await;
+        }
+    }
+
     /// By which version a range that runs here applies, as far as it is applied.
     pub fn apply_version(&self, range: RangeId) -> Option<u32> {
         self.0.group(range).map(|group| group.state.apply_version())

@@ -99,6 +99,9 @@ impl BucketSetting {
                 Website::RedirectAll(_) => (1, 0),
             },
             Self::Tags(tags) => (0, tags.len()),
+            Self::Notifications(setting) => {
+                (setting.rules.len(), setting.rules.iter().map(|rule| rule.events.len()).sum())
+            }
             Self::Policy(_) | Self::Acl(_) | Self::Encryption(_) => (0, 0),
             Self::Ownership(_)
             | Self::PublicAccessBlock(_)

@@ -4,6 +4,7 @@ mod cursor;
 
 pub use cursor::{BadCursor, FeedCursor, Segment};
 
+use crate::notification::{ConsumerOp, ConsumerStatus, Undelivered};
 use crate::{
     AttributeKind, BucketId, BucketName, BucketRow, Etag, ForeignId, Generation, KeyPoint,
     VersionName,
@@ -176,7 +177,7 @@ pub enum Current {
     Other(EventVersion),
 }
 
-/// See [`crate::RangeOp::Feed`]. All but `Enable` return [`crate::Applied::FeedTrimmed`].
+/// See [`crate::RangeOp::Feed`]. All but `Enable` and `Consumer` return [`crate::Applied::FeedTrimmed`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedOp {
     /// Starts recording unless the range already does, and raises the feed's revision.
@@ -186,14 +187,14 @@ pub enum FeedOp {
         /// Lets the range's leader find the bucket's setting.
         name: BucketName,
     },
-    /// Stops recording and removes events. Has no effect once the revision has changed.
+    /// Stops recording and removes events. Has no effect once the revision has changed, or while the feed has consumers.
     Disable {
         /// The bucket.
         bucket: BucketId,
         /// The revision that the sender saw before it read the setting.
         revision: Generation,
     },
-    /// Removes old events. Has no effect once the revision has changed.
+    /// Removes old events, up to the first that a consumer needs. Has no effect once the revision has changed.
     Expire {
         /// The bucket.
         bucket: BucketId,
@@ -209,6 +210,8 @@ pub enum FeedOp {
         /// The size that remains.
         bytes: u64,
     },
+    /// Changes the consumers of the bucket's feed.
+    Consumer(BucketId, ConsumerOp),
 }
 
 /// See [`crate::RangeQuery::Feed`].
@@ -227,6 +230,19 @@ pub enum FeedQuery {
     },
     /// All feeds of the range.
     List,
+    /// All consumers of the range.
+    Consumers,
+    /// The events that a consumer has yet to deliver.
+    Undelivered {
+        /// The bucket.
+        bucket: BucketId,
+        /// The name of the target.
+        target: String,
+        /// Skips events up to here, even if the checkpoint is earlier.
+        after: Generation,
+        /// The most events.
+        limit: u32,
+    },
 }
 
 /// A place among the events of one range.
@@ -249,6 +265,10 @@ pub enum FeedAnswer {
     Feeds(Vec<FeedStatus>),
     /// Refuses a read, because the range does not have every event after the position.
     Gap,
+    /// The answer to [`FeedQuery::Consumers`].
+    Consumers(Vec<ConsumerStatus>),
+    /// The answer to [`FeedQuery::Undelivered`].
+    Undelivered(Undelivered),
 }
 
 /// Consecutive events of one range.
@@ -277,8 +297,10 @@ pub struct FeedStatus {
     pub revision: Generation,
     /// The size of the events. After a split, both sides count all events from before it.
     pub bytes: u64,
-    /// The time of the oldest event, or 0 if no cursor can reach it.
+    /// The time of the oldest event, or 0 if no cursor can reach it. `None` while a consumer needs it.
     pub oldest_ms: Option<u64>,
+    /// The consumers.
+    pub consumers: Vec<ConsumerStatus>,
 }
 
 /// A read of a bucket's feed, across its ranges.

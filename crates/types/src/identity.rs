@@ -6,6 +6,7 @@
 
 use crate::account_quota::AccountQuota;
 use crate::keyring::{KeyRestriction, Keyring, NamedKey};
+use crate::notification::Target;
 use crate::{Tags, Versioned};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -367,6 +368,7 @@ entities!(
     Disabled,
     MigrationRecord,
     ImportRecord,
+    Target,
 );
 
 impl EntityKind {
@@ -376,8 +378,10 @@ impl EntityKind {
             crate::SETTINGS_VERSIONS.root
         } else if self <= Self::KeyRestriction {
             crate::TENANT_VERSIONS.root
-        } else {
+        } else if self <= Self::ImportRecord {
             crate::MIGRATION_VERSIONS.root
+        } else {
+            crate::NOTIFICATION_VERSIONS.root
         }
     }
 }

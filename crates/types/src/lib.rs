@@ -32,6 +32,7 @@ pub mod lock;
 mod merge;
 pub mod metering;
 pub mod migration;
+pub mod notification;
 mod object_version;
 mod op;
 mod outcome;

@@ -115,6 +115,8 @@ table! {
     MinioPathsReserved(()) since crate::MIGRATION_VERSIONS.root,
     /// The bucket records its changes.
     ChangeFeed(crate::feed::FeedSetting) since crate::FEED_VERSIONS.root,
+    /// The rules for notifications.
+    Notifications(crate::notification::Notifications) since crate::NOTIFICATION_VERSIONS.root,
 }
 
 table! {

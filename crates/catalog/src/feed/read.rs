@@ -1,13 +1,13 @@
 //! Answers the queries of change feeds.
 
-use super::FeedRow;
+use super::{ConsumersRow, FeedRow};
 use crate::CatalogError;
 use crate::key::{self, family};
 use crate::row::KnownBucket;
 use crate::split::bucket_of;
 use crate::txn::Txn;
 use ashlar_types::feed::{
-    FeedAnswer, FeedQuery, FeedStatus, PAGE_EVENTS_MAX, Position, RangeEvents,
+    Event, FeedAnswer, FeedQuery, FeedStatus, PAGE_EVENTS_MAX, Position, RangeEvents,
 };
 use ashlar_types::{
     BucketId, BucketState, Generation, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, bug,
@@ -16,9 +16,9 @@ use ashlar_types::{
 use std::ops::ControlFlow::{self, Break, Continue};
 
 /// The most events that one read examines, however few match.
-const EXAMINED_MAX: usize = if cfg!(test) { 5 } else { 4096 };
+pub(super) const EXAMINED_MAX: usize = if cfg!(test) { 5 } else { 4096 };
 /// The least events that are fetched at once.
-const BATCH_MIN: usize = if cfg!(test) { 2 } else { 128 };
+pub(super) const BATCH_MIN: usize = if cfg!(test) { 2 } else { 128 };
 
 /// `head` is the range's generation in the view of `txn`.
 pub(crate) fn answer(
@@ -30,6 +30,12 @@ pub(crate) fn answer(
     let reader = Reader { txn, range, head };
     Ok(match query {
         FeedQuery::List => RangeAnswer::Feed(FeedAnswer::Feeds(reader.list()?)),
+        FeedQuery::Consumers => RangeAnswer::Feed(FeedAnswer::Consumers(reader.consumers()?)),
+        FeedQuery::Undelivered { bucket, target, after, limit } => {
+            let limit = (*limit).min(PAGE_EVENTS_MAX) as usize;
+            let page = reader.undelivered(*bucket, target, *after, limit)?;
+            RangeAnswer::Feed(FeedAnswer::Undelivered(page))
+        }
         FeedQuery::Read { at, prefix, position, limit } => match reader.start(at, *position)? {
             Break(refusal) => refusal,
             Continue(after) => {
@@ -40,10 +46,10 @@ pub(crate) fn answer(
     })
 }
 
-struct Reader<'a, 'v> {
-    txn: &'a Txn<'v>,
-    range: &'a RangeDescriptor,
-    head: Generation,
+pub(super) struct Reader<'a, 'v> {
+    pub(super) txn: &'a Txn<'v>,
+    pub(super) range: &'a RangeDescriptor,
+    pub(super) head: Generation,
 }
 
 impl Reader<'_, '_> {
@@ -84,8 +90,7 @@ impl Reader<'_, '_> {
         after: Generation,
         limit: usize,
     ) -> Result<RangeEvents, CatalogError> {
-        let interval = &self.range.interval;
-        let end = interval.end.as_ref();
+        let end = self.range.interval.end.as_ref();
         let end = end.filter(|end| end.bucket == bucket && end.key.starts_with(prefix));
         let end = end.map(|end| end.key.clone());
         let mut page = RangeEvents { events: Vec::new(), position: after, more: true, end };
@@ -95,10 +100,8 @@ impl Reader<'_, '_> {
             let rows = self.txn.events(self.range.id, bucket, page.position, wanted)?;
             let is_last = rows.len() < wanted;
             for row in rows {
-                // After a split, the left side holds the events of the right side for a while.
-                let is_own = interval.contains(&KeyPoint::new(bucket, &row.event.key[..]))
-                    || bug!("feed-ignores-interval");
-                let is_wanted = is_own && row.event.key.starts_with(prefix);
+                let is_wanted =
+                    self.is_own(bucket, &row.event) && row.event.key.starts_with(prefix);
                 if is_wanted && page.events.len() == limit {
                     return Ok(page);
                 }
@@ -113,24 +116,45 @@ impl Reader<'_, '_> {
         Ok(page)
     }
 
-    fn list(&self) -> Result<Vec<FeedStatus>, CatalogError> {
-        let mut feeds = Vec::new();
+    /// After a split, the left side holds the events of the right side for a while.
+    pub(super) fn is_own(&self, bucket: BucketId, event: &Event) -> bool {
+        self.range.interval.contains(&KeyPoint::new(bucket, &event.key[..]))
+            || bug!("feed-ignores-interval")
+    }
+
+    pub(super) fn feeds(&self) -> Result<Vec<(BucketId, FeedRow, ConsumersRow)>, CatalogError> {
+        let mut feeds: Vec<(BucketId, FeedRow, ConsumersRow)> = Vec::new();
         for (row, value) in self.txn.rows_under(&key::of_range(family::FEED, self.range.id))? {
-            let (bucket, feed) = (bucket_of(&row)?, decode::<FeedRow>(&value)?);
+            let bucket = bucket_of(&row)?;
             if !self.range.interval.overlaps_bucket(bucket) {
                 continue;
             }
+            match feeds.last_mut() {
+                Some((last, _, consumers)) if *last == bucket => *consumers = decode(&value)?,
+                _ => feeds.push((bucket, decode(&value)?, ConsumersRow::default())),
+            }
+        }
+        Ok(feeds)
+    }
+
+    fn list(&self) -> Result<Vec<FeedStatus>, CatalogError> {
+        let mut feeds = Vec::new();
+        for (bucket, feed, consumers) in self.feeds()? {
+            let is_needed = |event: &Event| {
+                self.is_own(bucket, event)
+                    && consumers.consumers.iter().any(|one| one.rule_for(event).is_some())
+            };
             let oldest = self.txn.events(self.range.id, bucket, feed.removed, 1)?.pop();
+            let oldest = oldest.map(|row| row.event).filter(|event| !is_needed(event));
             let floor = feed.floor(self.head);
             feeds.push(FeedStatus {
                 bucket,
                 is_recording: self.known_bucket(bucket)?.is_some_and(|known| known.has_feed),
                 revision: feed.revision,
                 bytes: feed.appended_bytes.saturating_sub(feed.removed_bytes),
-                oldest_ms: oldest.map(|row| match row.event.sequencer > floor {
-                    true => row.event.source.time_ms(),
-                    false => 0,
-                }),
+                oldest_ms: oldest
+                    .map(|event| if event.sequencer > floor { event.source.time_ms() } else { 0 }),
+                consumers: self.consumers_of(bucket, &feed, &consumers)?,
                 name: feed.name,
             });
         }

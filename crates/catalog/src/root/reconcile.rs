@@ -4,9 +4,10 @@ use super::Root;
 use super::rows::{SparedRow, field, row_key};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Writes};
+use ashlar_types::notification::Notifications;
 use ashlar_types::{
-    Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketState, RangeDescriptor, RangeId,
-    SessionId,
+    Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketSetting, BucketState,
+    RangeDescriptor, RangeId, SessionId, SettingKind,
 };
 use std::collections::BTreeMap;
 
@@ -26,6 +27,19 @@ impl Root {
     pub(crate) fn buckets_with_quota(&self) -> impl Iterator<Item = &BucketRow> {
         let rows = self.buckets.values().map(|bucket| &bucket.row);
         rows.filter(|row| self.quota(row.bucket).limit.is_some())
+    }
+
+    /// The open buckets that have notification rules.
+    pub(crate) fn buckets_with_rules(&self) -> impl Iterator<Item = (&Bucket, &Notifications)> {
+        let open = self.buckets.values().filter(|bucket| bucket.row.state == BucketState::Open);
+        open.filter_map(|bucket| {
+            match self.settings.get(&bucket.row.bucket)?.get(&SettingKind::Notifications)? {
+                BucketSetting::Notifications(setting) if !setting.rules.is_empty() => {
+                    Some((bucket, setting))
+                }
+                _ => None,
+            }
+        })
     }
 
     /// `buckets` and `used` describe the buckets that are not empty. Also returns the names of the buckets that it creates.

@@ -31,6 +31,13 @@ impl Client {
         bucket: &Bucket,
         change: SettingChange,
     ) -> Result<(), Failure> {
+        if change.kind() == SettingKind::Notifications {
+            let rules = match change {
+                SettingChange::Put(BucketSetting::Notifications(setting)) => setting.rules,
+                _ => Vec::new(),
+            };
+            return Box::pin(self.set_notification_rules(bucket, rules)).await;
+        }
         // Before the upgrade there is nothing to remove.
         let is_optional = change.value().is_none() || is_only_read_back(change.kind());
         if is_optional && !self.0.uses_versions(versions_for(change.kind())).await? {

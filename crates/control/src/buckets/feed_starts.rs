@@ -1,9 +1,11 @@
-//! Enables a change feed in the ranges that lack it although the bucket has the setting: after an interrupted request, or a recovery.
+//! Brings the ranges of a bucket in line with its change feed and notification settings, after an interrupted request or a recovery.
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
-use ashlar_client::{Client, Failure};
+use ashlar_auth::Auth;
+use ashlar_client::Failure;
 use ashlar_types::feed::{FeedRequest, FeedStart};
-use ashlar_types::{Bucket, SettingKind};
+use ashlar_types::{Bucket, BucketId, BucketSetting, BucketState, SettingKind};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -11,11 +13,12 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct FeedStarts {
-    pub(crate) client: Client,
+    pub(crate) auth: Auth,
 }
 
 impl Worker for FeedStarts {
-    type State = ();
+    /// The revision of each bucket's notification setting that this leader has sent to all ranges.
+    type State = BTreeMap<BucketId, u64>;
     const NAME: &'static str = "start change feeds";
     const SCOPE: Scope = Scope::RootLeader;
 
@@ -23,10 +26,16 @@ impl Worker for FeedStarts {
         Schedule::every(IDLE_INTERVAL)
     }
 
-    async fn step(&mut self, (): &mut (), _: Step) -> anyhow::Result<Next> {
-        for bucket in self.client.buckets().await? {
-            if let Err(failure) = self.start(&bucket).await {
-                tracing::debug!(bucket = %bucket.name, %failure, "cannot check a change feed");
+    async fn step(&mut self, sent: &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        let buckets = self.auth.client().buckets().await?;
+        let earlier = std::mem::take(sent);
+        for bucket in buckets.iter().filter(|bucket| bucket.row.state == BucketState::Open) {
+            let id = bucket.row.bucket;
+            match Box::pin(self.start(bucket, earlier.get(&id).copied())).await {
+                Ok(revision) => sent.extend(revision.map(|revision| (id, revision))),
+                Err(failure) => {
+                    tracing::warn!(bucket = %bucket.name, %failure, "cannot verify that all ranges record the bucket's changes; retrying in a minute");
+                }
             }
         }
         Ok(Next::After(INTERVAL))
@@ -34,11 +43,20 @@ impl Worker for FeedStarts {
 }
 
 impl FeedStarts {
-    async fn start(&self, bucket: &Bucket) -> Result<(), Failure> {
-        if self.client.bucket_setting(bucket, SettingKind::ChangeFeed).await?.is_some() {
+    /// Returns the revision of the notification setting, which every range has then.
+    async fn start(&self, bucket: &Bucket, sent: Option<u64>) -> Result<Option<u64>, Failure> {
+        let (client, settings) = (self.auth.client(), self.auth.bucket_settings(bucket).await?);
+        if settings.get(SettingKind::ChangeFeed).is_some() {
             // A read without a cursor sends a command only if some range is not recording.
-            self.client.read_feed(bucket, &FeedRequest::new(FeedStart::Latest(Vec::new()))).await?;
+            client.read_feed(bucket, &FeedRequest::new(FeedStart::Latest(Vec::new()))).await?;
         }
-        Ok(())
+        let Some(BucketSetting::Notifications(setting)) = settings.get(SettingKind::Notifications)
+        else {
+            return Ok(None);
+        };
+        if sent != Some(setting.revision) {
+            client.subscribe(bucket, setting).await?;
+        }
+        Ok(Some(setting.revision))
     }
 }

@@ -9,6 +9,7 @@ use ashlar_host::{Host, Monotonic};
 use ashlar_types::feed::{
     FeedAnswer, FeedOp, FeedQuery, FeedStatus, RENEW_EVERY, TEMPORARY_RETENTION,
 };
+use ashlar_types::notification::{ConsumerOp, ConsumerStatus};
 use ashlar_types::{
     Applied, BucketId, BucketSetting, Command, Generation, Outcome, RangeAnswer, RangeId, RangeOp,
     RangeQuery, RootAnswer, RootQuery, RootRefusal, SettingKind,
@@ -21,6 +22,10 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const SETTING_VALID: Duration = Duration::from_secs(60);
 /// The last renewal of a feed can precede its last read.
 const UNUSED_AFTER: Duration = TEMPORARY_RETENTION.saturating_add(RENEW_EVERY);
+/// How long the notifications of a deleted bucket may wait for their target.
+const DELETED_BACKLOG_KEPT: Duration = Duration::from_hours(1);
+/// How long a loss is reported after the last rule for its target has ended.
+const LOSS_KEPT_MS: u64 = 24 * 3600 * 1000;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST: RangeQuery = RangeQuery::Feed(FeedQuery::List);
 
@@ -71,6 +76,9 @@ impl RangeWorker for FeedTrimmer {
         for (range, feeds) in &ranges {
             for feed in feeds {
                 let op = self.by_setting(range.id, feed, now_ms).await?;
+                if let Some(op) = &op {
+                    report_discard(feed, op);
+                }
                 tasks.extend(op.map(|op| (range.clone(), op)));
             }
             let bytes = size_limit(feeds.iter().map(|feed| feed.bytes).collect(), self.bytes_max);
@@ -86,7 +94,7 @@ impl RangeWorker for FeedTrimmer {
         let reason = match op {
             FeedOp::Shrink { .. } => "size",
             FeedOp::Expire { .. } => "age",
-            FeedOp::Enable { .. } | FeedOp::Disable { .. } => "disabled",
+            FeedOp::Enable { .. } | FeedOp::Disable { .. } | FeedOp::Consumer(..) => "disabled",
         };
         loop {
             range.check()?;
@@ -101,6 +109,7 @@ impl RangeWorker for FeedTrimmer {
                         return Ok(());
                     }
                 }
+                Outcome::Applied(Applied::Done) => return Ok(()),
                 other => bail!("cannot trim a change feed: {other:?}"),
             }
         }
@@ -116,7 +125,7 @@ impl FeedTrimmer {
         Self { host, client, bytes_max, seen: BTreeMap::new() }
     }
 
-    /// Notes the revision and size of each feed, and returns whether any has events.
+    /// Notes the revision and size of each feed, and returns whether any has events or consumers.
     fn observe(&mut self, ranges: &PerRange<Vec<FeedStatus>>) -> bool {
         let (mut earlier, now) = (std::mem::take(&mut self.seen), self.host.clock.now());
         let (mut bytes, mut has_events) = (0.0, false);
@@ -126,7 +135,7 @@ impl FeedTrimmer {
                 let same = earlier.remove(&id).filter(|seen| seen.revision == revision);
                 self.seen.insert(id, same.unwrap_or(Seen { revision, since: now, setting: None }));
                 bytes += feed.bytes as f64;
-                has_events |= feed.oldest_ms.is_some();
+                has_events |= feed.oldest_ms.is_some() || !feed.consumers.is_empty();
             }
         }
         metrics::gauge!("ashlar_feed_bytes").set(bytes);
@@ -165,13 +174,48 @@ async fn read_setting(client: &Client, feed: &FeedStatus) -> Result<Option<Setti
 /// `unchanged` is the time for which no reader has renewed the feed.
 fn decide(feed: &FeedStatus, setting: Setting, unchanged: Duration, now_ms: u64) -> Option<FeedOp> {
     let (bucket, revision) = (feed.bucket, feed.revision);
+    if let Some(op) = decide_consumers(&feed.consumers, setting, unchanged, now_ms) {
+        return Some(FeedOp::Consumer(bucket, op));
+    }
     let retention = match setting {
         Setting::Retention(retention) if feed.is_recording => retention,
         Setting::Absent if feed.is_recording && unchanged < UNUSED_AFTER => TEMPORARY_RETENTION,
+        _ if !feed.consumers.is_empty() => TEMPORARY_RETENTION,
         _ => return Some(FeedOp::Disable { bucket, revision }),
     };
     let before_ms = now_ms.saturating_sub(retention.as_secs() * 1000);
     (feed.oldest_ms? < before_ms).then_some(FeedOp::Expire { bucket, revision, before_ms })
+}
+
+/// Ends the rules of a deleted bucket, and removes a consumer that would otherwise stay for ever.
+fn decide_consumers(
+    consumers: &[ConsumerStatus],
+    setting: Setting,
+    unchanged: Duration,
+    now_ms: u64,
+) -> Option<ConsumerOp> {
+    let is_deleted = setting == Setting::BucketDeleted;
+    if is_deleted && consumers.iter().any(|consumer| consumer.is_active) {
+        return Some(ConsumerOp::Close);
+    }
+    let is_obsolete = |one: &&ConsumerStatus| {
+        let is_reported =
+            one.last_loss_ms.is_some_and(|at| now_ms.saturating_sub(at) > LOSS_KEPT_MS);
+        let is_finished = !one.is_active && !one.is_behind && is_reported;
+        is_finished || (is_deleted && unchanged >= DELETED_BACKLOG_KEPT)
+    };
+    let obsolete = consumers.iter().find(is_obsolete)?;
+    Some(ConsumerOp::Discard { target: obsolete.target.name.clone() })
+}
+
+fn report_discard(feed: &FeedStatus, op: &FeedOp) {
+    if let FeedOp::Consumer(_, ConsumerOp::Discard { target }) = op
+        && let Some(one) =
+            feed.consumers.iter().find(|one| one.target.name == *target && one.is_behind)
+    {
+        metrics::counter!("ashlar_notification_backlogs_discarded_total").increment(1);
+        tracing::warn!(bucket = %feed.name, target = %one.target, "discarding the undelivered notifications of a deleted bucket");
+    }
 }
 
 /// The largest size per feed with which all fit into `total`. Small feeds therefore lose nothing to a large one.
@@ -190,6 +234,7 @@ fn size_limit(mut sizes: Vec<u64>, mut total: u64) -> u64 {
 mod tests {
     use super::*;
     use ashlar_types::BucketName;
+    use ashlar_types::notification::TargetName;
 
     #[test]
     fn only_the_largest_feeds_are_cut() {
@@ -204,7 +249,16 @@ mod tests {
         let (bucket, revision, hour) = (BucketId(1), Generation(5), Duration::from_hours(1));
         let name = BucketName::parse("photos").unwrap();
         let oldest_ms = Some(1_000);
-        let feed = FeedStatus { bucket, name, is_recording: true, revision, bytes: 9, oldest_ms };
+        let consumers = Vec::new();
+        let feed = FeedStatus {
+            bucket,
+            name,
+            is_recording: true,
+            revision,
+            bytes: 9,
+            oldest_ms,
+            consumers,
+        };
         let expire = Some(FeedOp::Expire { bucket, revision, before_ms: 1_001 });
         let disable = Some(FeedOp::Disable { bucket, revision });
 
@@ -218,5 +272,45 @@ mod tests {
         assert_eq!(decide(&feed, Setting::BucketDeleted, Duration::ZERO, 0), disable);
         let stopped = FeedStatus { is_recording: false, ..feed };
         assert_eq!(decide(&stopped, Setting::Retention(hour), Duration::ZERO, 0), disable);
+    }
+
+    #[test]
+    fn a_consumer_keeps_the_feed_until_it_has_nothing_to_deliver_or_report() {
+        let (bucket, revision, hour) = (BucketId(1), Generation(5), Duration::from_hours(1));
+        let name = BucketName::parse("photos").unwrap();
+        let decide = |is_active, is_behind, last_loss_ms, setting, unchanged, now_ms| {
+            let (bucket_name, target) = (name.clone(), TargetName::new("1", "hook"));
+            let consumers = vec![ConsumerStatus {
+                bucket,
+                bucket_name,
+                target,
+                is_active,
+                is_behind,
+                lost_events: 0,
+                last_loss_ms,
+            }];
+            let (name, oldest_ms) = (name.clone(), None);
+            let feed = FeedStatus {
+                bucket,
+                name,
+                is_recording: true,
+                revision,
+                bytes: 9,
+                oldest_ms,
+                consumers,
+            };
+            decide(&feed, setting, unchanged, now_ms)
+        };
+        let close = Some(FeedOp::Consumer(bucket, ConsumerOp::Close));
+        let discard = Some(FeedOp::Consumer(bucket, ConsumerOp::Discard { target: "hook".into() }));
+        let late_ms = LOSS_KEPT_MS + 2;
+
+        assert_eq!(decide(true, false, Some(1), Setting::Absent, 100 * hour, late_ms), None);
+        assert_eq!(decide(false, true, Some(1), Setting::Absent, 100 * hour, late_ms), None);
+        assert_eq!(decide(false, false, Some(2), Setting::Absent, hour, late_ms), None);
+        assert_eq!(decide(false, false, Some(1), Setting::Absent, hour, late_ms), discard);
+        assert_eq!(decide(true, true, None, Setting::BucketDeleted, hour, 0), close);
+        assert_eq!(decide(false, true, None, Setting::BucketDeleted, hour / 2, 0), None);
+        assert_eq!(decide(false, true, None, Setting::BucketDeleted, hour, 0), discard);
     }
 }

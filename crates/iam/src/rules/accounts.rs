@@ -9,6 +9,7 @@ use ashlar_types::account_quota::AccountQuota;
 use ashlar_types::identity::{
     AccessKey, Account, FIRST_ACCOUNT, Group, ManagedPolicy, OidcProvider, Role, User,
 };
+use ashlar_types::notification::Target;
 
 /// Finds an account by id or name.
 pub fn find<'a>(directory: &'a Directory, name: &str) -> Result<&'a Account> {
@@ -85,6 +86,9 @@ pub fn delete(tx: &mut Transaction<'_>, id: &str) -> Result<()> {
     );
     for key in directory.keys_of(&account.id, None) {
         tx.remove_key(&key.id);
+    }
+    for target in directory.list::<Target>(&account.id) {
+        tx.remove::<Target>(&target.id);
     }
     if directory.get::<AccountQuota>(&account.id).is_some() {
         tx.remove::<AccountQuota>(&account.id);

@@ -38,7 +38,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 /// The field of the system row that says how far a group has been applied.
 const APPLIED_FIELD: u8 = b'a';
@@ -102,6 +102,8 @@ pub(crate) struct State {
     versions: Versions,
     /// By which version the range applies, as far as it is applied.
     apply_version: AtomicU32,
+    /// Wakes one waiter after each applied entry.
+    pub(crate) applied: Notify,
     pub(crate) time: Arc<EntryTime>,
     /// From which time on an entry removes something that has expired.
     next_expiry_ms: AtomicU64,
@@ -260,6 +262,7 @@ impl State {
             first,
             versions,
             apply_version: AtomicU32::new(0),
+            applied: Notify::new(),
             time: Arc::new(EntryTime::new(host)),
             next_expiry_ms: AtomicU64::new(u64::MAX),
             has_joined: AtomicBool::new(false),
@@ -733,6 +736,7 @@ impl State {
         if let Some(waiting) = waiting {
             waiting.send(results);
         }
+        self.applied.notify_one();
     }
 
     /// Writes the entry that parts the range, in one batch with the beginning of its child. A child that is here with less

@@ -1,0 +1,251 @@
+//! The consumers of a feed: which events each notification target is due. See `docs/internals/notifications.md`.
+//!
+//! The row lies in the feed's family and extends the feed's key, so a split copies it to both sides.
+
+use crate::step::{Step, Stop};
+use crate::txn::Txn;
+use crate::{CatalogError, key};
+use ashlar_types::feed::Event;
+use ashlar_types::notification::{ConsumerOp, Notifications, Rule};
+use ashlar_types::{
+    Applied, BucketId, Generation, KeyPoint, NOTIFICATION_VERSIONS, RangeId, Refusal, Versioned,
+    bug,
+};
+use serde::{Deserialize, Serialize};
+
+/// The most text in rules that only a backlog needs. Part of apply: changing it needs a new apply version.
+const ENDED_RULE_BYTES_MAX: usize = if cfg!(test) { 16 } else { 64 << 10 };
+
+/// `a`, after the feed's own row.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConsumersRow {
+    pub(super) account: String,
+    /// That of the latest setting.
+    revision: u64,
+    pub(super) consumers: Vec<Consumer>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Consumer {
+    pub(super) target: String,
+    /// The target has acknowledged its events up to here.
+    pub(super) checkpoint: Generation,
+    rules: Vec<TimedRule>,
+    pub(super) loss: Option<Loss>,
+}
+
+/// A rule, and the generations of the events that it applies to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct TimedRule {
+    rule: Rule,
+    after: Generation,
+    until: Option<Generation>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Loss {
+    /// The range that counted the events. The right side of a split must not report them again.
+    range: RangeId,
+    events: u64,
+    pub(super) time_ms: u64,
+}
+
+impl Versioned for ConsumersRow {
+    const NAME: &'static str = "feed consumers row";
+    const VERSION: u8 = 1;
+}
+
+impl ConsumersRow {
+    /// The row for a range whose earlier events were dropped by a recovery at `time_ms`.
+    pub(crate) fn recovered(
+        range: RangeId,
+        account: &str,
+        setting: &Notifications,
+        time_ms: u64,
+    ) -> Self {
+        let mut row = Self { account: account.to_owned(), ..Self::default() };
+        row.change_rules(setting, Generation(0));
+        row.consumers.iter_mut().for_each(|consumer| consumer.add_loss(range, 0, time_ms));
+        row
+    }
+
+    pub(super) fn find(&self, target: &str) -> Option<&Consumer> {
+        self.consumers.iter().find(|consumer| consumer.target == target)
+    }
+
+    fn change_rules(&mut self, setting: &Notifications, now: Generation) {
+        self.revision = setting.revision;
+        for timed in self.consumers.iter_mut().flat_map(|consumer| &mut consumer.rules) {
+            if timed.until.is_none() && !setting.rules.contains(&timed.rule) {
+                timed.until = Some(now);
+            }
+        }
+        for rule in &setting.rules {
+            let rules = &mut self.find_or_add(&rule.target, now).rules;
+            if !rules.iter().any(|timed| timed.until.is_none() && timed.rule == *rule) {
+                rules.push(TimedRule { rule: rule.clone(), after: now, until: None });
+            }
+        }
+    }
+
+    fn find_or_add(&mut self, target: &str, checkpoint: Generation) -> &mut Consumer {
+        let found = self.consumers.iter().position(|consumer| consumer.target == target);
+        let index = found.unwrap_or_else(|| {
+            let target = target.to_owned();
+            self.consumers.push(Consumer { target, checkpoint, rules: Vec::new(), loss: None });
+            self.consumers.len() - 1
+        });
+        &mut self.consumers[index]
+    }
+
+    /// Keeps the row's size bounded while a target is down and its rules keep changing. The largest user loses its oldest rule.
+    fn limit_ended_rules(&mut self, range: RangeId, time_ms: u64) {
+        while self.consumers.iter().map(Consumer::ended_bytes).sum::<usize>() > ENDED_RULE_BYTES_MAX
+            && let Some(largest) = self.consumers.iter_mut().max_by_key(|one| one.ended_bytes())
+            && let Some(oldest) = largest.rules.iter().position(|timed| timed.until.is_some())
+        {
+            largest.rules.remove(oldest);
+            largest.add_loss(range, 0, time_ms);
+        }
+    }
+}
+
+impl Consumer {
+    /// The first rule by which the target has yet to get the event.
+    pub(super) fn rule_for(&self, event: &Event) -> Option<&Rule> {
+        let applies = |timed: &&TimedRule| {
+            event.sequencer > timed.after.max(self.checkpoint)
+                && timed.until.is_none_or(|until| event.sequencer <= until)
+                && timed.rule.matches(event)
+        };
+        self.rules.iter().find(applies).map(|timed| &timed.rule)
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.rules.iter().any(|timed| timed.until.is_none())
+    }
+
+    pub(super) fn has_ended_rules(&self) -> bool {
+        self.rules.iter().any(|timed| timed.until.is_some())
+    }
+
+    pub(super) fn lost_events(&self, range: RangeId) -> u64 {
+        self.loss.filter(|loss| loss.range == range).map_or(0, |loss| loss.events)
+    }
+
+    fn add_loss(&mut self, range: RangeId, events: u64, time_ms: u64) {
+        let events = self.lost_events(range).saturating_add(events);
+        self.loss = Some(Loss { range, events, time_ms });
+    }
+
+    fn ended_bytes(&self) -> usize {
+        let ended = self.rules.iter().filter(|timed| timed.until.is_some());
+        ended.map(|timed| timed.rule.text_bytes()).sum()
+    }
+}
+
+impl Txn<'_> {
+    pub(super) fn consumers(
+        &self,
+        range: RangeId,
+        bucket: BucketId,
+    ) -> Result<ConsumersRow, CatalogError> {
+        Ok(self.get(&key::consumers(range, bucket))?.unwrap_or_default())
+    }
+}
+
+impl Step<'_, '_> {
+    pub(super) fn change_consumers(
+        &mut self,
+        bucket: BucketId,
+        op: &ConsumerOp,
+    ) -> Result<Applied, Stop> {
+        if self.head.apply_version < NOTIFICATION_VERSIONS.ranges {
+            return Err(Refusal::Unsupported.into());
+        }
+        self.overlapping(bucket)?;
+        let is_recording = self.known_bucket(bucket)?.is_some_and(|known| known.has_feed);
+        let Some(feed) = self.feed_row(bucket)?.filter(|_| is_recording) else {
+            return match op {
+                ConsumerOp::Subscribe { setting, .. } if !setting.rules.is_empty() => {
+                    Err(Refusal::FeedGap.into())
+                }
+                _ => Ok(Applied::Done),
+            };
+        };
+        let (mut row, now) = (self.txn.consumers(self.range, bucket)?, self.head.generation);
+        match op {
+            ConsumerOp::Subscribe { account, setting } => {
+                if setting.revision > row.revision {
+                    row.account.clone_from(account);
+                    row.change_rules(setting, now);
+                }
+            }
+            ConsumerOp::Close => row.change_rules(&Notifications::new(u64::MAX, Vec::new()), now),
+            ConsumerOp::Checkpoint { target, position } => {
+                for consumer in row.consumers.iter_mut().filter(|one| one.target == *target) {
+                    consumer.checkpoint = consumer.checkpoint.max(now.min(*position));
+                }
+            }
+            ConsumerOp::Discard { target } => {
+                row.consumers.retain(|one| one.target != *target || one.is_active());
+            }
+        }
+        self.remove_finished(bucket, feed.removed, &mut row)?;
+        row.limit_ended_rules(self.range, self.head.time_ms);
+        self.txn.put(key::consumers(self.range, bucket), &row);
+        Ok(Applied::Done)
+    }
+
+    /// Removes the ended rules that have no event left, and the consumers that then have nothing to report.
+    fn remove_finished(
+        &self,
+        bucket: BucketId,
+        removed: Generation,
+        row: &mut ConsumersRow,
+    ) -> Result<(), CatalogError> {
+        for consumer in &mut row.consumers {
+            for timed in std::mem::take(&mut consumer.rules) {
+                if let Some(until) = timed.until {
+                    let after = timed.after.max(consumer.checkpoint).max(removed);
+                    let next = self.txn.events(self.range, bucket, after, 1)?.pop();
+                    if next.is_none_or(|next| next.event.sequencer > until)
+                        || bug!("removed-rule-drops-backlog")
+                    {
+                        continue;
+                    }
+                }
+                consumer.rules.push(timed);
+            }
+        }
+        row.consumers.retain(|consumer| !consumer.rules.is_empty() || consumer.loss.is_some());
+        Ok(())
+    }
+
+    /// Whether a target has yet to get the event from this range.
+    pub(super) fn is_undelivered(&self, bucket: BucketId, one: &Consumer, event: &Event) -> bool {
+        one.rule_for(event).is_some()
+            && self.interval.contains(&KeyPoint::new(bucket, &event.key[..]))
+    }
+
+    /// Records the loss of those `removed` events that were not delivered.
+    pub(super) fn count_losses(
+        &mut self,
+        bucket: BucketId,
+        mut row: ConsumersRow,
+        removed: &[&Event],
+    ) {
+        let mut has_changed = false;
+        for consumer in &mut row.consumers {
+            let lost = removed.iter().filter(|event| self.is_undelivered(bucket, consumer, event));
+            let lost = lost.count() as u64;
+            if lost > 0 && !bug!("notification-lost-silently") {
+                consumer.add_loss(self.range, lost, self.head.time_ms);
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            self.txn.put(key::consumers(self.range, bucket), &row);
+        }
+    }
+}
