@@ -26,6 +26,7 @@ pub mod requests;
 pub mod session;
 pub mod status;
 pub mod storage_classes;
+pub mod targets;
 pub mod topology;
 pub mod usage;
 

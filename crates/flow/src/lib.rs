@@ -1,7 +1,8 @@
-//! Background jobs that copy data between ashlar and other stores.
+//! Background jobs that exchange data and events with other systems.
 
 pub mod engine;
 pub mod identities;
 pub mod job;
+pub mod notify;
 pub mod remote;
 pub mod source;

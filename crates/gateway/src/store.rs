@@ -10,6 +10,7 @@ mod list;
 mod metadata;
 mod migration;
 mod multipart;
+mod notifications;
 mod quota;
 mod read;
 mod write;

@@ -98,6 +98,11 @@ impl Outbound {
         self.connector.encrypt(name, stream).await
     }
 
+    /// Fails if a request to `uri` would be refused now. It connects to nothing, and accepts a name that does not resolve.
+    pub async fn check(&self, uri: &http::Uri) -> Result<(), OutboundError> {
+        self.connector.check(&Origin::of(uri).ok_or(OutboundError::Url)?).await
+    }
+
     /// Fetches a document of at most `bytes_max` bytes.
     pub async fn get(&self, url: &str, bytes_max: usize) -> Result<Bytes, OutboundError> {
         self.fetch(url, Request::builder(), Bytes::new(), bytes_max).await

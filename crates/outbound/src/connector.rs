@@ -77,17 +77,23 @@ impl Connector {
         }
     }
 
+    /// Fails if the guard objects to a present address of the origin.
+    pub(crate) async fn check(&self, origin: &Origin) -> Result<(), OutboundError> {
+        let target = format!("{}:{}", origin.name, origin.port);
+        let resolved = self.host.clock.timeout(TIMEOUT, self.host.network.resolve(&target)).await;
+        match (&self.guard, resolved) {
+            (Some(guard), Ok(Ok(addresses))) => check(guard, &addresses, origin.is_tls),
+            _ => Ok(()),
+        }
+    }
+
     async fn open(&self, origin: &Origin) -> Result<Box<dyn Connection>, OutboundError> {
         let &Origin { is_tls, ref name, port } = origin;
         let (network, target) = (&self.host.network, format!("{name}:{port}"));
         let stream = match &self.guard {
             Some(guard) => {
                 let addresses = network.resolve(&target).await?;
-                for &address in &addresses {
-                    if let Some(reason) = guard.objection(address, is_tls) {
-                        return Err(OutboundError::Refused(address, reason));
-                    }
-                }
+                check(guard, &addresses, is_tls)?;
                 self.dial(addresses).await?
             }
             None => network.connect(&target).await?,
@@ -137,4 +143,15 @@ impl Connector {
         .with_no_client_auth();
         Ok(Arc::new(config).into())
     }
+}
+
+fn check(
+    guard: &AddressGuard,
+    addresses: &[SocketAddr],
+    is_tls: bool,
+) -> Result<(), OutboundError> {
+    addresses.iter().try_for_each(|&address| match guard.objection(address, is_tls) {
+        Some(reason) => Err(OutboundError::Refused(address, reason)),
+        None => Ok(()),
+    })
 }

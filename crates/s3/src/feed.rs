@@ -1,11 +1,11 @@
 //! The JSON form of the change feed, which the S3 port and the admin API share.
 
+use crate::notification::names;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::time::iso_exact;
-use ashlar_types::feed::{
-    Event, EventKind, EventVersion, FeedCursor, FeedStart, Method, Requester, Source,
-};
-use ashlar_types::{AttributeKind, KEY_BYTES_MAX};
+use ashlar_types::KEY_BYTES_MAX;
+use ashlar_types::feed::{Event, EventVersion, FeedCursor, FeedStart, Source};
+use ashlar_types::notification::EventType;
 use serde::Serialize;
 use std::borrow::Cow;
 
@@ -54,7 +54,7 @@ impl<'a> Change<'a> {
             Source::Import(_) => ("ashlar:migration", None),
         };
         Self {
-            event: name(event),
+            event: names::of_s3(EventType::of(event)),
             key: String::from_utf8_lossy(&event.key),
             version: Version::of(&event.version),
             time: iso_exact(event.source.time_ms()),
@@ -78,30 +78,6 @@ impl Version {
             size: version.content.map(|(size, _)| size),
             e_tag: version.content.map(|(_, etag)| etag.to_string()),
         }
-    }
-}
-
-/// The name of an event, as in S3's notifications.
-fn name(event: &Event) -> &'static str {
-    use EventKind::{AttributeDeleted, AttributePut, Completed, Marked, Removed, Written};
-    match (event.kind, &event.source) {
-        (Written, Source::Request(Requester { method: Method::Post, .. })) => "ObjectCreated:Post",
-        (Written, Source::Request(Requester { method: Method::Copy, .. })) => "ObjectCreated:Copy",
-        (Written, _) => "ObjectCreated:Put",
-        (Completed, _) => "ObjectCreated:CompleteMultipartUpload",
-        (Removed, Source::Lifecycle(_)) => "LifecycleExpiration:Delete",
-        (Marked, Source::Lifecycle(_)) => "LifecycleExpiration:DeleteMarkerCreated",
-        (Removed, _) => "ObjectRemoved:Delete",
-        (Marked, _) => "ObjectRemoved:DeleteMarkerCreated",
-        (AttributeDeleted(AttributeKind::Tags), _) => "ObjectTagging:Delete",
-        (AttributePut(kind) | AttributeDeleted(kind), _) => match kind {
-            AttributeKind::Tags => "ObjectTagging:Put",
-            AttributeKind::Acl => "ObjectAcl:Put",
-            AttributeKind::StorageClass => "LifecycleTransition",
-            AttributeKind::Retention => "ObjectRetention:Put",
-            AttributeKind::LegalHold => "ObjectLegalHold:Put",
-            _ => "ObjectAttribute:Put",
-        },
     }
 }
 

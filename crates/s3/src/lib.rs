@@ -15,6 +15,7 @@ pub mod feed;
 pub mod foreign;
 mod handler;
 pub mod import;
+pub mod notification;
 mod pipeline;
 mod protocol;
 mod resources;

@@ -7,6 +7,7 @@ mod change_feed;
 pub(crate) mod cors;
 pub(crate) mod encryption;
 pub(crate) mod lifecycle;
+pub(crate) mod notification;
 pub(crate) mod object_lock;
 pub(crate) mod permissions;
 pub(crate) mod settings;
@@ -31,6 +32,7 @@ pub(crate) static SETTINGS: &[SettingResource] = &[
     website::BUCKET,
     encryption::BUCKET,
     change_feed::BUCKET,
+    notification::BUCKET,
 ];
 pub(crate) static ATTRIBUTES: &[AttributeResource] =
     &[tagging::OBJECT, object_lock::RETENTION, object_lock::LEGAL_HOLD];

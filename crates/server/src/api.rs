@@ -23,6 +23,8 @@ pub(crate) mod services;
 mod session;
 mod status;
 mod storage_classes;
+mod target_problems;
+mod targets;
 mod topology;
 mod usage;
 
@@ -39,6 +41,7 @@ pub(crate) fn routes() -> Routes {
     jobs::add(&mut routes);
     buckets::add(&mut routes);
     changes::add(&mut routes);
+    targets::add(&mut routes);
     storage_classes::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);

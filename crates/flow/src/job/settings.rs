@@ -16,7 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Subresources that are reported if the source has them.
 const NOT_COPIED: [(&str, &str); 4] = [
-    ("notification", "event notifications are not copied"),
+    (
+        "notification",
+        "event notifications are not copied; add the targets, then set the rules again",
+    ),
     ("replication", "replication rules are not copied"),
     ("logging", "access logging is not copied"),
     ("acl", "grants to others are not copied; use a bucket policy"),

@@ -7,8 +7,8 @@ use crate::fairness::ticket;
 use ashlar_s3::storage::{SettingCondition, SettingRequest};
 use ashlar_s3::{Failure, Place, S3Error};
 use ashlar_types::{
-    Applied, Bucket, BucketName, KeyPoint, ObjectKey, RangeAnswer, RangeOp, RangeQuery, Refusal,
-    Versioning,
+    Applied, Bucket, BucketName, BucketSetting, KeyPoint, ObjectKey, RangeAnswer, RangeOp,
+    RangeQuery, Refusal, Versioning,
 };
 
 /// How often an operation is begun anew because the bucket was not the one that was remembered.
@@ -103,6 +103,9 @@ impl<C: Cluster> Store<C> {
     pub(super) async fn write_setting(&self, request: SettingRequest<'_>) -> Result<(), Failure> {
         let SettingRequest { bucket, change, condition, .. } = request;
         let bucket = self.bucket_now(bucket).await?;
+        if let Some(BucketSetting::Notifications(setting)) = change.value() {
+            self.check_targets(&bucket, setting).await?;
+        }
         let expected = match condition {
             SettingCondition::Always => {
                 return self

@@ -2,13 +2,14 @@
 //!
 //! It reads a temporary change feed. The client has no cursor, so the response ends with an error wherever it could miss events.
 
-mod record;
+mod filter;
 
 use super::Handler;
 use super::keep_alive::Timer;
 use crate::access::{Authorizer, Check};
 use crate::config::WallClock;
 use crate::feed::{Change, parse_start};
+use crate::notification::record::Records;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::{self, Answer};
 use crate::storage::failure::done;
@@ -16,13 +17,13 @@ use crate::storage::response_memory::reserve;
 use crate::storage::{Failure, GetRequest, Place, Share, Storage};
 use ashlar_types::encryption::Scheme;
 use ashlar_types::feed::{Current, Event, FeedPage, FeedRequest, FeedStart, WAIT_MAX};
-use ashlar_types::{Description, ObjectKey, Span};
+use ashlar_types::{BucketName, Description, ObjectKey, Span};
 use bytes::Bytes;
+use filter::Filter;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use record::{Filter, Records};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +43,9 @@ struct Listener {
     timer: Option<Timer>,
     request: FeedRequest,
     filter: Filter,
-    records: Records,
+    bucket: BucketName,
+    account: String,
+    region: String,
     /// The memory of the lines that are being sent.
     shares: Vec<Share>,
 }
@@ -66,7 +69,9 @@ impl Handler<'_> {
             timer: self.timer.cloned(),
             request,
             filter,
-            records: Records::new(self.state()?, &self.config.region),
+            bucket: self.bucket()?.clone(),
+            account: self.state()?.account().to_owned(),
+            region: self.config.region.clone(),
             shares: Vec::new(),
         };
         let first = done(listener.deliver(first).await)?;
@@ -91,7 +96,7 @@ impl Listener {
     /// The next lines. An outage only delays them, because the cursor stays where it was.
     async fn next(&mut self) -> S3Result<String> {
         self.shares.clear();
-        let lines = match self.storage.read_feed(&self.records.bucket, &self.request).await {
+        let lines = match self.storage.read_feed(&self.bucket, &self.request).await {
             Ok(page) => self.deliver(page).await,
             Err(failure) => Err(failure),
         };
@@ -129,9 +134,12 @@ impl Listener {
     /// Empty if the listener does not want the event.
     async fn line(&self, event: &Event, authorizer: &Authorizer) -> Result<String, Failure> {
         let change = Change::new(event, authorizer.is_member());
-        let Some(name) = self.filter.name_of(&change) else { return Ok(String::new()) };
+        let Some(name) = self.filter.name_of(event) else { return Ok(String::new()) };
         let description = self.description(event, &change.key, authorizer).await?;
-        Ok(self.records.line(name, event, change, description.as_ref()))
+        let records =
+            Records { bucket: self.bucket.as_str(), account: &self.account, region: &self.region };
+        let record = records.record(name, event, change, description.as_ref());
+        Ok(format!("{}\n", serde_json::json!({ "Records": [record] })))
     }
 
     /// The metadata of the event's object, if that is still current and the caller could read it with HEAD.
@@ -145,7 +153,7 @@ impl Listener {
         let (Current::Same, Ok(key)) = (&event.current, ObjectKey::parse(key)) else {
             return Ok(None);
         };
-        let place = Place { bucket: self.records.bucket.clone(), key };
+        let place = Place { bucket: self.bucket.clone(), key };
         let (found, attributes) =
             match self.storage.get(GetRequest::new(&place, None, Span::Nothing)).await {
                 Err(Failure::NoSuchKey | Failure::DeleteMarker { .. }) => return Ok(None),

@@ -36,6 +36,10 @@ impl Handler<'_> {
             Put(BucketSetting::Lifecycle(parsed)) => {
                 Put(BucketSetting::Lifecycle(self.new_lifecycle(parsed)?))
             }
+            Put(BucketSetting::Notifications(ref setting)) => {
+                crate::resources::notification::check_accounts(setting, self.state()?.account())?;
+                change
+            }
             Delete(SettingKind::Ownership) => Put(BucketSetting::Ownership(Ownership::NoControls)),
             other => other,
         })

@@ -35,7 +35,6 @@ pub(crate) enum Fixed {
 pub(crate) static SETTINGS: &[Setting] = &[
     absent("replication", "GetBucketReplication", Code::ReplicationConfigurationNotFoundError),
     holds("logging", "GetBucketLogging", "BucketLoggingStatus", ""),
-    holds("notification", "GetBucketNotificationConfiguration", "NotificationConfiguration", ""),
     holds("accelerate", "GetBucketAccelerateConfiguration", "AccelerateConfiguration", ""),
     holds(
         "requestPayment",

@@ -1,9 +1,10 @@
 //! Publishes the status report as metrics, on the root leader.
 
 use crate::api::services::Services;
-use crate::api::status::gather;
+use crate::api::status::{Report, gather};
 use ashlar_admin::{publish_cluster_gauges, withdraw_cluster_gauges};
 use ashlar_api::status::{Capacity, Health, Status};
+use ashlar_api::targets::TargetInfo;
 use ashlar_control::ops::bucket_usage::BucketUsage;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_host::Monotonic;
@@ -17,6 +18,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 /// A report counts every bucket. If that is slow, the next one waits so many times as long.
 const REST_FACTOR: u32 = 10;
+const TARGETS_MAX: usize = 1000;
 const GROWTH_WINDOW: Duration = Duration::from_secs(6 * 3600);
 const GROWTH_WINDOW_MIN: Duration = Duration::from_secs(600);
 
@@ -37,11 +39,12 @@ impl Worker for ClusterGauges {
         {
             return Ok(Next::Regular);
         }
-        let (status, buckets) = Box::pin(gather(&self.0)).await;
+        let Report { status, buckets, targets } = Box::pin(gather(&self.0)).await;
         publish_cluster_gauges(*node, || {
             record_health(&status);
             record_space(&status);
             record_buckets(buckets, config.admin.bucket_metrics_max);
+            record_targets(targets);
             gauge!("ashlar_cluster_until_full_seconds")
                 .set(growth.seconds_until_full(step.now, &status.capacity));
         });
@@ -115,6 +118,21 @@ fn record_buckets(mut buckets: Vec<BucketUsage>, count_max: usize) {
         if let Some(limit) = bucket.limit {
             gauge!("ashlar_bucket_quota_bytes", &labels).set(float(limit));
         }
+    }
+}
+
+fn record_targets(mut targets: Vec<TargetInfo>) {
+    targets.sort_by_key(|one| {
+        Reverse((one.is_operator_target, one.backlog.last_loss_ms, one.backlog.lag_ms))
+    });
+    for TargetInfo { account, name, backlog, .. } in targets.into_iter().take(TARGETS_MAX) {
+        let labels = [("account", account), ("target", name)];
+        gauge!("ashlar_target_backlog_events", &labels).set(float(backlog.events));
+        gauge!("ashlar_target_lag_seconds", &labels).set(float(backlog.lag_ms) / 1000.0);
+        gauge!("ashlar_target_failing", &labels).set(u8::from(backlog.is_failing));
+        gauge!("ashlar_target_lost_events", &labels).set(float(backlog.lost_events));
+        gauge!("ashlar_target_last_loss_timestamp_seconds", &labels)
+            .set(float(backlog.last_loss_ms.unwrap_or(0) / 1000));
     }
 }
 

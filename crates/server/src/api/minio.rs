@@ -59,7 +59,7 @@ impl Cluster for LocalNode {
     }
 
     async fn status(&self) -> Status {
-        Box::pin(status::gather(&self.services)).await.0
+        Box::pin(status::gather(&self.services)).await.status
     }
 
     /// Runs in its own task, so that a client that disconnects does not interrupt the change.

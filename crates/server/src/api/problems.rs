@@ -21,6 +21,7 @@ pub(super) struct Evidence {
     pub(super) unmet_profile: Option<Profile>,
     pub(super) assessment: Option<Assessment>,
     pub(super) key_problem: Option<Problem>,
+    pub(super) target_problems: Vec<Problem>,
 }
 
 /// The problems, worst first.
@@ -58,6 +59,7 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
     }));
     problems.extend(space(status));
     problems.extend(evidence.key_problem.clone());
+    problems.extend(evidence.target_problems.clone());
     problems.extend(status.jobs.iter().filter_map(of_job));
     if status.has_quorum {
         problems.extend(reported_by(&status.nodes));

@@ -21,6 +21,9 @@ pub(crate) struct Services {
     pub(crate) data: Option<Arc<ashlar_node::DataNode>>,
     pub(crate) auth: ashlar_auth::Auth,
     pub(crate) migrations: ashlar_flow::job::Migrations,
+    pub(crate) targets: ashlar_flow::notify::Targets,
+    /// `None` on a node without metadata.
+    pub(crate) leading: Option<ashlar_control::worker::leading::Leading>,
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) readiness: Readiness,
     pub(crate) usage: crate::usage::UsageReporter,

@@ -7,11 +7,13 @@ use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
+use crate::api::{target_problems, targets};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
 use ashlar_api::status::{
     self as api, Capacity, Health, NodeHealth, NodeStatus, Status, Stored, Tolerance, TrafficSample,
 };
+use ashlar_api::targets::TargetInfo;
 use ashlar_api::topology::{DiskInfo, NodeInfo};
 use ashlar_api::{ApiError, Empty};
 use ashlar_control::data::audit::Margins;
@@ -34,15 +36,21 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 async fn status(services: Arc<Services>, review: Arc<PolicyReview>) -> Result<Status, ApiError> {
-    let (mut status, _) = Box::pin(gather(&services)).await;
+    let Report { mut status, .. } = Box::pin(gather(&services)).await;
     if status.has_quorum {
         status.problems.extend(review.notes(&services).await);
     }
     Ok(status)
 }
 
-/// The status, and the buckets that it sums up.
-pub(super) async fn gather(services: &Services) -> (Status, Vec<BucketUsage>) {
+/// The status, and the buckets and targets that it sums up.
+pub(super) struct Report {
+    pub(super) status: Status,
+    pub(super) buckets: Vec<BucketUsage>,
+    pub(super) targets: Vec<TargetInfo>,
+}
+
+pub(super) async fn gather(services: &Services) -> Report {
     let client = &services.client;
     let current = within(services, CLUSTER_TIMEOUT, client.map_now()).await;
     let timeout = if current.is_some() { CLUSTER_TIMEOUT } else { Duration::ZERO };
@@ -51,9 +59,11 @@ pub(super) async fn gather(services: &Services) -> (Status, Vec<BucketUsage>) {
         None => ClusterMap::clone(&client.map()),
     };
     // This comes first, because it makes the nodes check their disks.
-    let (health, keys) = futures::future::join(
+    let directory = services.auth.last_known();
+    let (health, keys, targets) = futures::future::join3(
         ask_all(services, &map, &api::NODE_HEALTH),
         key_protection::gather(services, &map),
+        Box::pin(targets::gather(services, &map, &directory, None)),
     )
     .await;
     let (pings, assessment, buckets, jobs, removals, replicas, audit) = tokio::join!(
@@ -92,13 +102,14 @@ pub(super) async fn gather(services: &Services) -> (Status, Vec<BucketUsage>) {
         unmet_profile: services.config.profile().ok().flatten().filter(is_unmet),
         assessment,
         key_problem: key_protection::problem(&keys),
+        target_problems: target_problems::find(&targets.targets, services.host.clock.wall_ms()),
     };
     status.problems = problems::find(&status, &evidence);
     status.health = status.problems.first().map_or(Health::Healthy, |worst| worst.severity);
     let buckets = buckets.map(|report| report.buckets).unwrap_or_default();
     let notes = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
     status.problems.extend(notes.unwrap_or_default());
-    (status, buckets)
+    Report { status, buckets, targets: targets.targets }
 }
 
 async fn node_health(services: Arc<Services>, _: Call, _: Empty) -> Result<NodeHealth, ApiError> {

@@ -17,6 +17,7 @@ use ashlar_control::plane::{ControlConfig, ControlPlane};
 use ashlar_control::ranges::RangeLimits;
 use ashlar_control::worker::leading::Leading;
 use ashlar_control::worker::runner::Runner;
+use ashlar_flow::notify::Notifier;
 use ashlar_meta::Busy;
 use ashlar_node::DataNode;
 use ashlar_placement::Settings;
@@ -65,6 +66,11 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
         readiness: readiness.clone(),
     };
     start_roles(runner, &duty, &control, &parts.archive, parts.leading(), config);
+    if let Some(leading) = parts.leading() {
+        control.start_feed_workers(runner, &leading, auth, config.meta.feed_bytes_max);
+        runner
+            .spawn("deliver notifications", Notifier::new(services.targets.clone(), leading).run());
+    }
     Ok(())
 }
 
@@ -142,7 +148,6 @@ fn start_roles(
         runner.spawn("place", duty.clone().place(leading.clone()));
         let settings = control_config(config, duty.settings());
         control.start_leader_workers(runner, &leading, &settings, Some(archive.clone()));
-        control.start_feed_trimmer(runner, &leading, config.meta.feed_bytes_max);
         let meta = leading.meta.clone();
         let stalls =
             report_stalls(duty.host.clock.clone(), duty.readiness.clone(), move || meta.stall());

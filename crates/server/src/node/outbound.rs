@@ -2,14 +2,28 @@
 
 use crate::config::{AdminConfig, InternalConfig, NodeConfig};
 use anyhow::{Context, Result};
+use ashlar_flow::notify::NewOutbound;
 use ashlar_host::Host;
 use ashlar_outbound::{AddressGuard, Outbound};
 use ashlar_s3::AccessRules;
+use std::sync::Arc;
 
 pub(super) fn client(host: &Host, config: &NodeConfig) -> Result<Outbound> {
     let allowed = config.s3.outbound_allow.iter().filter_map(|text| AccessRules::parse_proxy(text));
     let guard = AddressGuard::new(allowed.collect(), cluster_ports(config));
-    let outbound = Outbound::new(host.clone(), guard);
+    with_ca_file(host, config, Outbound::new(host.clone(), guard))
+}
+
+/// Each notification target gets its own client, so that a slow one takes no connections from the others.
+pub(super) fn for_targets(host: &Host, config: &NodeConfig) -> NewOutbound {
+    let (host, config) = (host.clone(), config.clone());
+    Arc::new(move |is_operator| match is_operator {
+        true => with_ca_file(&host, &config, for_operator(&host, &config)),
+        false => client(&host, &config),
+    })
+}
+
+fn with_ca_file(host: &Host, config: &NodeConfig, outbound: Outbound) -> Result<Outbound> {
     let Some(path) = &config.s3.outbound_ca_file else { return Ok(outbound) };
     let trusting = host.disk.read(path).and_then(|pem| outbound.trusting(&pem));
     trusting.with_context(|| format!("cannot use s3.outbound_ca_file {}", path.display()))

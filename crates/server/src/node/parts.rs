@@ -22,6 +22,7 @@ use ashlar_control::data::audit::Auditor;
 use ashlar_control::worker::leading::Leading;
 use ashlar_control::worker::work::Work;
 use ashlar_flow::job::{Migrations, Sources};
+use ashlar_flow::notify::Targets;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -66,6 +67,16 @@ impl Parts {
         let day_ms = config.s3.lifecycle_day_seconds.saturating_mul(1000);
         let services = Arc::new(Services {
             migrations: Migrations::new(sources, day_ms),
+            targets: Targets::new(
+                auth.clone(),
+                &config.s3.region,
+                outbound::for_targets(host, config),
+            ),
+            leading: storage.meta.clone().map(|meta| Leading {
+                client: client.clone(),
+                meta,
+                node,
+            }),
             certificates,
             conversion,
             copies: setup.copies.clone(),
@@ -92,8 +103,7 @@ impl Parts {
 
     /// `None` on a node without metadata.
     pub(super) fn leading(&self) -> Option<Leading> {
-        let meta = self.storage.meta.clone()?;
-        Some(Leading { client: self.storage.client.clone(), meta, node: self.setup.node() })
+        self.services.leading.clone()
     }
 }
 

@@ -1,0 +1,16 @@
+//! Bucket notifications: manages targets, and delivers the events of the ranges that this node leads.
+//!
+//! `docs/internals/notifications.md` describes the protocol.
+
+mod backlog;
+mod delivery;
+mod dispatch;
+mod queue;
+mod ranges;
+mod sink;
+mod targets;
+mod webhook;
+
+pub use backlog::merge;
+pub use dispatch::Notifier;
+pub use targets::{NewOutbound, Targets};

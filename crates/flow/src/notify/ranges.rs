@@ -1,0 +1,66 @@
+//! Reads and changes the consumers in this node's replicas.
+
+use anyhow::{Result, anyhow, bail};
+use ashlar_control::worker::leading::Leading;
+use ashlar_host::Host;
+use ashlar_types::feed::{FeedAnswer, FeedOp, FeedQuery};
+use ashlar_types::notification::{ConsumerOp, ConsumerStatus, Undelivered};
+use ashlar_types::{
+    BucketId, Command, Generation, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery,
+};
+use std::time::Duration;
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The events of one bucket in one range.
+pub(super) type Stream = (RangeId, BucketId);
+
+/// A local replica holds only committed events, so reads need no confirmation of leadership.
+#[derive(Clone)]
+pub(super) struct LocalRanges {
+    pub(super) host: Host,
+    pub(super) leading: Leading,
+}
+
+impl LocalRanges {
+    pub(super) fn led(&self) -> impl Iterator<Item = RangeId> + use<> {
+        self.leading.meta.led_ranges().into_iter().filter(|range| *range != RangeId::ROOT)
+    }
+
+    pub(super) fn leads(&self, range: RangeId) -> bool {
+        self.leading.meta.leads(range)
+    }
+
+    pub(super) async fn consumers(&self, range: RangeId) -> Result<Vec<ConsumerStatus>> {
+        match self.leading.meta.peek(range, RangeQuery::Feed(FeedQuery::Consumers)).await? {
+            RangeAnswer::Feed(FeedAnswer::Consumers(consumers)) => Ok(consumers),
+            _ => bail!("unexpected response to a list of consumers"),
+        }
+    }
+
+    pub(super) async fn undelivered(
+        &self,
+        (range, bucket): Stream,
+        target: &str,
+        after: Generation,
+        limit: u32,
+    ) -> Result<Undelivered> {
+        let query = FeedQuery::Undelivered { bucket, target: target.to_owned(), after, limit };
+        match self.leading.meta.peek(range, RangeQuery::Feed(query)).await? {
+            RangeAnswer::Feed(FeedAnswer::Undelivered(page)) => Ok(page),
+            _ => bail!("unexpected response to a read of undelivered events"),
+        }
+    }
+
+    /// The command goes to the range's id and not to a key, so a checkpoint never reaches the other side of a split.
+    pub(super) async fn execute(&self, (range, bucket): Stream, op: ConsumerOp) -> Result<()> {
+        let meta = &self.leading.meta;
+        let epoch = meta.descriptor(range).ok_or_else(|| anyhow!("the replica is gone"))?.epoch;
+        let command = Command { caller: None, op: RangeOp::Feed(FeedOp::Consumer(bucket, op)) };
+        let executing = Box::pin(meta.execute(range, epoch, command));
+        match self.host.clock.timeout(COMMAND_TIMEOUT, executing).await??.outcome {
+            Outcome::Applied(_) => Ok(()),
+            other => bail!("cannot change a consumer: {other:?}"),
+        }
+    }
+}

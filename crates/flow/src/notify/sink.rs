@@ -1,0 +1,110 @@
+//! The connection to one target, of any kind.
+
+use super::webhook::Webhook;
+use anyhow::{Context, Result, ensure};
+use ashlar_brokers::{Broker, Message, Settings};
+use ashlar_host::{Host, Monotonic};
+use ashlar_outbound::Outbound;
+use ashlar_types::notification::Target;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The content of [`Target::sealed_secrets`], as JSON. A field that is added later needs a default.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Secrets {
+    pub(super) url: String,
+    pub(super) password: Option<String>,
+    pub(super) signing_secret: Option<String>,
+}
+
+pub(super) struct Sink {
+    /// The settings that it was built from.
+    pub(super) target: Target,
+    host: Host,
+    client: Client,
+}
+
+enum Client {
+    Webhook(Box<Webhook>),
+    Broker(Box<Broker>),
+}
+
+/// The result of an attempt. Messages may be neither acknowledged nor failed.
+#[derive(Default)]
+pub(super) struct Sent {
+    /// Indexes of messages.
+    pub(super) acknowledged: Vec<usize>,
+    pub(super) error: Option<String>,
+}
+
+impl Secrets {
+    pub(super) fn is_webhook(&self) -> bool {
+        let scheme = self.url.split_once("://").map_or("", |(scheme, _)| scheme);
+        ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
+    }
+}
+
+impl Sink {
+    /// Validates the settings without contacting the target, and sets the kind and endpoint in [`Sink::target`].
+    pub(super) fn new(
+        host: &Host,
+        mut target: Target,
+        secrets: &Secrets,
+        mut outbound: Outbound,
+    ) -> Result<Self> {
+        let client = if secrets.is_webhook() {
+            ensure!(target.topic.is_none(), "a webhook has no topic");
+            if let Some(pem) = &target.ca_pem {
+                outbound = outbound.trusting(pem.as_bytes()).context("cannot use the CA file")?;
+            }
+            let webhook = Webhook::new(host, outbound, secrets)?;
+            (target.kind, target.endpoint) = ("webhook".to_owned(), webhook.endpoint());
+            Client::Webhook(Box::new(webhook))
+        } else {
+            ensure!(
+                target.is_operator_target,
+                "the URL must start with https:// or http://; only the cluster's operator can add a broker"
+            );
+            ensure!(secrets.signing_secret.is_none(), "only a webhook has a signing secret");
+            let broker = Broker::new(Settings {
+                url: &secrets.url,
+                topic: target.topic.as_deref().unwrap_or_default(),
+                password: secrets.password.as_deref(),
+                ca_pem: target.ca_pem.as_deref(),
+            })?;
+            (target.kind, target.endpoint) = (broker.kind().to_owned(), broker.endpoint());
+            Client::Broker(Box::new(broker))
+        };
+        Ok(Self { target, host: host.clone(), client })
+    }
+
+    /// Fails if the address guard would refuse the target now.
+    pub(super) async fn check_address(&self) -> Result<()> {
+        match &self.client {
+            Client::Webhook(webhook) => webhook.check_address().await,
+            Client::Broker(_) => Ok(()),
+        }
+    }
+
+    /// Sends messages with distinct keys, in any order. No request starts after `deadline`, except the first.
+    pub(super) async fn send(&mut self, messages: &[Message], deadline: Monotonic) -> Sent {
+        let broker = match &mut self.client {
+            Client::Webhook(webhook) => return webhook.send(messages, deadline).await,
+            Client::Broker(broker) => broker,
+        };
+        let error =
+            match self.host.clock.timeout(BROKER_TIMEOUT, Box::pin(broker.publish(messages))).await
+            {
+                Ok(Ok(())) => {
+                    return Sent { acknowledged: (0..messages.len()).collect(), error: None };
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => {
+                    format!("the broker did not acknowledge within {} s", BROKER_TIMEOUT.as_secs())
+                }
+            };
+        Sent { acknowledged: Vec::new(), error: Some(error) }
+    }
+}

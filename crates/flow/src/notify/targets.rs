@@ -1,0 +1,293 @@
+//! Adds, tests and removes targets, which are entities of the root with sealed secrets.
+
+use super::sink::{Secrets, Sink};
+use super::webhook::new_signing_secret;
+use crate::job::api_error;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use ashlar_api::ApiError;
+use ashlar_api::iam::Secret;
+use ashlar_api::targets::{AddTarget, AddedTarget};
+use ashlar_auth::{Auth, Directory};
+use ashlar_brokers::Message;
+use ashlar_host::Host;
+use ashlar_outbound::Outbound;
+use ashlar_types::identity::{Account, EntityKind};
+use ashlar_types::notification::{Target, TargetName};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+const TARGETS_MAX: usize = 100;
+/// For each of the URL, the topic and the password.
+const TEXT_BYTES_MAX: usize = 4096;
+const CA_BYTES_MAX: usize = 64 << 10;
+const ERROR_CHARS_MAX: usize = 500;
+const TESTS_AT_ONCE: usize = 32;
+
+/// Creates the HTTP client of a target. The argument is [`Target::is_operator_target`].
+pub type NewOutbound = Arc<dyn Fn(bool) -> Result<Outbound> + Send + Sync>;
+
+/// A node's handle to the cluster's notification targets.
+#[derive(Clone)]
+pub struct Targets {
+    auth: Auth,
+    region: Arc<str>,
+    new_outbound: NewOutbound,
+    errors: Arc<Mutex<BTreeMap<TargetName, LastError>>>,
+    tests: Arc<Semaphore>,
+}
+
+#[derive(Clone)]
+pub(super) struct LastError {
+    pub(super) text: String,
+    pub(super) time_ms: u64,
+    /// No attempt has succeeded since.
+    pub(super) is_current: bool,
+}
+
+impl Targets {
+    /// `region` appears in ARNs and messages.
+    pub fn new(auth: Auth, region: &str, new_outbound: NewOutbound) -> Self {
+        let tests = Arc::new(Semaphore::new(TESTS_AT_ONCE));
+        Self { auth, region: region.into(), new_outbound, errors: Arc::default(), tests }
+    }
+
+    /// Stores a target through the caller's `auth`. Only an operator's target may be a broker or have a private address.
+    pub async fn add(
+        &self,
+        auth: &Auth,
+        name: &TargetName,
+        request: &AddTarget,
+        is_operator: bool,
+    ) -> Result<AddedTarget, ApiError> {
+        let mut secrets = secrets_of(request).map_err(invalid)?;
+        let directory = self.auth.directory().await.map_err(|failure| api_error(failure.into()))?;
+        let old = directory.get::<Target>(&name.to_string()).cloned();
+        check_replacement(old.as_ref(), request.replace, is_operator)?;
+        let mut added = AddedTarget::default();
+        added.arn = name.arn(&self.region);
+        if secrets.is_webhook() && secrets.signing_secret.is_none() {
+            let kept = self.signing_secret_of(old.as_ref()).await.map_err(api_error)?;
+            added.signing_secret = kept.is_none().then(|| Secret(new_signing_secret(self.host())));
+            secrets.signing_secret =
+                kept.or_else(|| added.signing_secret.clone().map(|secret| secret.0));
+        }
+        let sink = self.sink(entity_of(name, request, is_operator), &secrets).map_err(invalid)?;
+        sink.check_address().await.map_err(invalid)?;
+        Box::pin(store(auth, sink.target, &secrets, old)).await.map_err(api_error)?;
+        Ok(added)
+    }
+
+    /// Removes a target. The caller has checked whether it is in use.
+    pub async fn remove(&self, name: &TargetName, is_operator: bool) -> Result<(), ApiError> {
+        let removal = self.auth.update(|directory, changes| {
+            let target = find(directory, name)?;
+            check_replacement(Some(target), true, is_operator)?;
+            changes.delete(EntityKind::Target, &target.id);
+            Ok(())
+        });
+        Box::pin(removal).await.map_err(api_error)
+    }
+
+    /// Sends S3's test event from this node.
+    pub async fn test(&self, name: &TargetName) -> Result<(), ApiError> {
+        let busy = |_| ApiError::unavailable("too many tests of targets are running; try again");
+        let _turn = self.tests.try_acquire().map_err(busy)?;
+        let mut sink = None;
+        let sink = self.current_sink(name, &mut sink).await.map_err(api_error)?;
+        let (clock, random) = (&self.host().clock, self.host().random.next_u64());
+        let (id, time_ms) = (format!("test-{random:016x}"), clock.wall_ms());
+        let body = ashlar_s3::notification::test_message(time_ms).into();
+        let message = Message { id, key: String::new(), time_ms, body };
+        match sink.send(&[message], clock.now()).await.error {
+            Some(error) => {
+                Err(ApiError::conflict(format!("the test failed: {}", printable(&error))))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn host(&self) -> &Host {
+        self.auth.host()
+    }
+
+    pub(super) fn region(&self) -> &str {
+        &self.region
+    }
+
+    /// Whether any account has a target.
+    pub(super) fn exist(&self) -> bool {
+        let directory = self.auth.last_known();
+        directory.accounts().any(|account| directory.list::<Target>(&account.id).next().is_some())
+    }
+
+    /// Whether the root confirms that the target does not exist.
+    pub(super) async fn is_removed(&self, name: &TargetName) -> bool {
+        let is_absent =
+            |directory: &Directory| !directory.is_paused() && find(directory, name).is_err();
+        is_absent(&self.auth.last_known())
+            && Box::pin(self.auth.update(|directory, _| anyhow::Ok(is_absent(directory))))
+                .await
+                .unwrap_or(false)
+    }
+
+    /// The sink in `cached`, which is replaced if the target has changed.
+    pub(super) async fn current_sink<'s>(
+        &self,
+        name: &TargetName,
+        cached: &'s mut Option<Sink>,
+    ) -> Result<&'s mut Sink> {
+        let directory = self.auth.directory().await?;
+        // A copy of a cluster that was restored for a test must not notify the real targets.
+        ensure!(!directory.is_paused(), "notifications wait for `ashlar cluster confirm-restore`");
+        let old = cached.take();
+        let target = find(&directory, name)?;
+        let sink = match old.filter(|sink| sink.target.sealed_secrets == target.sealed_secrets) {
+            Some(sink) => sink,
+            None => self.sink(target.clone(), &self.open(target).await?)?,
+        };
+        Ok(cached.insert(sink))
+    }
+
+    /// Records the result of the latest attempt to deliver.
+    pub(super) fn set_error(&self, name: &TargetName, error: Option<&str>) {
+        let mut errors = self.errors.lock();
+        let was_failing = errors.get(name).is_some_and(|last| last.is_current);
+        if let Some(text) = error.map(printable) {
+            if !was_failing {
+                tracing::warn!(target = %name, error = text, "cannot deliver notifications; retrying");
+            }
+            let time_ms = self.host().clock.wall_ms();
+            errors.insert(name.clone(), LastError { text, time_ms, is_current: true });
+        } else if let Some(last) = errors.get_mut(name) {
+            last.is_current = false;
+        }
+    }
+
+    pub(super) fn last_error(&self, name: &TargetName) -> Option<LastError> {
+        self.errors.lock().get(name).cloned()
+    }
+
+    /// Forgets the errors of removed targets, unless `is_in_use`.
+    pub(super) fn forget_errors(&self, is_in_use: impl Fn(&TargetName) -> bool) {
+        let directory = self.auth.last_known();
+        self.errors.lock().retain(|name, _| is_in_use(name) || find(&directory, name).is_ok());
+    }
+
+    fn sink(&self, target: Target, secrets: &Secrets) -> Result<Sink> {
+        let outbound = (self.new_outbound)(target.is_operator_target)?;
+        Sink::new(self.host(), target, secrets, outbound)
+    }
+
+    async fn signing_secret_of(&self, target: Option<&Target>) -> Result<Option<String>> {
+        match target {
+            Some(target) => Ok(self.open(target).await?.signing_secret),
+            None => Ok(None),
+        }
+    }
+
+    async fn open(&self, target: &Target) -> Result<Secrets> {
+        let plain = self.auth.open(&binding(target), &target.sealed_secrets).await?;
+        let secrets = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
+        secrets.context("the target's secrets cannot be decrypted; remove it and add it again")
+    }
+}
+
+/// Fails unless the stored target is still `old`, or already this one.
+async fn store(
+    auth: &Auth,
+    mut target: Target,
+    secrets: &Secrets,
+    old: Option<Target>,
+) -> Result<()> {
+    target.sealed_secrets = auth.seal(&binding(&target), &serde_json::to_vec(secrets)?).await?;
+    let update = auth.update(|directory, changes| {
+        let stored = directory.get::<Target>(&target.id);
+        ensure!(
+            stored == old.as_ref() || stored == Some(&target),
+            "the target was changed at the same time; try again"
+        );
+        ensure!(directory.get::<Account>(&target.account).is_some(), "the account was deleted");
+        ensure!(
+            stored.is_some() || directory.list::<Target>(&target.account).count() < TARGETS_MAX,
+            "an account has at most {TARGETS_MAX} targets"
+        );
+        changes.put(target.clone());
+        Ok(())
+    });
+    update.await
+}
+
+fn secrets_of(request: &AddTarget) -> Result<Secrets> {
+    ensure!(
+        TargetName::is_valid(&request.name),
+        "the name of a target has 1 to 64 letters, digits, hyphens and underscores"
+    );
+    let text = |secret: &Option<Secret>| secret.clone().map(|secret| secret.0);
+    let url = text(&request.url).context("a target needs a URL")?;
+    let (password, signing_secret) = (text(&request.password), text(&request.signing_secret));
+    for (what, value, limit) in [
+        ("URL", Some(&url), TEXT_BYTES_MAX),
+        ("topic", request.topic.as_ref(), TEXT_BYTES_MAX),
+        ("password", password.as_ref(), TEXT_BYTES_MAX),
+        ("CA file", request.ca_pem.as_ref(), CA_BYTES_MAX),
+    ] {
+        if value.is_some_and(|value| !(1..=limit).contains(&value.len())) {
+            bail!("the {what} must have 1 to {limit} bytes");
+        }
+    }
+    Ok(Secrets { url: url.trim().to_owned(), password, signing_secret })
+}
+
+fn entity_of(name: &TargetName, request: &AddTarget, is_operator: bool) -> Target {
+    let mut target = Target::default();
+    (target.id, target.account, target.name) =
+        (name.to_string(), name.account.clone(), name.name.clone());
+    (target.topic, target.ca_pem) = (request.topic.clone(), request.ca_pem.clone());
+    target.is_operator_target = is_operator;
+    target
+}
+
+fn check_replacement(
+    old: Option<&Target>,
+    is_wanted: bool,
+    is_operator: bool,
+) -> Result<(), ApiError> {
+    match old {
+        Some(_) if !is_wanted => {
+            Err(ApiError::conflict("the target exists; pass --replace to change it"))
+        }
+        Some(old) if old.is_operator_target && !is_operator => Err(ApiError::denied(
+            "the cluster's operator added this target, and only the operator can change it",
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn find<'d>(directory: &'d Directory, name: &TargetName) -> Result<&'d Target> {
+    directory.get(&name.to_string()).ok_or_else(|| {
+        anyhow!(ApiError::not_found(format!(
+            "the target {:?} does not exist; see `ashlar target ls`",
+            name.name
+        )))
+    })
+}
+
+fn binding(target: &Target) -> String {
+    format!("notification target {}", target.id)
+}
+
+/// An error may quote the target's response.
+fn printable(error: &str) -> String {
+    error
+        .chars()
+        .take(ERROR_CHARS_MAX)
+        .map(|one| if one.is_control() { ' ' } else { one })
+        .collect()
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
+fn invalid(error: anyhow::Error) -> ApiError {
+    ApiError::invalid(format!("{error:#}"))
+}

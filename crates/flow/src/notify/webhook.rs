@@ -1,0 +1,136 @@
+//! Posts messages to a URL, signed as the Standard Webhooks specification defines.
+
+use super::sink::{Secrets, Sent};
+use anyhow::{Context, Result, anyhow, ensure};
+use ashlar_brokers::Message;
+use ashlar_host::{Host, Monotonic};
+use ashlar_outbound::{Options, Outbound};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use hmac::{Hmac, Mac};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderValue, Request, Uri};
+use sha2::Sha256;
+use std::time::Duration;
+use url::Url;
+
+const SECRET_PREFIX: &str = "whsec_";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUESTS_AT_ONCE: usize = 16;
+/// A batch ends after so many failures.
+const FAILURES_MAX: usize = 4;
+/// A longer response is not read, and its connection is closed.
+const RESPONSE_BYTES_MAX: u64 = 64 << 10;
+
+pub(super) struct Webhook {
+    host: Host,
+    outbound: Outbound,
+    url: Url,
+    uri: Uri,
+    signer: Hmac<Sha256>,
+    authorization: Option<HeaderValue>,
+}
+
+impl Webhook {
+    pub(super) fn new(host: &Host, outbound: Outbound, secrets: &Secrets) -> Result<Self> {
+        let url = Url::parse(&secrets.url).context("the URL is not valid")?;
+        ensure!(
+            url.username().is_empty() && url.password().is_none(),
+            "a webhook's URL cannot contain credentials; give `Basic BASE64` or a bearer token as its password"
+        );
+        let uri = url.as_str().parse().context("the URL is not valid")?;
+        let signer = signer(secrets.signing_secret.as_deref().unwrap_or_default())?;
+        let authorization = secrets.password.as_deref().map(authorization).transpose()?;
+        Ok(Self { host: host.clone(), outbound, url, uri, signer, authorization })
+    }
+
+    /// The path and query may be secret.
+    pub(super) fn endpoint(&self) -> String {
+        self.url.origin().ascii_serialization()
+    }
+
+    pub(super) async fn check_address(&self) -> Result<()> {
+        Ok(self.outbound.check(&self.uri).await?)
+    }
+
+    pub(super) async fn send(&self, messages: &[Message], deadline: Monotonic) -> Sent {
+        let (mut waiting, mut running) = (messages.iter().enumerate(), FuturesUnordered::new());
+        let (mut sent, mut failures, mut may_start) = (Sent::default(), 0, true);
+        loop {
+            while may_start
+                && running.len() < REQUESTS_AT_ONCE
+                && let Some((index, message)) = waiting.next()
+            {
+                running.push(async move { (index, self.post_in_time(message).await) });
+            }
+            match running.next().await {
+                Some((index, Ok(()))) => sent.acknowledged.push(index),
+                Some((_, Err(error))) => {
+                    (failures, sent.error) = (failures + 1, Some(format!("{error:#}")))
+                }
+                None => return sent,
+            }
+            may_start = failures < FAILURES_MAX && self.host.clock.now() < deadline;
+        }
+    }
+
+    async fn post_in_time(&self, message: &Message) -> Result<()> {
+        let posted = self.host.clock.timeout(REQUEST_TIMEOUT, Box::pin(self.post(message))).await;
+        posted.map_err(|_| {
+            anyhow!("the webhook did not answer within {} s", REQUEST_TIMEOUT.as_secs())
+        })?
+    }
+
+    async fn post(&self, message: &Message) -> Result<()> {
+        let seconds = self.host.clock.wall_ms() / 1000;
+        let mut request = Request::post(self.uri.clone())
+            .header(CONTENT_TYPE, "application/json")
+            .header("webhook-id", &message.id)
+            .header("webhook-timestamp", seconds)
+            .header(
+                "webhook-signature",
+                signature(self.signer.clone(), &message.id, seconds, &message.body),
+            )
+            .body(message.body.clone().into())?;
+        request
+            .headers_mut()
+            .extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        let response =
+            self.outbound.send(request, Options::new(RESPONSE_BYTES_MAX).repeatable()).await?;
+        let status = response.status();
+        // Only to keep the connection.
+        drop(response.into_body().bytes().await);
+        ensure!(status.is_success(), "the webhook answered {status}");
+        Ok(())
+    }
+}
+
+pub(super) fn new_signing_secret(host: &Host) -> String {
+    let mut key = [0; 32];
+    host.random.fill(&mut key);
+    format!("{SECRET_PREFIX}{}", STANDARD.encode(key))
+}
+
+fn signer(secret: &str) -> Result<Hmac<Sha256>> {
+    let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
+    let key = key.filter(|key| (24..=64).contains(&key.len()));
+    let key = key.context("a signing secret is whsec_ followed by 24 to 64 bytes in Base64")?;
+    Ok(Hmac::new_from_slice(&key).expect("HMAC takes a key of any length"))
+}
+
+fn signature(mut signer: Hmac<Sha256>, id: &str, seconds: u64, body: &[u8]) -> String {
+    signer.update(format!("{id}.{seconds}.").as_bytes());
+    signer.update(body);
+    format!("v1,{}", STANDARD.encode(signer.finalize().into_bytes()))
+}
+
+/// As in MinIO, a token of two words already names its scheme.
+fn authorization(token: &str) -> Result<HeaderValue> {
+    let text = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
+    let mut value =
+        HeaderValue::from_str(&text).context("the token contains a control character")?;
+    value.set_sensitive(true);
+    Ok(value)
+}

@@ -1,0 +1,194 @@
+//! The `NotificationConfiguration` document.
+
+use super::{Resource, SettingResource};
+use crate::notification::names;
+use crate::protocol::error::{Code, S3Error, S3Result};
+use crate::protocol::response::document;
+use crate::protocol::xml::{Element, Xml, parse_setting};
+use ashlar_types::notification::{Notifications, Rule, RuleElement, TargetName};
+use ashlar_types::{BucketSetting, KEY_BYTES_MAX, SettingKind};
+use http::StatusCode;
+use std::collections::BTreeSet;
+
+const ROOT: &str = "NotificationConfiguration";
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+const RULES_MAX: usize = 100;
+const TARGETS_MAX: usize = 16;
+/// For the texts of all rules together. Every range of the bucket stores them.
+const TEXT_BYTES_MAX: usize = 32 << 10;
+const ID_BYTES_MAX: usize = 255;
+/// The element of a rule, and that of its ARN.
+const ELEMENTS: [(RuleElement, &str, &str); 3] = [
+    (RuleElement::Queue, "QueueConfiguration", "Queue"),
+    (RuleElement::Topic, "TopicConfiguration", "Topic"),
+    (RuleElement::Function, "CloudFunctionConfiguration", "CloudFunction"),
+];
+
+pub(crate) const BUCKET: SettingResource = Resource {
+    parameter: "notification",
+    kind: SettingKind::Notifications,
+    parse: |body| Ok(Some(BucketSetting::Notifications(Notifications::new(0, parse(body)?)))),
+    render: |setting| {
+        Ok(document(ROOT, |xml| {
+            if let Some(BucketSetting::Notifications(setting)) = setting {
+                setting.rules.iter().for_each(|rule| render(xml, rule));
+            }
+        }))
+    },
+    put_status: StatusCode::OK,
+};
+
+/// Refuses an ARN of another account, which would otherwise select the owner's target of that name.
+pub(crate) fn check_accounts(setting: &Notifications, owner: &str) -> S3Result<()> {
+    for rule in &setting.rules {
+        if split_arn(&rule.arn).is_some_and(|(account, _)| !account.is_empty() && account != owner)
+        {
+            return invalid(format!(
+                "{:?} is not in the account {owner}, which owns the bucket",
+                rule.arn
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn parse(body: &[u8]) -> S3Result<Vec<Rule>> {
+    let root = parse_setting(body, ROOT, DOCUMENT_BYTES_MAX)?;
+    if root.child("EventBridgeConfiguration").is_some() {
+        return Err(S3Error::not_implemented("EventBridge"));
+    }
+    root.check_children(&[], &ELEMENTS.map(|(_, name, _)| name))?;
+    let mut rules = Vec::new();
+    for (element, name, arn_name) in ELEMENTS {
+        for child in root.children.iter().filter(|child| child.name == name) {
+            rules.push(parse_rule(child, element, arn_name)?);
+        }
+    }
+    check_limits(&rules)?;
+    assign_ids(&mut rules)?;
+    Ok(rules)
+}
+
+fn check_limits(rules: &[Rule]) -> S3Result<()> {
+    let targets: BTreeSet<&str> = rules.iter().map(|rule| rule.target.as_str()).collect();
+    for (what, count, limit) in [
+        ("rules", rules.len(), RULES_MAX),
+        ("targets", targets.len(), TARGETS_MAX),
+        ("bytes of text", rules.iter().map(Rule::text_bytes).sum(), TEXT_BYTES_MAX),
+    ] {
+        if count > limit {
+            return invalid(format!("the configuration has {count} {what}; the limit is {limit}"));
+        }
+    }
+    Ok(())
+}
+
+/// Gives each rule without an id the first free one of `rule-1`, `rule-2` and so on.
+fn assign_ids(rules: &mut [Rule]) -> S3Result<()> {
+    let mut taken = BTreeSet::new();
+    if let Some(rule) =
+        rules.iter().find(|rule| !rule.id.is_empty() && !taken.insert(rule.id.clone()))
+    {
+        return invalid(format!("two rules have the id {:?}", rule.id));
+    }
+    let free = (1_u32..).map(|number| format!("rule-{number}")).filter(|id| !taken.contains(id));
+    rules
+        .iter_mut()
+        .filter(|rule| rule.id.is_empty())
+        .zip(free)
+        .for_each(|(rule, id)| rule.id = id);
+    Ok(())
+}
+
+fn parse_rule(child: &Element, element: RuleElement, arn_name: &str) -> S3Result<Rule> {
+    child.check_children(&["Id", arn_name, "Filter"], &["Event"])?;
+    let mut rule = Rule::default();
+    (rule.element, rule.id) = (element, child.text("Id").unwrap_or_default());
+    if rule.id.len() > ID_BYTES_MAX || rule.id.contains(char::is_control) {
+        return invalid(format!(
+            "an id has at most {ID_BYTES_MAX} bytes and no control characters"
+        ));
+    }
+    rule.arn = child.text(arn_name).unwrap_or_default();
+    let Some((_, target)) = split_arn(&rule.arn) else {
+        return invalid(format!(
+            "<{arn_name}> must be an ARN such as arn:aws:sqs:REGION:ACCOUNT:NAME; see `ashlar target ls`"
+        ));
+    };
+    rule.target = target.to_owned();
+    rule.events = child.texts("Event");
+    if rule.events.is_empty() {
+        return invalid("a rule needs an <Event>, such as s3:ObjectCreated:*".to_owned());
+    }
+    if rule.events.iter().all(|event| event.starts_with(names::ACCESSED)) {
+        return Err(S3Error::not_implemented("a notification of reads"));
+    }
+    rule.types =
+        names::select(rule.events.iter().map(String::as_str), rule.is_minio()).or_else(invalid)?;
+    if let Some(filter) = child.child("Filter") {
+        [rule.prefix, rule.suffix] = parse_filter(filter)?;
+    }
+    Ok(rule)
+}
+
+/// The account, which may be empty, and the name of the target.
+fn split_arn(arn: &str) -> Option<(&str, &str)> {
+    let (account, name) = match *arn.split(':').collect::<Vec<_>>() {
+        ["arn", "aws", "sqs" | "sns", _, account, name]
+        | ["arn", "aws", "lambda", _, account, "function", name] => (account, name),
+        ["arn", "minio", "sqs", _, name, _] => ("", name),
+        _ => return None,
+    };
+    TargetName::is_valid(name).then_some((account, name))
+}
+
+/// The prefix and the suffix.
+fn parse_filter(filter: &Element) -> S3Result<[String; 2]> {
+    filter.check_children(&["S3Key"], &[])?;
+    let mut values = [None, None];
+    if let Some(key) = filter.child("S3Key") {
+        key.check_children(&[], &["FilterRule"])?;
+        for rule in &key.children {
+            rule.check_children(&["Name", "Value"], &[])?;
+            let name = rule.text("Name").unwrap_or_default().to_ascii_lowercase();
+            let Some(index) = ["prefix", "suffix"].iter().position(|known| *known == name) else {
+                return invalid("the name of a filter rule must be prefix or suffix".to_owned());
+            };
+            let value = rule.raw_text("Value").unwrap_or_default();
+            if values[index].replace(value).is_some() || value.len() > KEY_BYTES_MAX {
+                return invalid(format!(
+                    "a filter has one {name}, of at most {KEY_BYTES_MAX} bytes"
+                ));
+            }
+        }
+    }
+    Ok(values.map(|value| value.unwrap_or_default().to_owned()))
+}
+
+fn render(xml: &mut Xml, rule: &Rule) {
+    let names = ELEMENTS.into_iter().find(|(element, ..)| *element == rule.element);
+    let (_, name, arn_name) = names.unwrap_or(ELEMENTS[0]);
+    let mut filters = vec![("prefix", &rule.prefix), ("suffix", &rule.suffix)];
+    filters.retain(|(_, value)| !value.is_empty());
+    xml.element(name, |xml| {
+        xml.text("Id", &rule.id);
+        xml.text(arn_name, &rule.arn);
+        xml.each("Event", &rule.events);
+        if !filters.is_empty() {
+            xml.element("Filter", |xml| xml.element("S3Key", |xml| render_filters(xml, &filters)));
+        }
+    });
+}
+
+fn render_filters(xml: &mut Xml, filters: &[(&str, &String)]) {
+    for (name, value) in filters {
+        xml.element("FilterRule", |xml| {
+            xml.text("Name", name);
+            xml.text("Value", value);
+        });
+    }
+}
+
+fn invalid<T>(message: String) -> S3Result<T> {
+    Err(S3Error::new(Code::InvalidArgument, message))
+}
