@@ -2,14 +2,12 @@
 
 import argparse
 import json
-import signal
 import statistics
 import tempfile
 from pathlib import Path
 
-import machine
-import pages
-from compare import find_program, run_server
+import harness
+from compare import run_server
 from measure import Bench
 from servers import Ashlar
 from workloads import ROWS, TOPOLOGIES
@@ -34,21 +32,16 @@ def parse_arguments() -> argparse.Namespace:
     add("--topology", choices=["one", "six"], default="one")
     add("--rounds", type=int, default=5)
     add("--seconds", type=float, default=8, help="length of a sample; the archive writes every three seconds")
-    for program in ["ashlar", "ashlar-load"]:
-        add(f"--{program}", metavar="PATH", help="prebuilt program (default: build a release)")
-    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    harness.add_options(parser, "ashlar", "ashlar-load")
     return parser.parse_args()
 
 
 def main() -> None:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    program, load = find_program("ashlar", arguments.ashlar), find_program("ashlar-load", arguments.ashlar_load)
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
+    program, load = harness.prepare(arguments, "ashlar", "ashlar-load").values()
 
     def rate(row: str, archive: bool) -> float:
-        with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+        with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
             server = Configured(program, TOPOLOGIES[arguments.topology], Path(data))
             server.archive = archive
             [sample] = run_server(Bench(load, arguments.seconds, arguments.topology, server), [each for each in ROWS if each.name == row])

@@ -2,7 +2,6 @@
 
 import argparse
 import json
-import signal
 import subprocess
 import sys
 import tempfile
@@ -12,9 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import harness
 import machine
-import pages
-from compare import find_program
 from servers import ACCESS_KEY, SECRET_KEY, Ashlar
 from workloads import KIB, ROWS, TOPOLOGIES, Row
 
@@ -91,19 +89,14 @@ def parse_arguments() -> argparse.Namespace:
     add("--seconds", type=float, default=5, help="length of a sample")
     add("--delay-micros", type=int, help="s3.fairness_delay_micros; 0 turns the scheduling off")
     add("--nice", type=int, default=0, help="niceness of the busy client, which shares the node's processors")
-    for program in ["ashlar", "ashlar-load"]:
-        add(f"--{program}", metavar="PATH", help="prebuilt program (default: build a release)")
-    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    harness.add_options(parser, "ashlar", "ashlar-load")
     return parser.parse_args()
 
 
 def main() -> None:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    program, load = find_program("ashlar", arguments.ashlar), find_program("ashlar-load", arguments.ashlar_load)
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
-    with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+    program, load = harness.prepare(arguments, "ashlar", "ashlar-load").values()
+    with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
         server = Configured(program, TOPOLOGIES["one"], Path(data))
         if arguments.delay_micros is not None:
             server.settings = f"s3.fairness_delay_micros = {arguments.delay_micros}"

@@ -2,15 +2,15 @@
 
 import argparse
 import os
-import signal
 import statistics
 import subprocess
 import tempfile
 from pathlib import Path
 
+import harness
 import machine
 import pages
-from compare import find_program, log
+from compare import log
 from measure import Bench
 from results import Sample, figure
 from servers import ACCESS_KEY, SECRET_KEY, Ashlar
@@ -48,10 +48,6 @@ def measure(bench: Bench, mode: str) -> Sample:
     return sample
 
 
-def spread(values: list[float]) -> str:
-    return f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
-
-
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
@@ -59,25 +55,20 @@ def parse_arguments() -> argparse.Namespace:
     add("--rounds", type=int, default=8)
     add("--seconds", type=float, default=5, help="length of a sample")
     add("--baseline", type=Path, metavar="PATH", help="also measure another build, without a feed")
-    for program in ["ashlar", "ashlar-load"]:
-        add(f"--{program}", metavar="PATH", help="prebuilt program (default: build a release)")
-    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    harness.add_options(parser, "ashlar", "ashlar-load")
     return parser.parse_args()
 
 
 def main() -> None:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    program, load = find_program("ashlar", arguments.ashlar), find_program("ashlar-load", arguments.ashlar_load)
+    program, load = harness.prepare(arguments, "ashlar", "ashlar-load").values()
     programs = dict.fromkeys([OFF, ON, READ], program) | ({BASELINE: arguments.baseline.resolve()} if arguments.baseline else {})
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
     modes = list(programs)
     samples: dict[str, list[Sample]] = {mode: [] for mode in modes}
     for number in range(arguments.rounds):
         first = number % len(modes)
         for mode in modes[first:] + modes[:first]:
-            with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+            with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
                 server = Ashlar(programs[mode], TOPOLOGIES[arguments.topology], Path(data))
                 bench = Bench(load, arguments.seconds, arguments.topology, server)
                 with bench.running():
@@ -90,7 +81,7 @@ def main() -> None:
     for mode, ours in samples.items():
         ratios = [one.rate / off.rate for one, off in zip(ours, samples[OFF], strict=True)]
         cpu = [1000 * one.cpu_seconds / one.operations for one in ours]
-        rows.append([mode, figure(statistics.median(one.rate for one in ours)), spread(ratios), spread(cpu)])
+        rows.append([mode, figure(statistics.median(one.rate for one in ours)), harness.spread(ratios), harness.spread(cpu)])
     print(f"{machine.describe(arguments.dir)}\n\n{pages.table(rows)}")
 
 

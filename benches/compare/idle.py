@@ -1,14 +1,13 @@
 """Measure the CPU time, packets and context switches of a cluster that serves no requests."""
 
 import argparse
-import signal
 import tempfile
 import time
 from pathlib import Path
 
+import harness
 import machine
 import pages
-from compare import find_program
 from counts import Meter
 from results import figure
 from servers import Ashlar
@@ -31,16 +30,12 @@ def main() -> None:
     add = parser.add_argument
     add("--topology", choices=["one", "six", "six-plain"], default="six")
     add("--seconds", type=float, default=30, help="length of the sample (default: %(default)s)")
-    add("--ashlar", metavar="PATH", help="prebuilt program (default: build a release)")
-    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    harness.add_options(parser, "ashlar")
     arguments = parser.parse_args()
     if arguments.seconds <= 0:
         parser.error("--seconds must be positive")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    program = find_program("ashlar", arguments.ashlar)
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
-    with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+    program = harness.prepare(arguments, "ashlar")["ashlar"]
+    with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
         server = Ashlar(program, TOPOLOGIES[arguments.topology], Path(data))
         try:
             server.start()

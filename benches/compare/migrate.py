@@ -2,17 +2,15 @@
 
 import argparse
 import json
-import signal
-import statistics
 import subprocess
 import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
+import harness
 import machine
-import pages
-from compare import find_program, log
+from compare import log
 from measure import Bench
 from servers import ACCESS_KEY, SECRET_KEY, Ashlar, Minio
 from workloads import TOPOLOGIES
@@ -20,6 +18,7 @@ from workloads import TOPOLOGIES
 # The number of objects and their size.
 ROWS = {"small": (10_000, 4096), "small-10x": (100_000, 4096), "large": (32, 64 << 20)}
 BUCKET = "migrated"
+PROGRAMS = ["ashlar", "ashlar-load", "minio", "mc"]
 
 
 @dataclass
@@ -64,10 +63,6 @@ def copy(programs: dict[str, Path], parent: Path, row: str, tool: str) -> Copy:
             server.stop()
 
 
-def spread(values: list[float]) -> str:
-    return f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
-
-
 def measure(programs: dict[str, Path], parent: Path, row: str, rounds: int) -> None:
     source, (count, size) = Minio(programs["minio"], TOPOLOGIES["one"], parent), ROWS[row]
     copies: dict[str, list[Copy]] = {"migrate": [], "mc": []}
@@ -83,26 +78,20 @@ def measure(programs: dict[str, Path], parent: Path, row: str, rounds: int) -> N
     finally:
         source.stop()
     ratios = [theirs.seconds / ours.seconds for ours, theirs in zip(copies["migrate"], copies["mc"], strict=True)]
-    print(f"{row}: speed of migrate / mc mirror {spread(ratios)}")
+    print(f"{row}: speed of migrate / mc mirror {harness.spread(ratios)}")
     for tool, results in copies.items():
-        print(f"  peak MiB of the ashlar node with {tool}: {spread([one.memory_mib for one in results])}")
+        print(f"  peak MiB of the ashlar node with {tool}: {harness.spread([one.memory_mib for one in results])}")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", nargs="+", choices=list(ROWS), default=list(ROWS))
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
-    defaults = {"ashlar": None, "ashlar-load": None, "minio": "minio", "mc": "mc"}
-    for name, default in defaults.items():
-        parser.add_argument(f"--{name}", dest=name, default=default, metavar="PATH", help=f"default: {default or 'build a release'}")
+    harness.add_options(parser, *PROGRAMS)
     arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    programs = {name: find_program(name, getattr(arguments, name)) for name in defaults}
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
+    programs = harness.prepare(arguments, *PROGRAMS)
     for row in arguments.rows:
-        with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+        with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
             measure(programs, Path(data), row, arguments.rounds)
 
 

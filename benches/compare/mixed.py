@@ -1,15 +1,15 @@
 """Run writes, reads and deletes of four sizes together, and report throughput and memory over time."""
 
 import argparse
-import signal
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import harness
 import machine
 import pages
-from compare import find_program, log
+from compare import log
 from measure import Bench
 from results import figure
 from servers import SERVERS
@@ -62,10 +62,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--servers", nargs="+", choices=["ashlar", "minio"], default=["ashlar", "minio"])
     add("--topology", choices=["one", "six", "six-plain", "six-tls"], default="six")
     add("--minutes", type=float, default=10, help="time per server (default: %(default)s)")
-    for program in ["ashlar", "ashlar-load"]:
-        add(f"--{program}", metavar="PATH", help="prebuilt program (default: build a release)")
-    add("--minio", default="minio", metavar="PATH", help="program (default: search PATH)")
-    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    harness.add_options(parser, "ashlar", "ashlar-load", "minio")
     arguments = parser.parse_args()
     if arguments.minutes <= 0:
         parser.error("--minutes must be positive")
@@ -74,14 +71,11 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> None:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    programs = {name: find_program(name, getattr(arguments, name)) for name in arguments.servers}
-    load = find_program("ashlar-load", arguments.ashlar_load)
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
+    programs = harness.prepare(arguments, *arguments.servers, "ashlar-load")
+    load = programs.pop("ashlar-load")
     rows = [["Until minute", *(f"{arguments.minutes * (number + 1) / INTERVALS:g}" for number in range(INTERVALS))]]
     for name, program in programs.items():
-        with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+        with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
             server = SERVERS[name](program, TOPOLOGIES[arguments.topology], Path(data))
             bench = Bench(load, 0, arguments.topology, server)
             with bench.running():

@@ -10,9 +10,9 @@ import tempfile
 import time
 from pathlib import Path
 
+import harness
 import machine
-import pages
-from compare import find_program, log
+from compare import log
 from measure import Bench
 from results import figure
 from servers import START_SECONDS, Ashlar, Server
@@ -36,9 +36,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--topology", choices=["one", "six"], default="one", help="number of nodes (default: %(default)s)")
     add("--rounds", type=int, default=3, help="samples per figure (default: %(default)s)")
     add("--seconds", type=float, default=2, help="length of a sample (default: %(default)s)")
-    for program in ["ashlar", "ashlar-load"]:
-        add(f"--{program}", dest=program, metavar="PATH", help="prebuilt program (default: build a release)")
-    add("--dir", type=Path, default=pages.ROOT / "target/bench", help="directory for data")
+    harness.add_options(parser, "ashlar", "ashlar-load")
     arguments = parser.parse_args()
     if min(*arguments.objects, arguments.rounds, arguments.seconds) <= 0:
         parser.error("--objects, --rounds and --seconds must be positive")
@@ -83,7 +81,7 @@ def measure_round(bench: Bench, dataset: list[str]) -> Round:
 
 def measure(arguments: argparse.Namespace, ashlar: Path, load: Path, objects: int) -> list[Round]:
     dataset = [f"--objects={objects}", f"--size={arguments.size}", "--prefix=scale"]
-    with tempfile.TemporaryDirectory(dir=arguments.dir.resolve()) as data:
+    with tempfile.TemporaryDirectory(dir=arguments.dir) as data:
         server = Ashlar(ashlar, TOPOLOGIES[arguments.topology], Path(data))
         bench = Bench(load, arguments.seconds, arguments.topology, server)
         try:
@@ -105,10 +103,7 @@ def cell(values: list[float]) -> str:
 
 def main() -> None:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    ashlar, load = (find_program(name, getattr(arguments, name)) for name in ["ashlar", "ashlar-load"])
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    machine.isolate_network()
+    ashlar, load = harness.prepare(arguments, "ashlar", "ashlar-load").values()
     results = [measure(arguments, ashlar, load, objects) for objects in arguments.objects]
     print(f"{machine.describe(arguments.dir)}\n")
     print(f"| | {arguments.objects[0]:,} objects | {arguments.objects[1]:,} objects | Ratio |\n|---|---|---|---|")
