@@ -16,6 +16,7 @@ mod master_key;
 mod meta;
 mod migrate;
 mod node;
+mod notification_target;
 mod output;
 mod path;
 mod policy;
@@ -74,6 +75,8 @@ pub(crate) enum Command {
     Bucket(bucket::BucketArgs),
     /// Map S3 storage classes to erasure-coding profiles.
     StorageClass(storage_class::StorageClassArgs),
+    /// Add, test, list and remove the targets of bucket notifications.
+    Target(notification_target::TargetArgs),
     /// Create accounts for teams, and set their limits.
     Account(account::AccountArgs),
     /// List, create and delete users.
@@ -131,6 +134,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Range(args) => range::run(host, args).await,
         Command::Bucket(args) => bucket::run(host, args).await,
         Command::StorageClass(args) => storage_class::run(host, args).await,
+        Command::Target(args) => notification_target::run(host, args).await,
         Command::Account(args) => account::run(host, args).await,
         Command::User(args) => user::run(host, args).await,
         Command::Key(args) => key::run(host, args).await,

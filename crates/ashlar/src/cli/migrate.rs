@@ -4,10 +4,10 @@ mod report;
 
 use crate::cli::bucket::size_named;
 use crate::cli::iam::read_text;
-use crate::cli::output::format::as_json;
+use crate::cli::output::format::{as_json, escaped, printable};
 use crate::cli::output::progress::Progress;
 use crate::cli::target::{AskArgs, api};
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use ashlar_api::migration::{self as ops, EndMigration, Migration, MigrationRequest, Phase};
 use ashlar_api::{ApiClient, ApiError, Empty, WAIT_MAX};
 use ashlar_host::Host;
@@ -189,7 +189,7 @@ impl Watcher<'_> {
             }
             progress.update(report::remaining(&now), report::summary(&now));
             if let Some(new) = now.paused.as_ref().filter(|_| now.paused != cause) {
-                progress.note(&format!("Paused: {}", report::printable(new)));
+                progress.note(&format!("Paused: {}", printable(new)));
             }
             cause = now.paused;
             self.host.clock.sleep(POLL_INTERVAL).await;
@@ -215,11 +215,6 @@ impl Watcher<'_> {
 fn ensure_not_cancelled(phase: Phase) -> Result<()> {
     ensure!(!matches!(phase, Phase::Cancelling | Phase::Cancelled), "the migration was cancelled");
     Ok(())
-}
-
-/// The message may quote the source.
-fn escaped(error: ApiError) -> anyhow::Error {
-    anyhow!(ApiError { message: report::printable(&error.message), ..error })
 }
 
 fn byte_rate(text: &str) -> Result<u64> {

@@ -1,13 +1,15 @@
 //! `ashlar status`: the state of the cluster on one screen.
 
+use crate::cli::notification_target::report;
 use crate::cli::output::format::{as_json, bytes, span};
 use crate::cli::target::{AskArgs, api};
 use anyhow::{Context, Result, ensure};
 use ashlar_api::jobs::JobInfo;
 use ashlar_api::key_protection::KEY_PROTECTION;
 use ashlar_api::status::{Health, STATUS, Status, Tolerance};
+use ashlar_api::targets::ALL_TARGETS;
 use ashlar_api::topology::RemovalInfo;
-use ashlar_api::{Empty, WAIT_MAX};
+use ashlar_api::{ApiClient, Empty, WAIT_MAX};
 use ashlar_host::Host;
 use clap::Args;
 use std::collections::BTreeSet;
@@ -16,6 +18,8 @@ use std::time::Duration;
 /// A monitor needs a prompt result, so `--check` does not wait for a busy node beyond this.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = WAIT_MAX.saturating_add(CHECK_TIMEOUT);
+/// The line about targets is omitted after this time, so that an outage does not delay the rest.
+const TARGETS_TIMEOUT: Duration = Duration::from_secs(1);
 const JOBS_SHOWN: usize = 5;
 
 #[derive(Debug, Args)]
@@ -29,15 +33,17 @@ pub(crate) struct StatusArgs {
 
 pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
     let api = api(&host, &args.ask)?;
-    let calls =
-        async { tokio::join!(api.call(&STATUS, &Empty {}), api.call(&KEY_PROTECTION, &Empty {})) };
-    let (status, keys) = host
+    let targets = async { if args.ask.json { None } else { target_summary(&host, &api).await } };
+    let calls = async {
+        tokio::join!(api.call(&STATUS, &Empty {}), api.call(&KEY_PROTECTION, &Empty {}), targets)
+    };
+    let (status, keys, targets) = host
         .clock
         .timeout(if args.check { CHECK_TIMEOUT } else { TIMEOUT }, calls)
         .await
         .context("the node does not respond; try another one")?;
     let (status, keys) = (status?, keys.ok().map(|keys| keys.summary));
-    print!("{}", if args.ask.json { as_json(&status)? } else { text(&status, keys) });
+    print!("{}", if args.ask.json { as_json(&status)? } else { text(&status, keys, targets) });
     ensure!(
         !args.check || status.health == Health::Healthy,
         "the cluster is {}",
@@ -46,7 +52,12 @@ pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
     Ok(())
 }
 
-fn text(status: &Status, keys: Option<String>) -> String {
+async fn target_summary(host: &Host, api: &ApiClient) -> Option<String> {
+    let list = host.clock.timeout(TARGETS_TIMEOUT, api.call(&ALL_TARGETS, &Empty {})).await;
+    report::summary(&list.ok()?.ok()?)
+}
+
+fn text(status: &Status, keys: Option<String>, targets: Option<String>) -> String {
     let Status { nodes, disks, capacity, .. } = status;
     let unknown = || "unknown".to_owned();
     let zones: BTreeSet<_> = nodes.iter().map(|node| &node.zone).collect();
@@ -74,7 +85,10 @@ fn text(status: &Status, keys: Option<String>) -> String {
         ("Keys", keys.unwrap_or_else(unknown)),
         ("Jobs", jobs(status).join(&format!("\n{:11}", ""))),
     ];
-    let mut text = rows.map(|(label, value)| format!("{label:11}{value}\n")).concat();
+    let mut text = String::new();
+    for (label, value) in rows.into_iter().chain(targets.map(|summary| ("Targets", summary))) {
+        text += &format!("{label:11}{value}\n");
+    }
     for problem in &status.problems {
         let label = match problem.severity {
             Health::Critical => "Critical",

@@ -1,6 +1,6 @@
 //! The plan and the status of a migration as text.
 
-use crate::cli::output::format::{bytes, table};
+use crate::cli::output::format::{bytes, printable, table};
 use ashlar_api::migration::{BucketProgress, Finding, Migration, MigrationPlan, Phase, Stage};
 use std::collections::BTreeMap;
 
@@ -60,15 +60,6 @@ pub(super) fn remaining(migration: &Migration) -> u64 {
         _ => 0,
     };
     migration.buckets.iter().map(left).sum()
-}
-
-/// Escapes the characters that a terminal would interpret.
-pub(super) fn printable(text: &str) -> String {
-    let escape = |letter: char| match letter {
-        '"' | '\'' | '\\' => letter.to_string(),
-        _ => letter.escape_debug().to_string(),
-    };
-    text.chars().map(escape).collect()
 }
 
 fn identities(counts: &BTreeMap<String, u64>) -> String {

@@ -1,10 +1,25 @@
 //! Formats tables, JSON, sizes and durations.
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
+use ashlar_api::ApiError;
 use serde::Serialize;
 
 pub(crate) fn as_json<T: Serialize + ?Sized>(lines: &T) -> Result<String> {
     Ok(format!("{}\n", serde_json::to_string_pretty(lines)?))
+}
+
+/// Escapes the characters that a terminal would interpret.
+pub(crate) fn printable(text: &str) -> String {
+    let escape = |letter: char| match letter {
+        '"' | '\'' | '\\' => letter.to_string(),
+        _ => letter.escape_debug().to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+/// Escapes an error whose message may quote another server.
+pub(crate) fn escaped(error: ApiError) -> anyhow::Error {
+    anyhow!(ApiError { message: printable(&error.message), ..error })
 }
 
 /// A size in binary units, with one decimal.

@@ -29,6 +29,11 @@ const VARIABLES: &[(&str, &str)] = &[
     ("ASHLAR_ROOT_ACCESS_KEY", "Root access key of a new cluster. Generated if unset."),
     ("ASHLAR_ROOT_SECRET_KEY", "Root secret key of a new cluster. Set both keys or neither."),
     ("ASHLAR_SOURCE_SECRET_KEY", "Secret key of the store that `ashlar migrate` copies from."),
+    ("ASHLAR_TARGET_PASSWORD", "For `ashlar target add`, in place of `--password-file`."),
+    (
+        "ASHLAR_TARGET_SIGNING_SECRET",
+        "For `ashlar target add`, in place of `--signing-secret-file`.",
+    ),
     ("ASHLAR_VAULT_TOKEN", "Token for `--vault-key`, in place of `--vault-token-file`."),
 ];
 

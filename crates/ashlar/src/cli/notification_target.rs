@@ -1,0 +1,137 @@
+//! `ashlar target`: the webhooks and brokers that receive bucket notifications.
+
+pub(crate) mod report;
+
+use crate::cli::iam::{Printer, Tenant, read_text};
+use crate::cli::output::format::{escaped, printable};
+use anyhow::{Result, bail, ensure};
+use ashlar_api::iam::{ByName, InAccount, Secret};
+use ashlar_api::targets::{self as api, AddTarget, RemoveTarget};
+use ashlar_api::{ApiError, Empty};
+use ashlar_host::Host;
+use clap::{Args, Subcommand};
+use std::env::VarError;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Args)]
+pub(crate) struct TargetArgs {
+    #[command(flatten)]
+    tenant: Tenant,
+    #[command(subcommand)]
+    command: TargetCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TargetCommand {
+    /// Add a webhook or a message broker, and print its ARN. The target is not contacted.
+    Add(AddArgs),
+    /// Send a test message, and fail unless the target acknowledges it.
+    Test {
+        /// Name of the target.
+        name: String,
+    },
+    /// List the targets with their backlogs and last errors.
+    #[command(alias = "list")]
+    Ls {
+        /// List the targets of all accounts.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Remove a target.
+    #[command(alias = "remove")]
+    Rm {
+        /// Name of the target.
+        name: String,
+        /// Remove it although rules name it or events wait for it.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct AddArgs {
+    /// Name of the target: 1 to 64 letters, digits, hyphens and underscores.
+    name: String,
+    /// Its address. The scheme is http, https, kafka, kafkas, nats, natss, amqp, amqps, redis, rediss or postgres.
+    url: String,
+    /// For a broker: the Kafka topic, NATS subject, AMQP routing key, Redis stream or PostgreSQL table.
+    #[arg(long)]
+    topic: Option<String>,
+    /// File with a broker's password or a webhook's bearer token, or - for standard input. Or set ASHLAR_TARGET_PASSWORD.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// File with the secret that signs a webhook's requests. Or set ASHLAR_TARGET_SIGNING_SECRET. By default it is generated.
+    #[arg(long, value_name = "FILE")]
+    signing_secret_file: Option<PathBuf>,
+    /// PEM file of further authorities to trust for the target.
+    #[arg(long, value_name = "FILE")]
+    target_ca_file: Option<PathBuf>,
+    /// Replace the target of this name. Its rules and backlog stay.
+    #[arg(long)]
+    replace: bool,
+}
+
+impl AddArgs {
+    fn request(self, account: Option<String>) -> Result<AddTarget> {
+        let mut request = AddTarget::default();
+        request.password = secret(self.password_file.as_deref(), "ASHLAR_TARGET_PASSWORD")?;
+        request.signing_secret =
+            secret(self.signing_secret_file.as_deref(), "ASHLAR_TARGET_SIGNING_SECRET")?;
+        request.ca_pem = self.target_ca_file.as_deref().map(read_text).transpose()?;
+        request.account = account;
+        request.name = self.name;
+        request.url = Some(Secret(self.url));
+        request.topic = self.topic;
+        request.replace = self.replace;
+        Ok(request)
+    }
+}
+
+/// Reads the file if there is one, and otherwise the variable. Spaces are part of a secret.
+fn secret(file: Option<&Path>, variable: &str) -> Result<Option<Secret>> {
+    let text = match (file, std::env::var(variable)) {
+        (Some(path), _) => read_text(path)?,
+        (None, Ok(text)) => text,
+        (None, Err(VarError::NotPresent)) => return Ok(None),
+        (None, Err(VarError::NotUnicode(_))) => bail!("{variable} is not UTF-8 text"),
+    };
+    let line = text.trim_end_matches(['\r', '\n']);
+    if let Some(path) = file {
+        ensure!(!line.is_empty() && !line.contains('\n'), "{} must have one line", path.display());
+    }
+    Ok((!line.is_empty()).then(|| Secret(line.to_owned())))
+}
+
+pub(crate) async fn run(host: Host, TargetArgs { tenant, command }: TargetArgs) -> Result<()> {
+    let out = Printer::new(&host, &tenant.ask)?;
+    let result = execute(&out, tenant.account, command).await;
+    result.map_err(|error| error.downcast::<ApiError>().map_or_else(|other| other, escaped))
+}
+
+async fn execute(out: &Printer, account: Option<String>, command: TargetCommand) -> Result<()> {
+    match command {
+        TargetCommand::Add(args) => {
+            let request = args.request(account)?;
+            out.show(&api::ADD_TARGET, &request, |added| report::added(&request, &added)).await
+        }
+        TargetCommand::Test { name } => {
+            let text = format!("The target {} acknowledged the test message.", printable(&name));
+            out.show(&api::TEST_TARGET, &ByName { account, name }, |_| text).await
+        }
+        TargetCommand::Ls { all: false } => {
+            let request = InAccount { account };
+            out.show(&api::LIST_TARGETS, &request, |list| report::listing(&list, false)).await
+        }
+        TargetCommand::Ls { all: true } => {
+            // The parser misses this conflict if the global --account precedes the subcommand.
+            ensure!(account.is_none(), "--all and --account exclude each other; choose one");
+            out.show(&api::ALL_TARGETS, &Empty {}, |list| report::listing(&list, true)).await
+        }
+        TargetCommand::Rm { name, force } => {
+            let text = format!("Removed the target {}.", printable(&name));
+            let mut request = RemoveTarget::default();
+            (request.account, request.name, request.force) = (account, name, force);
+            out.show(&api::REMOVE_TARGET, &request, |_| text).await
+        }
+    }
+}
