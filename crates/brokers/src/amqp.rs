@@ -18,6 +18,8 @@ use tokio::sync::watch;
 const NAME_BYTES_MAX: usize = 255;
 /// Short, because the library does not flush TLS: after a full socket, only the next write sends the end of a batch.
 const HEARTBEAT_SECONDS: u16 = 10;
+/// How the library describes a connection that the peer has closed.
+const CLOSED: [&str; 3] = ["peer shutdown", "reset by peer", "close_notify"];
 
 pub(crate) struct Amqp {
     address: Address,
@@ -53,10 +55,8 @@ impl Amqp {
         }
         Connection::open(&arguments).await.map_err(|error| match error {
             // RabbitMQ gives this library no reason for a refused login.
-            Error::NetworkError(cause)
-                if cause == "peer shutdown" || cause.contains("close_notify") =>
-            {
-                anyhow!("the broker closed the connection: check the user and password")
+            Error::NetworkError(cause) if CLOSED.iter().any(|text| cause.contains(text)) => {
+                anyhow!("the broker closed the connection: check the user, password and scheme")
             }
             error => error.into(),
         })

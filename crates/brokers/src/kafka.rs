@@ -4,15 +4,15 @@
 use crate::address::{Address, Server};
 use crate::connection::{Connector, Session};
 use crate::{CLIENT_NAME, Message};
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use rskafka::BackoffConfig;
 use rskafka::chrono::DateTime;
 use rskafka::client::error::{Error, ProtocolError};
 use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
+use rskafka::{BackoffConfig, BackoffError, ConnectionError};
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,9 +91,21 @@ impl Connector for Kafka {
         let tls = tls.transpose()?;
         // The library would try the servers in turn, and wait for one that does not respond.
         let attempt = |server| Box::pin(self.builder(server, tls.as_ref()).build());
-        let (client, _) = future::select_ok(self.address.servers.iter().map(attempt)).await?;
+        let first = future::select_ok(self.address.servers.iter().map(attempt));
+        let (client, _) = first.await.map_err(connect_error)?;
         let (topic, partitions) = (self.topic.clone(), Vec::new());
         Ok(Box::new(Producer { client, topic, partitions, refreshed: None }))
+    }
+}
+
+/// Keeps the cause, without the library's account of its retries.
+fn connect_error(error: Error) -> anyhow::Error {
+    match error {
+        Error::Connection(ConnectionError::RetryFailed(BackoffError::DeadlineExceded {
+            source,
+            ..
+        })) => anyhow!(source),
+        error => error.into(),
     }
 }
 
