@@ -55,6 +55,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Deep, "test_external_key.py target/debug/ashlar"),
     (Tier::Deep, "test_sign_on.py target/debug/ashlar"),
     (Tier::Deep, "test_vault.py target/debug/ashlar"),
+    (Tier::Deep, "test_brokers.py target/debug/ashlar"),
     (Tier::Deep, "test_minio_rights.py target/debug/ashlar"),
     (Tier::Cluster, "test_deploy.py target/debug/ashlar"),
     (Tier::Cluster, "test_disks.py target/debug/ashlar"),
@@ -105,6 +106,7 @@ fn run_suites(
         }
         let mut command = match name {
             "test_sign_on.py" => program(name, &python::for_sign_on()?),
+            "test_brokers.py" => program(name, &python::for_brokers()?),
             _ => program(name, python),
         };
         counts.add(counts::of_suite(command.args(arguments.split_whitespace()).args(demo))?);

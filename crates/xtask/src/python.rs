@@ -16,6 +16,15 @@ const CLIENTS: [&str; 7] = [
 ];
 /// What the sign-on suite needs in addition.
 const SIGN_ON: [&str; 2] = ["django==5.2.20", "django-oidc-provider==0.9.0"];
+/// What the broker suite needs in addition.
+const BROKERS: [&str; 6] = [
+    "confluent-kafka==2.16.2",
+    "nats-py==2.17.0",
+    "pg8000==1.31.8",
+    "pika==1.5.2",
+    "redis==8.2.1",
+    "scramp==1.5.0",
+];
 const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
 const EXEMPT: [&str; 8] =
@@ -29,6 +38,11 @@ pub(crate) fn with_clients() -> Result<PathBuf> {
 /// An interpreter that also has an OpenID Connect provider.
 pub(crate) fn for_sign_on() -> Result<PathBuf> {
     environment(Path::new("target/e2e/venv-sign-on"), &[&CLIENTS[..], &SIGN_ON[..]].concat())
+}
+
+/// An interpreter that also has the clients of the message brokers.
+pub(crate) fn for_brokers() -> Result<PathBuf> {
+    environment(Path::new("target/e2e/venv-brokers"), &[&CLIENTS[..], &BROKERS[..]].concat())
 }
 
 /// Runs ruff on the Python files, and mypy on those outside the client tests.
