@@ -40,6 +40,7 @@ pub(crate) struct FeedTrimmer {
 /// What this node has learned about one revision of a feed.
 struct Seen {
     revision: Generation,
+    /// When this node first saw the revision, or the deletion of the bucket.
     since: Monotonic,
     /// Read after the revision was seen, so that it is no older than the setting behind that revision.
     setting: Option<(Monotonic, Setting)>,
@@ -152,9 +153,19 @@ impl FeedTrimmer {
         let now = self.host.clock.now();
         let Some(seen) = self.seen.get_mut(&(range, feed.bucket)) else { return Ok(None) };
         if seen.setting.is_none_or(|(read, _)| now - read >= SETTING_VALID) {
-            seen.setting = read_setting(&self.client, feed).await?.map(|setting| (now, setting));
+            seen.take_setting(read_setting(&self.client, feed).await?, now);
         }
         Ok(seen.setting.and_then(|(_, setting)| decide(feed, setting, now - seen.since, now_ms)))
+    }
+}
+
+impl Seen {
+    fn take_setting(&mut self, setting: Option<Setting>, now: Monotonic) {
+        let was_deleted = matches!(self.setting, Some((_, Setting::BucketDeleted)));
+        if setting == Some(Setting::BucketDeleted) && !was_deleted {
+            self.since = now;
+        }
+        self.setting = setting.map(|setting| (now, setting));
     }
 }
 
@@ -171,7 +182,7 @@ async fn read_setting(client: &Client, feed: &FeedStatus) -> Result<Option<Setti
     })
 }
 
-/// `unchanged` is the time for which no reader has renewed the feed.
+/// `unchanged` is the time for which no reader has renewed the feed, or since the bucket was deleted.
 fn decide(feed: &FeedStatus, setting: Setting, unchanged: Duration, now_ms: u64) -> Option<FeedOp> {
     let (bucket, revision) = (feed.bucket, feed.revision);
     if let Some(op) = decide_consumers(&feed.consumers, setting, unchanged, now_ms) {
@@ -272,6 +283,18 @@ mod tests {
         assert_eq!(decide(&feed, Setting::BucketDeleted, Duration::ZERO, 0), disable);
         let stopped = FeedStatus { is_recording: false, ..feed };
         assert_eq!(decide(&stopped, Setting::Retention(hour), Duration::ZERO, 0), disable);
+    }
+
+    #[test]
+    fn the_backlog_of_a_deleted_bucket_is_kept_from_the_deletion_on() {
+        let hour = |hours| Monotonic(Duration::from_hours(hours));
+        let mut seen = Seen { revision: Generation(1), since: hour(0), setting: None };
+        for (hours, setting) in
+            (1..).zip([Setting::Absent, Setting::BucketDeleted, Setting::BucketDeleted])
+        {
+            seen.take_setting(Some(setting), hour(hours));
+        }
+        assert_eq!(seen.since, hour(2));
     }
 
     #[test]
