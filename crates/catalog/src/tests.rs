@@ -4,6 +4,7 @@ mod account_quotas;
 mod attributes;
 mod audit;
 pub(crate) mod changes;
+mod consumers;
 mod cursor;
 mod deleted;
 mod encryption;

@@ -832,6 +832,34 @@ pub const CATALOGUE: &[Bug] = &[
         faults: "slow-reader",
         seed: Seed::Known(1),
     },
+    Bug {
+        id: "failed-notification-skipped",
+        what: "the checkpoint passes an event that the target did not acknowledge",
+        breaks: "C14",
+        faults: "split --work notify",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "notifications-of-a-key-overtake",
+        what: "two events of one key are sent at the same time",
+        breaks: "C14",
+        faults: "split --work notify",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "removed-rule-drops-backlog",
+        what: "removing a rule drops the events that were committed under it",
+        breaks: "C14",
+        faults: "split --work notify",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "notification-lost-silently",
+        what: "the size limit removes undelivered events without counting them",
+        breaks: "C14",
+        faults: "split --work notify",
+        seed: Seed::Known(3),
+    },
 ];
 
 /// The bug of this name.

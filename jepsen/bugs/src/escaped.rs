@@ -238,6 +238,12 @@ pub const TESTED: &[Tested] = &[
         test: "c13_a_late_command_of_a_worker_does_not_affect_a_feed_that_was_enabled_again",
     },
     Tested {
+        id: "undelivered-event-expires",
+        what: "an event expires although a target has yet to get it",
+        target: "-p ashlar-catalog --lib",
+        test: "c14_only_delivered_events_expire_and_the_feed_stays_while_it_has_a_consumer",
+    },
+    Tested {
         id: "list-ends-at-a-silent-range",
         what: "a listing ends early at an unreachable range",
         target: "-p ashlar-client --test client",

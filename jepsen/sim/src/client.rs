@@ -120,7 +120,9 @@ impl Client {
             Work::Buckets => self.race_for_buckets(options).await,
             Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
             Work::Large => self.stream_large_objects(options).await,
-            Work::Feed => unreachable!("the readers of a feed are no clients of the history"),
+            Work::Feed | Work::Notify => {
+                unreachable!("the readers of a feed are no clients of the history")
+            }
         }
     }
 
@@ -128,7 +130,7 @@ impl Client {
     pub(crate) async fn audit_beside(&self, work: Work, gateway: usize) -> bool {
         match work {
             // objects in parts are objects
-            Work::Uploads | Work::Large | Work::Feed => true,
+            Work::Uploads | Work::Large | Work::Feed | Work::Notify => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,

@@ -22,6 +22,7 @@ mod run;
 mod scale;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod standstill;
+mod webhook;
 mod world;
 
 use anyhow::{Context, Result};

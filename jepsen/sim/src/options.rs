@@ -250,6 +250,8 @@ pub(crate) enum Work {
     Large,
     /// They read the bucket's change feed. It cannot be combined with `uploads` or `versions`. No seed draws it.
     Feed,
+    /// Two webhooks receive the bucket's notifications. It has the restrictions of `feed`.
+    Notify,
 }
 
 impl Work {

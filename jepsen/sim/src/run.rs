@@ -1,7 +1,7 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
-use crate::invariants::{Seen, arrived, c13, d1, d3, d4, d7, l1, r4, watch, whole};
+use crate::invariants::{Seen, arrived, c13, c14, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
 use crate::nemesis::Nemesis;
@@ -69,6 +69,10 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         true => Some(c13::Readers::start(&world, &options).await?),
         false => None,
     };
+    let targets = match options.work.contains(&Work::Notify) {
+        true => Some(c14::Targets::start(&world, &options).await?),
+        false => None,
+    };
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -97,6 +101,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         audit(&recorder, &mut auditor, &options).await;
         if let Some(readers) = readers {
             readers.check(&recorder, &options).await?;
+        }
+        if let Some(targets) = targets {
+            targets.check(&recorder, &options).await;
         }
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
@@ -225,7 +232,7 @@ fn hands(work: Work) -> Range<u64> {
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
         Work::Large => 24..26,
-        Work::Feed => 0..0,
+        Work::Feed | Work::Notify => 0..0,
     }
 }
 

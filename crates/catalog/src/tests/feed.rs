@@ -12,15 +12,15 @@ use ashlar_types::migration::{Import, ImportAction, MigrationId, Mode, Phase, Se
 use ashlar_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-const LEFT: RangeId = RangeId(1);
-const RIGHT: RangeId = RangeId(2);
+pub(super) const LEFT: RangeId = RangeId(1);
+pub(super) const RIGHT: RangeId = RangeId(2);
 
-fn enable() -> RangeOp {
+pub(super) fn enable() -> RangeOp {
     let name = BucketName::parse("photos").unwrap();
     RangeOp::Feed(FeedOp::Enable { bucket: bucket_row(EPOCH), name })
 }
 
-fn attributed(time_ms: u64, op: RangeOp) -> RangeOp {
+pub(super) fn attributed(time_ms: u64, op: RangeOp) -> RangeOp {
     let mut requester = Box::<Requester>::default();
     (requester.principal, requester.time_ms) = ("ann".into(), time_ms);
     (requester.address, requester.request_id) = (Some([127, 0, 0, 1].into()), 9);
@@ -46,17 +46,17 @@ fn recording() -> Replicas {
 }
 
 /// The event's time is `mark`.
-fn write(range: &mut Replicas, key: &str, mark: u8) {
+pub(super) fn write(range: &mut Replicas, key: &str, mark: u8) {
     let outcome = range.send(attributed(mark.into(), put_op(key, mark, inline("text"))));
     assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
 }
 
-fn entry(range: &mut Replicas, of: RangeId, op: RangeOp) -> Outcome {
+pub(super) fn entry(range: &mut Replicas, of: RangeId, op: RangeOp) -> Outcome {
     range.apply_to(of, false, vec![Command { caller: None, op }]).remove(0)
 }
 
 /// Repeats a command until it is done, and returns how many events it removed.
-fn trim(range: &mut Replicas, of: RangeId, op: &FeedOp) -> u64 {
+pub(super) fn trim(range: &mut Replicas, of: RangeId, op: &FeedOp) -> u64 {
     match entry(range, of, RangeOp::Feed(op.clone())) {
         Outcome::Applied(Applied::FeedTrimmed { events, more: false }) => events,
         Outcome::Applied(Applied::FeedTrimmed { events, more: true }) => {
@@ -66,14 +66,14 @@ fn trim(range: &mut Replicas, of: RangeId, op: &FeedOp) -> u64 {
     }
 }
 
-fn status(range: &Replicas, of: RangeId) -> Option<FeedStatus> {
+pub(super) fn status(range: &Replicas, of: RangeId) -> Option<FeedStatus> {
     match range.query_of(of, &RangeQuery::Feed(FeedQuery::List)) {
         RangeAnswer::Feed(FeedAnswer::Feeds(mut feeds)) => feeds.pop(),
         other => panic!("{other:?}"),
     }
 }
 
-fn disable(range: &mut Replicas, of: RangeId) -> u64 {
+pub(super) fn disable(range: &mut Replicas, of: RangeId) -> u64 {
     let revision = status(range, of).unwrap().revision;
     trim(range, of, &FeedOp::Disable { bucket: BUCKET, revision })
 }

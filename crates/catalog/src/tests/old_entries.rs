@@ -137,14 +137,17 @@ fn of_ranges(version: u32) -> Vec<String> {
         migration(&mut log);
     }
     if version >= FEED_VERSIONS.ranges {
-        feed(&mut log);
+        feed(&mut log, super::feed::recorded_commands());
+    }
+    if version >= NOTIFICATION_VERSIONS.ranges {
+        feed(&mut log, super::consumers::recorded_commands());
     }
     log.lines
 }
 
-fn feed(log: &mut Log) {
+fn feed(log: &mut Log, commands: Vec<RangeOp>) {
     (log.range, log.epoch) = (Replicas::applying_by(log.version), EPOCH);
-    for op in super::feed::recorded_commands() {
+    for op in commands {
         let caller = log.range.caller();
         log.entry(LEFT, Some(caller), op);
     }

@@ -1,9 +1,16 @@
 //! A range that is fitted to a root which knows neither its bucket nor its split.
 
+use super::consumers::rule;
+use super::feed::attributed;
+use super::root::{Roots, done};
+use super::settings::create_bucket;
 use super::support::*;
 use crate::{
-    MapError, OrderedMap, Reconciliation, Restoration, Root, View, Writes, recount, recount_root,
+    MapError, OrderedMap, Range, RangeReader, Reconciliation, Restoration, Root, View, Writes,
+    recount, recount_root,
 };
+use ashlar_types::feed::{FeedAnswer, FeedQuery};
+use ashlar_types::notification::{ConsumerStatus, Notifications};
 use ashlar_types::*;
 use std::sync::Mutex;
 
@@ -71,4 +78,33 @@ fn each_part_has_its_own_objects_and_an_unknown_bucket_gets_a_name() {
     assert!(recount_root(&*root_rows.view()).unwrap().unwrap().is_right());
     let root = Root::load(&*root_rows.view()).unwrap().unwrap();
     assert_eq!(root.query(&RootQuery::Ranges), RootAnswer::Ranges(directory));
+}
+
+#[test]
+fn c14_notifications_continue_after_a_recovery_and_report_a_loss() {
+    let mut roots = Roots::bootstrapped();
+    roots.send(create_bucket(BUCKET.0));
+    let setting = BucketSetting::Notifications(Notifications::new(1, vec![rule("t", "")]));
+    let (name, change) = (BucketName::parse("abc").unwrap(), SettingChange::Put(setting));
+    assert_eq!(roots.send(RootOp::ChangeSetting { name, bucket: BUCKET, change }), done());
+
+    let restoration = Restoration { holder: NodeId(1), root_index: LOST, lost: LOST };
+    let rows = Map(Mutex::new(Replicas::with_bucket().rows));
+    let mut all = Reconciliation::new(roots.root, restoration);
+    let id = all.add_range(&rows, Some(RangeId(1)), &descriptor().interval).unwrap().id;
+    assert!(recount(&*rows.view(), id).unwrap().unwrap().is_right());
+
+    let mut range = Range::load(&*rows.view(), id).unwrap().unwrap();
+    let commands =
+        vec![Command { caller: None, op: attributed(1, put_op("k", 1, inline("text"))) }];
+    let batch = Batch { epoch: range.descriptor().epoch, proposed_ms: 0, commands };
+    rows.write(range.apply(&*rows.view(), LOST, false, &batch).unwrap().writes).unwrap();
+    let view = rows.view();
+    let reader = RangeReader::open(&*view, id).unwrap().unwrap();
+    let answer = reader.query(&RangeQuery::Feed(FeedQuery::Consumers)).unwrap();
+    let RangeAnswer::Feed(FeedAnswer::Consumers(consumers)) = answer else { panic!("{answer:?}") };
+    assert!(
+        matches!(consumers[..], [ConsumerStatus { is_behind: true, last_loss_ms: Some(_), .. }]),
+        "{consumers:?}"
+    );
 }

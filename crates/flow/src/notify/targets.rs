@@ -16,14 +16,12 @@ use ashlar_types::notification::{Target, TargetName};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 const TARGETS_MAX: usize = 100;
 /// For each of the URL, the topic and the password.
 const TEXT_BYTES_MAX: usize = 4096;
 const CA_BYTES_MAX: usize = 64 << 10;
 const ERROR_CHARS_MAX: usize = 500;
-const TESTS_AT_ONCE: usize = 32;
 
 /// Creates the HTTP client of a target. The argument is [`Target::is_operator_target`].
 pub type NewOutbound = Arc<dyn Fn(bool) -> Result<Outbound> + Send + Sync>;
@@ -35,7 +33,6 @@ pub struct Targets {
     region: Arc<str>,
     new_outbound: NewOutbound,
     errors: Arc<Mutex<BTreeMap<TargetName, LastError>>>,
-    tests: Arc<Semaphore>,
 }
 
 #[derive(Clone)]
@@ -49,8 +46,7 @@ pub(super) struct LastError {
 impl Targets {
     /// `region` appears in ARNs and messages.
     pub fn new(auth: Auth, region: &str, new_outbound: NewOutbound) -> Self {
-        let tests = Arc::new(Semaphore::new(TESTS_AT_ONCE));
-        Self { auth, region: region.into(), new_outbound, errors: Arc::default(), tests }
+        Self { auth, region: region.into(), new_outbound, errors: Arc::default() }
     }
 
     /// Stores a target through the caller's `auth`. Only an operator's target may be a broker or have a private address.
@@ -92,8 +88,6 @@ impl Targets {
 
     /// Sends S3's test event from this node.
     pub async fn test(&self, name: &TargetName) -> Result<(), ApiError> {
-        let busy = |_| ApiError::unavailable("too many tests of targets are running; try again");
-        let _turn = self.tests.try_acquire().map_err(busy)?;
         let mut sink = None;
         let sink = self.current_sink(name, &mut sink).await.map_err(api_error)?;
         let (clock, random) = (&self.host().clock, self.host().random.next_u64());

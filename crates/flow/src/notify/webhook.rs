@@ -134,3 +134,25 @@ fn authorization(token: &str) -> Result<HeaderValue> {
     value.set_sensitive(true);
     Ok(value)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signing_secret_needs_its_prefix_and_enough_bytes() {
+        let secret = |bytes: usize| format!("whsec_{}", STANDARD.encode(vec![7; bytes]));
+        assert!(signer(&secret(24)).is_ok() && signer(&new_signing_secret(&Host::real())).is_ok());
+        for bad in [secret(23), secret(65), secret(24).replace("whsec_", ""), "whsec_!".to_owned()]
+        {
+            assert!(signer(&bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_token_cannot_add_a_header() {
+        assert_eq!(authorization("abc").unwrap(), "Bearer abc");
+        assert_eq!(authorization("Basic abc").unwrap(), "Basic abc");
+        assert!(authorization("abc\r\nx-other: 1").is_err());
+    }
+}

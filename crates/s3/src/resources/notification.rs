@@ -192,3 +192,81 @@ fn render_filters(xml: &mut Xml, filters: &[(&str, &String)]) {
 fn invalid<T>(message: String) -> S3Result<T> {
     Err(S3Error::new(Code::InvalidArgument, message))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::notification::EventType;
+
+    const ARN: &str = "arn:aws:sqs:us-east-1:000000000000:hook";
+    const CREATED: &str = "<Event>s3:ObjectCreated:*</Event>";
+
+    fn queue(arn: &str, rest: &str) -> String {
+        format!("<QueueConfiguration><Queue>{arn}</Queue>{rest}</QueueConfiguration>")
+    }
+
+    fn rules(text: &str) -> S3Result<Vec<Rule>> {
+        parse(format!("<{ROOT}>{text}</{ROOT}>").as_bytes())
+    }
+
+    fn filter(rules: &[(&str, &str)]) -> String {
+        let rule = |(name, value): &(&str, &str)| {
+            format!("<FilterRule><Name>{name}</Name><Value>{value}</Value></FilterRule>")
+        };
+        format!(
+            "{CREATED}<Filter><S3Key>{}</S3Key></Filter>",
+            String::from_iter(rules.iter().map(rule))
+        )
+    }
+
+    #[test]
+    fn a_configuration_reads_back_as_it_was_stored() {
+        let function = "<CloudFunctionConfiguration><Id>rule-1</Id><Event>s3:ObjectRemoved:Delete</Event>\
+            <CloudFunction>arn:aws:lambda:::function:f</CloudFunction></CloudFunctionConfiguration>";
+        let parsed =
+            rules(&(queue(ARN, &filter(&[("Prefix", " a&amp;"), ("suffix", ".x")])) + function))
+                .unwrap();
+        let fields = Vec::from_iter(
+            parsed.iter().map(|rule| [&rule.id, &rule.target, &rule.prefix, &rule.suffix]),
+        );
+        assert_eq!(fields, [["rule-2", "hook", " a&", ".x"], ["rule-1", "f", "", ""]]);
+        let text = Xml::document(ROOT, |xml| parsed.iter().for_each(|rule| render(xml, rule)));
+        assert_eq!(parse(text.as_bytes()).unwrap(), parsed);
+    }
+
+    #[test]
+    fn a_wildcard_means_what_it_means_in_the_store_of_the_arn() {
+        let types = |arn| rules(&queue(arn, CREATED)).unwrap()[0].types;
+        let selected = |arn| {
+            [EventType::Copy, EventType::PutTags, EventType::Delete]
+                .map(|kind| types(arn).contains(kind))
+        };
+        assert_eq!(selected(ARN), [true, false, false]);
+        assert_eq!(selected("arn:minio:sqs::hook:webhook"), [true, true, false]);
+    }
+
+    #[test]
+    fn invalid_configurations_are_refused() {
+        let targets = String::from_iter(
+            (0..=TARGETS_MAX).map(|number| queue(&format!("{ARN}{number}"), CREATED)),
+        );
+        let long = "a".repeat(KEY_BYTES_MAX);
+        for text in [
+            queue(ARN, ""),
+            queue(ARN, "<Event>s3:ObjectCreated</Event>"),
+            queue("https://example.com", CREATED),
+            queue("arn:aws:sqs:::a/b", CREATED),
+            queue(ARN, &filter(&[("infix", "a")])),
+            queue(ARN, &filter(&[("prefix", "a"), ("prefix", "b")])),
+            queue(ARN, &filter(&[("prefix", &format!("{long}a"))])),
+            queue(ARN, &filter(&[("prefix", &long)])).repeat(32),
+            queue(ARN, &format!("<Id>a</Id>{CREATED}")).repeat(2),
+            queue(ARN, CREATED).repeat(RULES_MAX + 1),
+            targets,
+        ] {
+            assert_eq!(rules(&text).unwrap_err().code, Code::InvalidArgument, "{text}");
+        }
+        let foreign = Notifications::new(0, rules(&queue(ARN, CREATED)).unwrap());
+        assert!(check_accounts(&foreign, "111111111111").is_err());
+    }
+}

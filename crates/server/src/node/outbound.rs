@@ -47,3 +47,33 @@ fn cluster_ports(config: &NodeConfig) -> Vec<u16> {
         .chain(&config.internal.advertise);
     own.chain(&defaults).filter_map(|address| address.rsplit_once(':')?.1.parse().ok()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_host::MemoryNetwork;
+    use ashlar_outbound::OutboundError;
+
+    #[tokio::test]
+    async fn a_tenant_target_reaches_only_allowed_networks_and_no_target_reaches_the_cluster() {
+        let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
+        let mut config: NodeConfig = toml::from_str("dir = '/node'").unwrap();
+        config.s3.outbound_allow = vec!["10.1.0.0/16".to_owned()];
+        let new_client = for_targets(&host, &config);
+        for (url, allowed) in [
+            ("http://10.1.0.1/", [true, true]),
+            ("https://10.2.0.1/", [false, true]),
+            ("https://[::ffff:127.0.0.1]/", [false, true]),
+            ("https://169.254.169.254/", [false, false]),
+            ("http://10.1.0.1:7400/", [false, false]),
+        ] {
+            for (is_operator, is_allowed) in [false, true].into_iter().zip(allowed) {
+                let client = new_client(is_operator).unwrap();
+                assert_eq!(client.check(&url.parse().unwrap()).await.is_ok(), is_allowed, "{url}");
+                let is_refused =
+                    matches!(client.get(url, 1).await, Err(OutboundError::Refused(..)));
+                assert_eq!(is_refused, !is_allowed, "{url}");
+            }
+        }
+    }
+}

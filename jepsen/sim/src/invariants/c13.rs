@@ -3,7 +3,7 @@
 //! One reader follows the bucket throughout. Another takes its cursor at the start and reads only at the end, after all
 //! splits and trims. Either may meet a gap only in a run whose feeds are small enough to be trimmed.
 
-use crate::client::{PATIENCE, bucket};
+use crate::client::bucket;
 use crate::content::content_of;
 use crate::options::{Dice, Options};
 use crate::record::Recorder;
@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 const ID: &str = "C13";
+const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -39,7 +40,7 @@ struct Reader {
 }
 
 /// A client's write. `end_us` is set if it was acknowledged.
-struct Write {
+pub(super) struct Write {
     key: Vec<u8>,
     /// `None` for a delete.
     md5: Option<[u8; 16]>,
@@ -131,49 +132,49 @@ impl Reader {
 
     /// The listing at a moment when the reader is at the end of the feed.
     async fn drain(&mut self) -> Option<BTreeMap<Vec<u8>, Etag>> {
-        let (began, mut listing) = (Instant::now(), None);
+        let (began, mut objects) = (Instant::now(), None);
         while self.cursor.is_some() && began.elapsed() < DRAIN_MAX {
             match self.read(0, 100, Duration::ZERO).await {
-                true if listing.is_some() => return listing,
-                true => listing = self.list().await,
-                false => listing = None,
+                true if objects.is_some() => return objects,
+                true => objects = listing(&self.world, &self.bucket).await,
+                false => objects = None,
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
         None
     }
+}
 
-    async fn list(&self) -> Option<BTreeMap<Vec<u8>, Etag>> {
-        let (bucket, bucket_epoch) = (self.bucket.row.bucket, self.bucket.row.epoch);
-        let listing = ask(&self.world, 0, |client| async move {
-            let mut all = BTreeMap::new();
-            loop {
-                let after = all.keys().next_back().cloned().unwrap_or_default();
-                let list = ListObjects {
-                    bucket,
-                    bucket_epoch,
-                    prefix: Vec::new(),
-                    delimiter: None,
-                    after,
-                    limit: 1000,
-                };
-                let page = client.list(list).await?;
-                for entry in page.entries {
-                    if let ListEntry::Key { key, summary } = entry {
-                        all.insert(key, summary.etag);
-                    }
-                }
-                if !page.more {
-                    return Ok(all);
+pub(super) async fn listing(world: &World, bucket: &Bucket) -> Option<BTreeMap<Vec<u8>, Etag>> {
+    let (bucket, bucket_epoch) = (bucket.row.bucket, bucket.row.epoch);
+    let listing = ask(world, 0, |client| async move {
+        let mut all = BTreeMap::new();
+        loop {
+            let after = all.keys().next_back().cloned().unwrap_or_default();
+            let list = ListObjects {
+                bucket,
+                bucket_epoch,
+                prefix: Vec::new(),
+                delimiter: None,
+                after,
+                limit: 1000,
+            };
+            let page = client.list(list).await?;
+            for entry in page.entries {
+                if let ListEntry::Key { key, summary } = entry {
+                    all.insert(key, summary.etag);
                 }
             }
-        });
-        listing.await?.ok()
-    }
+            if !page.more {
+                return Ok(all);
+            }
+        }
+    });
+    listing.await?.ok()
 }
 
 /// `None` if the node is down, or dies meanwhile.
-async fn ask<T, F>(
+pub(super) async fn ask<T, F>(
     world: &World,
     node: usize,
     call: impl FnOnce(Client) -> F,
@@ -183,10 +184,10 @@ where
     F: Future<Output = Result<T, Failure>> + Send + 'static,
 {
     let (client, process) = world.client(node).zip(world.process(node))?;
-    within(PATIENCE, process.life.spawn(call(client))).await
+    within(CALL_TIMEOUT, process.life.spawn(call(client))).await
 }
 
-fn writes(recorder: &Recorder) -> Vec<Write> {
+pub(super) fn writes(recorder: &Recorder) -> Vec<Write> {
     let mut writes = BTreeMap::new();
     for event in recorder.history().events {
         let (key, value) = match event.action {
@@ -213,7 +214,7 @@ fn written_by<'w>(event: &Event, writes: &'w [Write]) -> Option<&'w Write> {
 }
 
 /// Events that must not be there, or not in this place.
-fn wrong_events(events: &[Event], writes: &[Write]) -> Vec<String> {
+pub(super) fn wrong_events(events: &[Event], writes: &[Write]) -> Vec<String> {
     let (mut problems, mut sequencers, mut seen) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
     let (mut latest_invoke_us, mut removals) = (BTreeMap::new(), BTreeMap::new());
     for event in events {
@@ -247,7 +248,7 @@ fn wrong_events(events: &[Event], writes: &[Write]) -> Vec<String> {
 }
 
 /// Acknowledged changes that a complete feed lacks.
-fn missing_events(
+pub(super) fn missing_events(
     events: &[Event],
     writes: &[Write],
     listing: &BTreeMap<Vec<u8>, Etag>,

@@ -1,0 +1,154 @@
+//! C14: a notification target gets every acknowledged change, first in order per key, and no refused one, or the loss is reported.
+//!
+//! One webhook fails at random throughout. The other is down until the faults are over and its rule has been removed. Either may
+//! lose events only in a run whose feeds are small enough to be trimmed.
+
+use super::c13::{ask, listing, missing_events, writes, wrong_events};
+use crate::client::bucket;
+use crate::options::Options;
+use crate::record::Recorder;
+use crate::webhook::Webhook;
+use crate::world::{World, within};
+use anyhow::{Context as _, Result};
+use ashlar::operator::Member;
+use ashlar_api::iam::Secret;
+use ashlar_api::targets::{ADD_TARGET, ALL_TARGETS, AddTarget, Backlog};
+use ashlar_api::{ApiClient, ApiError, Empty};
+use ashlar_types::notification::{EventType, Notifications, Rule};
+use ashlar_types::{Bucket, BucketSetting, Etag, SettingChange};
+use ashlar_wire::Security;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const ID: &str = "C14";
+const NAMES: [&str; 2] = ["down", "flaky"];
+const DRAIN_MAX: Duration = Duration::from_secs(120);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// The targets of a run, in the order of [`NAMES`].
+pub(crate) struct Targets {
+    world: World,
+    bucket: Bucket,
+    webhooks: Vec<Webhook>,
+}
+
+impl Targets {
+    /// Adds the targets and their rules to the empty bucket.
+    pub(crate) async fn start(world: &World, options: &Options) -> Result<Self> {
+        let found = ask(world, 0, |client| async move { client.bucket_now(&bucket()).await });
+        let bucket =
+            found.await.context("the first node does not answer")??.context("no bucket")?;
+        let mut webhooks = Vec::new();
+        for (name, number) in NAMES.into_iter().zip(0..) {
+            let webhook = Webhook::start(world.fabric(), number, options.seed).await?;
+            let mut request = AddTarget::default();
+            (request.name, request.url) = (name.to_owned(), Some(Secret(webhook.url())));
+            request.replace = true;
+            let add = || {
+                let request = request.clone();
+                call(world, |api| async move { api.call(&ADD_TARGET, &request).await })
+            };
+            eventually(add).await.context("cannot add a target")?;
+            webhooks.push(webhook);
+        }
+        webhooks[1].open();
+        let targets = Self { world: world.clone(), bucket, webhooks };
+        targets.set_rules(&NAMES).await.context("cannot set the notification rules")?;
+        Ok(targets)
+    }
+
+    /// Lets both webhooks receive their backlogs, after the faults are over.
+    pub(crate) async fn check(self, recorder: &Recorder, options: &Options) {
+        if self.set_rules(&NAMES[1..]).await.is_none() {
+            return recorder.find(ID, "cannot remove a rule".to_owned());
+        }
+        self.webhooks[0].open();
+        let Some((objects, backlogs)) = eventually(|| self.drained()).await else {
+            return recorder
+                .find(ID, format!("the backlogs do not drain: {:?}", self.backlogs().await));
+        };
+        let writes = writes(recorder);
+        for ((name, webhook), backlog) in NAMES.iter().zip(&self.webhooks).zip(backlogs) {
+            let (events, lost) = (webhook.events(), backlog.lost_events);
+            recorder.note(&format!("the {name} webhook has {} events; lost: {lost}", events.len()));
+            let mut problems = wrong_events(&events, &writes);
+            let missing = missing_events(&events, &writes, &objects);
+            let missing_writes =
+                missing.iter().filter(|text| text.ends_with("has no event")).count();
+            match lost {
+                0 => problems.extend(missing),
+                _ if !options.trims_feeds() => {
+                    problems.push("lost events although nothing was trimmed".into())
+                }
+                _ if lost < missing_writes as u64 => {
+                    problems.push(format!(
+                        "lacks {missing_writes} events, but only {lost} are reported"
+                    ));
+                }
+                _ => {}
+            }
+            if let Some(problem) = problems.first() {
+                recorder.find(ID, format!("the {name} webhook: {problem}"));
+            }
+        }
+    }
+
+    async fn set_rules(&self, names: &[&str]) -> Option<()> {
+        let rule = |name: &&str| {
+            let mut rule = Rule::default();
+            rule.target = (*name).to_owned();
+            rule.types =
+                [EventType::Put, EventType::Delete, EventType::DeleteMarker].into_iter().collect();
+            rule
+        };
+        let setting =
+            BucketSetting::Notifications(Notifications::new(0, names.iter().map(rule).collect()));
+        eventually(|| async {
+            let (bucket, change) = (self.bucket.clone(), SettingChange::Put(setting.clone()));
+            let set = ask(&self.world, 0, |client| async move {
+                client.change_bucket_setting(&bucket, change).await
+            });
+            set.await?.ok()
+        })
+        .await
+    }
+
+    /// The listing and the backlogs at a moment when nothing awaits delivery.
+    async fn drained(&self) -> Option<(BTreeMap<Vec<u8>, Etag>, Vec<Backlog>)> {
+        let before = listing(&self.world, &self.bucket).await?;
+        let backlogs = self.backlogs().await?;
+        let is_drained = backlogs.iter().all(|backlog| backlog.events == 0)
+            && backlogs[0].buckets.is_empty()
+            && listing(&self.world, &self.bucket).await? == before;
+        is_drained.then_some((before, backlogs))
+    }
+
+    async fn backlogs(&self) -> Option<Vec<Backlog>> {
+        let all =
+            call(&self.world, |api| async move { api.call(&ALL_TARGETS, &Empty {}).await }).await?;
+        all.is_complete.then(|| all.targets.into_iter().map(|target| target.backlog).collect())
+    }
+}
+
+/// Calls the admin API of the first node.
+async fn call<T, F>(world: &World, request: impl FnOnce(ApiClient) -> F) -> Option<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ApiError>> + Send + 'static,
+{
+    let process = world.process(0)?;
+    let api = Member::at(&process.host, &process.address, &Security::Plain).api();
+    within(DRAIN_MAX, process.life.spawn(request(api))).await?.ok()
+}
+
+async fn eventually<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -> Option<T> {
+    let began = Instant::now();
+    while began.elapsed() < DRAIN_MAX {
+        if let Some(value) = attempt().await {
+            return Some(value);
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    None
+}

@@ -1,0 +1,142 @@
+//! A webhook on the simulated network that refuses, delays and drops some requests.
+
+use crate::options::Dice;
+use anyhow::{Context as _, Result, bail, ensure};
+use ashlar_host::{Connection, Fabric, Life, SimHost};
+use ashlar_types::feed::{Current, Event, EventKind, EventVersion, Source};
+use ashlar_types::{Etag, Generation};
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The last part of the first webhook's address.
+const FIRST_ADDRESS: u8 = 240;
+
+pub(crate) struct Webhook {
+    address: SocketAddr,
+    state: Arc<State>,
+    _life: Life,
+}
+
+struct State {
+    dice: Dice,
+    received: Mutex<Received>,
+}
+
+#[derive(Default)]
+struct Received {
+    is_open: bool,
+    /// The body of each `webhook-id`.
+    bodies: BTreeMap<Vec<u8>, Value>,
+    /// Without repetitions.
+    events: Vec<Event>,
+}
+
+impl Webhook {
+    /// It answers 503 until [`Webhook::open`].
+    pub(crate) async fn start(fabric: &Fabric, number: u8, seed: u64) -> Result<Self> {
+        let address = SocketAddr::from((Ipv4Addr::new(127, 0, 0, FIRST_ADDRESS + number), 80));
+        let (host, life) = SimHost::new(fabric, address.ip(), seed).boot();
+        let listener = host.network.listen(&address.to_string()).await?;
+        let dice = Dice::new(seed ^ 0x400c ^ u64::from(number));
+        let state = Arc::new(State { dice, received: Mutex::default() });
+        let shared = Arc::clone(&state);
+        drop(tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                drop(tokio::spawn(serve(stream, Arc::clone(&shared))));
+            }
+        }));
+        Ok(Self { address, state, _life: life })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}/events", self.address)
+    }
+
+    pub(crate) fn open(&self) {
+        self.state.received.lock().is_open = true;
+    }
+
+    /// The events that it has stored, in the order of their first arrival.
+    pub(crate) fn events(&self) -> Vec<Event> {
+        self.state.received.lock().events.clone()
+    }
+}
+
+async fn serve(stream: Box<dyn Connection>, state: Arc<State>) {
+    let service = service_fn(|request| state.answer(request));
+    drop(
+        http1::Builder::new()
+            .auto_date_header(false)
+            .serve_connection(TokioIo::new(stream), service)
+            .await,
+    );
+}
+
+impl State {
+    async fn answer(&self, request: Request<Incoming>) -> Result<Response<Empty<bytes::Bytes>>> {
+        let id = request.headers().get("webhook-id").context("no id")?.as_bytes().to_vec();
+        let body = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
+        tokio::time::sleep(self.dice.millis(0, 30)).await;
+        let fate = self.dice.index(200);
+        let is_stored = fate >= 10 && self.received.lock().is_open;
+        if is_stored {
+            self.store(id, body).expect("the message is valid");
+        }
+        match fate {
+            10 => tokio::time::sleep(Duration::from_secs(11)).await,
+            11..20 => bail!("the connection closes before the response"),
+            _ => {}
+        }
+        Ok(Response::builder().status(if is_stored { 204 } else { 503 }).body(Empty::new())?)
+    }
+
+    fn store(&self, id: Vec<u8>, body: Value) -> Result<()> {
+        let (event, mut received) =
+            (event_of(&body).context("not an event")?, self.received.lock());
+        match received.bodies.get(&id) {
+            Some(earlier) => ensure!(*earlier == body, "two events have one id"),
+            None => {
+                received.bodies.insert(id, body);
+                received.events.push(event);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The fields that the checker compares.
+fn event_of(message: &Value) -> Option<Event> {
+    let record = &message["Records"][0];
+    let object = &record["s3"]["object"];
+    let (kind, current, content) = match record["eventName"].as_str()? {
+        "ObjectCreated:Put" => {
+            let md5 = u128::from_str_radix(object["eTag"].as_str()?, 16).ok()?.to_be_bytes();
+            (
+                EventKind::Written,
+                Current::Same,
+                Some((object["size"].as_u64()?, Etag { md5, parts: 0 })),
+            )
+        }
+        _ => (EventKind::Removed, Current::Absent, None),
+    };
+    Some(Event {
+        sequencer: Generation(u64::from_str_radix(object["sequencer"].as_str()?, 16).ok()?),
+        key: percent_decode_str(&object["key"].as_str()?.replace('+', " ")).collect(),
+        kind,
+        source: Source::Import(0),
+        version: EventVersion { name: None, foreign_id: None, content },
+        current,
+        mirror_time: None,
+    })
+}
