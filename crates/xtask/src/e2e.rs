@@ -39,6 +39,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "ashlar-kill --ashlar target/debug/ashlar"),
     (Tier::Cluster, "test_lifecycle.py target/debug/ashlar"),
     (Tier::Cluster, "test_changes.py target/debug/ashlar"),
+    (Tier::Cluster, "test_notifications.py target/debug/ashlar"),
     (Tier::Cluster, "test_storage_classes.py target/debug/ashlar"),
     (Tier::Cluster, "test_policies.py target/debug/ashlar"),
     (Tier::Cluster, "test_usage.py target/debug/ashlar"),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Pinned, so that a new release of a package cannot fail an old commit.
-const CLIENTS: [&str; 7] = [
+const CLIENTS: [&str; 10] = [
     "minio==7.2.20",
     "boto3==1.44.3",
     "awscli==1.46.3",
@@ -13,6 +13,9 @@ const CLIENTS: [&str; 7] = [
     "obstore==0.12.1",
     "playwright==1.66.1",
     "xxhash==3.6.0",
+    "standardwebhooks==1.4.2",
+    "aws-lambda-powertools==3.42.2",
+    "pydantic==2.14.4",
 ];
 /// What the sign-on suite needs in addition.
 const SIGN_ON: [&str; 2] = ["django==5.2.20", "django-oidc-provider==0.9.0"];

@@ -1,0 +1,593 @@
+"""Bucket notifications to webhooks, on real nodes. Run: test_notifications.py BINARY [WORD]
+
+Most checks share one node, on which each has its own account.
+"""
+
+import base64
+import contextlib
+import functools
+import itertools
+import json
+import os
+import secrets
+import subprocess
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import boto3
+import nodes
+import raw
+import urllib3
+from aws_lambda_powertools.utilities.data_classes import S3Event
+from aws_lambda_powertools.utilities.parser.models import S3Model
+from botocore.client import Config
+from botocore.exceptions import BotoCoreError, ClientError
+from deployment import KEYS, TIMEOUT_SECONDS, main, wait
+from standardwebhooks import Webhook as Verifier
+from standardwebhooks import WebhookVerificationError
+from stolen_disk import written_ranges
+from suite import check, equal, refused
+from webhooks import ADDRESS, Webhook
+
+ROOT = KEYS["ASHLAR_ROOT_ACCESS_KEY"], KEYS["ASHLAR_ROOT_SECRET_KEY"]
+CREATED, REMOVED = "s3:ObjectCreated:*", "s3:ObjectRemoved:*"
+ALL = CREATED, REMOVED, "s3:ObjectTagging:*", "s3:ObjectAcl:Put"
+TAGS = {"TagSet": [{"Key": "a", "Value": "b"}]}
+ODD_KEYS = ['a b/+%2F"\\\n\x1b[31m', "nul\0", "a\r\nwebhook-id: x\r\n", "<&>?#=", "a//b/", " ", "%", "\u00e9\u2028\U0001f600", "\u00e9" * 512]
+
+
+class Account:
+    """An account's S3 client and one bucket, and `ashlar target` with its key."""
+
+    def __init__(self, node, keys=ROOT, name=None):
+        self.node, self.keys, self.name = node, keys, name
+        config = Config(retries={"total_max_attempts": 1}, proxies={}, signature_version="s3v4")
+        credentials = {"aws_access_key_id": keys[0], "aws_secret_access_key": keys[1]}
+        self.s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{node.public}", config=config, **credentials)
+        self.bucket = f"bucket-{secrets.token_hex(4)}"
+        self.where = {"Bucket": self.bucket}
+
+    def with_bucket(self):
+        self.s3.create_bucket(**self.where, ObjectOwnership="ObjectWriter")
+        return self
+
+    def command(self, *words, fails=None, **environment):
+        """The output of a command that succeeds, or else of one whose error contains `fails`."""
+        environment |= {"ASHLAR_ACCESS_KEY": self.keys[0], "ASHLAR_SECRET_KEY": self.keys[1]}
+        command = [nodes.ASHLAR, *words, "--endpoint", f"http://{self.node.admin}"]
+        done = subprocess.run(command, env=nodes.ENV | environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        assert (done.returncode == 0) == (fails is None) and (fails or "") in done.stderr, f"{words}: {done.stdout}{done.stderr}"
+        return done.stderr if done.returncode else done.stdout
+
+    def add(self, name, hook, *flags, **environment):
+        return SimpleNamespace(**json.loads(self.command("target", "add", name, hook.url, "--json", *flags, **environment)))
+
+    def targets(self, *flags):
+        return {target["name"]: target for target in json.loads(self.command("target", "ls", "--json", *flags))["targets"]}
+
+    def backlog(self, name):
+        return self.targets()[name]["backlog"]
+
+    def configure(self, **configuration):
+        self.s3.put_bucket_notification_configuration(**self.where, NotificationConfiguration=configuration)
+
+    def configuration(self):
+        response = self.s3.get_bucket_notification_configuration(**self.where)
+        return {name: value for name, value in response.items() if name != "ResponseMetadata"}
+
+    def notify(self, *rules):
+        self.configure(QueueConfigurations=list(rules))
+
+    def write(self, *keys):
+        for key in keys:
+            self.s3.put_object(**self.where, Key=key)
+
+    def settle(self, *names):
+        """Waits until these targets, or all, have acknowledged every event. No further event can then arrive."""
+
+        def is_settled():
+            listing = json.loads(self.command("target", "ls", "--json"))
+            waiting = [one for one in listing["targets"] if one["backlog"]["events"] and (not names or one["name"] in names)]
+            return listing["is_complete"] and not waiting
+
+        wait("an empty backlog", is_settled)
+
+
+class Site:
+    def __init__(self, shared_node, stack):
+        self.shared_node, self.stack = shared_node, stack
+        self.new_node = stack.enter_context(nodes.site())
+
+    def tenant(self):
+        """A new account with a bucket, on the shared node."""
+        node, name = self.shared_node(), f"tenant-{secrets.token_hex(4)}"
+        key = json.loads(Account(node).command("account", "create", name, "--json"))
+        return Account(node, (key["access_key"], key["secret_key"]), name).with_bucket()
+
+    def dead_webhook(self, *path):
+        return self.stack.enter_context(Webhook(*path))
+
+    def webhook(self, *path):
+        return self.dead_webhook(*path).start()
+
+
+def started(node, settings="", **environment):
+    (node.dir / "node.toml").write_text(f"dir = 'd1/node'\ndata.disks = ['d1/disk']\n{settings}")
+    node.start("--config", "node.toml", **environment).ready()
+    return node
+
+
+def rule(arn, *events, element="QueueArn", name=None, **filters):
+    found = {element: arn, "Events": list(events or [CREATED])} | ({"Id": name} if name else {})
+    return found | ({"Filter": {"Key": {"FilterRules": [{"Name": kind, "Value": text} for kind, text in filters.items()]}}} if filters else {})
+
+
+def minio_arn(name):
+    return f"arn:minio:sqs::{name}:webhook"
+
+
+def keys_of(hook):
+    return sorted(request.key for request in hook.acknowledged())
+
+
+def by_key(hook, value):
+    """The values of each key's events, in the order of arrival."""
+    found = {}
+    for request in hook.acknowledged():
+        found.setdefault(request.key, []).append(value(request))
+    return found
+
+
+def event_name(request):
+    return request.record["eventName"]
+
+
+def metrics(node):
+    lines = urllib3.request("GET", f"http://{node.admin}/metrics", timeout=30).data.decode().splitlines()
+    return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if line.startswith("ashlar_"))}
+
+
+@check
+def every_kind_of_change_has_one_event_in_each_format(site):
+    account, aws, minio = site.tenant(), site.webhook(), site.webhook()
+    account.add("minio", minio)
+    account.notify(rule(account.add("aws", aws).arn, *ALL), rule(minio_arn("minio"), CREATED, REMOVED))
+    s3, bucket = account.s3, account.where
+    where = bucket | {"Key": "put"}
+    s3.put_object(**where, Body=b"one")
+    s3.copy_object(**bucket, Key="copy", CopySource=where)
+    s3.delete_objects(**bucket, Delete={"Objects": [{"Key": "copy"}]})
+    form = s3.generate_presigned_post(account.bucket, "form")
+    equal(urllib3.request("POST", form["url"], fields=form["fields"] | {"file": ("name", b"x")}).status, 204)
+    s3.delete_object(**bucket, Key="form")
+    upload = bucket | {"Key": "parts", "UploadId": s3.create_multipart_upload(**bucket, Key="parts")["UploadId"]}
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=bytes(100_000))["ETag"]}
+    for _ in range(2):
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    s3.put_object_tagging(**where, Tagging=TAGS)
+    s3.delete_object_tagging(**where)
+    s3.delete_public_access_block(**bucket)
+    s3.put_object_acl(**where, ACL="public-read")
+    s3.put_bucket_versioning(**bucket, VersioningConfiguration={"Status": "Enabled"})
+    version = s3.put_object(**bucket, Key="versioned")["VersionId"]
+    marker = s3.delete_object(**bucket, Key="versioned")["VersionId"]
+    s3.delete_object(**bucket, Key="versioned", VersionId=version)
+    account.settle()
+
+    names = {
+        "put": ["ObjectCreated:Put", "ObjectTagging:Put", "ObjectTagging:Delete", "ObjectAcl:Put"],
+        "copy": ["ObjectCreated:Copy", "ObjectRemoved:Delete"],
+        "form": ["ObjectCreated:Post", "ObjectRemoved:Delete"],
+        "parts": ["ObjectCreated:CompleteMultipartUpload"],
+        "versioned": ["ObjectCreated:Put", "ObjectRemoved:DeleteMarkerCreated", "ObjectRemoved:Delete"],
+    }
+    equal(by_key(aws, event_name), names)
+    names["put"][1:] = ["ObjectCreated:PutTagging", "ObjectCreated:DeleteTagging"]
+    equal(by_key(minio, event_name), {key: [f"s3:{name}" for name in own] for key, own in names.items()})
+    for hook in aws, minio:
+        equal(len(hook.requests), len(hook.acknowledged()), "requests without a failure")
+        equal(by_key(hook, lambda request: request.object.get("versionId"))["versioned"], [version, marker, version])
+        equal(by_key(hook, lambda request: request.object.get("size"))["parts"], [100_000])
+        for sequencers in by_key(hook, lambda request: request.object["sequencer"]).values():
+            equal(sequencers, sorted(set(sequencers)))
+    for request in aws.requests:
+        S3Model.model_validate_json(request.body)
+
+
+@check
+def a_message_has_the_fields_of_s3_or_of_minio(site):
+    account, aws, minio = site.tenant(), site.webhook(), site.webhook()
+    arn = account.add("aws", aws).arn
+    account.add("minio", minio)
+    account.notify(rule(arn, name="first"), rule(minio_arn("minio"), name="second"))
+    put = account.s3.put_object(**account.where, Key="a b/c+d", Body=b"one")
+    wait("the events", lambda: aws.requests and minio.requests)
+
+    record, owner, request_id = aws.requests[0].record, arn.split(":")[4], put["ResponseMetadata"]["RequestId"]
+    assert abs(datetime.fromisoformat(record["eventTime"]) - datetime.now(UTC)) < timedelta(minutes=5), record
+    assert record["requestParameters"]["sourceIPAddress"].startswith("127.") and owner in record["userIdentity"]["principalId"], record
+    bucket = {"name": account.bucket, "ownerIdentity": {"principalId": owner}, "arn": f"arn:aws:s3:::{account.bucket}"}
+    content = {"key": "a+b/c%2Bd", "size": 3, "eTag": put["ETag"].strip('"'), "sequencer": record["s3"]["object"]["sequencer"]}
+    expected = {name: record[name] for name in ["eventTime", "userIdentity", "requestParameters"]} | {
+        "eventVersion": "2.1",
+        "eventSource": "aws:s3",
+        "awsRegion": "us-east-1",
+        "eventName": "ObjectCreated:Put",
+        "responseElements": {"x-amz-request-id": request_id, "x-amz-id-2": record["responseElements"]["x-amz-id-2"]},
+        "s3": {"s3SchemaVersion": "1.0", "configurationId": "first", "bucket": bucket, "object": content},
+    }
+    assert aws.requests[0].message == {"Records": [expected]}, aws.requests[0].message
+
+    expected |= {"eventVersion": "2.0", "eventSource": "minio:s3", "eventName": "s3:ObjectCreated:Put"}
+    expected |= {"responseElements": {"x-amz-request-id": request_id}, "source": minio.requests[0].record["source"]}
+    expected["s3"] |= {"configurationId": "second", "object": content | {"key": "a+b%2Fc%2Bd"}}
+    message = {"EventName": "s3:ObjectCreated:Put", "Key": f"{account.bucket}/a b/c+d", "Records": [expected]}
+    assert minio.requests[0].message == message, minio.requests[0].message
+
+
+@check
+def any_key_arrives_unchanged(site):
+    account, aws, minio = site.tenant(), site.webhook(), site.webhook()
+    account.add("minio", minio)
+    account.notify(rule(account.add("aws", aws).arn), rule(minio_arn("minio")))
+    account.write(*ODD_KEYS)
+    account.settle()
+    equal(sorted(S3Event(request.message).object_key for request in aws.requests), sorted(ODD_KEYS))
+    equal(keys_of(minio), sorted(ODD_KEYS))
+    for request in minio.requests:
+        equal(request.message["Key"], f"{account.bucket}/{request.key}".replace("\0", "\ufffd"))
+
+
+@check
+def rules_select_by_event_prefix_and_suffix_and_refused_writes_have_no_event(site):
+    account, hook, other = site.tenant(), site.webhook(), site.webhook()
+    arn = account.add("hook", hook).arn
+    account.write("in/before.jpg")
+    account.configure(
+        QueueConfigurations=[rule(arn, name="images", prefix="in/", suffix=".jpg"), rule(arn, name="overlap", prefix="in/a")],
+        TopicConfigurations=[rule(arn.replace(":sqs:", ":sns:"), REMOVED, element="TopicArn", name="removals", suffix=".txt")],
+        LambdaFunctionConfigurations=[
+            rule(account.add("other", other).arn, "s3:ObjectCreated:Put", element="LambdaFunctionArn", prefix=" a+%20*")
+        ],
+    )
+    account.write("in/a.jpg", "in/a.txt", "in/b.jpg", "in/b.JPG", "in/b.jpg/", "x/in/b.jpg", "in.jpg", " a+%20*1", " a  *1", " a+%20x", "a+%20*")
+    s3, where = account.s3, account.where | {"Key": "in/b.jpg"}
+    s3.copy_object(**account.where, Key=" a+%20*copy", CopySource=where)
+    refused(412, "PreconditionFailed", s3.put_object, **where, IfNoneMatch="*")
+    refused(400, "BadDigest", s3.put_object, **where, Body=b"text", ContentMD5=base64.b64encode(bytes(16)).decode())
+    refused(404, "NoSuchKey", s3.copy_object, **where, CopySource=account.where | {"Key": "absent"})
+    refused(403, "AccessDenied", site.tenant().s3.put_object, **where)
+    upload = where | {"UploadId": s3.create_multipart_upload(**where)["UploadId"]}
+    s3.upload_part(**upload, PartNumber=1, Body=b"part")
+    s3.abort_multipart_upload(**upload)
+    s3.put_object_tagging(**where, Tagging=TAGS)
+    for key in ["in/a.jpg", "in/a.txt", "absent.txt"]:
+        s3.delete_object(**account.where, Key=key)
+    account.settle()
+    rules = by_key(hook, lambda request: request.record["s3"]["configurationId"])
+    equal(rules, {"in/a.jpg": ["images"], "in/a.txt": ["overlap", "removals"], "in/b.jpg": ["images"]})
+    equal(keys_of(other), [" a+%20*1"])
+
+
+@check
+def requests_are_signed_and_carry_the_token_over_tls(site):
+    account, hook, moved = site.tenant(), site.dead_webhook("/events?a=b%20c"), site.webhook()
+    certificate = hook.use_tls(account.node.dir)
+    hook.start()
+    added = account.add("hook", hook)
+    account.command("target", "test", "hook", fails="certificate")
+    account.command("target", "add", "hook", hook.url, fails="--replace")
+    equal(account.add("hook", hook, "--replace", "--target-ca-file", certificate, ASHLAR_TARGET_PASSWORD="token").signing_secret, None)
+    account.command("target", "test", "hook")
+    account.notify(rule(added.arn))
+    account.write("\u00e9")
+    account.settle()
+    test, event = hook.requests
+    equal(test.message["Event"], "s3:TestEvent")
+    for request in test, event:
+        equal(Verifier(added.signing_secret).verify(request.body, request.headers), request.message)
+        equal([request.path, request.headers["authorization"], request.headers["content-type"]], [hook.path, "Bearer token", "application/json"])
+
+    secret = f"whsec_{base64.b64encode(os.urandom(24)).decode()}"
+    account.add("hook", moved, "--replace", ASHLAR_TARGET_SIGNING_SECRET=secret)
+    account.write("moved")
+    account.settle()
+    [event] = moved.requests
+    Verifier(secret).verify(event.body, event.headers)
+    assert "authorization" not in event.headers, "the old token went to the new URL"
+    with contextlib.suppress(WebhookVerificationError):
+        Verifier(added.signing_secret).verify(event.body, event.headers)
+        raise AssertionError("the old secret still signs")
+
+
+@check
+def a_configuration_reads_back_and_stays_when_another_is_refused(site):
+    account = site.tenant()
+    equal(account.configuration(), {})
+    arn = account.add("hook", site.dead_webhook()).arn
+    function = arn.replace(":sqs:", ":lambda:").replace(":hook", ":function:hook")
+    configuration = {
+        "QueueConfigurations": [rule(arn, *ALL, name="<a & b>", prefix=" \u00e9/", suffix="&"), rule(minio_arn("hook"), name="minio")],
+        "TopicConfigurations": [rule(arn.replace(":sqs:", ":sns:"), element="TopicArn", name="topic", suffix=".txt")],
+        "LambdaFunctionConfigurations": [rule(function, REMOVED, element="LambdaFunctionArn", name="function")],
+    }
+    account.configure(**configuration)
+    equal(account.configuration(), configuration)
+
+    for rules in [
+        [rule(arn), rule(arn + "-absent")],
+        [rule(minio_arn("absent"))],
+        [rule("hook")],
+        [rule(arn, "s3:ObjectCreate:*")],
+        [rule(arn) | {"Events": []}],
+        [rule(arn, infix="a")],
+        [rule(arn, prefix="a", Prefix="b")],
+        [rule(arn, prefix="a" * 1025)],
+        [rule(arn, name="same")] * 2,
+        [rule(arn)] * 101,
+    ]:
+        refused(400, "InvalidArgument", account.notify, *rules)
+    refused(501, "NotImplemented", account.notify, rule(arn, "s3:ObjectAccessed:*"))
+    refused(501, "NotImplemented", account.configure, EventBridgeConfiguration={})
+    cluster = SimpleNamespace(endpoints=[f"http://{account.node.public}"], region="us-east-1")
+    for body in [b"", b"<NotificationConfiguration>", b"<Other/>", b"<NotificationConfiguration><Queue/></NotificationConfiguration>"]:
+        equal(raw.send(cluster, "PUT", f"/{account.bucket}?notification", body=body, keys=account.keys).status, 400, body)
+    equal(account.configuration(), configuration)
+
+    account.notify(rule(arn), rule(arn, name="rule-1"))
+    equal([one["Id"] for one in account.configuration()["QueueConfigurations"]], ["rule-2", "rule-1"])
+    account.configure()
+    equal(account.configuration(), {})
+
+
+@check
+def a_dead_and_a_hanging_target_delay_no_other_and_catch_up(site):
+    account, dead, hanging, healthy, released = site.tenant(), site.dead_webhook(), site.webhook(), site.webhook(), threading.Event()
+    site.stack.callback(released.set)
+    hanging.respond = lambda _: released.wait() and 200
+    hooks = {"dead": dead, "hanging": hanging, "healthy": healthy}
+    account.notify(*(rule(account.add(name, hook).arn) for name, hook in hooks.items()))
+    keys = [f"key-{number:02}" for number in range(40)]
+    account.write(keys[0])
+    wait("both faults", lambda: hanging.requests and account.backlog("dead")["is_failing"])
+    account.write(*keys[1:])
+    account.settle("healthy")
+    equal(keys_of(healthy), keys)
+    targets = account.targets()
+    equal(targets["hanging"]["backlog"]["last_error"], None, "the first request to the hanging target has ended")
+    equal({name: target["backlog"]["events"] for name, target in targets.items()}, {"dead": 40, "hanging": 40, "healthy": 0})
+    backlog = targets["dead"]["backlog"]
+    assert "refused" in backlog["last_error"].lower() and backlog["lag_ms"] > 0 and backlog["buckets"] == [account.bucket], backlog
+    text = account.command("target", "ls")
+    assert "failing" in text and backlog["last_error"] in text, text
+    account.command("target", "test", "dead", fails="refused")
+
+    dead.start()
+    released.set()
+    account.settle()
+    equal([keys_of(dead), keys_of(hanging)], [keys, keys])
+    backlog = account.backlog("dead")
+    equal([backlog["is_failing"], backlog["lag_ms"], backlog["lost_events"], bool(backlog["last_error"])], [False, 0, 0, True])
+
+
+@check
+def only_a_2xx_acknowledges_and_a_retry_keeps_its_id_and_the_order_of_its_key(site):
+    account, hook = site.tenant(), site.dead_webhook()
+    failures, successes, attempts = itertools.cycle([307, 400, 404, 410, 429, 500, 503]), itertools.cycle([200, 202, 204, 299]), Counter()
+
+    def respond(request):
+        attempts[request.id] += 1
+        return next(failures if attempts[request.id] == 1 and request.object["size"] % 3 == 0 else successes)
+
+    hook.respond = respond
+    account.notify(rule(account.add("hook", hook).arn))
+    for size, key in itertools.product(range(9), "abc"):
+        account.s3.put_object(**account.where, Key=key, Body=bytes(size))
+    hook.start()
+    account.settle()
+    arrivals = {key: [request.object["size"] for request in hook.requests if request.key == key] for key in "abc"}
+    equal(arrivals, {key: [0, 0, 1, 2, 3, 3, 4, 5, 6, 6, 7, 8] for key in "abc"})
+    equal([len(attempts), len({(request.id, request.body) for request in hook.requests})], [27, 27], "ids and bodies")
+    equal({request.path for request in hook.requests}, {hook.path}, "paths after a redirect")
+
+
+@check
+def a_backlog_outlasts_its_rules_and_its_bucket(site):
+    account, hook = site.tenant(), site.dead_webhook()
+    arn = account.add("hook", hook).arn
+    for rules, keys in [([rule(arn, name="old", prefix="a")], ["a1", "b1"]), ([], ["a2", "b2"]), ([rule(arn, name="new", prefix="b")], ["a3", "b3"])]:
+        account.notify(*rules)
+        account.write(*keys)
+    for entry in account.s3.list_objects_v2(**account.where)["Contents"]:
+        account.s3.delete_object(**account.where, Key=entry["Key"])
+    account.s3.delete_bucket(**account.where)
+    account.with_bucket().write("b4")
+    equal(account.configuration(), {})
+    account.command("target", "rm", "hook", fails="2 undelivered events")
+    hook.start()
+    account.settle()
+    equal(by_key(hook, lambda request: request.record["s3"]["configurationId"]), {"a1": ["old"], "b3": ["new"]})
+    wait("the end of the use", lambda: not account.backlog("hook")["buckets"])
+    account.command("target", "rm", "hook")
+    equal(account.targets(), {})
+
+
+@check
+def removing_a_target_in_use_needs_force_and_its_events_wait_while_a_rule_names_it(site):
+    account, hook = site.tenant(), site.webhook()
+    arn = account.add("hook", site.dead_webhook()).arn
+    account.notify(rule(arn))
+    account.command("target", "rm", "hook", fails=account.bucket)
+    account.write("before")
+    account.command("target", "rm", "hook", "--force")
+    account.write("after")
+    target = account.targets()["hook"]
+    equal([target["kind"], target["backlog"]["events"]], ["missing", 2])
+    account.add("hook", hook)
+    account.settle()
+    equal(keys_of(hook), ["after", "before"])
+
+    account.add("hook", site.dead_webhook(), "--replace")
+    account.write("discarded")
+    account.notify()
+    account.command("target", "rm", "hook", "--force")
+    wait("the discard", lambda: not account.targets())
+    account.command("target", "rm", "hook", fails="does not exist")
+
+
+@check
+def a_tenant_cannot_see_use_or_change_the_targets_of_others(site):
+    ann, bob = site.tenant(), site.tenant()
+    operator = Account(ann.node)
+    anns, bobs, operators, granted = (site.webhook() for _ in range(4))
+    foreign = {"same": ann.add("same", anns).arn, "anns": ann.add("anns", anns).arn, "operators": operator.add("operators", operators).arn}
+    own = bob.add("same", bobs).arn
+    given = operator.add("granted", granted, "--account", bob.name).arn
+    equal({name: target["is_operator_target"] for name, target in bob.targets().items()}, {"granted": True, "same": False})
+
+    for arn in [*foreign.values(), minio_arn("anns"), minio_arn("operators")]:
+        refused(400, "InvalidArgument", bob.notify, rule(arn))
+    for call, more in [(bob.s3.get_bucket_notification_configuration, {}), (bob.s3.put_bucket_notification_configuration, {"NotificationConfiguration": {}})]:
+        refused(403, "AccessDenied", call, **ann.where, **more)
+    for name, verb in itertools.product(["anns", "operators"], ["test", "rm"]):
+        bob.command("target", verb, name, fails="does not exist")
+    for words in [["ls"], ["test", "same"], ["rm", "same", "--force"], ["add", "same", bobs.url, "--replace"], ["add", "new", bobs.url]]:
+        bob.command("target", *words, "--account", ann.name, fails="admin:")
+    bob.command("target", "ls", "--all", fails="admin:ViewCluster")
+    for words in [["rm", "granted", "--force"], ["add", "granted", bobs.url, "--replace"]]:
+        bob.command("target", *words, fails="only the operator")
+    bob.command("target", "add", "broker", bobs.origin.replace("http", "nats"), "--topic", "events", fails="operator")
+
+    ann.notify(rule(minio_arn("same")))
+    bob.notify(rule(own), rule(given))
+    ann.write("ann")
+    bob.write("bob")
+    for account in ann, bob:
+        account.settle()
+    equal([keys_of(hook) for hook in (anns, bobs, operators, granted)], [["ann"], ["bob"], [], ["bob"]])
+    equal([list(ann.targets()), list(operator.targets())], [["anns", "same"], ["operators"]])
+    assert {"anns", "granted", "operators"} <= operator.targets("--all").keys()
+
+
+@check
+def a_full_backlog_loses_its_oldest_events_and_says_so(site):
+    node, hook = started(site.new_node(), "meta.feed_bytes_max = '2KiB'"), site.dead_webhook()
+    account, keys = Account(node).with_bucket(), [f"key-{number:03}" for number in range(100)]
+    account.notify(rule(account.add("hook", hook).arn))
+    account.write(*keys)
+    wait("the trim", lambda: account.backlog("hook")["events"] < 50)
+    hook.start()
+    account.settle()
+    lost = account.backlog("hook")["lost_events"]
+    assert 50 < lost < 100, lost
+    equal(keys_of(hook), keys[lost:])
+    status = json.loads(account.command("status", "--json"))
+    assert any(f"has lost {lost} events" in problem["summary"] for problem in status["problems"]), status["problems"]
+    assert "last lost events" in account.command("target", "ls")
+    labels = f'{{account="{account.targets()["hook"]["account"]}",target="hook"}}'
+    wait("the metrics", lambda: metrics(node).get(f"ashlar_target_lost_events{labels}") == lost)
+    assert metrics(node)[f"ashlar_target_last_loss_timestamp_seconds{labels}"] > 0
+    node.says("notifications were lost")
+
+
+@check
+def every_acknowledged_write_has_an_event_after_a_kill(site):
+    node, hook, released = started(site.new_node()), site.dead_webhook(), threading.Event()
+    account, written = Account(node).with_bucket(), []
+    added = account.add("hook", hook)
+    account.notify(rule(added.arn))
+
+    def write(writer):
+        with contextlib.suppress(BotoCoreError, ClientError):
+            for number in range(1000):
+                account.write(f"{writer}/{number}")
+                written.append(f"{writer}/{number}")
+
+    with ThreadPoolExecutor(4) as pool:
+        writers = [pool.submit(write, writer) for writer in range(4)]
+        wait("a backlog", lambda: len(written) >= 100 or all(writer.done() for writer in writers))
+        node.kill()
+    assert len(written) >= 100, written
+
+    # The second kill interrupts the delivery, with requests in flight.
+    site.stack.callback(released.set)
+    hook.respond = lambda _: 200 if len(hook.requests) <= 40 else released.wait() and 503
+    hook.start()
+    started(node)
+    wait("a part of the events", lambda: len(hook.requests) > 40)
+    node.kill()
+    hook.respond = lambda _: 200
+    started(node)
+    account.settle()
+    pages = account.s3.get_paginator("list_objects_v2").paginate(**account.where)
+    stored = [entry["Key"] for page in pages for entry in page["Contents"]]
+    equal(set(written) - set(stored), set(), "lost writes")
+    equal(keys_of(hook), stored)
+    assert len(hook.requests) > len(stored), "no event was repeated"
+    equal(len({(request.id, request.body) for request in hook.requests}), len(stored), "ids and bodies")
+    Verifier(added.signing_secret).verify(hook.requests[-1].body, hook.requests[-1].headers)
+
+
+@check
+def the_other_nodes_deliver_the_backlog_of_a_dead_leader(site):
+    cluster, hook = [site.new_node() for _ in range(3)], site.dead_webhook()
+    nodes.start_all(cluster)
+    account = Account(cluster[0]).with_bucket()
+    account.notify(rule(account.add("hook", hook).arn))
+    for size, key in itertools.product(range(5), "az"):
+        account.s3.put_object(**account.where, Key=key, Body=bytes(size))
+    account.command("range", "split", "--bucket", account.bucket, "--key", "m")
+    wait("the backlog of both ranges", lambda: account.backlog("hook")["events"] == 10)
+    wait("a delivering node", lambda: any("cannot deliver" in node.log() for node in cluster))
+    leader = next(node for node in cluster if "cannot deliver" in node.log())
+    leader.kill()
+    hook.start()
+    wait("the events", lambda: len(hook.acknowledged()) >= 10)
+    equal(by_key(hook, lambda request: request.object["size"]), {key: list(range(5)) for key in "az"})
+    survivor = Account(cluster[cluster.index(leader) - 1])
+    equal(json.loads(survivor.command("target", "ls", "--json"))["is_complete"], False)
+    survivor.command("target", "rm", "hook", fails="does not respond")
+
+
+@check
+def no_secret_of_a_target_is_shown_logged_or_stored(site):
+    node = started(site.new_node(), ASHLAR_LOG="debug")
+    path, query, token = (secrets.token_hex(12) for _ in range(3))
+    account, hook, shown = Account(node).with_bucket(), site.dead_webhook(f"/{path}?key={query}"), []
+    added = account.add("hook", hook, ASHLAR_TARGET_PASSWORD=token)
+    account.notify(rule(added.arn))
+    account.write("key")
+    shown.append(account.command("target", "add", "bad", hook.url.replace("//", f"//user:{token}@"), fails="credentials"))
+    hook.respond = lambda _: 500
+    for error, repair in [("refused", hook.start), ("500", lambda: setattr(hook, "respond", lambda _: 200))]:
+        wait(error, lambda error=error: error in (account.backlog("hook")["last_error"] or ""))
+        shown.append(account.command("target", "test", "hook", fails=error))
+        for words in [["target", "ls"], ["target", "ls", "--all", "--json"], ["status"], ["status", "--json"]]:
+            shown.append(account.command(*words))
+        repair()
+    account.settle()
+    equal([keys_of(hook), account.targets()["hook"]["endpoint"]], [["key"], hook.origin])
+    shown.append(str(metrics(node)))
+    node.kill()
+
+    signing = added.signing_secret.removeprefix("whsec_")
+    forms = {"path": path.encode(), "query": query.encode(), "token": token.encode(), "secret": signing.encode(), "key": base64.b64decode(signing)}
+    places = {"output": "".join(shown).encode()}
+    places |= {str(file.relative_to(node.dir)): b"".join(written_ranges(file)) for file in node.dir.rglob("*") if file.is_file()}
+    assert any(hook.origin.encode() in data for place, data in places.items() if place.startswith("d1")), "the search missed the stored target"
+    equal([(name, place) for name, form in forms.items() for place, data in places.items() if form in data], [])
+
+
+@contextlib.contextmanager
+def new_site(shared_node):
+    with contextlib.ExitStack() as stack:
+        yield Site(shared_node, stack)
+
+
+if __name__ == "__main__":
+    with nodes.site() as new_node:
+        shared = functools.cache(lambda: started(new_node(), f"s3.outbound_allow = ['{ADDRESS}']"))
+        main(functools.partial(new_site, shared))
