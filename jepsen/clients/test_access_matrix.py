@@ -47,6 +47,7 @@ VALUES = {
     "CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]},
     "WebsiteConfiguration": {"IndexDocument": {"Suffix": "index.html"}},
     "LifecycleConfiguration": {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 9}}]},
+    "NotificationConfiguration": {},
     "ServerSideEncryptionConfiguration": {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]},
     "ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"},
     "LegalHold": {"Status": "OFF"},

@@ -11,6 +11,7 @@ import urllib3
 from deployment import KEYS, TIMEOUT_SECONDS, main, wait
 from sources import TARGET, Minio
 from suite import check, equal
+from webhooks import Webhook
 
 SECRET = "secret-key"
 
@@ -210,6 +211,46 @@ def watch_prints_writes_and_deletes(mc):
             wait("a delete", lambda: has_seen("s3:ObjectRemoved:Delete", "rm 's/data/logs/a b'"))
         finally:
             watch.kill()
+
+
+def exercise_event_rules(mc, hook):
+    """Returns what a receiver would use of each message."""
+    arn = "arn:minio:sqs::hook:webhook"
+    rule = f"s/data {arn} --event put,delete --prefix logs/ --suffix .txt"
+    mc("mb s/data")
+    mc("event add s/data arn:minio:sqs::absent:webhook", fails=True)
+    mc(f"event add s/data {arn}")
+    mc("event ls s/data", "s3:ObjectAccessed:*")
+    mc("event rm s/data --force")
+    equal(mc("event ls s/data"), "")
+    mc(f"event add {rule}")
+    mc(f"event add {rule}", "overlapping", fails=True)
+    mc(f"event add --ignore-existing {rule}")
+    listed = mc.json(f"event ls s/data {arn}")
+    equal([listed[field] for field in ["arn", "event", "prefix", "suffix"]], [arn, ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"], "logs/", ".txt"])
+    for key in ["other.txt", "logs/a.bin"]:
+        mc(f"cp file s/data/{key}")
+    # MinIO does not order events, so each is awaited.
+    for count, line in enumerate(["cp file {}", "tag set {} a=b", "tag remove {}", "rm {}"], 1):
+        mc(line.format("'s/data/logs/a b+.txt'"))
+        wait("an event", lambda count=count: len(hook.requests) >= count)
+    mc(f"event rm {rule}")
+    equal(mc("event ls s/data"), "")
+    messages = [(one.message["EventName"], one.message["Key"], one.record["eventSource"], one.object["key"]) for one in hook.requests]
+    return messages, [hook.requests[0].object[field] for field in ["size", "eTag"]], hook.requests[0].headers["authorization"]
+
+
+@check
+def event_rules_give_a_webhook_the_same_messages(new_node):
+    node = new_node().start()
+    node.ready()
+    with Webhook() as ours, Webhook() as theirs:
+        (node.dir / "token").write_text("token")
+        node.ask("target", "add", "hook", ours.start().url, "--password-file", "token")
+        settings = {"ENABLE": "on", "ENDPOINT": theirs.start().url, "AUTH_TOKEN": "token"}
+        with Minio(**{f"MINIO_NOTIFY_WEBHOOK_{name}_hook": value for name, value in settings.items()}) as minio:
+            expected = exercise_event_rules(Mc(minio.dir, minio.address, minio.access_key, minio.secret_key), theirs)
+        equal(exercise_event_rules(mc_of(node), ours), expected)
 
 
 @check

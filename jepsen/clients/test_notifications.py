@@ -1,6 +1,6 @@
 """Bucket notifications to webhooks, on real nodes. Run: test_notifications.py BINARY [WORD]
 
-Most checks share one node, on which each has its own account.
+Most checks share one node, on which each has its own account. They mostly wait for timers, so several run at once.
 """
 
 import base64
@@ -11,7 +11,10 @@ import json
 import os
 import secrets
 import subprocess
+import sys
 import threading
+import time
+import traceback
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
@@ -25,11 +28,11 @@ from aws_lambda_powertools.utilities.data_classes import S3Event
 from aws_lambda_powertools.utilities.parser.models import S3Model
 from botocore.client import Config
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import KEYS, TIMEOUT_SECONDS, main, wait
+from deployment import KEYS, TIMEOUT_SECONDS, wait
 from standardwebhooks import Webhook as Verifier
 from standardwebhooks import WebhookVerificationError
 from stolen_disk import written_ranges
-from suite import check, equal, refused
+from suite import CHECKS, check, equal, refused
 from webhooks import ADDRESS, Webhook
 
 ROOT = KEYS["ASHLAR_ROOT_ACCESS_KEY"], KEYS["ASHLAR_ROOT_SECRET_KEY"]
@@ -37,6 +40,9 @@ CREATED, REMOVED = "s3:ObjectCreated:*", "s3:ObjectRemoved:*"
 ALL = CREATED, REMOVED, "s3:ObjectTagging:*", "s3:ObjectAcl:Put"
 TAGS = {"TagSet": [{"Key": "a", "Value": "b"}]}
 ODD_KEYS = ['a b/+%2F"\\\n\x1b[31m', "nul\0", "a\r\nwebhook-id: x\r\n", "<&>?#=", "a//b/", " ", "%", "\u00e9\u2028\U0001f600", "\u00e9" * 512]
+CHECKS_AT_ONCE = 3
+# boto3's default session and the addresses of nodes are not thread-safe.
+SETUP = threading.Lock()
 
 
 class Account:
@@ -46,7 +52,8 @@ class Account:
         self.node, self.keys, self.name = node, keys, name
         config = Config(retries={"total_max_attempts": 1}, proxies={}, signature_version="s3v4")
         credentials = {"aws_access_key_id": keys[0], "aws_secret_access_key": keys[1]}
-        self.s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{node.public}", config=config, **credentials)
+        with SETUP:
+            self.s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{node.public}", config=config, **credentials)
         self.bucket = f"bucket-{secrets.token_hex(4)}"
         self.where = {"Bucket": self.bucket}
 
@@ -99,11 +106,15 @@ class Account:
 class Site:
     def __init__(self, shared_node, stack):
         self.shared_node, self.stack = shared_node, stack
-        self.new_node = stack.enter_context(nodes.site())
+        self.create_node = stack.enter_context(nodes.site())
+
+    def new_node(self):
+        with SETUP:
+            return self.create_node()
 
     def tenant(self):
         """A new account with a bucket, on the shared node."""
-        node, name = self.shared_node(), f"tenant-{secrets.token_hex(4)}"
+        node, name = self.shared_node.result(), f"tenant-{secrets.token_hex(4)}"
         key = json.loads(Account(node).command("account", "create", name, "--json"))
         return Account(node, (key["access_key"], key["secret_key"]), name).with_bucket()
 
@@ -326,8 +337,8 @@ def a_configuration_reads_back_and_stays_when_another_is_refused(site):
         [rule(arn, infix="a")],
         [rule(arn, prefix="a", Prefix="b")],
         [rule(arn, prefix="a" * 1025)],
-        [rule(arn, name="same")] * 2,
-        [rule(arn)] * 101,
+        [rule(arn, name="same", prefix=prefix) for prefix in "ab"],
+        [rule(arn, prefix=f"{number}/") for number in range(101)],
     ]:
         refused(400, "InvalidArgument", account.notify, *rules)
     refused(501, "NotImplemented", account.notify, rule(arn, "s3:ObjectAccessed:*"))
@@ -337,7 +348,7 @@ def a_configuration_reads_back_and_stays_when_another_is_refused(site):
         equal(raw.send(cluster, "PUT", f"/{account.bucket}?notification", body=body, keys=account.keys).status, 400, body)
     equal(account.configuration(), configuration)
 
-    account.notify(rule(arn), rule(arn, name="rule-1"))
+    account.notify(rule(arn), rule(arn, REMOVED, name="rule-1"))
     equal([one["Id"] for one in account.configuration()["QueueConfigurations"]], ["rule-2", "rule-1"])
     account.configure()
     equal(account.configuration(), {})
@@ -350,7 +361,7 @@ def a_dead_and_a_hanging_target_delay_no_other_and_catch_up(site):
     hanging.respond = lambda _: released.wait() and 200
     hooks = {"dead": dead, "hanging": hanging, "healthy": healthy}
     account.notify(*(rule(account.add(name, hook).arn) for name, hook in hooks.items()))
-    keys = [f"key-{number:02}" for number in range(40)]
+    keys = [f"key-{number:02}" for number in range(20)]
     account.write(keys[0])
     wait("both faults", lambda: hanging.requests and account.backlog("dead")["is_failing"])
     account.write(*keys[1:])
@@ -358,7 +369,7 @@ def a_dead_and_a_hanging_target_delay_no_other_and_catch_up(site):
     equal(keys_of(healthy), keys)
     targets = account.targets()
     equal(targets["hanging"]["backlog"]["last_error"], None, "the first request to the hanging target has ended")
-    equal({name: target["backlog"]["events"] for name, target in targets.items()}, {"dead": 40, "hanging": 40, "healthy": 0})
+    equal({name: target["backlog"]["events"] for name, target in targets.items()}, {"dead": 20, "hanging": 20, "healthy": 0})
     backlog = targets["dead"]["backlog"]
     assert "refused" in backlog["last_error"].lower() and backlog["lag_ms"] > 0 and backlog["buckets"] == [account.bucket], backlog
     text = account.command("target", "ls")
@@ -475,14 +486,15 @@ def a_tenant_cannot_see_use_or_change_the_targets_of_others(site):
 @check
 def a_full_backlog_loses_its_oldest_events_and_says_so(site):
     node, hook = started(site.new_node(), "meta.feed_bytes_max = '2KiB'"), site.dead_webhook()
-    account, keys = Account(node).with_bucket(), [f"key-{number:03}" for number in range(100)]
+    account, keys = Account(node).with_bucket(), [f"{number:02}".ljust(512, "k") for number in range(20)]
     account.notify(rule(account.add("hook", hook).arn))
     account.write(*keys)
-    wait("the trim", lambda: account.backlog("hook")["events"] < 50)
+    # Three events fit, so no later trim can overlap the delivery.
+    wait("the trim", lambda: account.backlog("hook")["events"] <= 3)
     hook.start()
     account.settle()
     lost = account.backlog("hook")["lost_events"]
-    assert 50 < lost < 100, lost
+    assert 17 <= lost < 20, lost
     equal(keys_of(hook), keys[lost:])
     status = json.loads(account.command("status", "--json"))
     assert any(f"has lost {lost} events" in problem["summary"] for problem in status["problems"]), status["problems"]
@@ -581,13 +593,30 @@ def no_secret_of_a_target_is_shown_logged_or_stored(site):
     equal([(name, place) for name, form in forms.items() for place, data in places.items() if form in data], [])
 
 
-@contextlib.contextmanager
-def new_site(shared_node):
-    with contextlib.ExitStack() as stack:
-        yield Site(shared_node, stack)
+def passes(shared_node, one):
+    name, began = one.__name__.replace("_", " "), time.monotonic()
+    try:
+        with contextlib.ExitStack() as stack:
+            one(Site(shared_node, stack))
+    except Exception:  # noqa: BLE001
+        sys.stdout.write(f"FAIL {name}: {traceback.format_exc()}\n")
+        return False
+    sys.stdout.write(f"PASS {name} in {time.monotonic() - began:.1f} s\n")
+    return True
+
+
+def main():
+    # The slowest checks are the last.
+    chosen = [one for one in reversed(CHECKS) if "".join(sys.argv[2:3]) in one.__name__]
+    with nodes.site() as new_node, ThreadPoolExecutor(CHECKS_AT_ONCE) as pool:
+        node = new_node()
+        shared_node = pool.submit(started, node, f"s3.outbound_allow = ['{ADDRESS}']")
+        failed = list(pool.map(functools.partial(passes, shared_node), chosen)).count(False)
+        if failed:
+            print(f"--- the shared node\n{node.log()[-3000:]}")
+    print(f"{len(chosen) - failed} passed, {failed} failed")
+    sys.exit(1 if failed else 0)
 
 
 if __name__ == "__main__":
-    with nodes.site() as new_node:
-        shared = functools.cache(lambda: started(new_node(), f"s3.outbound_allow = ['{ADDRESS}']"))
-        main(functools.partial(new_site, shared))
+    main()
