@@ -6,10 +6,11 @@
 mod consumers;
 mod read;
 mod record;
+mod recovery;
 mod undelivered;
 
-pub(crate) use consumers::ConsumersRow;
 pub(crate) use read::answer;
+pub(crate) use recovery::recovered_feeds;
 
 use crate::row::KnownBucket;
 use crate::step::{Step, Stop};
@@ -20,6 +21,7 @@ use ashlar_types::{
     Applied, BucketId, BucketName, BucketRow, BucketState, FEED_VERSIONS, Generation, LOST,
     RangeId, Refusal, Versioned, bug, decode,
 };
+use consumers::ConsumersRow;
 use serde::{Deserialize, Serialize};
 
 /// Part of apply: changing it needs a new apply version.
@@ -61,7 +63,7 @@ impl Versioned for EventRow {
 
 impl FeedRow {
     /// A feed that records the changes after `now`.
-    pub(crate) fn new(name: BucketName, now: Generation) -> Self {
+    fn new(name: BucketName, now: Generation) -> Self {
         Self { name, revision: now, floor: now, removed: now, appended_bytes: 0, removed_bytes: 0 }
     }
 

@@ -1,10 +1,10 @@
 //! Makes ranges that were salvaged at different times consistent with each other and with the root.
 //!
 //! The caller assigns each key to one range. Every range is then cut to its interval, and its derived rows are computed again.
-//! Splits, merges and quota steps in progress are dropped, and so are the events of change feeds.
+//! Splits, merges and quota steps in progress are dropped, and so are change feeds that have no consumer.
 //! The root's directory, buckets and quotas follow the ranges.
 
-use crate::feed::{ConsumersRow, FeedRow};
+use crate::feed::recovered_feeds;
 use crate::key::{self, family};
 use crate::range::{MERGE_FIELD, export_intervals, head_rows};
 use crate::row::{KnownBucket, MergeRow, Slice, UsageRow, counted};
@@ -14,7 +14,6 @@ use crate::{
     CatalogError, OrderedMap, Range, Restoration, Root, View, Writes, object_intervals,
     restore_range,
 };
-use ashlar_types::identity::account_of_owner;
 use ashlar_types::{
     BucketId, BucketRow, ClusterMap, Epoch, Generation, Interval, LOST, RangeDescriptor, RangeId,
     SliceChanged, decode, encode,
@@ -116,7 +115,7 @@ impl Reconciliation {
         let txn = Txn::new(view);
         let (usage, hash) = count_objects(view, &target.interval)?;
         let mut rows = inherited_rows(&txn, source, target)?;
-        rows.extend(self.bucket_rows(&txn, source.descriptor.id, target, &usage)?);
+        rows.extend(self.bucket_rows(&txn, source, target, &usage)?);
         for (&bucket, usage) in &usage {
             rows.insert(key::usage(target.id, bucket), encode(usage));
             *self.used.entry(bucket).or_default() += usage.used();
@@ -142,12 +141,12 @@ impl Reconciliation {
     fn bucket_rows(
         &mut self,
         txn: &Txn<'_>,
-        source: RangeId,
+        source: &Range,
         target: &RangeDescriptor,
         usage: &Usage,
     ) -> Result<Rows, CatalogError> {
         let mut known = BTreeMap::new();
-        for (_, value) in txn.rows_under(&key::of_range(family::BUCKET, source))? {
+        for (_, value) in txn.rows_under(&key::of_range(family::BUCKET, source.descriptor.id))? {
             let KnownBucket { row, mode, .. } = decode(&value)?;
             if self.buckets.get(&row.bucket).is_none_or(|newest| newest.epoch < row.epoch) {
                 self.buckets.insert(row.bucket, row.clone());
@@ -163,31 +162,12 @@ impl Reconciliation {
                 .insert(row.bucket, KnownBucket { row: row.clone(), slice, mode, has_feed: false });
         }
         known.retain(|&bucket, _| target.interval.overlaps_bucket(bucket));
-        let mut rows = self.restart_notifications(target, &mut known);
+        // Events from a later restore generation than the root's would not precede the new ones.
+        let head = Generation(self.align(source.head.generation.0));
+        let events = (head >= source.head.generation).then_some(source.descriptor.id);
+        let mut rows = recovered_feeds(txn, &self.root, (events, head), target, &mut known)?;
         rows.extend(known.iter().map(|(&id, known)| (key::bucket(target.id, id), encode(known))));
         Ok(rows)
-    }
-
-    /// Empty feeds for the buckets with notification rules, so that the first write after the recovery has its event.
-    fn restart_notifications(
-        &self,
-        target: &RangeDescriptor,
-        known: &mut BTreeMap<BucketId, KnownBucket>,
-    ) -> Rows {
-        let mut rows = Rows::new();
-        for (bucket, setting) in self.root.buckets_with_rules() {
-            let (row, id) = (bucket.row.clone(), bucket.row.bucket);
-            if target.interval.overlaps_bucket(id) {
-                let new = KnownBucket { row, slice: None, mode: None, has_feed: true };
-                known.entry(id).or_insert(new).has_feed = true;
-                let (account, now_ms) = (account_of_owner(&bucket.owner), self.root.time_ms());
-                let consumers = ConsumersRow::recovered(target.id, account, setting, now_ms);
-                let feed = FeedRow::new(bucket.name.clone(), Generation(0));
-                rows.insert(key::feed(target.id, id), encode(&feed));
-                rows.insert(key::consumers(target.id, id), encode(&consumers));
-            }
-        }
-        rows
     }
 }
 

@@ -1,7 +1,8 @@
 //! Bucket notifications: rules, targets, and the consumers that ranges keep for them. See `docs/internals/notifications.md`.
 
 use crate::feed::{Event, EventKind, Method, Requester, Source};
-use crate::{AttributeKind, BucketId, BucketName, Generation};
+use crate::identity::account_of_owner;
+use crate::{AttributeKind, Bucket, BucketId, BucketName, Generation};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -213,13 +214,29 @@ impl fmt::Display for TargetName {
     }
 }
 
+/// What messages need to know about a bucket, even after its deletion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketOrigin {
+    /// The id of the account that owns it.
+    pub account: String,
+    /// Its creation time, which orders its events after those of an earlier bucket with the same name.
+    pub created_ms: u64,
+}
+
+impl BucketOrigin {
+    /// That of `bucket`.
+    pub fn of(bucket: &Bucket) -> Self {
+        Self { account: account_of_owner(&bucket.owner).to_owned(), created_ms: bucket.created_ms }
+    }
+}
+
 /// See [`crate::feed::FeedOp::Consumer`]. A consumer is one target's place in the feed of one bucket in one range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerOp {
     /// Applies a setting to later events, unless the range has a newer one. Earlier events keep their rules.
     Subscribe {
-        /// The id of the account that owns the bucket.
-        account: String,
+        /// Who owns the bucket, and since when.
+        origin: BucketOrigin,
         /// The setting. If it has rules, the feed must be recording.
         setting: Notifications,
     },
@@ -237,6 +254,8 @@ pub enum ConsumerOp {
         /// The name of the target.
         target: String,
     },
+    /// Gives new losses this time. Apply knows only cluster time, which is far behind after an outage.
+    DateLosses(u64),
 }
 
 /// The state of a consumer.
@@ -254,13 +273,17 @@ pub struct ConsumerStatus {
     pub is_behind: bool,
     /// The events that this range removed before their delivery.
     pub lost_events: u64,
-    /// When events were last lost, even if they could not be counted.
+    /// When events were last lost, even if they could not be counted. `None` if there is no loss, or it is new.
     pub last_loss_ms: Option<u64>,
+    /// Whether a loss awaits [`ConsumerOp::DateLosses`].
+    pub has_new_loss: bool,
 }
 
 /// The next events of a consumer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undelivered {
+    /// [`BucketOrigin::created_ms`].
+    pub bucket_created_ms: u64,
     /// Oldest first.
     pub events: Vec<Matched>,
     /// No other event up to this generation is due.

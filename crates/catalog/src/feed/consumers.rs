@@ -6,7 +6,7 @@ use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::feed::Event;
-use ashlar_types::notification::{ConsumerOp, Notifications, Rule};
+use ashlar_types::notification::{BucketOrigin, ConsumerOp, Notifications, Rule};
 use ashlar_types::{
     Applied, BucketId, Generation, KeyPoint, NOTIFICATION_VERSIONS, RangeId, Refusal, Versioned,
     bug,
@@ -16,10 +16,13 @@ use serde::{Deserialize, Serialize};
 /// The most text in rules that only a backlog needs. Part of apply: changing it needs a new apply version.
 const ENDED_RULE_BYTES_MAX: usize = if cfg!(test) { 16 } else { 64 << 10 };
 
+/// The most consumers that remain only to report a loss. Part of apply, like the above.
+const FINISHED_CONSUMERS_MAX: usize = if cfg!(test) { 2 } else { 32 };
+
 /// `a`, after the feed's own row.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ConsumersRow {
-    pub(super) account: String,
+pub(super) struct ConsumersRow {
+    pub(super) origin: BucketOrigin,
     /// That of the latest setting.
     revision: u64,
     pub(super) consumers: Vec<Consumer>,
@@ -47,7 +50,8 @@ pub(super) struct Loss {
     /// The range that counted the events. The right side of a split must not report them again.
     range: RangeId,
     events: u64,
-    pub(super) time_ms: u64,
+    /// `None` until the leader has given it the time.
+    pub(super) time_ms: Option<u64>,
 }
 
 impl Versioned for ConsumersRow {
@@ -56,17 +60,15 @@ impl Versioned for ConsumersRow {
 }
 
 impl ConsumersRow {
-    /// The row for a range whose earlier events were dropped by a recovery at `time_ms`.
-    pub(crate) fn recovered(
-        range: RangeId,
-        account: &str,
-        setting: &Notifications,
-        time_ms: u64,
-    ) -> Self {
-        let mut row = Self { account: account.to_owned(), ..Self::default() };
-        row.change_rules(setting, Generation(0));
-        row.consumers.iter_mut().for_each(|consumer| consumer.add_loss(range, 0, time_ms));
-        row
+    /// Follows the setting of a recovered root. A rule that this range lacks may have missed events up to `now`.
+    pub(super) fn recover(&mut self, range: RangeId, setting: &Notifications, now: Generation) {
+        let has =
+            |rule: &Rule| self.find(&rule.target).is_some_and(|consumer| consumer.has_active(rule));
+        let missing: Vec<&Rule> = setting.rules.iter().filter(|rule| !has(rule)).collect();
+        self.change_rules(setting, now);
+        for rule in missing {
+            self.find_or_add(&rule.target, now).add_loss(range, 0);
+        }
     }
 
     pub(super) fn find(&self, target: &str) -> Option<&Consumer> {
@@ -81,9 +83,9 @@ impl ConsumersRow {
             }
         }
         for rule in &setting.rules {
-            let rules = &mut self.find_or_add(&rule.target, now).rules;
-            if !rules.iter().any(|timed| timed.until.is_none() && timed.rule == *rule) {
-                rules.push(TimedRule { rule: rule.clone(), after: now, until: None });
+            let consumer = self.find_or_add(&rule.target, now);
+            if !consumer.has_active(rule) {
+                consumer.rules.push(TimedRule { rule: rule.clone(), after: now, until: None });
             }
         }
     }
@@ -99,14 +101,24 @@ impl ConsumersRow {
     }
 
     /// Keeps the row's size bounded while a target is down and its rules keep changing. The largest user loses its oldest rule.
-    fn limit_ended_rules(&mut self, range: RangeId, time_ms: u64) {
+    fn limit_ended_rules(&mut self, range: RangeId) {
         while self.consumers.iter().map(Consumer::ended_bytes).sum::<usize>() > ENDED_RULE_BYTES_MAX
             && let Some(largest) = self.consumers.iter_mut().max_by_key(|one| one.ended_bytes())
             && let Some(oldest) = largest.rules.iter().position(|timed| timed.until.is_some())
         {
             largest.rules.remove(oldest);
-            largest.add_loss(range, 0, time_ms);
+            largest.add_loss(range, 0);
         }
+    }
+
+    /// Keeps the row's size bounded while targets come and go. The oldest losses are forgotten.
+    fn limit_finished_consumers(&mut self) {
+        let mut finished = self.consumers.iter().filter(|one| one.rules.is_empty()).count();
+        self.consumers.retain(|one| {
+            let is_excess = one.rules.is_empty() && finished > FINISHED_CONSUMERS_MAX;
+            finished -= usize::from(is_excess);
+            !is_excess
+        });
     }
 }
 
@@ -125,6 +137,10 @@ impl Consumer {
         self.rules.iter().any(|timed| timed.until.is_none())
     }
 
+    fn has_active(&self, rule: &Rule) -> bool {
+        self.rules.iter().any(|timed| timed.until.is_none() && timed.rule == *rule)
+    }
+
     pub(super) fn has_ended_rules(&self) -> bool {
         self.rules.iter().any(|timed| timed.until.is_some())
     }
@@ -133,9 +149,9 @@ impl Consumer {
         self.loss.filter(|loss| loss.range == range).map_or(0, |loss| loss.events)
     }
 
-    fn add_loss(&mut self, range: RangeId, events: u64, time_ms: u64) {
+    fn add_loss(&mut self, range: RangeId, events: u64) {
         let events = self.lost_events(range).saturating_add(events);
-        self.loss = Some(Loss { range, events, time_ms });
+        self.loss = Some(Loss { range, events, time_ms: None });
     }
 
     fn ended_bytes(&self) -> usize {
@@ -175,9 +191,9 @@ impl Step<'_, '_> {
         };
         let (mut row, now) = (self.txn.consumers(self.range, bucket)?, self.head.generation);
         match op {
-            ConsumerOp::Subscribe { account, setting } => {
+            ConsumerOp::Subscribe { origin, setting } => {
                 if setting.revision > row.revision {
-                    row.account.clone_from(account);
+                    row.origin.clone_from(origin);
                     row.change_rules(setting, now);
                 }
             }
@@ -190,9 +206,15 @@ impl Step<'_, '_> {
             ConsumerOp::Discard { target } => {
                 row.consumers.retain(|one| one.target != *target || one.is_active());
             }
+            ConsumerOp::DateLosses(time_ms) => {
+                for loss in row.consumers.iter_mut().filter_map(|one| one.loss.as_mut()) {
+                    loss.time_ms.get_or_insert(*time_ms);
+                }
+            }
         }
         self.remove_finished(bucket, feed.removed, &mut row)?;
-        row.limit_ended_rules(self.range, self.head.time_ms);
+        row.limit_ended_rules(self.range);
+        row.limit_finished_consumers();
         self.txn.put(key::consumers(self.range, bucket), &row);
         Ok(Applied::Done)
     }
@@ -240,7 +262,7 @@ impl Step<'_, '_> {
             let lost = removed.iter().filter(|event| self.is_undelivered(bucket, consumer, event));
             let lost = lost.count() as u64;
             if lost > 0 && !bug!("notification-lost-silently") {
-                consumer.add_loss(self.range, lost, self.head.time_ms);
+                consumer.add_loss(self.range, lost);
                 has_changed = true;
             }
         }

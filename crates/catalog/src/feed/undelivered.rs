@@ -34,11 +34,12 @@ impl Reader<'_, '_> {
             all.push(ConsumerStatus {
                 bucket,
                 bucket_name: feed.name.clone(),
-                target: TargetName::new(&row.account, &consumer.target),
+                target: TargetName::new(&row.origin.account, &consumer.target),
                 is_active: consumer.is_active(),
                 is_behind,
                 lost_events: consumer.lost_events(self.range.id),
-                last_loss_ms: consumer.loss.map(|loss| loss.time_ms),
+                last_loss_ms: consumer.loss.and_then(|loss| loss.time_ms),
+                has_new_loss: consumer.loss.is_some_and(|loss| loss.time_ms.is_none()),
             });
         }
         Ok(all)
@@ -62,7 +63,9 @@ impl Reader<'_, '_> {
             Some(Matched { rule_id: rule.id.clone(), is_minio: rule.is_minio(), event })
         };
         let position = after.max(consumer.checkpoint).max(feed.removed);
-        let mut page = Undelivered { position, more: true, ..Undelivered::default() };
+        let bucket_created_ms = row.origin.created_ms;
+        let mut page =
+            Undelivered { bucket_created_ms, position, more: true, ..Undelivered::default() };
         let (mut examined, mut first_offset) = (0, None);
         loop {
             let wanted = (limit - page.events.len() + 1).max(BATCH_MIN);

@@ -30,16 +30,18 @@ impl Root {
     }
 
     /// The open buckets that have notification rules.
-    pub(crate) fn buckets_with_rules(&self) -> impl Iterator<Item = (&Bucket, &Notifications)> {
-        let open = self.buckets.values().filter(|bucket| bucket.row.state == BucketState::Open);
-        open.filter_map(|bucket| {
-            match self.settings.get(&bucket.row.bucket)?.get(&SettingKind::Notifications)? {
-                BucketSetting::Notifications(setting) if !setting.rules.is_empty() => {
-                    Some((bucket, setting))
-                }
-                _ => None,
-            }
+    pub(crate) fn buckets_with_rules(&self) -> impl Iterator<Item = &Bucket> {
+        self.buckets.values().filter(|Bucket { row, .. }| {
+            row.state == BucketState::Open
+                && self.notifications(row.bucket).is_some_and(|setting| !setting.rules.is_empty())
         })
+    }
+
+    pub(crate) fn notifications(&self, bucket: BucketId) -> Option<&Notifications> {
+        match self.settings.get(&bucket)?.get(&SettingKind::Notifications)? {
+            BucketSetting::Notifications(setting) => Some(setting),
+            _ => None,
+        }
     }
 
     /// `buckets` and `used` describe the buckets that are not empty. Also returns the names of the buckets that it creates.

@@ -24,7 +24,8 @@ fn change(op: ConsumerOp) -> RangeOp {
 
 fn subscribe(revision: u64, rules: &[Rule]) -> RangeOp {
     let setting = Notifications::new(revision, rules.to_vec());
-    change(ConsumerOp::Subscribe { account: "1".into(), setting })
+    let origin = BucketOrigin { account: "1".into(), created_ms: 5 };
+    change(ConsumerOp::Subscribe { origin, setting })
 }
 
 fn checkpoint(target: &str, position: Generation) -> RangeOp {
@@ -41,13 +42,13 @@ pub(super) fn recorded_commands() -> Vec<RangeOp> {
     ops.push(RangeOp::Feed(FeedOp::Expire { bucket, revision, before_ms: 2 }));
     ops.push(RangeOp::Feed(FeedOp::Shrink { bucket, bytes: 100 }));
     ops.push(RangeOp::Feed(FeedOp::Disable { bucket, revision }));
-    ops.push(change(ConsumerOp::Close));
+    ops.extend([change(ConsumerOp::DateLosses(9)), change(ConsumerOp::Close)]);
     ops.extend(["a", "b"].map(|target| change(ConsumerOp::Discard { target: target.into() })));
     ops.push(RangeOp::Feed(FeedOp::Disable { bucket, revision }));
     ops
 }
 
-fn subscribed(rules: &[Rule]) -> Replicas {
+pub(super) fn subscribed(rules: &[Rule]) -> Replicas {
     let mut range = Replicas::applying_by(NOTIFICATION_VERSIONS.ranges);
     range.duty(enable());
     assert_eq!(range.duty(subscribe(1, rules)), Outcome::Applied(Applied::Done));
@@ -176,11 +177,23 @@ fn c14_too_many_changes_of_the_rules_during_an_outage_are_reported_as_a_loss() {
         range.duty(subscribe(mark.into(), &rules(mark)));
     }
     for mark in 9..13 {
-        assert_eq!(consumers(&range, LEFT)[0].last_loss_ms.is_some(), mark == 12, "{mark}");
+        assert_eq!(consumers(&range, LEFT)[0].has_new_loss, mark == 12, "{mark}");
         write(&mut range, &rules(mark - 1)[0].prefix, mark);
         range.duty(subscribe(mark.into(), &rules(mark)));
     }
     assert_eq!(deliver(&mut range, LEFT, "t"), [11, 12]);
+}
+
+#[test]
+fn a_feed_keeps_only_the_latest_losses_of_former_targets() {
+    let mut range = subscribed(&[]);
+    for number in 2..9 {
+        range.duty(subscribe(number.into(), &[rule(&number.to_string(), "")]));
+        write(&mut range, "k", number);
+        trim(&mut range, LEFT, &FeedOp::Shrink { bucket: BUCKET, bytes: 0 });
+    }
+    let targets = Vec::from_iter(consumers(&range, LEFT).into_iter().map(|one| one.target.name));
+    assert_eq!(targets, ["6", "7", "8"]);
 }
 
 #[test]
@@ -206,9 +219,12 @@ fn consumer_rows_keep_their_bytes() {
     let mut range = subscribed(&[full]);
     write(&mut range, "ps", 1);
     trim(&mut range, LEFT, &FeedOp::Shrink { bucket: BUCKET, bytes: 0 });
+    for time_ms in [8, 9] {
+        range.duty(change(ConsumerOp::DateLosses(time_ms)));
+    }
     let (key, value) = range.rows.of(family::FEED).next_back().unwrap();
     assert_eq!(hex(&key[9..]), "000000000000000700");
-    assert_eq!(hex(value), format!("010131010101740101{rule_bytes}010001010100"));
+    assert_eq!(hex(value), format!("01013105010101740101{rule_bytes}01000101010108"));
 
     let mut target = Target::default();
     (target.id, target.account, target.name) = ("1/t".into(), "1".into(), "t".into());

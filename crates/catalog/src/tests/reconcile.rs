@@ -1,7 +1,7 @@
 //! A range that is fitted to a root which knows neither its bucket nor its split.
 
-use super::consumers::rule;
-use super::feed::attributed;
+use super::consumers::{rule, subscribed};
+use super::feed::{attributed, write};
 use super::root::{Roots, done};
 use super::settings::create_bucket;
 use super::support::*;
@@ -81,30 +81,42 @@ fn each_part_has_its_own_objects_and_an_unknown_bucket_gets_a_name() {
 }
 
 #[test]
-fn c14_notifications_continue_after_a_recovery_and_report_a_loss() {
+fn c14_a_recovery_keeps_the_backlogs_and_reports_a_loss_where_a_rule_was_missing() {
+    let mut old = subscribed(&[rule("kept", ""), rule("removed", "")]);
+    (1..).zip(["a", "z"]).for_each(|(mark, key)| write(&mut old, key, mark));
     let mut roots = Roots::bootstrapped();
     roots.send(create_bucket(BUCKET.0));
-    let setting = BucketSetting::Notifications(Notifications::new(1, vec![rule("t", "")]));
-    let (name, change) = (BucketName::parse("abc").unwrap(), SettingChange::Put(setting));
+    let rules = vec![rule("kept", ""), rule("new", "")];
+    let change = SettingChange::Put(BucketSetting::Notifications(Notifications::new(2, rules)));
+    let name = BucketName::parse("abc").unwrap();
     assert_eq!(roots.send(RootOp::ChangeSetting { name, bucket: BUCKET, change }), done());
 
     let restoration = Restoration { holder: NodeId(1), root_index: LOST, lost: LOST };
-    let rows = Map(Mutex::new(Replicas::with_bucket().rows));
-    let mut all = Reconciliation::new(roots.root, restoration);
-    let id = all.add_range(&rows, Some(RangeId(1)), &descriptor().interval).unwrap().id;
+    let (rows, mut all) = (Map(Mutex::new(old.rows)), Reconciliation::new(roots.root, restoration));
+    let right = Interval { start: at("m"), end: descriptor().interval.end };
+    let id = all.add_range(&rows, Some(RangeId(1)), &right).unwrap().id;
     assert!(recount(&*rows.view(), id).unwrap().unwrap().is_right());
 
     let mut range = Range::load(&*rows.view(), id).unwrap().unwrap();
-    let commands =
-        vec![Command { caller: None, op: attributed(1, put_op("k", 1, inline("text"))) }];
+    let op = attributed(3, put_op("z", 3, inline("text")));
+    let commands = vec![Command { caller: None, op }];
     let batch = Batch { epoch: range.descriptor().epoch, proposed_ms: 0, commands };
     rows.write(range.apply(&*rows.view(), LOST, false, &batch).unwrap().writes).unwrap();
+
     let view = rows.view();
     let reader = RangeReader::open(&*view, id).unwrap().unwrap();
-    let answer = reader.query(&RangeQuery::Feed(FeedQuery::Consumers)).unwrap();
-    let RangeAnswer::Feed(FeedAnswer::Consumers(consumers)) = answer else { panic!("{answer:?}") };
-    assert!(
-        matches!(consumers[..], [ConsumerStatus { is_behind: true, last_loss_ms: Some(_), .. }]),
-        "{consumers:?}"
-    );
+    let ask = |query| match reader.query(&RangeQuery::Feed(query)).unwrap() {
+        RangeAnswer::Feed(answer) => answer,
+        other => panic!("{other:?}"),
+    };
+    let FeedAnswer::Consumers(consumers) = ask(FeedQuery::Consumers) else { panic!() };
+    let state = |one: &ConsumerStatus| {
+        let (target, after) = (one.target.name.clone(), Generation(0));
+        let query = FeedQuery::Undelivered { bucket: BUCKET, target, after, limit: 9 };
+        let FeedAnswer::Undelivered(page) = ask(query) else { panic!() };
+        let marks = Vec::from_iter(page.events.iter().map(|one| one.event.source.time_ms()));
+        format!("{} {marks:?} {}", one.target.name, one.has_new_loss)
+    };
+    let states = Vec::from_iter(consumers.iter().map(state));
+    assert_eq!(states, ["kept [2, 3] false", "removed [2] false", "new [3] true"]);
 }

@@ -3,8 +3,7 @@
 use super::fan_out::keys_of;
 use crate::{Client, Failure};
 use ashlar_types::feed::FeedOp;
-use ashlar_types::identity::account_of_owner;
-use ashlar_types::notification::{ConsumerOp, Notifications, Rule};
+use ashlar_types::notification::{BucketOrigin, ConsumerOp, Notifications, Rule};
 use ashlar_types::{
     Bucket, BucketSetting, NOTIFICATION_VERSIONS, RangeOp, SettingChange, SettingKind,
 };
@@ -18,8 +17,8 @@ impl Client {
         if !setting.rules.is_empty() {
             self.enable_feed(bucket).await?;
         }
-        let (id, account) = (bucket.row.bucket, account_of_owner(&bucket.owner).to_owned());
-        let op = FeedOp::Consumer(id, ConsumerOp::Subscribe { account, setting: setting.clone() });
+        let (id, origin) = (bucket.row.bucket, BucketOrigin::of(bucket));
+        let op = FeedOp::Consumer(id, ConsumerOp::Subscribe { origin, setting: setting.clone() });
         self.0.execute_everywhere(&keys_of(id), |_| RangeOp::Feed(op.clone())).await
     }
 
@@ -30,7 +29,14 @@ impl Client {
         rules: Vec<Rule>,
     ) -> Result<(), Failure> {
         let Some(setting) = self.store_rules(bucket, rules).await? else { return Ok(()) };
-        self.subscribe(bucket, &setting).await.map_err(|failure| {
+        let applied = async {
+            // Only a recording range keeps the revision, and so ignores the older rules of a concurrent request.
+            if setting.rules.is_empty() {
+                self.enable_feed(bucket).await?;
+            }
+            self.subscribe(bucket, &setting).await
+        };
+        applied.await.map_err(|failure| {
             Failure::unknown(format!(
                 "the notification rules are not yet in effect in every range; repeat the request: {failure}"
             ))

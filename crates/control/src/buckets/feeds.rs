@@ -82,6 +82,9 @@ impl RangeWorker for FeedTrimmer {
                 }
                 tasks.extend(op.map(|op| (range.clone(), op)));
             }
+            let new_losses =
+                feeds.iter().filter_map(|feed| date_losses(feed, self.host.clock.wall_ms()));
+            tasks.extend(new_losses.map(|op| (range.clone(), op)));
             let bytes = size_limit(feeds.iter().map(|feed| feed.bytes).collect(), self.bytes_max);
             let large = feeds.iter().filter(|feed| feed.bytes > bytes);
             tasks.extend(
@@ -219,6 +222,16 @@ fn decide_consumers(
     Some(ConsumerOp::Discard { target: obsolete.target.name.clone() })
 }
 
+/// Logs the losses that apply has recorded since the last round.
+fn date_losses(feed: &FeedStatus, wall_ms: u64) -> Option<FeedOp> {
+    let mut op = None;
+    for one in feed.consumers.iter().filter(|one| one.has_new_loss) {
+        tracing::warn!(bucket = %feed.name, target = %one.target, counted = one.lost_events, "notifications were lost");
+        op = Some(FeedOp::Consumer(feed.bucket, ConsumerOp::DateLosses(wall_ms)));
+    }
+    op
+}
+
 fn report_discard(feed: &FeedStatus, op: &FeedOp) {
     if let FeedOp::Consumer(_, ConsumerOp::Discard { target }) = op
         && let Some(one) =
@@ -311,6 +324,7 @@ mod tests {
                 is_behind,
                 lost_events: 0,
                 last_loss_ms,
+                has_new_loss: false,
             }];
             let (name, oldest_ms) = (name.clone(), None);
             let feed = FeedStatus {
