@@ -41,7 +41,7 @@ export function targetsPage() {
 function render({ targets, is_complete }) {
   const errors = targets.filter(({ backlog }) => backlog.last_error).map(errorRow);
   return [
-    !is_complete && notice("A metadata node did not respond, so backlogs may be larger than shown.", "warn"),
+    !is_complete && notice("A metadata node did not respond in time, so backlogs may be larger than shown.", "warn"),
     h(
       ".card.targets",
       targets.length

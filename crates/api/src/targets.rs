@@ -104,7 +104,7 @@ pub struct RemoveTarget {
 pub struct Targets {
     /// The targets.
     pub targets: Vec<TargetInfo>,
-    /// `false` if a metadata node did not respond, so that backlogs may be too small.
+    /// `false` if a metadata node did not respond or finish counting in time, so that backlogs may be too small.
     pub is_complete: bool,
 }
 
@@ -162,4 +162,6 @@ pub struct Delivery {
     pub name: String,
     /// The state in the ranges that the node leads.
     pub backlog: Backlog,
+    /// The node had no time to count all events.
+    pub is_partial: bool,
 }

@@ -162,8 +162,8 @@ fn look_up(scheme: &str) -> Result<(Kind, bool, u16)> {
         "rediss" => (Kind::Redis, true, 6379),
         "postgres" | "postgresql" => (Kind::Postgres, false, 5432),
         _ => bail!(
-            "a broker's URL must start with kafka://, kafkas://, nats://, natss://, amqp://, amqps://, redis://, rediss://, \
-             postgres:// or postgresql://"
+            "a webhook's URL starts with https:// or http://; a broker's must start with kafka://, kafkas://, nats://, \
+             natss://, amqp://, amqps://, redis://, rediss://, postgres:// or postgresql://"
         ),
     })
 }

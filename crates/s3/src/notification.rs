@@ -5,7 +5,7 @@ pub(crate) mod record;
 
 use crate::feed::Change;
 use crate::protocol::time::iso_exact;
-use ashlar_types::notification::{EventType, Matched};
+use ashlar_types::notification::{BucketOrigin, EventType, Matched};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use record::Records;
 use serde_json::json;
@@ -15,8 +15,8 @@ const MINIO_ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 const S3_ESCAPED: &AsciiSet = &MINIO_ESCAPED.remove(b'/');
 
-/// The JSON document that a target of the bucket's own `account` receives.
-pub fn message(bucket: &str, account: &str, region: &str, matched: &Matched) -> String {
+/// The JSON document that a target receives.
+pub fn message(bucket: &str, origin: &BucketOrigin, region: &str, matched: &Matched) -> String {
     let Matched { event, rule_id, is_minio } = matched;
     let (kind, change) = (EventType::of(event), Change::new(event, true));
     let escaped = if *is_minio { MINIO_ESCAPED } else { S3_ESCAPED };
@@ -24,8 +24,11 @@ pub fn message(bucket: &str, account: &str, region: &str, matched: &Matched) -> 
     // PostgreSQL cannot store NUL in JSON. The encoded key is exact.
     let path = format!("{bucket}/{}", change.key.replace('\0', "\u{fffd}"));
     let name = if *is_minio { names::of_minio(kind) } else { change.event };
-    let mut record = Records { bucket, account, region }.record(name, event, change, None);
+    let sequencer = format!("{:012X}{}", origin.created_ms, change.sequencer);
+    let mut record =
+        Records { bucket, account: &origin.account, region }.record(name, event, change, None);
     record["s3"]["object"]["key"] = encoded.into();
+    record["s3"]["object"]["sequencer"] = sequencer.into();
     record["s3"]["configurationId"] = rule_id.as_str().into();
     if *is_minio {
         record["eventSource"] = "minio:s3".into();

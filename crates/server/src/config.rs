@@ -128,10 +128,10 @@ pub struct S3Config {
     /// Addresses or CIDR networks of the proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are believed.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "networks")]
     pub trusted_proxies: Vec<String>,
-    /// Private addresses or networks in which gateways may contact OpenID Connect issuers, also over plain HTTP.
+    /// Private addresses or networks in which nodes may contact OpenID Connect issuers and the webhooks of tenants, also over plain HTTP.
     #[serde(deserialize_with = "networks", skip_serializing_if = "Vec::is_empty")]
     pub outbound_allow: Vec<String>,
-    /// PEM file of authorities to trust for those issuers, in addition to the system's.
+    /// PEM file of authorities to trust for those issuers and for all webhooks, in addition to the system's.
     pub outbound_ca_file: Option<PathBuf>,
     /// Whether new buckets have ACLs enabled. Otherwise their object ownership is `BucketOwnerEnforced`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

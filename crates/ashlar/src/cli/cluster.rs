@@ -52,7 +52,7 @@ enum ClusterVerb {
     /// Send it to a metadata node while all nodes are online. Keys on removed disks and unused join tokens stop working.
     /// The command can be interrupted and repeated.
     RotateAuthority,
-    /// Resume access and lifecycle rules after a restore.
+    /// Resume access, lifecycle rules and notifications after a restore.
     ///
     /// First revoke again the keys, policies and rules that were removed after the backup.
     ConfirmRestore,

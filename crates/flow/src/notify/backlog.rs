@@ -5,13 +5,16 @@ use super::targets::Targets;
 use anyhow::Result;
 use ashlar_api::targets::{Backlog, Delivery};
 use ashlar_control::worker::leading::Leading;
-use ashlar_types::notification::{ConsumerStatus, TargetName};
+use ashlar_types::notification::{ConsumerStatus, TargetName, Undelivered};
 use ashlar_types::{Generation, RangeId};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// A backlog is counted up to this size, and estimated beyond it.
 const COUNTED_EVENTS: u32 = 200;
 const BUCKETS_MAX: usize = 100;
+/// Well below the time for which the caller waits for a node.
+const COUNTING_TIME: Duration = Duration::from_secs(1);
 
 impl Targets {
     /// The state of the targets of one account, or of all, in the ranges that this node leads.
@@ -20,28 +23,51 @@ impl Targets {
         leading: Leading,
         account: Option<&str>,
     ) -> Result<Vec<Delivery>> {
-        let ranges = LocalRanges { host: self.host().clone(), leading };
-        let mut backlogs = BTreeMap::<TargetName, Backlog>::new();
+        let (ranges, clock) =
+            (LocalRanges { host: self.host().clone(), leading }, &self.host().clock);
+        let (deadline, mut consumers) = (clock.now() + COUNTING_TIME, Vec::new());
         for range in ranges.led() {
-            for consumer in ranges.consumers(range).await? {
-                if account.is_none_or(|account| account == consumer.target.account) {
-                    let part = backlog_of(&ranges, range, &consumer).await?;
-                    merge(backlogs.entry(consumer.target).or_default(), part);
-                }
-            }
+            consumers.extend(ranges.consumers(range).await?.into_iter().map(|one| (range, one)));
         }
-        Ok(backlogs.into_iter().map(|(name, backlog)| self.delivery(name, backlog)).collect())
+        consumers.retain(|(_, one)| account.is_none_or(|account| account == one.target.account));
+        take_turns(&mut consumers);
+        let mut deliveries = BTreeMap::new();
+        for (range, consumer) in consumers {
+            let (stream, name) = ((range, consumer.bucket), &consumer.target);
+            let page = match consumer.is_behind {
+                true if clock.now() >= deadline => None,
+                true => Some(
+                    ranges.undelivered(stream, &name.name, Generation(0), COUNTED_EVENTS).await?,
+                ),
+                false => Some(Undelivered::default()),
+            };
+            let delivery = deliveries.entry(name.clone()).or_insert_with(|| self.delivery(name));
+            delivery.is_partial |= page.is_none();
+            merge(&mut delivery.backlog, backlog_of(&consumer, page.as_ref(), clock.wall_ms()));
+        }
+        Ok(deliveries.into_values().collect())
     }
 
-    fn delivery(&self, name: TargetName, mut backlog: Backlog) -> Delivery {
-        if let Some(error) = self.last_error(&name) {
-            backlog.is_failing = error.is_current && backlog.events > 0;
+    fn delivery(&self, name: &TargetName) -> Delivery {
+        let mut delivery = Delivery::default();
+        (delivery.account, delivery.name) = (name.account.clone(), name.name.clone());
+        if let Some(error) = self.last_error(name) {
+            let backlog = &mut delivery.backlog;
+            backlog.is_failing = error.is_current;
             (backlog.last_error, backlog.last_error_ms) = (Some(error.text), Some(error.time_ms));
         }
-        let mut delivery = Delivery::default();
-        (delivery.account, delivery.name, delivery.backlog) = (name.account, name.name, backlog);
         delivery
     }
+}
+
+/// Lets the accounts alternate, so that one with many backlogs cannot use up the time of the others.
+fn take_turns(consumers: &mut [(RangeId, ConsumerStatus)]) {
+    let mut counts = BTreeMap::<String, usize>::new();
+    consumers.sort_by_cached_key(|(_, one)| {
+        let count = counts.entry(one.target.account.clone()).or_default();
+        *count += usize::from(one.is_behind);
+        *count
+    });
 }
 
 /// Adds the state of a target in further ranges to `total`.
@@ -60,23 +86,18 @@ pub fn merge(total: &mut Backlog, part: Backlog) {
     }
 }
 
-async fn backlog_of(
-    ranges: &LocalRanges,
-    range: RangeId,
-    consumer: &ConsumerStatus,
-) -> Result<Backlog> {
+/// Without `page`, the events were not counted.
+fn backlog_of(consumer: &ConsumerStatus, page: Option<&Undelivered>, now_ms: u64) -> Backlog {
     let mut backlog = Backlog::default();
-    (backlog.lost_events, backlog.last_loss_ms) = (consumer.lost_events, consumer.last_loss_ms);
-    let mut may_have_events = false;
-    if consumer.is_behind {
-        let (stream, target) = ((range, consumer.bucket), &consumer.target.name);
-        let page = ranges.undelivered(stream, target, Generation(0), COUNTED_EVENTS).await?;
+    backlog.lost_events = consumer.lost_events;
+    backlog.last_loss_ms = if consumer.has_new_loss { Some(now_ms) } else { consumer.last_loss_ms };
+    if let Some(page) = page {
         let oldest_ms = page.events.first().map(|oldest| oldest.event.source.time_ms());
-        backlog.lag_ms = oldest_ms.map_or(0, |at| ranges.host.clock.wall_ms().saturating_sub(at));
-        (backlog.events, may_have_events) = (page.backlog_events, page.more);
+        backlog.lag_ms = oldest_ms.map_or(0, |at| now_ms.saturating_sub(at));
+        backlog.events = page.backlog_events;
     }
-    if consumer.is_active || backlog.events > 0 || may_have_events {
+    if consumer.is_active || backlog.events > 0 || page.is_none_or(|page| page.more) {
         backlog.buckets.push(consumer.bucket_name.to_string());
     }
-    Ok(backlog)
+    backlog
 }

@@ -5,20 +5,22 @@ use super::ranges::{LocalRanges, Stream};
 use super::sink::{Sent, Sink};
 use super::targets::Targets;
 use ashlar_brokers::Message;
-use ashlar_host::Monotonic;
-use ashlar_types::feed::PAGE_EVENTS_MAX;
-use ashlar_types::notification::{ConsumerOp, Matched, TargetName, Undelivered};
+use ashlar_types::Generation;
+use ashlar_types::notification::{BucketOrigin, ConsumerOp, Matched, TargetName, Undelivered};
 use futures::{StreamExt, stream};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most streams in one round. They share [`PAGE_EVENTS_MAX`].
+/// The most streams in one round.
 const ROUND_STREAMS: usize = 16;
+/// A round reads twice as many events as the last one delivered, within these bounds, so a slow target costs little.
+const ROUND_EVENTS_MIN: u64 = 32;
+const ROUND_EVENTS_MAX: u64 = 1000;
 /// A round starts no request after this time, so that it notices a change of the target or the leader.
 const ROUND_TIME: Duration = Duration::from_secs(1);
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Limits the attempts on a target that is down, however many streams it has.
+const FAILED_ROUND_PAUSE: Duration = Duration::from_millis(100);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKPOINTS_AT_ONCE: usize = 16;
 /// A delivery closes its connections after this many intervals without work.
@@ -49,40 +51,62 @@ impl Delivery {
     }
 
     async fn deliver(&self) {
-        let (mut sink, mut last, mut backoff) = (None, None, None::<Duration>);
+        let (clock, mut sink, mut last) = (&self.ranges.host.clock, None, None);
+        let mut events = ROUND_EVENTS_MIN;
         loop {
-            // A target that is down gets one message at a time.
-            let is_probe = backoff.is_some();
-            let places = self.queue.due(last, if is_probe { 1 } else { ROUND_STREAMS });
-            let Some(place) = places.last() else {
+            if self.queue.next_retry().is_none() {
                 self.targets.set_error(&self.name, None);
-                self.queue.wake.notified().await;
+            }
+            let places = self.queue.due(last, ROUND_STREAMS, clock.now());
+            let Some(place) = places.last() else {
+                self.until_due().await;
                 continue;
             };
             last = Some(place.stream);
-            let share = PAGE_EVENTS_MAX / u32::try_from(places.len()).unwrap_or(PAGE_EVENTS_MAX);
-            let outcome = self.round(places, if is_probe { 1 } else { share }, &mut sink).await;
+            let Outcome { delivered, error } = self.round(places, events, &mut sink).await;
+            events = (2 * delivered).clamp(ROUND_EVENTS_MIN, ROUND_EVENTS_MAX);
             metrics::counter!("ashlar_notifications_total", "outcome" => "delivered")
-                .increment(outcome.delivered);
-            if outcome.delivered > 0 {
-                backoff = None;
-            } else if outcome.error.is_some() {
-                backoff = Some(backoff.map_or(BACKOFF_MIN, |delay| BACKOFF_MAX.min(delay * 2)));
-            } else {
-                continue;
-            }
-            self.targets.set_error(&self.name, outcome.error.as_deref());
-            if outcome.error.is_some() {
+                .increment(delivered);
+            if let Some(error) = error {
                 metrics::counter!("ashlar_notifications_total", "outcome" => "failed").increment(1);
-                self.ranges.host.clock.sleep(backoff.unwrap_or(BACKOFF_MIN)).await;
+                self.targets.set_error(&self.name, Some(&error));
+                if delivered == 0 {
+                    clock.sleep(FAILED_ROUND_PAUSE).await;
+                }
             }
         }
     }
 
+    async fn until_due(&self) {
+        let (clock, marked) = (&self.ranges.host.clock, self.queue.wake.notified());
+        match self.queue.next_retry() {
+            Some(at) => clock.timeout(at - clock.now(), marked).await.unwrap_or_default(),
+            None => marked.await,
+        }
+    }
+
     /// Reads a page of each stream and sends what it can.
-    async fn round(&self, places: Vec<Place>, limit: u32, sink: &mut Option<Sink>) -> Outcome {
-        let (mut pages, mut outcome) = (Vec::new(), Outcome::default());
+    async fn round(&self, places: Vec<Place>, events: u64, sink: &mut Option<Sink>) -> Outcome {
+        let (mut pages, mut outcome) = (self.read_pages(places, events).await, Outcome::default());
+        if pages.iter().any(|(place, page)| !place.sendable(page).is_empty()) {
+            match self.targets.current_sink(&self.name, sink).await {
+                Ok(sink) => outcome = self.send_pages(&mut pages, sink).await,
+                Err(error) => {
+                    pages.iter_mut().for_each(|(place, _)| place.fail());
+                    outcome.error = Some(format!("{error:#}"));
+                }
+            }
+        }
+        let now = self.ranges.host.clock.now();
+        pages.into_iter().for_each(|(place, page)| self.queue.advance(place, &page, now));
+        outcome
+    }
+
+    async fn read_pages(&self, places: Vec<Place>, events: u64) -> Vec<(Place, Undelivered)> {
+        let share = u32::try_from(events / places.len() as u64).unwrap_or(u32::MAX);
+        let mut pages = Vec::new();
         for place in places {
+            let limit = if place.is_probe() { 1 } else { share };
             match self
                 .ranges
                 .undelivered(place.stream, &self.name.name, place.position, limit)
@@ -96,48 +120,49 @@ impl Delivery {
                 }
             }
         }
-        if pages.iter().any(|(place, page)| !place.sendable(page).is_empty()) {
-            match self.targets.current_sink(&self.name, sink).await {
-                Ok(sink) => outcome = self.send_pages(&mut pages, sink).await,
-                Err(error) => outcome.error = Some(format!("{error:#}")),
-            }
-        }
-        pages.into_iter().for_each(|(place, page)| self.queue.advance(place, &page));
-        outcome
+        pages
     }
 
     /// Sends batches with one event for each key, so that a key's next event follows the acknowledgement of its last.
     async fn send_pages(&self, pages: &mut [(Place, Undelivered)], sink: &mut Sink) -> Outcome {
         let clock = &self.ranges.host.clock;
-        let (deadline, mut outcome): (Monotonic, _) =
-            (clock.now() + ROUND_TIME, Outcome::default());
+        let (deadline, mut outcome) = (clock.now() + ROUND_TIME, Outcome::default());
         while outcome.error.is_none() && clock.now() < deadline {
-            let mut batch = Vec::new();
-            for (index, (place, page)) in pages.iter().enumerate() {
-                let entry =
-                    |one: &Matched| (self.message(place, one), (index, one.event.sequencer));
-                batch.extend(place.sendable(page).into_iter().map(entry));
-            }
-            if batch.is_empty() {
+            let (messages, sources): (Vec<_>, Vec<_>) = self.batch(pages).into_iter().unzip();
+            if messages.is_empty() {
                 break;
             }
-            // A slow target may not get through the batch.
-            batch.sort_by_key(|(message, _)| message.time_ms);
-            let (messages, sources): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-            let Sent { acknowledged, error } = sink.send(&messages, deadline).await;
-            for (index, sequencer) in acknowledged.iter().map(|&at| sources[at]) {
-                pages[index].0.acknowledge(sequencer);
+            let Sent { acknowledged, failed, error } = sink.send(&messages, deadline).await;
+            for (page, sequencer) in acknowledged.iter().map(|&at| sources[at]) {
+                pages[page].0.acknowledge(sequencer);
             }
+            failed.iter().for_each(|&at| pages[sources[at].0].0.fail());
             outcome = Outcome { delivered: outcome.delivered + acknowledged.len() as u64, error };
         }
         outcome
     }
 
-    fn message(&self, place: &Place, matched: &Matched) -> Message {
+    /// Each message with its page and sequencer. The pages take turns, because a target may not get through the batch.
+    fn batch(&self, pages: &[(Place, Undelivered)]) -> Vec<(Message, (usize, Generation))> {
+        let mut ranked = Vec::new();
+        for (index, (place, page)) in pages.iter().enumerate() {
+            for (rank, one) in place.sendable(page).into_iter().enumerate() {
+                let source = (index, one.event.sequencer);
+                ranked.push(((rank, place.is_probe()), (self.message(place, page, one), source)));
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, entry)| entry).collect()
+    }
+
+    fn message(&self, place: &Place, page: &Undelivered, matched: &Matched) -> Message {
         let (event, bucket) = (&matched.event, place.bucket.as_str());
         let body = ashlar_s3::notification::message(
             bucket,
-            &self.name.account,
+            &BucketOrigin {
+                account: self.name.account.clone(),
+                created_ms: page.bucket_created_ms,
+            },
             self.targets.region(),
             matched,
         );

@@ -5,12 +5,13 @@ use super::queue::Queue;
 use super::ranges::LocalRanges;
 use super::targets::Targets;
 use ashlar_control::worker::leading::Leading;
+use ashlar_host::TaskKind;
 use ashlar_types::RangeId;
 use ashlar_types::notification::{ConsumerStatus, TargetName};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, RemoteHandle};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,11 +28,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 pub struct Notifier {
     targets: Targets,
     ranges: LocalRanges,
-    /// The ranges with a survey, and the time of the latest loss that each has shown.
-    watched: BTreeMap<RangeId, Option<u64>>,
+    /// The ranges with a survey.
+    watched: BTreeSet<RangeId>,
     surveys: FuturesUnordered<BoxFuture<'static, (RangeId, Vec<ConsumerStatus>)>>,
     queues: BTreeMap<TargetName, Arc<Queue>>,
-    deliveries: FuturesUnordered<BoxFuture<'static, TargetName>>,
+    /// Dropping a handle cancels its task.
+    deliveries: FuturesUnordered<RemoteHandle<TargetName>>,
 }
 
 impl Notifier {
@@ -42,7 +44,7 @@ impl Notifier {
         Self {
             targets,
             ranges,
-            watched: BTreeMap::new(),
+            watched: BTreeSet::new(),
             surveys,
             queues: BTreeMap::new(),
             deliveries,
@@ -71,19 +73,17 @@ impl Notifier {
     fn search(&mut self) {
         self.targets.forget_errors(|target| self.queues.contains_key(target));
         for range in self.ranges.led() {
-            if !self.watched.contains_key(&range) {
-                self.watched.insert(range, None);
+            if self.watched.insert(range) {
                 self.surveys.push(survey(self.ranges.clone(), range, None).boxed());
             }
         }
     }
 
     fn take_survey(&mut self, range: RangeId, consumers: &[ConsumerStatus]) {
-        let logged_ms = self.watched.remove(&range).flatten();
         if consumers.is_empty() {
+            self.watched.remove(&range);
             return;
         }
-        self.watched.insert(range, Some(log_losses(consumers, logged_ms)));
         for consumer in consumers.iter().filter(|consumer| consumer.is_behind) {
             self.queue_of(&consumer.target).mark((range, consumer.bucket), consumer);
         }
@@ -98,7 +98,12 @@ impl Notifier {
             let delivery =
                 Delivery { name: target.clone(), targets, ranges, queue: Arc::default() };
             let queue = Arc::clone(&delivery.queue);
-            self.deliveries.push(delivery.run().boxed());
+            let (task, handle) = delivery.run().remote_handle();
+            self.ranges
+                .host
+                .tasks
+                .spawn(TaskKind::Request("deliver notifications"), Box::pin(task));
+            self.deliveries.push(handle);
             queue
         })
     }
@@ -126,12 +131,4 @@ async fn survey(
         Vec::new()
     });
     (range, consumers)
-}
-
-/// Logs the losses after `logged_ms`, and returns the time of the latest. Those from before this node led are not logged again.
-fn log_losses(consumers: &[ConsumerStatus], logged_ms: Option<u64>) -> u64 {
-    for one in consumers.iter().filter(|one| logged_ms.is_some() && one.last_loss_ms > logged_ms) {
-        tracing::warn!(bucket = %one.bucket_name, target = %one.target, total = one.lost_events, "notifications were lost because the backlog is full");
-    }
-    consumers.iter().filter_map(|one| one.last_loss_ms).chain(logged_ms).max().unwrap_or(0)
 }

@@ -1,12 +1,17 @@
 //! The streams that one target has to read, and how far it has acknowledged each. The events themselves stay in the ranges.
 
 use super::ranges::Stream;
+use ashlar_host::Monotonic;
 use ashlar_types::notification::{ConsumerStatus, Matched, Undelivered};
 use ashlar_types::{BucketName, Generation, bug};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
 use tokio::sync::Notify;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -21,6 +26,8 @@ struct Progress {
     /// The position in the range's checkpoint.
     saved: Generation,
     is_active: bool,
+    /// Set while the last attempt has failed.
+    retry_at: Option<Monotonic>,
 }
 
 /// A copy of a stream's state, for one round of delivery.
@@ -34,6 +41,16 @@ pub(super) struct Place {
     acknowledged: BTreeSet<Generation>,
     /// How often the stream was found behind.
     marks: u64,
+    /// Set while no attempt succeeds.
+    backoff: Option<Duration>,
+    attempt: Attempt,
+}
+
+/// What has happened to the stream's messages in the current round.
+#[derive(Clone, Copy, Default)]
+struct Attempt {
+    has_succeeded: bool,
+    has_failed: bool,
 }
 
 impl Queue {
@@ -42,35 +59,61 @@ impl Queue {
         let mut streams = self.streams.lock();
         let progress = streams.entry(stream).or_insert_with(|| {
             let (bucket, position) = (consumer.bucket_name.clone(), Generation(0));
-            let place = Place { stream, bucket, position, acknowledged: BTreeSet::new(), marks: 0 };
-            Progress { place, marks_read: 0, saved: position, is_active: true }
+            let place = Place {
+                stream,
+                bucket,
+                position,
+                acknowledged: BTreeSet::new(),
+                marks: 0,
+                backoff: None,
+                attempt: Attempt::default(),
+            };
+            Progress { place, marks_read: 0, saved: position, is_active: true, retry_at: None }
         });
         progress.place.marks += 1;
         progress.is_active = consumer.is_active;
         self.wake.notify_one();
     }
 
-    /// Up to `count` streams that have to be read, in rotation after `last`.
-    pub(super) fn due(&self, last: Option<Stream>, count: usize) -> Vec<Place> {
+    /// Up to `count` streams that have to be read now, in rotation after `last`.
+    pub(super) fn due(&self, last: Option<Stream>, count: usize, now: Monotonic) -> Vec<Place> {
         let streams = self.streams.lock();
         let later = streams.range((last.map_or(Unbounded, Excluded), Unbounded));
         let earlier = streams.iter().take_while(|(stream, _)| Some(**stream) <= last);
-        let due = later.chain(earlier).filter(|(_, progress)| progress.is_due());
-        due.take(count).map(|(_, progress)| progress.place.clone()).collect()
+        let all = later.chain(earlier).map(|(_, progress)| progress);
+        let due = all.filter(|one| one.is_due() && one.retry_at.is_none_or(|at| at <= now));
+        due.take(count).map(|progress| progress.place.clone()).collect()
     }
 
-    /// Takes the result of a round.
-    pub(super) fn advance(&self, mut place: Place, page: &Undelivered) {
+    /// When the first stream whose last attempt failed is tried again.
+    pub(super) fn next_retry(&self) -> Option<Monotonic> {
+        self.streams.lock().values().filter_map(|progress| progress.retry_at).min()
+    }
+
+    /// Takes the result of a round. Each stream backs off on its own, so events that a target refuses delay no other bucket.
+    pub(super) fn advance(&self, mut place: Place, page: &Undelivered, now: Monotonic) {
         let next = place.pending(page).next().map(|matched| matched.event.sequencer);
         let next = next.filter(|_| !bug!("failed-notification-skipped"));
         place.position = next.map_or(page.position, |next| Generation(next.0 - 1));
         place.acknowledged.retain(|sequencer| *sequencer > place.position);
-        if let Some(progress) = self.streams.lock().get_mut(&place.stream) {
-            if next.is_none() && !page.more {
-                progress.marks_read = place.marks;
-            }
-            progress.place = Place { marks: progress.place.marks, ..place };
+        let Attempt { has_succeeded, has_failed } = std::mem::take(&mut place.attempt);
+        if has_succeeded || next.is_none() {
+            place.backoff = None;
+        } else if has_failed {
+            place.backoff =
+                Some(place.backoff.map_or(BACKOFF_MIN, |last| BACKOFF_MAX.min(last * 2)));
         }
+        let mut streams = self.streams.lock();
+        let Some(progress) = streams.get_mut(&place.stream) else { return };
+        if next.is_none() && !page.more {
+            progress.marks_read = place.marks;
+        }
+        progress.retry_at = match next {
+            Some(_) if has_failed => Some(now + place.backoff.unwrap_or(BACKOFF_MIN)),
+            Some(_) if !has_succeeded => progress.retry_at,
+            _ => None,
+        };
+        progress.place = Place { marks: progress.place.marks, ..place };
     }
 
     /// The positions that are ahead of their checkpoints.
@@ -114,6 +157,16 @@ impl Progress {
 impl Place {
     pub(super) fn acknowledge(&mut self, sequencer: Generation) {
         self.acknowledged.insert(sequencer);
+        self.attempt.has_succeeded = true;
+    }
+
+    pub(super) fn fail(&mut self) {
+        self.attempt.has_failed = true;
+    }
+
+    /// Whether the target has been failing, and so gets only one message.
+    pub(super) fn is_probe(&self) -> bool {
+        self.backoff.is_some()
     }
 
     /// The events that may be sent at once: the oldest unacknowledged one of each key.
@@ -127,5 +180,89 @@ impl Place {
 
     fn pending<'p>(&self, page: &'p Undelivered) -> impl Iterator<Item = &'p Matched> {
         page.events.iter().filter(|one| !self.acknowledged.contains(&one.event.sequencer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::feed::{Current, Event, EventKind, EventVersion, Source};
+    use ashlar_types::notification::TargetName;
+    use ashlar_types::{BucketId, RangeId};
+
+    const START: Monotonic = Monotonic(Duration::ZERO);
+
+    fn mark(queue: &Queue, bucket: u64) {
+        let (bucket, bucket_name) = (BucketId(bucket), BucketName::parse("photos").unwrap());
+        let (target, is_active, is_behind) = (TargetName::new("1", "t"), true, true);
+        let consumer = ConsumerStatus {
+            bucket,
+            bucket_name,
+            target,
+            is_active,
+            is_behind,
+            lost_events: 0,
+            last_loss_ms: None,
+            has_new_loss: false,
+        };
+        queue.mark((RangeId(1), bucket), &consumer);
+    }
+
+    /// The events have the sequencers 1, 2 and so on.
+    fn page(keys: &[&str]) -> Undelivered {
+        let matched = |(sequencer, key): (u64, &&str)| {
+            let (sequencer, key, source) =
+                (Generation(sequencer), (*key).into(), Source::Lifecycle(0));
+            let version = EventVersion { name: None, foreign_id: None, content: None };
+            let event = Event {
+                sequencer,
+                key,
+                kind: EventKind::Removed,
+                source,
+                version,
+                current: Current::Absent,
+                mirror_time: None,
+            };
+            Matched { event, rule_id: String::new(), is_minio: false }
+        };
+        let events = (1..).zip(keys).map(matched).collect();
+        Undelivered { events, position: Generation(9), ..Undelivered::default() }
+    }
+
+    #[test]
+    fn a_refused_event_holds_its_key_and_the_checkpoint_but_not_another_bucket() {
+        let (queue, page) = (Queue::default(), page(&["a", "b", "b", "c"]));
+        let sendable = |place: &Place| {
+            Vec::from_iter(place.sendable(&page).iter().map(|one| one.event.sequencer.0))
+        };
+        mark(&queue, 1);
+        let mut place = queue.due(None, 9, START).remove(0);
+        assert_eq!(sendable(&place), [1, 2, 4]);
+        place.acknowledge(Generation(1));
+        place.acknowledge(Generation(4));
+        place.fail();
+        queue.advance(place, &page, START);
+        assert_eq!(queue.unsaved(), [((RangeId(1), BucketId(1)), Generation(1))]);
+
+        mark(&queue, 1);
+        mark(&queue, 2);
+        assert!(matches!(queue.due(None, 9, START)[..], [Place { stream: (_, BucketId(2)), .. }]));
+        let retried = queue.due(None, 1, queue.next_retry().unwrap()).remove(0);
+        let rest = Undelivered { events: page.events[1..].to_vec(), ..page.clone() };
+        assert_eq!(retried.sendable(&rest), [&page.events[1]]);
+    }
+
+    #[test]
+    fn a_stream_that_is_marked_during_its_round_is_read_again() {
+        let queue = Queue::default();
+        mark(&queue, 1);
+        for is_marked in [true, false] {
+            let place = queue.due(None, 9, START).remove(0);
+            if is_marked {
+                mark(&queue, 1);
+            }
+            queue.advance(place, &page(&[]), START);
+        }
+        assert!(queue.due(None, 9, START).is_empty());
     }
 }

@@ -36,6 +36,7 @@ enum Client {
 pub(super) struct Sent {
     /// Indexes of messages.
     pub(super) acknowledged: Vec<usize>,
+    pub(super) failed: Vec<usize>,
     pub(super) error: Option<String>,
 }
 
@@ -98,13 +99,13 @@ impl Sink {
             match self.host.clock.timeout(BROKER_TIMEOUT, Box::pin(broker.publish(messages))).await
             {
                 Ok(Ok(())) => {
-                    return Sent { acknowledged: (0..messages.len()).collect(), error: None };
+                    return Sent { acknowledged: (0..messages.len()).collect(), ..Sent::default() };
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => {
                     format!("the broker did not acknowledge within {} s", BROKER_TIMEOUT.as_secs())
                 }
             };
-        Sent { acknowledged: Vec::new(), error: Some(error) }
+        Sent { acknowledged: Vec::new(), failed: (0..messages.len()).collect(), error: Some(error) }
     }
 }

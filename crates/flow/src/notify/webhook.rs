@@ -21,8 +21,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUESTS_AT_ONCE: usize = 16;
 /// A batch ends after so many failures.
 const FAILURES_MAX: usize = 4;
-/// A longer response is not read, and its connection is closed.
+/// The body of a response is read only to keep the connection, and only within these limits.
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) struct Webhook {
     host: Host,
@@ -57,30 +58,24 @@ impl Webhook {
 
     pub(super) async fn send(&self, messages: &[Message], deadline: Monotonic) -> Sent {
         let (mut waiting, mut running) = (messages.iter().enumerate(), FuturesUnordered::new());
-        let (mut sent, mut failures, mut may_start) = (Sent::default(), 0, true);
+        let (mut sent, mut may_start) = (Sent::default(), true);
         loop {
             while may_start
                 && running.len() < REQUESTS_AT_ONCE
                 && let Some((index, message)) = waiting.next()
             {
-                running.push(async move { (index, self.post_in_time(message).await) });
+                running.push(async move { (index, self.post(message).await) });
             }
             match running.next().await {
                 Some((index, Ok(()))) => sent.acknowledged.push(index),
-                Some((_, Err(error))) => {
-                    (failures, sent.error) = (failures + 1, Some(format!("{error:#}")))
+                Some((index, Err(error))) => {
+                    sent.failed.push(index);
+                    sent.error = Some(format!("{error:#}"));
                 }
                 None => return sent,
             }
-            may_start = failures < FAILURES_MAX && self.host.clock.now() < deadline;
+            may_start = sent.failed.len() < FAILURES_MAX && self.host.clock.now() < deadline;
         }
-    }
-
-    async fn post_in_time(&self, message: &Message) -> Result<()> {
-        let posted = self.host.clock.timeout(REQUEST_TIMEOUT, Box::pin(self.post(message))).await;
-        posted.map_err(|_| {
-            anyhow!("the webhook did not answer within {} s", REQUEST_TIMEOUT.as_secs())
-        })?
     }
 
     async fn post(&self, message: &Message) -> Result<()> {
@@ -97,11 +92,14 @@ impl Webhook {
         request
             .headers_mut()
             .extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        let (clock, options) = (&self.host.clock, Options::new(RESPONSE_BYTES_MAX).repeatable());
         let response =
-            self.outbound.send(request, Options::new(RESPONSE_BYTES_MAX).repeatable()).await?;
+            clock.timeout(REQUEST_TIMEOUT, Box::pin(self.outbound.send(request, options))).await;
+        let response = response.map_err(|_| {
+            anyhow!("the webhook did not answer within {} s", REQUEST_TIMEOUT.as_secs())
+        })??;
         let status = response.status();
-        // Only to keep the connection.
-        drop(response.into_body().bytes().await);
+        drop(clock.timeout(BODY_TIMEOUT, response.into_body().bytes()).await);
         ensure!(status.is_success(), "the webhook answered {status}");
         Ok(())
     }

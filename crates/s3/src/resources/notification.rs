@@ -17,6 +17,8 @@ const TARGETS_MAX: usize = 16;
 /// For the texts of all rules together. Every range of the bucket stores them.
 const TEXT_BYTES_MAX: usize = 32 << 10;
 const ID_BYTES_MAX: usize = 255;
+const DUPLICATE: &str = "An object key name filtering rule defined with overlapping prefixes, overlapping suffixes, or \
+    overlapping combinations of prefixes and suffixes for the same event types.";
 /// The element of a rule, and that of its ARN.
 const ELEMENTS: [(RuleElement, &str, &str); 3] = [
     (RuleElement::Queue, "QueueConfiguration", "Queue"),
@@ -65,6 +67,7 @@ fn parse(body: &[u8]) -> S3Result<Vec<Rule>> {
         }
     }
     check_limits(&rules)?;
+    check_distinct(&rules)?;
     assign_ids(&mut rules)?;
     Ok(rules)
 }
@@ -78,6 +81,17 @@ fn check_limits(rules: &[Rule]) -> S3Result<()> {
     ] {
         if count > limit {
             return invalid(format!("the configuration has {count} {what}; the limit is {limit}"));
+        }
+    }
+    Ok(())
+}
+
+/// `mc event add` leaves this check to the server, and `--ignore-existing` recognises MinIO's text.
+fn check_distinct(rules: &[Rule]) -> S3Result<()> {
+    let mut seen = BTreeSet::new();
+    for Rule { arn, events, prefix, suffix, .. } in rules {
+        if !seen.insert((arn, BTreeSet::from_iter(events), prefix, suffix)) {
+            return invalid(DUPLICATE.to_owned());
         }
     }
     Ok(())
@@ -251,6 +265,12 @@ mod tests {
             (0..=TARGETS_MAX).map(|number| queue(&format!("{ARN}{number}"), CREATED)),
         );
         let long = "a".repeat(KEY_BYTES_MAX);
+        let many = |count, prefix: &str| {
+            String::from_iter((0..count).map(|number: usize| {
+                queue(ARN, &filter(&[("prefix", &format!("{prefix}{number}"))]))
+            }))
+        };
+        assert!(rules(&many(RULES_MAX, "")).is_ok());
         for text in [
             queue(ARN, ""),
             queue(ARN, "<Event>s3:ObjectCreated</Event>"),
@@ -259,9 +279,13 @@ mod tests {
             queue(ARN, &filter(&[("infix", "a")])),
             queue(ARN, &filter(&[("prefix", "a"), ("prefix", "b")])),
             queue(ARN, &filter(&[("prefix", &format!("{long}a"))])),
-            queue(ARN, &filter(&[("prefix", &long)])).repeat(32),
-            queue(ARN, &format!("<Id>a</Id>{CREATED}")).repeat(2),
-            queue(ARN, CREATED).repeat(RULES_MAX + 1),
+            many(33, &long[2..]),
+            queue(ARN, CREATED).repeat(2),
+            String::from_iter(
+                ["a", "b"]
+                    .map(|name| queue(&format!("{ARN}{name}"), &format!("<Id>a</Id>{CREATED}"))),
+            ),
+            many(RULES_MAX + 1, ""),
             targets,
         ] {
             assert_eq!(rules(&text).unwrap_err().code, Code::InvalidArgument, "{text}");

@@ -18,7 +18,6 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 /// A report counts every bucket. If that is slow, the next one waits so many times as long.
 const REST_FACTOR: u32 = 10;
-const TARGETS_MAX: usize = 1000;
 const GROWTH_WINDOW: Duration = Duration::from_secs(6 * 3600);
 const GROWTH_WINDOW_MIN: Duration = Duration::from_secs(600);
 
@@ -44,7 +43,7 @@ impl Worker for ClusterGauges {
             record_health(&status);
             record_space(&status);
             record_buckets(buckets, config.admin.bucket_metrics_max);
-            record_targets(targets);
+            record_targets(targets, config.admin.bucket_metrics_max);
             gauge!("ashlar_cluster_until_full_seconds")
                 .set(growth.seconds_until_full(step.now, &status.capacity));
         });
@@ -121,11 +120,17 @@ fn record_buckets(mut buckets: Vec<BucketUsage>, count_max: usize) {
     }
 }
 
-fn record_targets(mut targets: Vec<TargetInfo>) {
+/// The names that tenants have chosen are revealed only if those of buckets are.
+fn record_targets(mut targets: Vec<TargetInfo>, tenant_count_max: usize) {
+    let count = targets
+        .iter()
+        .filter(|one| one.is_operator_target)
+        .count()
+        .saturating_add(tenant_count_max);
     targets.sort_by_key(|one| {
         Reverse((one.is_operator_target, one.backlog.last_loss_ms, one.backlog.lag_ms))
     });
-    for TargetInfo { account, name, backlog, .. } in targets.into_iter().take(TARGETS_MAX) {
+    for TargetInfo { account, name, backlog, .. } in targets.into_iter().take(count) {
         let labels = [("account", account), ("target", name)];
         gauge!("ashlar_target_backlog_events", &labels).set(float(backlog.events));
         gauge!("ashlar_target_lag_seconds", &labels).set(float(backlog.lag_ms) / 1000.0);

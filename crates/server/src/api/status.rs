@@ -106,6 +106,12 @@ pub(super) async fn gather(services: &Services) -> Report {
     };
     status.problems = problems::find(&status, &evidence);
     status.health = status.problems.first().map_or(Health::Healthy, |worst| worst.severity);
+    if !targets.is_complete
+        && !targets.targets.is_empty()
+        && status.nodes.iter().all(|node| node.online)
+    {
+        status.problems.push(target_problems::incomplete());
+    }
     let buckets = buckets.map(|report| report.buckets).unwrap_or_default();
     let notes = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
     status.problems.extend(notes.unwrap_or_default());

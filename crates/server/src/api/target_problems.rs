@@ -28,6 +28,15 @@ pub(super) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
     problems
 }
 
+/// For a report that lacks some backlogs although every node is online.
+pub(super) fn incomplete() -> Problem {
+    Problem {
+        severity: Health::Healthy,
+        summary: "not all notification backlogs could be counted in time, so targets may be further behind".to_owned(),
+        remedy: "see `ashlar target ls --account ACCOUNT`".to_owned(),
+    }
+}
+
 fn loss(TargetInfo { backlog, .. }: &TargetInfo, now_ms: u64) -> Option<(String, &'static str)> {
     backlog.last_loss_ms.filter(|at| now_ms.saturating_sub(*at) < LOSS_SHOWN_MS)?;
     let what = match backlog.lost_events {

@@ -68,7 +68,7 @@ async fn remove(services: Arc<Services>, call: Call, request: RemoveTarget) -> R
 fn check_unused(all: &Targets, name: &str) -> Reply<()> {
     if !all.is_complete {
         return Err(ApiError::conflict(
-            "a metadata node does not respond, so the target may be in use; try again, or pass --force",
+            "a metadata node does not respond in time, so the target may be in use; try again, or pass --force",
         ));
     }
     match all
@@ -112,7 +112,10 @@ pub(super) async fn gather(
     // An older release has no notifications.
     all.is_complete =
         replies.iter().all(|reply| reply.as_ref().map_or_else(ApiError::is_unsupported, |_| true));
-    for Delivery { account, name, backlog, .. } in replies.into_iter().flatten().flatten() {
+    for Delivery { account, name, backlog, is_partial, .. } in
+        replies.into_iter().flatten().flatten()
+    {
+        all.is_complete &= !is_partial;
         merge(backlogs.entry(TargetName { account, name }).or_default(), backlog);
     }
     let region = &services.config.s3.region;

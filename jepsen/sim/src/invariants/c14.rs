@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 const ID: &str = "C14";
 const NAMES: [&str; 2] = ["down", "flaky"];
-const DRAIN_MAX: Duration = Duration::from_secs(120);
+const DRAIN_MAX: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The targets of a run, in the order of [`NAMES`].
