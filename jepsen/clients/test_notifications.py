@@ -427,6 +427,38 @@ def a_backlog_outlasts_its_rules_and_its_bucket(site):
 
 
 @check
+def the_sequencer_of_a_key_increases_when_its_bucket_is_created_again(site):
+    tenant, hook = site.tenant(), site.webhook()
+    arn = tenant.add("hook", hook).arn
+    for round_number in range(1, 4):
+        tenant.notify(rule(arn))
+        tenant.write("k")
+        wait("the event", lambda count=round_number: len(hook.acknowledged()) == count)
+        tenant.s3.delete_object(**tenant.where, Key="k")
+        tenant.s3.delete_bucket(**tenant.where)
+        tenant.with_bucket()
+    sequencers = [request.object["sequencer"] for request in hook.acknowledged()]
+    creation_times = [sequencer[:12] for sequencer in sequencers]
+    equal(({len(one) for one in sequencers}, creation_times), ({28}, sorted(set(creation_times))))
+
+
+@check
+def refused_events_are_probed_singly_and_an_unfinished_response_acknowledges(site):
+    refused_bucket, hook = site.tenant(), site.webhook()
+    other = Account(refused_bucket.node, refused_bucket.keys).with_bucket()
+    hook.respond = lambda request: 400 if request.key.startswith("bad") else 200
+    hook.missing_body_bytes = 1
+    arn = other.add("hook", hook).arn
+    for account, prefix in (refused_bucket, "bad"), (other, "good"):
+        account.notify(rule(arn))
+        account.write(*(f"{prefix}{number}" for number in range(40)))
+    wait("the other bucket's checkpoint", lambda: other.backlog("hook")["events"] == 40)
+    attempts = Counter(request.key for request in hook.requests)
+    equal({key: count for key, count in attempts.items() if key.startswith("good")}, {f"good{number}": 1 for number in range(40)})
+    equal([key for key, count in attempts.items() if count > 1], ["bad0"])
+
+
+@check
 def removing_a_target_in_use_needs_force_and_its_events_wait_while_a_rule_names_it(site):
     account, hook = site.tenant(), site.webhook()
     arn = account.add("hook", site.dead_webhook()).arn

@@ -52,7 +52,7 @@ class Handler(BaseHTTPRequestHandler):
         self.server.requests.append(request)
         request.status = self.server.respond(request)
         self.send_response(request.status)
-        self.send_header("Content-Length", "0")
+        self.send_header("Content-Length", str(self.server.missing_body_bytes))
         self.send_header("Location", "/moved")
         self.end_headers()
 
@@ -69,7 +69,7 @@ class Webhook(ThreadingHTTPServer):
         super().__init__((ADDRESS, 0), Handler, bind_and_activate=False)
         self.server_bind()
         self.requests, self.respond, self.is_started = [], lambda _: 200, False
-        self.scheme, self.path = "http", path
+        self.scheme, self.path, self.missing_body_bytes = "http", path, 0
 
     @property
     def origin(self):

@@ -7,7 +7,8 @@ use ashlar_api::targets::{AddTarget, AddedTarget, Backlog, TargetInfo, Targets};
 
 const HEADS: [&str; 8] = ["NAME", "KIND", "ENDPOINT", "BUCKETS", "BACKLOG", "LAG", "LOST", "STATE"];
 const BUCKETS_SHOWN: usize = 3;
-const INCOMPLETE: &str = "A metadata node did not respond in time, so backlogs may be larger than shown.";
+const INCOMPLETE: &str =
+    "A metadata node did not respond in time, so backlogs may be larger than shown.";
 
 /// The ARN, a generated secret and the next steps.
 pub(super) fn added(request: &AddTarget, added: &AddedTarget) -> String {
