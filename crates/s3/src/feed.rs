@@ -1,6 +1,6 @@
 //! The JSON form of the change feed, which the S3 port and the admin API share.
 
-use crate::notification::names;
+use crate::event_names;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::time::iso_exact;
 use ashlar_types::KEY_BYTES_MAX;
@@ -54,7 +54,7 @@ impl<'a> Change<'a> {
             Source::Import(_) => ("ashlar:migration", None),
         };
         Self {
-            event: names::of_s3(EventType::of(event)),
+            event: event_names::of_s3(EventType::of(event)),
             key: String::from_utf8_lossy(&event.key),
             version: Version::of(&event.version),
             time: iso_exact(event.source.time_ms()),

@@ -11,6 +11,7 @@ pub mod access;
 pub mod audit;
 pub mod compat;
 mod config;
+mod event_names;
 pub mod feed;
 pub mod foreign;
 mod handler;

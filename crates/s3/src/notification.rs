@@ -1,8 +1,8 @@
 //! The messages of bucket notifications, in the formats of S3 and of MinIO.
 
-pub(crate) mod names;
 pub(crate) mod record;
 
+use crate::event_names;
 use crate::feed::Change;
 use crate::protocol::time::iso_exact;
 use ashlar_types::notification::{BucketOrigin, EventType, Matched};
@@ -23,7 +23,7 @@ pub fn message(bucket: &str, origin: &BucketOrigin, region: &str, matched: &Matc
     let encoded = utf8_percent_encode(&change.key, escaped).to_string().replace(' ', "+");
     // PostgreSQL cannot store NUL in JSON. The encoded key is exact.
     let path = format!("{bucket}/{}", change.key.replace('\0', "\u{fffd}"));
-    let name = if *is_minio { names::of_minio(kind) } else { change.event };
+    let name = if *is_minio { event_names::of_minio(kind) } else { change.event };
     let sequencer = format!("{:012X}{}", origin.created_ms, change.sequencer);
     let mut record =
         Records { bucket, account: &origin.account, region }.record(name, event, change, None);

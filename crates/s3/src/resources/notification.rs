@@ -1,7 +1,7 @@
 //! The `NotificationConfiguration` document.
 
 use super::{Resource, SettingResource};
-use crate::notification::names;
+use crate::event_names;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::document;
 use crate::protocol::xml::{Element, Xml, parse_setting};
@@ -134,11 +134,11 @@ fn parse_rule(child: &Element, element: RuleElement, arn_name: &str) -> S3Result
     if rule.events.is_empty() {
         return invalid("a rule needs an <Event>, such as s3:ObjectCreated:*".to_owned());
     }
-    if rule.events.iter().all(|event| event.starts_with(names::ACCESSED)) {
+    if rule.events.iter().all(|event| event.starts_with(event_names::ACCESSED)) {
         return Err(S3Error::not_implemented("a notification of reads"));
     }
-    rule.types =
-        names::select(rule.events.iter().map(String::as_str), rule.is_minio()).or_else(invalid)?;
+    rule.types = event_names::select(rule.events.iter().map(String::as_str), rule.is_minio())
+        .or_else(invalid)?;
     if let Some(filter) = child.child("Filter") {
         [rule.prefix, rule.suffix] = parse_filter(filter)?;
     }

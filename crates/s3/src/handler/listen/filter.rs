@@ -1,6 +1,6 @@
 //! The events that a listener wants, apart from the prefix.
 
-use crate::notification::names;
+use crate::event_names;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::Query;
 use ashlar_types::feed::Event;
@@ -18,7 +18,7 @@ impl Filter {
         if patterns.is_empty() {
             patterns.push("*");
         }
-        let types = names::select(patterns, true);
+        let types = event_names::select(patterns, true);
         let types = types.map_err(|message| S3Error::new(Code::InvalidArgument, message))?;
         Ok(Self { types, suffix: query.get("suffix").unwrap_or_default().to_owned() })
     }
@@ -27,6 +27,6 @@ impl Filter {
     pub(super) fn name_of(&self, event: &Event) -> Option<&'static str> {
         let kind = EventType::of(event);
         let is_wanted = self.types.contains(kind) && event.key.ends_with(self.suffix.as_bytes());
-        is_wanted.then(|| names::of_minio(kind))
+        is_wanted.then(|| event_names::of_minio(kind))
     }
 }
