@@ -592,8 +592,8 @@ def the_other_nodes_deliver_the_backlog_of_a_dead_leader(site):
     wait("the events", lambda: len(hook.acknowledged()) >= 10)
     equal(by_key(hook, lambda request: request.object["size"]), {key: list(range(5)) for key in "az"})
     survivor = Account(cluster[cluster.index(leader) - 1])
-    equal(json.loads(survivor.command("target", "ls", "--json"))["is_complete"], False)
-    survivor.command("target", "rm", "hook", fails="does not respond")
+    survivor.settle()
+    survivor.command("target", "rm", "hook", fails="in use")
 
 
 @check

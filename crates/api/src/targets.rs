@@ -23,7 +23,7 @@ pub const ALL_TARGETS: Operation<Empty, Targets> = Operation::get(
     "List the notification targets of all accounts",
 );
 /// [`LIST_TARGETS`] and [`ALL_TARGETS`] sum these up.
-pub const NODE_DELIVERIES: Operation<InAccount, Vec<Delivery>> = Operation::get(
+pub const NODE_DELIVERIES: Operation<InAccount, NodeDeliveries> = Operation::get(
     "/targets/node",
     action::VIEW_CLUSTER,
     Scope::Cluster,
@@ -104,7 +104,7 @@ pub struct RemoveTarget {
 pub struct Targets {
     /// The targets.
     pub targets: Vec<TargetInfo>,
-    /// `false` if a metadata node did not respond or finish counting in time, so that backlogs may be too small.
+    /// `false` if a range has no leader, or that did not respond or finish counting in time, so that backlogs may be too small.
     pub is_complete: bool,
 }
 
@@ -150,6 +150,16 @@ pub struct Backlog {
     pub last_error: Option<String>,
     /// The time of that error.
     pub last_error_ms: Option<u64>,
+}
+
+/// The notifications in the ranges that one node leads.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct NodeDeliveries {
+    /// The ids of the ranges.
+    pub ranges: Vec<u64>,
+    /// One entry for each target.
+    pub deliveries: Vec<Delivery>,
 }
 
 /// One node's part of a target's notifications.

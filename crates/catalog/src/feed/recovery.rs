@@ -39,12 +39,9 @@ pub(crate) fn recovered_feeds(
         let new = || (FeedRow::new(bucket.name.clone(), head), ConsumersRow::default());
         feeds.entry(id).or_insert_with(new).1.origin = BucketOrigin::of(bucket);
     }
+    let none = Notifications::default();
     for (bucket, (feed, mut row)) in feeds {
-        row.recover(
-            target.id,
-            root.notifications(bucket).unwrap_or(&Notifications::default()),
-            head,
-        );
+        row.recover(target.id, root.notifications(bucket).unwrap_or(&none), head);
         known.entry(bucket).and_modify(|known| known.has_feed = true);
         rows.insert(key::feed(target.id, bucket), encode(&feed));
         rows.insert(key::consumers(target.id, bucket), encode(&row));

@@ -3,7 +3,7 @@
 use super::ranges::LocalRanges;
 use super::targets::Targets;
 use anyhow::Result;
-use ashlar_api::targets::{Backlog, Delivery};
+use ashlar_api::targets::{Backlog, Delivery, NodeDeliveries};
 use ashlar_control::worker::leading::Leading;
 use ashlar_types::notification::{ConsumerStatus, TargetName, Undelivered};
 use ashlar_types::{Generation, RangeId};
@@ -22,11 +22,13 @@ impl Targets {
         &self,
         leading: Leading,
         account: Option<&str>,
-    ) -> Result<Vec<Delivery>> {
+    ) -> Result<NodeDeliveries> {
         let (ranges, clock) =
             (LocalRanges { host: self.host().clone(), leading }, &self.host().clock);
         let (deadline, mut consumers) = (clock.now() + COUNTING_TIME, Vec::new());
+        let mut report = NodeDeliveries::default();
         for range in ranges.led() {
+            report.ranges.push(range.0);
             consumers.extend(ranges.consumers(range).await?.into_iter().map(|one| (range, one)));
         }
         consumers.retain(|(_, one)| account.is_none_or(|account| account == one.target.account));
@@ -45,7 +47,8 @@ impl Targets {
             delivery.is_partial |= page.is_none();
             merge(&mut delivery.backlog, backlog_of(&consumer, page.as_ref(), clock.wall_ms()));
         }
-        Ok(deliveries.into_values().collect())
+        report.deliveries = deliveries.into_values().collect();
+        Ok(report)
     }
 
     fn delivery(&self, name: &TargetName) -> Delivery {

@@ -60,7 +60,7 @@ impl LocalRanges {
         let executing = Box::pin(meta.execute(range, epoch, command));
         match self.host.clock.timeout(COMMAND_TIMEOUT, executing).await??.outcome {
             Outcome::Applied(_) => Ok(()),
-            other => bail!("cannot change a consumer: {other:?}"),
+            Outcome::Refused(refusal) => bail!("cannot change a consumer: {refusal}"),
         }
     }
 }

@@ -6,7 +6,8 @@ use crate::api::services::{Routes, Services, failed};
 use ashlar_admin::Call;
 use ashlar_api::iam::{ByName, InAccount};
 use ashlar_api::targets::{
-    self as api, AddTarget, AddedTarget, Backlog, Delivery, RemoveTarget, TargetInfo, Targets,
+    self as api, AddTarget, AddedTarget, Backlog, Delivery, NodeDeliveries, RemoveTarget,
+    TargetInfo, Targets,
 };
 use ashlar_api::{ApiError, Empty};
 use ashlar_auth::Directory;
@@ -15,8 +16,11 @@ use ashlar_types::identity::Account;
 use ashlar_types::notification::{Target, TargetName};
 use ashlar_types::{ClusterMap, Role};
 use futures::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::LIST_TARGETS, list);
@@ -37,8 +41,8 @@ async fn node_deliveries(
     services: Arc<Services>,
     _: Call,
     request: InAccount,
-) -> Reply<Vec<Delivery>> {
-    let Some(leading) = services.leading.clone() else { return Ok(Vec::new()) };
+) -> Reply<NodeDeliveries> {
+    let Some(leading) = services.leading.clone() else { return Ok(NodeDeliveries::default()) };
     let deliveries = services.targets.deliveries(leading, request.account.as_deref());
     deliveries.await.map_err(ApiError::unavailable)
 }
@@ -109,12 +113,10 @@ pub(super) async fn gather(
     let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
     let replies =
         join_all(nodes.map(|node| ask(services, node, &api::NODE_DELIVERIES, &request))).await;
-    // An older release has no notifications.
-    all.is_complete =
-        replies.iter().all(|reply| reply.as_ref().map_or_else(ApiError::is_unsupported, |_| true));
-    for Delivery { account, name, backlog, is_partial, .. } in
-        replies.into_iter().flatten().flatten()
-    {
+    let replies: Vec<NodeDeliveries> = replies.into_iter().flatten().collect();
+    all.is_complete = backlogs.is_empty() || cover_all_ranges(services, &replies).await;
+    let deliveries = replies.into_iter().flat_map(|reply| reply.deliveries);
+    for Delivery { account, name, backlog, is_partial, .. } in deliveries {
         all.is_complete &= !is_partial;
         merge(backlogs.entry(TargetName { account, name }).or_default(), backlog);
     }
@@ -125,6 +127,14 @@ pub(super) async fn gather(
         .collect();
     all.targets.sort_by(|one, other| one.account.cmp(&other.account));
     all
+}
+
+/// During an election, no node reports the range.
+async fn cover_all_ranges(services: &Services, replies: &[NodeDeliveries]) -> bool {
+    let reported: BTreeSet<u64> = replies.iter().flat_map(|reply| reply.ranges.clone()).collect();
+    let ranges =
+        services.host.clock.timeout(ROOT_TIMEOUT, Box::pin(services.client.ranges_now())).await;
+    matches!(ranges, Ok(Ok(ranges)) if ranges.iter().all(|range| reported.contains(&range.id.0)))
 }
 
 fn view(directory: &Directory, region: &str, name: TargetName, backlog: Backlog) -> TargetInfo {

@@ -79,7 +79,7 @@ impl Targets {
             match lost {
                 0 => problems.extend(missing),
                 _ if !options.trims_feeds() => {
-                    problems.push("lost events although nothing was trimmed".into())
+                    problems.push("lost events although nothing was trimmed".into());
                 }
                 _ if lost < missing_writes as u64 => {
                     problems.push(format!(
