@@ -24,6 +24,7 @@ impl Step<'_, '_> {
             let before = row.clone();
             row.attributes.change(op.change.clone());
             row.revision = row.revision.saturating_add(1);
+            self.stamp(op.at.bucket, &mut row, op.change.kind())?;
             self.edit_version(&op.at, edit, &before, &row)?;
         }
         Ok(applied)
@@ -50,7 +51,8 @@ pub(crate) fn target(
 }
 
 pub(crate) fn is_mutable(kind: AttributeKind) -> bool {
-    !matches!(kind, AttributeKind::Encryption | AttributeKind::ForeignId)
+    use AttributeKind::{Encryption, ForeignId, ReplicationStatus, Stamps};
+    !matches!(kind, Encryption | ForeignId | Stamps | ReplicationStatus)
 }
 
 /// Whether the row already has the requested value.

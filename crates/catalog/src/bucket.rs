@@ -116,14 +116,7 @@ impl Step<'_, '_> {
 
     /// This range's rows of a bucket in an object family.
     pub(crate) fn rows_of(&self, family: u8, bucket: BucketId) -> KeySpan {
-        let (start, end) = key::object_interval(family, self.interval);
-        let from = key::point(family, bucket, &[]);
-        let to = key::successor(&from);
-        let to = match (to, end) {
-            (Some(to), Some(end)) => Some(to.min(end)),
-            (to, end) => to.or(end),
-        };
-        (from.max(start), to)
+        key::bucket_interval(family, bucket, self.interval)
     }
 
     pub(crate) fn bucket_row(&self, bucket: BucketId) -> Result<Option<BucketRow>, CatalogError> {
@@ -138,11 +131,11 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Keeps the quota slice, the migration mode and the change feed.
+    /// Keeps the quota slice, the migration mode, the change feed and replication.
     fn put_bucket(&mut self, row: &BucketRow) -> Result<(), CatalogError> {
         let known = match self.known_bucket(row.bucket)? {
             Some(known) => KnownBucket { row: row.clone(), ..known },
-            None => KnownBucket { row: row.clone(), slice: None, mode: None, has_feed: false },
+            None => KnownBucket::new(row.clone()),
         };
         self.txn.put(key::bucket(self.range, row.bucket), &known);
         self.head.sweeping.retain(|&bucket| bucket != row.bucket);

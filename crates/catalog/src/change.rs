@@ -64,7 +64,8 @@ impl<'a> Change<'a> {
 }
 
 impl Step<'_, '_> {
-    /// Writes the version rows and the `null` pointer, frees the content of a removed version, updates usage and records the event.
+    /// Writes the version rows and the `null` pointer, frees the content of a removed version, updates usage, queues the change for
+    /// replication and records the event.
     ///
     /// Store a new version's content afterwards: it may have the same row keys as the content that is freed.
     pub(crate) fn change(&mut self, change: &Change<'_>) -> Result<(), CatalogError> {
@@ -73,6 +74,7 @@ impl Step<'_, '_> {
         let Change { at, cause, before, after, moved } = *change;
         if let (Cause::Edit(_), Some(edited)) = (cause, after) {
             self.write_row(at, edited, Some(edited.encode()));
+            self.track_change(change)?;
             return self.record_event(change);
         }
         self.count(at.bucket, before.map(Version::size), after.map(Version::size))?;
@@ -96,6 +98,7 @@ impl Step<'_, '_> {
             self.insert_version(at, after);
             self.index_foreign_id(at, after)?;
         }
+        self.track_change(change)?;
         self.record_event(change)
     }
 

@@ -204,7 +204,11 @@ fn inline_row(tail: &Bytes) -> Vec<u8> {
     row
 }
 
-fn read_inline(txn: &Txn<'_>, at: &KeyPoint, object: ObjectId) -> Result<Bytes, CatalogError> {
+pub(crate) fn read_inline(
+    txn: &Txn<'_>,
+    at: &KeyPoint,
+    object: ObjectId,
+) -> Result<Bytes, CatalogError> {
     let row = txn.get_bytes(&key::inline(at, object))?;
     match row {
         Some(row) if row.first() == Some(&1) => Ok(Bytes::from(row).slice(1..)),

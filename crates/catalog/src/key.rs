@@ -16,6 +16,8 @@ use std::ops::Deref;
 
 /// The families of rows: the first byte of a key.
 pub(crate) mod family {
+    /// Range: the replication setting of a bucket, and the progress of its destinations.
+    pub(crate) const LINKS: u8 = b'L';
     /// Range: the change feed of a bucket, and its consumers.
     pub(crate) const FEED: u8 = b'a';
     /// Range: the bucket as the range knows it.
@@ -42,8 +44,12 @@ pub(crate) mod family {
     pub(crate) const MANIFEST: u8 = b'm';
     /// Range: usage of a bucket.
     pub(crate) const USAGE: u8 = b'n';
+    /// Object: the tombstones and unsent items of a key.
+    pub(crate) const UNSENT: u8 = b'o';
     /// Object: a part.
     pub(crate) const PART: u8 = b'p';
+    /// Range: unsent items in the order of their changes.
+    pub(crate) const QUEUE: u8 = b'q';
     /// Range: extents that miss a slot.
     pub(crate) const REPAIR: u8 = b'r';
     /// Range: its head.
@@ -64,7 +70,7 @@ pub(crate) mod family {
     pub(crate) const ROOT: u8 = b'z';
 
     /// Keyed by bucket and key, in byte order.
-    pub(crate) const OF_OBJECTS: [u8; 12] = [
+    pub(crate) const OF_OBJECTS: [u8; 13] = [
         CURRENT,
         INLINE,
         REFERRERS,
@@ -72,6 +78,7 @@ pub(crate) mod family {
         FOREIGN_ID,
         DELETED,
         MANIFEST,
+        UNSENT,
         PART,
         UPLOAD,
         VERSION,
@@ -79,8 +86,8 @@ pub(crate) mod family {
         EXTENTS,
     ];
     /// Keyed by range, in byte order.
-    pub(crate) const OF_RANGES: [u8; 9] =
-        [FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, REPAIR, STATE, RESULT];
+    pub(crate) const OF_RANGES: [u8; 11] =
+        [LINKS, FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, QUEUE, REPAIR, STATE, RESULT];
 }
 
 /// An interval of the map's keys: the first key inside, and the first behind.
@@ -169,7 +176,7 @@ pub(crate) fn of_key(family: u8, at: &KeyPoint) -> Vec<u8> {
     row
 }
 
-fn behind_key(family: u8, at: &KeyPoint, rest: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn behind_key(family: u8, at: &KeyPoint, rest: &[&[u8]]) -> Vec<u8> {
     let mut row = of_key(family, at);
     rest.iter().for_each(|part| row.extend_from_slice(part));
     row
@@ -253,7 +260,7 @@ pub(crate) fn part(at: &KeyPoint, upload: UploadId, number: u16) -> Vec<u8> {
     row
 }
 
-fn of_bucket(family: u8, range: RangeId, bucket: BucketId) -> Vec<u8> {
+pub(crate) fn of_bucket(family: u8, range: RangeId, bucket: BucketId) -> Vec<u8> {
     let mut row = of_range(family, range);
     row.extend_from_slice(&bucket.0.to_be_bytes());
     row
@@ -340,6 +347,17 @@ pub(crate) fn object_interval(family: u8, interval: &Interval) -> KeySpan {
         None => successor(&[family]),
     };
     (start, end)
+}
+
+/// The part of [`object_interval`] that belongs to one bucket.
+pub(crate) fn bucket_interval(family: u8, bucket: BucketId, interval: &Interval) -> KeySpan {
+    let (start, end) = object_interval(family, interval);
+    let from = point(family, bucket, &[]);
+    let to = match (successor(&from), end) {
+        (Some(to), Some(end)) => Some(to.min(end)),
+        (to, end) => to.or(end),
+    };
+    (from.max(start), to)
 }
 
 /// Takes a row key of an object family apart: the object key, and what stands behind its end.

@@ -37,6 +37,7 @@ mod recode;
 mod reconcile;
 mod recount;
 mod repair;
+mod replication;
 mod request;
 mod restored;
 mod retry;

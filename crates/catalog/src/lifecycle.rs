@@ -39,6 +39,12 @@ impl Step<'_, '_> {
         // Before any read: after a split the rows belong to another range.
         self.admit(&at, bucket_epoch)?;
         let check = LockCheck { now_ms, bypass_governance: false };
+        if let Action::Expire(target)
+        | Action::ExpireNoncurrent { target, .. }
+        | Action::RemoveMarker(target) = action
+        {
+            require(!self.is_unsent(&at, target.version)? || bug!("lifecycle-expires-unsent"))?;
+        }
         match action {
             Action::Expire(target) => {
                 unchanged(self.txn.version(&at, None)?, target)?;

@@ -9,12 +9,12 @@ use ashlar_types::{
     VersionName, Versioning, bug,
 };
 
-const KINDS: [AttributeKind; 3] =
+pub(crate) const KINDS: [AttributeKind; 3] =
     [AttributeKind::Retention, AttributeKind::LegalHold, AttributeKind::DefaultRetention];
 
 impl Step<'_, '_> {
     /// Retention ends only when both cluster time and the proposer's clock have passed it.
-    fn by_both_clocks(&self, check: LockCheck) -> LockCheck {
+    pub(crate) fn by_both_clocks(&self, check: LockCheck) -> LockCheck {
         if bug!("lock-ends-by-one-clock") {
             return check;
         }

@@ -187,6 +187,9 @@ fn in_use(
     if has_rows(key::range_interval(family::FEED, range.id))? {
         return Ok(Some(Refusal::HasFeed));
     }
+    if has_rows(key::range_interval(family::LINKS, range.id))? {
+        return Ok(Some(Refusal::HasReplication));
+    }
     let (from, to) = key::range_interval(family::BUCKET, range.id);
     let buckets = txn.rows(&from, to.as_deref(), BUCKETS_MAX + 1)?;
     if buckets.len() > BUCKETS_MAX {

@@ -222,7 +222,7 @@ impl Step<'_, '_> {
         let (versioning, current) = (self.import_versioning(), self.txn.current(at)?);
         require(versioning != Versioning::Off)?;
         let marker = MarkerRow {
-            generation: self.next_generation(),
+            generation: self.version_generation(at)?,
             modified_ms,
             version: id.map_or(VersionName::Null, ForeignId::name),
             token: None,
@@ -254,6 +254,7 @@ impl Step<'_, '_> {
             after.attributes.change(change.clone());
             if after != before {
                 after.revision = after.revision.saturating_add(1);
+                self.stamp(op.at.bucket, &mut after, change.kind())?;
                 self.edit_version(&op.at, Edit::Attribute, &before, &after)?;
             }
         }
@@ -261,7 +262,7 @@ impl Step<'_, '_> {
     }
 
     /// Aborts those of the uploads that are still open.
-    fn abort_staged(
+    pub(crate) fn abort_staged(
         &mut self,
         at: &KeyPoint,
         uploads: impl IntoIterator<Item = UploadId>,

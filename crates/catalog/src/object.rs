@@ -5,8 +5,8 @@ use crate::row::{ObjectContent, ObjectRow, PartRow, StoredContent, Version};
 use crate::step::{Step, Stop};
 use crate::{CatalogError, key};
 use ashlar_types::{
-    Applied, Attributes, Delete, Etag, ExtentOwner, KeyPoint, Put, Redescribe, Refusal,
-    RequestToken, Versioning, WriteCondition, bug, decode,
+    Applied, AttributeChange, AttributeKind, Attributes, Delete, Etag, ExtentOwner, KeyPoint, Put,
+    Redescribe, Refusal, RequestToken, Versioning, WriteCondition, bug, decode,
 };
 
 /// Whether a condition lets a write pass.
@@ -80,7 +80,7 @@ impl Step<'_, '_> {
         self.check_new_version(&op.at, attributes, versioning)?;
         let replaced = self.replaced_bytes(&op.at, slice, current.as_ref(), versioning)?;
         self.judge_growth(op.at.bucket, slice, replaced, size)?;
-        let generation = self.next_generation();
+        let generation = self.version_generation(&op.at)?;
         let (at, object) = (op.at.clone(), op.object);
         let owner = match versioning {
             Versioning::Off => ExtentOwner::Object { at, object },
@@ -153,7 +153,7 @@ impl Step<'_, '_> {
         }
         self.check_new_version(&op.at, attributes.unwrap_or(&row.attributes), versioning)?;
         let before = row.clone();
-        row.generation = self.next_generation();
+        row.generation = self.version_generation(&op.at)?;
         row.modified_ms = op.modified_ms;
         row.description = op.description.clone();
         row.checksums = op.checksums.clone();
@@ -161,6 +161,7 @@ impl Step<'_, '_> {
         if let Some(attributes) = attributes {
             row.attributes.clone_from(attributes);
         }
+        row.attributes.change(AttributeChange::Delete(AttributeKind::Stamps));
         let rows = [&before, &row].map(Version::Current);
         self.change(&Change::edit(&op.at, Edit::Redescribe, rows))?;
         Ok(written(&row, versioning))

@@ -262,6 +262,8 @@ impl Range {
             head: &mut self.head,
             importing: None,
             source: None,
+            is_replicated: false,
+            sender: None,
         }
     }
 
@@ -348,6 +350,7 @@ impl Range {
             | RangeOp::AbortUpload(_)
             | RangeOp::Redescribe(_)
             | RangeOp::RedescribeWith(..)
+            | RangeOp::Replicate(_)
             | RangeOp::ChangeAttribute(_)
             | RangeOp::ChangeRetention(..) => self.step(txn).request(op),
             RangeOp::Attributed(requester, op) => {
@@ -355,6 +358,7 @@ impl Range {
                 Step { source, ..self.step(txn) }.request(op)
             }
             RangeOp::Feed(op) => self.step(txn).feed(op),
+            RangeOp::Replication(bucket, op) => self.step(txn).replication(*bucket, op),
             RangeOp::Lifecycle(batch) => self.step(txn).lifecycle(batch),
             RangeOp::ChangeSlice(step) => self.step(txn).change_slice(step),
             RangeOp::Abandon(op) => self.abandon(txn, caller, op),

@@ -13,7 +13,7 @@ use crate::row::{
 };
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
-use ashlar_types::migration::{MigrationAnswer, MigrationQuery, Mode};
+use ashlar_types::migration::{MigrationAnswer, MigrationQuery};
 use ashlar_types::{
     Applied, AttributeKind, Attributes, BucketId, BucketShare, BucketState, COLLECT_SHARDS_MAX,
     ChangeAttribute, Command, CommandReply, Epoch, ExtentId, Generation, KeyPoint, ListEntry,
@@ -155,12 +155,15 @@ impl<'a> RangeReader<'a> {
     fn answer(&self, query: &RangeQuery) -> Result<RangeAnswer, Stop> {
         match query {
             RangeQuery::Object { at, bucket_epoch, span } => {
-                self.admit_key(at, *bucket_epoch)?;
-                Ok(self.object(at, self.current(at)?, None, *span, Wanted::All)?.0.into())
+                let row = self.readable(at, *bucket_epoch, || self.current(at))?;
+                Ok(self.object(at, row, None, *span, Wanted::All)?.0.into())
             }
             RangeQuery::ObjectSpan { at, bucket_epoch, is_versioned, version, span } => {
-                self.admit_key(at, *bucket_epoch)?;
-                self.object_span(at, *is_versioned, *version, *span)
+                let row = self.readable(at, *bucket_epoch, || match is_versioned {
+                    true => self.version_row(at, *version),
+                    false => self.current(at),
+                })?;
+                self.object_span(at, row, *is_versioned, *span)
             }
             RangeQuery::Pieces { at, object, from, to } => {
                 self.more_pieces(at, *object, *from, *to)
@@ -229,8 +232,7 @@ impl<'a> RangeReader<'a> {
             RangeQuery::SplitState => Ok(RangeAnswer::SplitState(self.split_state()?)),
             RangeQuery::Middle => Ok(RangeAnswer::Middle(self.middle()?)),
             RangeQuery::Version { at, bucket_epoch, version, span } => {
-                self.admit_key(at, *bucket_epoch)?;
-                let row = self.version_row(at, *version)?;
+                let row = self.readable(at, *bucket_epoch, || self.version_row(at, *version))?;
                 let version = Some(row.name());
                 Ok(self.object(at, row, version, *span, Wanted::All)?.0.into())
             }
@@ -251,6 +253,9 @@ impl<'a> RangeReader<'a> {
             RangeQuery::Feed(query) => {
                 let head = self.head()?.generation;
                 Ok(crate::feed::answer(&self.txn, &self.descriptor, head, query)?)
+            }
+            RangeQuery::Replication(query) => {
+                Ok(crate::replication::answer(&self.txn, &self.descriptor, query)?)
             }
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
@@ -296,35 +301,48 @@ impl<'a> RangeReader<'a> {
         if overlaps { Ok(()) } else { Err(QueryRefusal::OutsideRange) }
     }
 
-    fn admit_key(&self, at: &KeyPoint, epoch: Epoch) -> Result<(), Stop> {
+    /// Admits a read of the key, and returns the row that `find` selects with its replication status.
+    fn readable(
+        &self,
+        at: &KeyPoint,
+        epoch: Epoch,
+        find: impl FnOnce() -> Result<ObjectRow, Stop>,
+    ) -> Result<ObjectRow, Stop> {
         self.inside(at)?;
-        let mode = self.admit(at.bucket, epoch)?;
-        if self.txn.is_unsettled(at, mode)? { Err(Stop::Unsettled) } else { Ok(()) }
+        let known = self.admit(at.bucket, epoch)?;
+        if self.txn.is_unsettled(at, known.mode)? {
+            return Err(Stop::Unsettled);
+        }
+        let mut row = find()?;
+        if known.replication.is_some() {
+            self.txn.add_replication_status(self.id(), at, &mut row)?;
+        }
+        Ok(row)
     }
 
-    fn admit(&self, bucket: BucketId, epoch: Epoch) -> Result<Option<Mode>, Stop> {
+    fn admit(&self, bucket: BucketId, epoch: Epoch) -> Result<KnownBucket, Stop> {
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), bucket))?;
-        let mode = known.as_ref().and_then(|known| known.mode);
-        match known.map(|known| known.row) {
+        match known {
             None => Err(QueryRefusal::BucketEpoch { known: None }.into()),
-            Some(row) if row.state == BucketState::Fenced && epoch <= row.epoch => {
+            Some(KnownBucket { row, .. })
+                if row.state == BucketState::Fenced && epoch <= row.epoch =>
+            {
                 Err(QueryRefusal::BucketFenced.into())
             }
-            Some(row) if row.epoch != epoch => {
+            Some(KnownBucket { row, .. }) if row.epoch != epoch => {
                 Err(QueryRefusal::BucketEpoch { known: Some(row.epoch) }.into())
             }
-            Some(_) => Ok(mode),
+            Some(known) => Ok(known),
         }
     }
 
     fn object_span(
         &self,
         at: &KeyPoint,
+        row: ObjectRow,
         is_versioned: bool,
-        version: Option<VersionName>,
         span: Span,
     ) -> Result<RangeAnswer, Stop> {
-        let row = if is_versioned { self.version_row(at, version)? } else { self.current(at)? };
         let version = is_versioned.then(|| row.name());
         if matches!(row.content, ObjectContent::Plain(_)) {
             return Ok(self.object(at, row, version, span, Wanted::All)?.0.into());

@@ -116,6 +116,9 @@ impl Reconciliation {
         let (usage, hash) = count_objects(view, &target.interval)?;
         let mut rows = inherited_rows(&txn, source, target)?;
         rows.extend(self.bucket_rows(&txn, source, target, &usage)?);
+        for &bucket in self.buckets.keys().filter(|&&bucket| !self.root.has_replication(bucket)) {
+            rows.remove(&crate::replication::config_key(target.id, bucket));
+        }
         for (&bucket, usage) in &usage {
             rows.insert(key::usage(target.id, bucket), encode(usage));
             *self.used.entry(bucket).or_default() += usage.used();
@@ -147,19 +150,20 @@ impl Reconciliation {
     ) -> Result<Rows, CatalogError> {
         let mut known = BTreeMap::new();
         for (_, value) in txn.rows_under(&key::of_range(family::BUCKET, source.descriptor.id))? {
-            let KnownBucket { row, mode, .. } = decode(&value)?;
+            let KnownBucket { row, mode, replication, .. } = decode(&value)?;
             if self.buckets.get(&row.bucket).is_none_or(|newest| newest.epoch < row.epoch) {
                 self.buckets.insert(row.bucket, row.clone());
             }
-            known.insert(row.bucket, KnownBucket { row, slice: None, mode, has_feed: false });
+            // The root's setting may be older than the range's, and must still replace it.
+            let replication = replication.map(|_| 0);
+            known.insert(row.bucket, KnownBucket { mode, replication, ..KnownBucket::new(row) });
         }
         for row in self.root.buckets_with_quota() {
             let bytes = Some(usage.get(&row.bucket).map_or(0, UsageRow::used));
             let slice =
                 Some(Slice { bytes, asks: true, number: 0, changed: SliceChanged::default() });
-            let mode = known.get(&row.bucket).and_then(|known| known.mode);
-            known
-                .insert(row.bucket, KnownBucket { row: row.clone(), slice, mode, has_feed: false });
+            let entry = known.entry(row.bucket).or_insert_with(|| KnownBucket::new(row.clone()));
+            (entry.row, entry.slice) = (row.clone(), slice);
         }
         known.retain(|&bucket, _| target.interval.overlaps_bucket(bucket));
         // Events from a later restore generation than the root's would not precede the new ones.
@@ -205,7 +209,7 @@ fn inherited_rows(
     target: &RangeDescriptor,
 ) -> Result<Rows, CatalogError> {
     let mut rows = Rows::from_iter(txn.rows_under(&key::of_range(family::GARBAGE, target.id))?);
-    for family in [family::EXPIRY, family::REPAIR] {
+    for family in [family::LINKS, family::EXPIRY, family::QUEUE, family::REPAIR] {
         let prefix = key::of_range(family, source.descriptor.id);
         for (row, value) in txn.rows_under(&prefix)? {
             if belongs(&target.interval, &row, &value)? {

@@ -32,6 +32,7 @@ impl Step<'_, '_> {
             RangeOp::ChangeRetention(op, check) => {
                 self.change_attribute(op, *check, Edit::Attribute)
             }
+            RangeOp::Replicate(op) => self.replicate(op),
             _ => Err(Refusal::Unsupported.into()),
         }
     }

@@ -301,10 +301,7 @@ impl VersionRow {
     }
 
     pub(crate) fn name(&self) -> VersionName {
-        match self {
-            Self::Object(row) => row.name(),
-            Self::Marker(row) => row.version,
-        }
+        self.as_older().name()
     }
 
     pub(crate) fn generation(&self) -> Generation {
@@ -328,6 +325,13 @@ impl<'a> Version<'a> {
         match self {
             Self::Current(row) | Self::Noncurrent(row) => Some(row),
             Self::Marker(_) => None,
+        }
+    }
+
+    pub(crate) fn name(self) -> VersionName {
+        match self {
+            Self::Current(row) | Self::Noncurrent(row) => row.name(),
+            Self::Marker(row) => row.version,
         }
     }
 
@@ -521,6 +525,7 @@ pub(crate) struct MissingRow {
 /// `b`: a bucket as this range knows it.
 ///
 /// Format 1: without a slice. Format 2: with one. Format 3: with a mode. Format 4: with a change feed.
+/// Format 5: with replication.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct KnownBucket {
     pub(crate) row: BucketRow,
@@ -530,9 +535,15 @@ pub(crate) struct KnownBucket {
     pub(crate) mode: Option<Mode>,
     /// Whether the range records the bucket's changes.
     pub(crate) has_feed: bool,
+    /// The revision of the replication setting. Once there is one, new versions get positions.
+    pub(crate) replication: Option<u64>,
 }
 
 impl KnownBucket {
+    pub(crate) fn new(row: BucketRow) -> Self {
+        Self { row, slice: None, mode: None, has_feed: false, replication: None }
+    }
+
     pub(crate) fn is_migrating(&self) -> bool {
         self.mode.is_some_and(|mode| mode.phase != Phase::Ended)
     }
@@ -544,7 +555,9 @@ impl Serialize for KnownBucket {
             1 => self.row.serialize(serializer),
             2 => (&self.row, self.slice).serialize(serializer),
             3 => (&self.row, self.slice, self.mode).serialize(serializer),
-            _ => (&self.row, self.slice, self.mode, self.has_feed).serialize(serializer),
+            4 => (&self.row, self.slice, self.mode, self.has_feed).serialize(serializer),
+            _ => (&self.row, self.slice, self.mode, self.has_feed, self.replication)
+                .serialize(serializer),
         }
     }
 }
@@ -563,9 +576,12 @@ pub(crate) struct Slice {
 
 impl Versioned for KnownBucket {
     const NAME: &'static str = "bucket row of a range";
-    const VERSION: u8 = 4;
+    const VERSION: u8 = 5;
 
     fn version(&self) -> u8 {
+        if self.replication.is_some() {
+            return 5;
+        }
         if self.has_feed {
             return 4;
         }
@@ -576,7 +592,11 @@ impl Versioned for KnownBucket {
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        let known = |(row, slice, mode)| Self { row, slice, mode, has_feed: false };
+        let known = |(row, slice, mode)| Self { slice, mode, ..Self::new(row) };
+        if version == 4 {
+            let with_feed = |(fields, has_feed)| Self { has_feed, ..known(fields) };
+            return Some(whole(Self::NAME, version, body).map(with_feed));
+        }
         if version == 3 {
             return Some(whole(Self::NAME, version, body).map(known));
         }

@@ -15,6 +15,7 @@ use crate::feed::EventRow;
 use crate::key::{self, family};
 use crate::quota::divide_slice;
 use crate::range::{DESCRIPTOR_FIELD, Range};
+use crate::replication::QueueRow;
 use crate::retry::RetryTable;
 use crate::row::{DescriptorRow, MissingRow, Prepared, SplitRow, UsageRow, counted};
 use crate::step::{Stop, put_usage};
@@ -31,19 +32,37 @@ use std::collections::BTreeMap;
 /// takes a new version of apply.
 const ROWS_PER_STEP: usize = if cfg!(test) { 3 } else { 512 };
 /// What is keyed by the range, and copied for the right side.
-const COPIED: [u8; 6] =
-    [family::FEED, family::BUCKET, family::EVENT, family::EXPIRY, family::REPAIR, family::RESULT];
+const COPIED: [u8; 8] = [
+    family::LINKS,
+    family::FEED,
+    family::BUCKET,
+    family::EVENT,
+    family::EXPIRY,
+    family::QUEUE,
+    family::REPAIR,
+    family::RESULT,
+];
 /// What is keyed by the range, and of which the left side keeps only its own. All results stay: a resend finds its own
 /// on the side where its key is now.
-const TRIMMED: [u8; 6] =
-    [family::FEED, family::BUCKET, family::EVENT, family::EXPIRY, family::USAGE, family::REPAIR];
-/// What the right side has under its own id before it is a range.
-pub(crate) const BEFORE_BIRTH: [u8; 7] = [
+const TRIMMED: [u8; 8] = [
+    family::LINKS,
     family::FEED,
     family::BUCKET,
     family::EVENT,
     family::EXPIRY,
     family::USAGE,
+    family::QUEUE,
+    family::REPAIR,
+];
+/// What the right side has under its own id before it is a range.
+pub(crate) const BEFORE_BIRTH: [u8; 9] = [
+    family::LINKS,
+    family::FEED,
+    family::BUCKET,
+    family::EVENT,
+    family::EXPIRY,
+    family::USAGE,
+    family::QUEUE,
     family::REPAIR,
     family::RESULT,
 ];
@@ -98,6 +117,9 @@ impl Side {
         if row[0] == family::EVENT && bug!("child-without-events") {
             return Ok(false);
         }
+        if row[0] == family::QUEUE && bug!("child-without-replication-queue") {
+            return Ok(false);
+        }
         belongs(&self.right, row, value)
     }
 
@@ -119,12 +141,15 @@ pub(crate) fn is_of(interval: &Interval, row: &[u8]) -> bool {
 /// Whether a row that is keyed by a range says something of keys in an interval.
 pub(crate) fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<bool, CatalogError> {
     match row[0] {
-        family::FEED | family::BUCKET | family::USAGE => {
+        family::LINKS | family::FEED | family::BUCKET | family::USAGE => {
             Ok(interval.overlaps_bucket(bucket_of(row)?))
         }
         family::EVENT => {
             let key = decode::<EventRow>(value)?.event.key;
             Ok(interval.contains(&KeyPoint::new(bucket_of(row)?, key)))
+        }
+        family::QUEUE => {
+            Ok(interval.contains(&KeyPoint::new(bucket_of(row)?, decode::<QueueRow>(value)?.key)))
         }
         family::EXPIRY => Ok(row.get(17..).is_some_and(|expires| is_of(interval, expires))),
         family::REPAIR => Ok(interval.contains(decode::<MissingRow>(value)?.owner.at())),

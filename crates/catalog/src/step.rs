@@ -40,6 +40,10 @@ pub(crate) struct Step<'s, 'v> {
     pub(crate) importing: Option<KnownBucket>,
     /// What causes the changes of this command, for the change feed.
     pub(crate) source: Option<Source>,
+    /// Set on admission if the bucket has or had replication.
+    pub(crate) is_replicated: bool,
+    /// The bucket whose replica is being merged.
+    pub(crate) sender: Option<BucketId>,
 }
 
 impl Step<'_, '_> {
@@ -52,13 +56,13 @@ impl Step<'_, '_> {
 
     /// Judges what comes before every operation on a key: the interval, the bucket, its epoch. Gives whether versions are
     /// kept.
-    pub(crate) fn admit(&self, at: &KeyPoint, epoch: Epoch) -> Result<Versioning, Stop> {
+    pub(crate) fn admit(&mut self, at: &KeyPoint, epoch: Epoch) -> Result<Versioning, Stop> {
         self.admit_growth(at, epoch).map(|(versioning, _)| versioning)
     }
 
     /// As `admit`, of what may make the bucket larger. Gives also the range's slice of its quota.
     pub(crate) fn admit_growth(
-        &self,
+        &mut self,
         at: &KeyPoint,
         epoch: Epoch,
     ) -> Result<(Versioning, Option<Slice>), Stop> {
@@ -66,7 +70,10 @@ impl Step<'_, '_> {
             return Ok((known.row.versioning, known.slice));
         }
         let known = self.admit_bucket(at, epoch)?;
-        if known.has_feed && self.source.is_none() && !bug!("change-without-event") {
+        if (known.has_feed || self.is_replicated)
+            && self.source.is_none()
+            && !bug!("change-without-event")
+        {
             return Err(Refusal::RequesterRequired.into());
         }
         match self.txn.write_refusal(at, known.mode)? {
@@ -76,7 +83,11 @@ impl Step<'_, '_> {
     }
 
     /// The checks that clients' writes share with imports.
-    pub(crate) fn admit_bucket(&self, at: &KeyPoint, epoch: Epoch) -> Result<KnownBucket, Stop> {
+    pub(crate) fn admit_bucket(
+        &mut self,
+        at: &KeyPoint,
+        epoch: Epoch,
+    ) -> Result<KnownBucket, Stop> {
         if !self.interval.contains(at) && !bug!("write-outside-of-the-range") {
             return Err(Refusal::OutsideRange.into());
         }
@@ -90,6 +101,7 @@ impl Step<'_, '_> {
         if row.epoch != epoch {
             return Err(Refusal::BucketEpoch { known: Some(row.epoch) }.into());
         }
+        self.is_replicated = known.replication.is_some();
         Ok(known)
     }
 

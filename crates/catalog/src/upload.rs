@@ -118,17 +118,17 @@ impl Step<'_, '_> {
                 _ => Err(refusal.into()),
             };
         }
-        let unused = self.match_parts(op)?;
+        let unused = self.match_parts(&op.at, op.upload, &op.parts)?;
         let mut upload: UploadRow = self.txn.upload_row(&op.at, generation)?;
         if let (Some(default), None) = (default, upload.attributes.get(AttributeKind::Retention)) {
             upload.attributes.change(AttributeChange::Put(Attribute::DefaultRetention(default)));
         }
-        let size = size_of(op)?;
+        let size = size_of(&op.parts)?;
         self.check_new_version(&op.at, &upload.attributes, versioning)?;
         let replaced = self.replaced_bytes(&op.at, slice, current.as_ref(), versioning)?;
         self.judge_growth(op.at.bucket, slice, replaced.saturating_add(counted), size)?;
         self.count_parts(op.at.bucket, counted, 0)?;
-        let row = self.completed_object(op, size, &upload, versioning);
+        let row = self.completed_object(op, size, &upload, versioning)?;
         let new = Version::Current(&row);
         self.add_version(&op.at, Cause::CompleteUpload, current.as_ref(), new, versioning)?;
         self.free_unused(&op.at, op.upload, &unused)?;
@@ -324,10 +324,15 @@ impl Step<'_, '_> {
     }
 
     /// Judges that the chosen parts are the ones that the gateway read; gives the numbers of those not chosen.
-    fn match_parts(&self, op: &CompleteUpload) -> Result<Vec<u16>, Stop> {
-        let mut chosen = op.parts.iter().peekable();
+    pub(crate) fn match_parts(
+        &self,
+        at: &KeyPoint,
+        upload: UploadId,
+        parts: &[(PartSummary, ObjectId)],
+    ) -> Result<Vec<u16>, Stop> {
+        let mut chosen = parts.iter().peekable();
         let mut unused = Vec::new();
-        for (_, value) in self.txn.rows_under(&key::parts(&op.at, op.upload))? {
+        for (_, value) in self.txn.rows_under(&key::parts(at, upload))? {
             let part: PartRow = decode(&value)?;
             let matches = |(summary, object): &&(PartSummary, ObjectId)| {
                 summary.number == part.record.number
@@ -338,7 +343,7 @@ impl Step<'_, '_> {
                 unused.push(part.record.number);
             }
         }
-        if chosen.peek().is_some() || op.parts.is_empty() {
+        if chosen.peek().is_some() || parts.is_empty() {
             return Err(Refusal::PartsChanged.into());
         }
         Ok(unused)
@@ -350,14 +355,14 @@ impl Step<'_, '_> {
         size: u64,
         upload: &UploadRow,
         versioning: Versioning,
-    ) -> ObjectRow {
-        ObjectRow {
+    ) -> Result<ObjectRow, CatalogError> {
+        Ok(ObjectRow {
             size,
             modified_ms: op.modified_ms,
             etag: op.etag,
             checksums: op.checksums.clone(),
             object: op.object,
-            generation: self.next_generation(),
+            generation: self.version_generation(&op.at)?,
             token: op.token,
             description: upload.record.description.clone(),
             content: ObjectContent::Parts(op.upload),
@@ -365,7 +370,7 @@ impl Step<'_, '_> {
             revision: 0,
             attributes: self
                 .start_retention(of_completed(upload.attributes.clone()), op.modified_ms),
-        }
+        })
     }
 
     fn keep_completed(&mut self, op: &CompleteUpload, upload: UploadRecord, row: ObjectRow) {
@@ -420,8 +425,8 @@ fn repeated(
     })
 }
 
-fn size_of(op: &CompleteUpload) -> Result<u64, Refusal> {
-    let sizes = op.parts.iter().map(|(part, _)| part.size);
+pub(crate) fn size_of(parts: &[(PartSummary, ObjectId)]) -> Result<u64, Refusal> {
+    let sizes = parts.iter().map(|(part, _)| part.size);
     sizes.into_iter().try_fold(0_u64, u64::checked_add).ok_or(Refusal::Unsupported)
 }
 
@@ -437,5 +442,6 @@ fn parts_hash(op: &CompleteUpload) -> u128 {
 /// The attributes that an object takes from its upload.
 fn of_completed(mut attributes: Attributes) -> Attributes {
     attributes.change(AttributeChange::Delete(AttributeKind::Initiator));
+    attributes.change(AttributeChange::Delete(AttributeKind::Stamps));
     attributes
 }

@@ -130,12 +130,21 @@ impl Txn<'_> {
         at: &KeyPoint,
         generation: Generation,
     ) -> Result<Option<ObjectRow>, CatalogError> {
+        match self.version_at(at, generation)? {
+            Some(VersionRow::Object(row)) => Ok(Some(row)),
+            Some(VersionRow::Marker(_)) | None => Ok(None),
+        }
+    }
+
+    /// The object or delete marker that has this generation.
+    pub(crate) fn version_at(
+        &self,
+        at: &KeyPoint,
+        generation: Generation,
+    ) -> Result<Option<VersionRow>, CatalogError> {
         match self.current(at)? {
-            Some(row) if row.generation == generation => Ok(Some(row)),
-            Some(_) | None => match self.older_at(at, generation)? {
-                Some(VersionRow::Object(row)) => Ok(Some(row)),
-                Some(VersionRow::Marker(_)) | None => Ok(None),
-            },
+            Some(row) if row.generation == generation => Ok(Some(VersionRow::Object(row))),
+            Some(_) | None => self.older_at(at, generation),
         }
     }
 }
@@ -190,7 +199,7 @@ impl Step<'_, '_> {
             return Ok(marked);
         }
         let (at, modified_ms) = (&op.at, op.deleted_ms);
-        let generation = self.next_generation();
+        let generation = self.version_generation(at)?;
         let version = match versioning {
             Versioning::On => {
                 VersionName::Id(VersionId { generation, tag: marker_tag(op, generation) })
@@ -219,28 +228,36 @@ impl Step<'_, '_> {
             return Err(Refusal::Unsupported.into());
         }
         let current = self.txn.current(at)?;
-        if let Some(row) = current.as_ref().filter(|row| row.name() == op.version) {
-            self.check_unlocked(&row.attributes, check)?;
-            self.next_generation();
-            let next = self.txn.next_older(at, row.generation)?;
-            let (before, moved) = (Some(Version::Current(row)), next.as_ref().and_then(promotion));
-            self.change(&Change { at, cause, before, after: None, moved })?;
-            return Ok(Applied::VersionDeleted { marker: false });
-        }
-        let Some(older) = self.txn.older(at, op.version)? else {
-            return Ok(Applied::VersionDeleted { marker: false });
+        let found = match current.clone().filter(|row| row.name() == op.version) {
+            Some(row) => Some(VersionRow::Object(row)),
+            None => self.txn.older(at, op.version)?,
         };
-        if let VersionRow::Object(row) = &older {
+        let Some(found) = found else { return Ok(Applied::VersionDeleted { marker: false }) };
+        if let VersionRow::Object(row) = &found {
             self.check_unlocked(&row.attributes, check)?;
         }
+        self.remove_stored(at, cause, current.as_ref(), &found)?;
+        Ok(Applied::VersionDeleted { marker: matches!(found, VersionRow::Marker(_)) })
+    }
+
+    /// Removes `found`, which may be `current`, and promotes the next version if it was the newest.
+    pub(crate) fn remove_stored(
+        &mut self,
+        at: &KeyPoint,
+        cause: Cause,
+        current: Option<&ObjectRow>,
+        found: &VersionRow,
+    ) -> Result<(), CatalogError> {
         self.next_generation();
-        let next = match current {
-            Some(_) => None,
-            None => self.txn.newest_older_except(at, older.generation())?,
+        let (before, next) = match current {
+            Some(row) if row.generation == found.generation() => {
+                (Version::Current(row), self.txn.next_older(at, row.generation)?)
+            }
+            Some(_) => (found.as_older(), None),
+            None => (found.as_older(), self.txn.newest_older_except(at, found.generation())?),
         };
-        let (before, moved) = (Some(older.as_older()), next.as_ref().and_then(promotion));
-        self.change(&Change { at, cause, before, after: None, moved })?;
-        Ok(Applied::VersionDeleted { marker: matches!(older, VersionRow::Marker(_)) })
+        let moved = next.as_ref().and_then(promotion);
+        self.change(&Change { at, cause, before: Some(before), after: None, moved })
     }
 }
 

@@ -14,6 +14,7 @@ mod notifications;
 mod query;
 mod quotas;
 mod replicas;
+mod replication;
 pub(crate) mod root_outage;
 mod settings;
 mod versions;

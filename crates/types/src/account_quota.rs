@@ -102,6 +102,9 @@ impl BucketSetting {
             Self::Notifications(setting) => {
                 (setting.rules.len(), setting.rules.iter().map(|rule| rule.events.len()).sum())
             }
+            Self::Replication(setting) => {
+                (setting.rules.len(), setting.rules.iter().map(|rule| rule.tags.len()).sum())
+            }
             Self::Policy(_) | Self::Acl(_) | Self::Encryption(_) => (0, 0),
             Self::Ownership(_)
             | Self::PublicAccessBlock(_)

@@ -42,6 +42,7 @@ mod quota;
 mod record;
 mod removal;
 mod replicas;
+pub mod replication;
 mod root;
 pub mod seeded;
 mod settings;

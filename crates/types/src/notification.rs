@@ -157,7 +157,7 @@ impl FromIterator<EventType> for EventTypes {
     }
 }
 
-/// A webhook or a message broker, stored as an entity of the root.
+/// A webhook, a message broker or an S3 store, stored as an entity of the root.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Target {
@@ -167,7 +167,7 @@ pub struct Target {
     pub account: String,
     /// Unique within the account.
     pub name: String,
-    /// `webhook`, or the kind of broker.
+    /// `webhook`, [`Target::STORE`], or the kind of broker.
     pub kind: String,
     /// The part of the URL that is not secret.
     pub endpoint: String,
@@ -179,6 +179,16 @@ pub struct Target {
     pub is_operator_target: bool,
     /// The URL and the credentials, encrypted and bound to `id`.
     pub sealed_secrets: Vec<u8>,
+}
+
+impl Target {
+    /// The kind of an S3 store, which receives replicas and no notifications.
+    pub const STORE: &str = "s3";
+
+    /// Whether it is of that kind.
+    pub fn is_store(&self) -> bool {
+        self.kind == Self::STORE
+    }
 }
 
 /// Identifies a target, which may not exist.

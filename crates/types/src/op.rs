@@ -164,6 +164,10 @@ pub enum RangeOp {
     /// A client's command on an object or an upload, with the request behind it. A range that records the bucket's
     /// changes accepts such commands only in this form.
     Attributed(Box<crate::feed::Requester>, Box<RangeOp>),
+    /// Changes the replication setting or the queues of a bucket.
+    Replication(BucketId, crate::replication::ReplicationOp),
+    /// Merges a version or a removal from another bucket. Like a client's command, it needs [`RangeOp::Attributed`].
+    Replicate(Box<crate::replication::Replicate>),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).
@@ -460,6 +464,8 @@ pub enum Applied {
         /// Whether the command should be repeated.
         more: bool,
     },
+    /// Nothing has changed: the replica must be sent again with its content.
+    ContentNeeded,
 }
 
 /// Why a command was not applied. The same on every replica.
@@ -594,6 +600,12 @@ pub enum Refusal {
          get a new cursor, then list the bucket"
     )]
     FeedGap,
+    /// The range cannot end, because it holds the replication state of a bucket.
+    #[error("the range covers a replicated bucket")]
+    HasReplication,
+    /// The bucket does not take a replica.
+    #[error("{0}")]
+    Replica(crate::replication::ReplicaRefusal),
 }
 
 /// What keeps a range from ending.

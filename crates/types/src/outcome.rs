@@ -59,6 +59,8 @@ impl Refusal {
             | Self::StaleImport
             | Self::HasFeed
             | Self::FeedGap
+            | Self::HasReplication
+            | Self::Replica(_)
             | Self::LockNeedsVersioning
             | Self::DeleteMarker { .. } => RefusalClass::Final,
         }

@@ -157,6 +157,8 @@ pub enum RangeQuery {
     Migration(crate::migration::MigrationQuery),
     /// A read of change feeds.
     Feed(crate::feed::FeedQuery),
+    /// A read of replication state.
+    Replication(crate::replication::ReplicationQuery),
 }
 
 /// Which bytes of an object a read wants.
@@ -338,6 +340,8 @@ pub enum RangeAnswer {
     Migration(crate::migration::MigrationAnswer),
     /// The answer to [`RangeQuery::Feed`].
     Feed(crate::feed::FeedAnswer),
+    /// The answer to [`RangeQuery::Replication`].
+    Replication(crate::replication::ReplicationAnswer),
 }
 
 /// A page, and where the next one begins.

@@ -117,6 +117,8 @@ table! {
     ChangeFeed(crate::feed::FeedSetting) since crate::FEED_VERSIONS.root,
     /// The rules for notifications.
     Notifications(crate::notification::Notifications) since crate::NOTIFICATION_VERSIONS.root,
+    /// The rules for replication, and the buckets that replicate to this one.
+    Replication(Box<crate::replication::Replication>) since crate::REPLICATION_VERSIONS.root,
 }
 
 table! {
@@ -140,6 +142,10 @@ table! {
     DefaultRetention(crate::lock::DefaultRetention) since SETTINGS_VERSIONS.ranges,
     /// The id of an imported version. It never changes.
     ForeignId(crate::ForeignId) since crate::MIGRATION_VERSIONS.ranges,
+    /// The replication state. Only apply changes it.
+    Stamps(crate::replication::Stamps) since crate::REPLICATION_VERSIONS.ranges,
+    /// Added to the answer of a read. It is never stored.
+    ReplicationStatus(crate::replication::Status) since crate::REPLICATION_VERSIONS.ranges,
 }
 
 impl Versioned for BucketSetting {

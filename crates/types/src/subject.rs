@@ -1,6 +1,7 @@
 //! What a command to a range is about: the key that it is for, and the content that it names.
 
 use crate::migration::ImportAction;
+use crate::replication::{Location, ReplicaChange, ReplicaContent};
 use crate::{Content, Epoch, KeyPoint, RangeOp};
 
 /// What a command for one key is about.
@@ -35,8 +36,16 @@ impl RangeOp {
                 ImportAction::Part(part) => (&op.at, Some(&part.content)),
                 _ => (&op.at, None),
             },
+            Self::Replicate(op) => match &op.change {
+                ReplicaChange::Version(
+                    _,
+                    Some(ReplicaContent { location: Location::Plain(content), .. }),
+                ) => (&op.at, Some(content)),
+                _ => (&op.at, None),
+            },
             Self::Attributed(_, op) => return op.subject(),
             Self::SetBucket(_)
+            | Self::Replication(..)
             | Self::Feed(_)
             | Self::SetMode(_)
             | Self::FenceBucket { .. }
@@ -93,8 +102,10 @@ impl RangeOp {
             Self::CreateUploadWith(op, _) => &mut op.bucket_epoch,
             Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => &mut op.bucket_epoch,
             Self::Import(op) => &mut op.bucket_epoch,
+            Self::Replicate(op) => &mut op.bucket_epoch,
             Self::Attributed(_, op) => return op.set_bucket_epoch(epoch),
             Self::Abandon(_)
+            | Self::Replication(..)
             | Self::Feed(_)
             | Self::SetMode(_)
             | Self::SetBucket(_)

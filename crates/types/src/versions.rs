@@ -14,14 +14,14 @@ pub struct ApplyVersions {
     /// 5: buckets have profiles of their own; work behind the foreground can be paused; a quota that was taken back is
     /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves. 7: bucket settings.
     /// 8: account quotas; bucket quotas outlast their buckets. 9: migration records and more identity kinds.
-    /// 10: the change feed setting. 11: notification rules and targets.
+    /// 10: the change feed setting. 11: notification rules and targets. 12: the replication setting.
     pub root: u32,
     /// Of the ranges of data. 1: the first. 2: ranges split. 3: buckets keep versions. 4: buckets have quotas, empty
     /// ranges end. 5: no range ends with a slice of a quota, all others may; what a fence frees has a generation of its own.
     /// 6: a delete that its client sends again is answered as it was; all ranges refuse a bucket before any aborts its uploads;
     /// many parts are freed by several entries. 7: object attributes, paged part lists.
     /// 8: the parts of all open uploads are counted; worker cursors. 9: migration. 10: change feeds.
-    /// 11: consumers of change feeds.
+    /// 11: consumers of change feeds. 12: bucket replication.
     pub ranges: u32,
 }
 
@@ -60,8 +60,10 @@ pub const MIGRATION_VERSIONS: ApplyVersions = ApplyVersions { root: 9, ranges: 9
 pub const FEED_VERSIONS: ApplyVersions = ApplyVersions { root: 10, ranges: 10 };
 /// The first versions with bucket notifications.
 pub const NOTIFICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 11, ranges: 11 };
+/// The first versions with bucket replication.
+pub const REPLICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 12, ranges: 12 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = NOTIFICATION_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = REPLICATION_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
@@ -124,6 +126,7 @@ impl RangeOp {
             Self::SetMode(_) | Self::Import(_) => MIGRATION_VERSIONS.ranges,
             Self::Feed(crate::feed::FeedOp::Consumer(..)) => NOTIFICATION_VERSIONS.ranges,
             Self::Feed(_) => FEED_VERSIONS.ranges,
+            Self::Replication(..) | Self::Replicate(_) => REPLICATION_VERSIONS.ranges,
             Self::Attributed(_, op) => op.apply_version().max(FEED_VERSIONS.ranges),
             Self::ChangeSlice(_) => QUOTAS.ranges,
             Self::DeleteVersion(_) => OBJECT_VERSIONS.ranges,

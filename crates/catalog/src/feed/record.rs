@@ -56,8 +56,10 @@ fn kind_of(change: &Change<'_>) -> Option<EventKind> {
         }
         Cause::Edit(Edit::Attribute | Edit::Transition) => {
             let [before, after] = [change.before?.object()?, change.after?.object()?];
-            let differs =
-                |kind: &AttributeKind| before.attributes.get(*kind) != after.attributes.get(*kind);
+            let differs = |kind: &AttributeKind| {
+                *kind != AttributeKind::Stamps
+                    && before.attributes.get(*kind) != after.attributes.get(*kind)
+            };
             let kind = AttributeKind::ALL.iter().copied().find(differs)?;
             Some(match after.attributes.get(kind) {
                 Some(_) => EventKind::AttributePut(kind),
@@ -75,12 +77,8 @@ fn mirror_time(version: Version<'_>) -> Option<String> {
 }
 
 fn describe(version: Version<'_>, versioning: Versioning) -> EventVersion {
-    let name = match version {
-        Version::Current(row) | Version::Noncurrent(row) => row.name(),
-        Version::Marker(row) => row.version,
-    };
     EventVersion {
-        name: (versioning != Versioning::Off).then_some(name),
+        name: (versioning != Versioning::Off).then(|| version.name()),
         foreign_id: version.foreign_id().cloned(),
         content: version.object().map(|row| (row.size, row.etag)),
     }

@@ -37,6 +37,10 @@ impl Root {
         })
     }
 
+    pub(crate) fn has_replication(&self, bucket: BucketId) -> bool {
+        self.settings.get(&bucket).is_some_and(|all| all.contains_key(&SettingKind::Replication))
+    }
+
     pub(crate) fn notifications(&self, bucket: BucketId) -> Option<&Notifications> {
         match self.settings.get(&bucket)?.get(&SettingKind::Notifications)? {
             BucketSetting::Notifications(setting) => Some(setting),

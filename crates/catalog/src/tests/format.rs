@@ -107,8 +107,7 @@ fn is_written_so<T: Versioned + PartialEq + std::fmt::Debug>(value: &T, bytes: &
 /// A row without a quota is the one of before there were any.
 #[test]
 fn rows_of_quotas() {
-    let mut known =
-        KnownBucket { row: bucket_row(EPOCH), slice: None, mode: None, has_feed: false };
+    let mut known = KnownBucket::new(bucket_row(EPOCH));
     is_written_so(&known, "0107010000");
     assert_eq!(decode::<BucketRow>(&encode(&known)), Ok(bucket_row(EPOCH)));
     let changed = SliceChanged { was: 400, is: 300 };

@@ -100,6 +100,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
         | RangeQuery::Feed(_)
+        | RangeQuery::Replication(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => {}
     }

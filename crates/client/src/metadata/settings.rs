@@ -38,6 +38,10 @@ impl Client {
             };
             return Box::pin(self.set_notification_rules(bucket, rules)).await;
         }
+        // It has a revision and a copy in each range: see `replace_replication`.
+        if change.kind() == SettingKind::Replication {
+            return Err(Failure::Refused(ashlar_types::Refusal::Unsupported));
+        }
         // Before the upgrade there is nothing to remove.
         let is_optional = change.value().is_none() || is_only_read_back(change.kind());
         if is_optional && !self.0.uses_versions(versions_for(change.kind())).await? {

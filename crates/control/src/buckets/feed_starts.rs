@@ -1,4 +1,4 @@
-//! Brings the ranges of a bucket in line with its change feed and notification settings, after an interrupted request or a recovery.
+//! Brings the ranges of a bucket in line with its change feed, notification and replication settings, after an interrupted request or a recovery.
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_auth::Auth;
@@ -12,13 +12,20 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Between checks whether this node leads the root, so that a new leader starts soon.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The revisions of a bucket's settings; 0 for one that it lacks.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Revisions {
+    notifications: u64,
+    replication: u64,
+}
+
 pub(crate) struct FeedStarts {
     pub(crate) auth: Auth,
 }
 
 impl Worker for FeedStarts {
-    /// The revision of each bucket's notification setting that this leader has sent to all ranges.
-    type State = BTreeMap<BucketId, u64>;
+    /// What this leader has sent to all ranges of each bucket.
+    type State = BTreeMap<BucketId, Revisions>;
     const NAME: &'static str = "start change feeds";
     const SCOPE: Scope = Scope::RootLeader;
 
@@ -31,8 +38,10 @@ impl Worker for FeedStarts {
         let earlier = std::mem::take(sent);
         for bucket in buckets.iter().filter(|bucket| bucket.row.state == BucketState::Open) {
             let id = bucket.row.bucket;
-            match Box::pin(self.start(bucket, earlier.get(&id).copied())).await {
-                Ok(revision) => sent.extend(revision.map(|revision| (id, revision))),
+            match Box::pin(self.start(bucket, earlier.get(&id).copied().unwrap_or_default())).await
+            {
+                Ok(revisions) if revisions == Revisions::default() => {}
+                Ok(revisions) => drop(sent.insert(id, revisions)),
                 Err(failure) => {
                     tracing::warn!(bucket = %bucket.name, %failure, "cannot verify that all ranges record the bucket's changes; retrying in a minute");
                 }
@@ -43,20 +52,26 @@ impl Worker for FeedStarts {
 }
 
 impl FeedStarts {
-    /// Returns the revision of the notification setting, which every range has then.
-    async fn start(&self, bucket: &Bucket, sent: Option<u64>) -> Result<Option<u64>, Failure> {
+    /// Returns the revisions that every range has then.
+    async fn start(&self, bucket: &Bucket, mut sent: Revisions) -> Result<Revisions, Failure> {
         let (client, settings) = (self.auth.client(), self.auth.bucket_settings(bucket).await?);
         if settings.get(SettingKind::ChangeFeed).is_some() {
             // A read without a cursor sends a command only if some range is not recording.
             client.read_feed(bucket, &FeedRequest::new(FeedStart::Latest(Vec::new()))).await?;
         }
-        let Some(BucketSetting::Notifications(setting)) = settings.get(SettingKind::Notifications)
-        else {
-            return Ok(None);
-        };
-        if sent != Some(setting.revision) {
+        if let Some(BucketSetting::Notifications(setting)) =
+            settings.get(SettingKind::Notifications)
+            && sent.notifications != setting.revision
+        {
             client.subscribe(bucket, setting).await?;
+            sent.notifications = setting.revision;
         }
-        Ok(Some(setting.revision))
+        if let Some(BucketSetting::Replication(setting)) = settings.get(SettingKind::Replication)
+            && sent.replication != setting.revision
+        {
+            client.configure_replication(bucket, setting).await?;
+            sent.replication = setting.revision;
+        }
+        Ok(sent)
     }
 }

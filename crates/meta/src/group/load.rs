@@ -90,6 +90,7 @@ impl Load {
             | RangeQuery::Cursor(_)
             | RangeQuery::Migration(_)
             | RangeQuery::Feed(_)
+            | RangeQuery::Replication(_)
             | RangeQuery::MergeState => return None,
         };
         Some(KeyPoint::new(bucket, prefix.max(after).clone()))

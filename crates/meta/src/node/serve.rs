@@ -271,6 +271,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
         | RangeQuery::Feed(_)
+        | RangeQuery::Replication(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => true,
     }

@@ -1,0 +1,317 @@
+//! Merges the versions and tombstones of another bucket. The result does not depend on their order or repetition.
+
+use super::rows::item_of;
+use crate::change::{Cause, Change, Edit};
+use crate::row::{MarkerRow, ObjectContent, ObjectRow, Slice, StoredContent, Version, VersionRow};
+use crate::step::{Step, Stop};
+use crate::upload::size_of;
+use crate::{CatalogError, key, lock};
+use ashlar_types::lock::{LockCheck, LockMode, Retention};
+use ashlar_types::replication::{
+    Location, MUTABLE_ATTRIBUTES, POSITION_MAX, ReplicaChange, ReplicaContent, ReplicaObject,
+    ReplicaRefusal, ReplicaVersion, Replicate, Tombstone,
+};
+use ashlar_types::{
+    Applied, Attribute, AttributeChange, AttributeKind, Attributes, ExtentOwner, Generation,
+    KeyPoint, ObjectId, Refusal, VersionName, Versioning, bug,
+};
+
+const CONFLICT: Refusal = Refusal::Replica(ReplicaRefusal::Conflict);
+
+/// A version that the bucket lacks.
+struct Arrival<'a> {
+    at: &'a KeyPoint,
+    version: &'a ReplicaVersion,
+    /// The version `null` that it replaces.
+    replaced: Option<VersionRow>,
+    versioning: Versioning,
+    slice: Option<Slice>,
+}
+
+impl Step<'_, '_> {
+    pub(crate) fn replicate(&mut self, op: &Replicate) -> Result<Applied, Stop> {
+        let (versioning, slice) = self.admit_growth(&op.at, op.bucket_epoch)?;
+        let config = self.txn.config(self.range, op.at.bucket)?;
+        if !config.is_some_and(|config| config.sources.contains(&op.source)) {
+            return Err(Refusal::Replica(ReplicaRefusal::NotLinked).into());
+        }
+        self.sender = Some(op.source);
+        let (version, content) = match &op.change {
+            ReplicaChange::Tombstone(tombstone) => return self.merge_tombstone(&op.at, *tombstone),
+            ReplicaChange::Version(version, content) => (version, content.as_ref()),
+        };
+        check_version(version, versioning)?;
+        let (at, name) = (&op.at, version.name());
+        if let Some(stored) = self.txn.version_at(at, version.position)? {
+            self.merge_stored(at, stored, version)?;
+            return self.discard_replica(at, content);
+        }
+        let replaced = self.txn.version(at, Some(name))?;
+        if replaced.is_some() && name != VersionName::Null {
+            return Err(CONFLICT.into());
+        }
+        let is_superseded =
+            replaced.as_ref().is_some_and(|row| row.generation() > version.position);
+        if (is_superseded && !bug!("late-replica-wins")) || self.is_removed(op, version)? {
+            return self.discard_replica(at, content);
+        }
+        let arrival = Arrival { at, version, replaced, versioning, slice };
+        match (&version.object, content) {
+            (Some(object), Some(content)) => self.add_object(&arrival, object, content)?,
+            (Some(_), None) => return Ok(Applied::ContentNeeded),
+            (None, None) => self.add_marker(&arrival)?,
+            (None, Some(_)) => return Err(Refusal::Unsupported.into()),
+        }
+        Ok(Applied::Done)
+    }
+
+    fn lock_check(&self) -> LockCheck {
+        self.by_both_clocks(LockCheck { now_ms: self.change_time_ms(), bypass_governance: false })
+    }
+
+    fn is_removed(&self, op: &Replicate, version: &ReplicaVersion) -> Result<bool, Stop> {
+        let row = self.txn.tombstone(&op.at, item_of(version.name(), version.position))?;
+        let Some(row) = row.filter(|row| row.tombstone.position >= version.position) else {
+            return Ok(false);
+        };
+        if row.tombstone.name != version.name() {
+            return Err(CONFLICT.into());
+        }
+        Ok(row.is_shared || row.time_ms >= op.resync_ms)
+    }
+
+    /// Frees content that the bucket does not need.
+    fn discard_replica(
+        &mut self,
+        at: &KeyPoint,
+        content: Option<&ReplicaContent>,
+    ) -> Result<Applied, Stop> {
+        match content.map(|content| &content.location) {
+            Some(Location::Plain(content)) => self.discard_all(content),
+            Some(Location::Parts(upload, _)) => self.abort_staged(at, [*upload])?,
+            None => {}
+        }
+        Ok(Applied::Done)
+    }
+
+    fn add_marker(&mut self, arrival: &Arrival<'_>) -> Result<(), Stop> {
+        self.check_replaceable(arrival)?;
+        let marker = MarkerRow {
+            generation: arrival.version.position,
+            modified_ms: arrival.version.modified_ms,
+            version: arrival.version.name(),
+            token: None,
+            foreign_id: arrival.version.attributes.foreign_id().cloned(),
+        };
+        Ok(self.insert_replica(arrival, Cause::Delete, Version::Marker(&marker))?)
+    }
+
+    fn add_object(
+        &mut self,
+        arrival: &Arrival<'_>,
+        object: &ReplicaObject,
+        content: &ReplicaContent,
+    ) -> Result<(), Stop> {
+        self.check_replaceable(arrival)?;
+        let Arrival { at, version, slice, .. } = *arrival;
+        let mut row = self.replica_row(version, object, content)?;
+        let freed = arrival.replaced.as_ref().map_or(0, |row| row.as_older().size());
+        match &content.location {
+            Location::Plain(content) => {
+                require(row.attributes.plain_size(Self::measure(content)?) == Some(row.size))?;
+                self.judge_growth(at.bucket, slice, freed, row.size)?;
+                self.insert_replica(arrival, Cause::Put, Version::Current(&row))?;
+                let (at, generation, object) = (at.clone(), row.generation, row.object);
+                let owner = match arrival.versioning {
+                    Versioning::Off => ExtentOwner::Object { at, object },
+                    _ => ExtentOwner::Version { at, generation, object },
+                };
+                self.store(&owner, content)?;
+            }
+            Location::Parts(upload, parts) => {
+                let (generation, counted) = self.open_upload(at, *upload)?;
+                let staged = self.txn.upload_row(at, generation)?.attributes;
+                require(staged.stamps().replica_of == Some(version.position))?;
+                require(self.match_parts(at, *upload, parts)?.is_empty())?;
+                require(size_of(parts)? == row.size)?;
+                copy_attribute(&mut row.attributes, &staged, AttributeKind::Encryption);
+                let counted = counted.unwrap_or(0);
+                self.judge_growth(at.bucket, slice, freed.saturating_add(counted), row.size)?;
+                self.count_parts(at.bucket, counted, 0)?;
+                self.insert_replica(arrival, Cause::CompleteUpload, Version::Current(&row))?;
+                self.put_manifest(at, &row, parts.iter().map(|(part, _)| part.clone()).collect());
+                self.txn.remove(key::upload(at, generation));
+                self.txn.remove(key::upload_state(at, *upload));
+            }
+        }
+        Ok(())
+    }
+
+    fn replica_row(
+        &self,
+        version: &ReplicaVersion,
+        object: &ReplicaObject,
+        content: &ReplicaContent,
+    ) -> Result<ObjectRow, CatalogError> {
+        let (mut attributes, mut stamps) =
+            (version.attributes.clone(), version.attributes.stamps());
+        stamps.replica_of = Some(version.position);
+        attributes.change(AttributeChange::Put(Attribute::Stamps(stamps)));
+        // The high half stays random, so that a sender cannot make two versions share the rows of their content.
+        let tagged = |tag: u64| ObjectId(content.object.0 >> 64 << 64 | u128::from(tag));
+        Ok(ObjectRow {
+            size: object.size,
+            modified_ms: version.modified_ms,
+            etag: object.etag,
+            checksums: object.checksums.clone(),
+            object: version.tag.map_or(content.object, tagged),
+            generation: version.position,
+            token: None,
+            description: object.description.clone(),
+            content: match &content.location {
+                Location::Plain(content) => ObjectContent::Plain(StoredContent::of(content)?),
+                Location::Parts(upload, _) => ObjectContent::Parts(*upload),
+            },
+            has_id: version.tag.is_some(),
+            revision: 0,
+            attributes: self.start_retention(attributes, self.change_time_ms()),
+        })
+    }
+
+    fn check_replaceable(&self, arrival: &Arrival<'_>) -> Result<(), Refusal> {
+        match &arrival.replaced {
+            Some(VersionRow::Object(row)) => {
+                self.check_unlocked(&row.attributes, self.lock_check())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Inserts a version at its position. `new` says where it is stored if it is the newest.
+    fn insert_replica(
+        &mut self,
+        arrival: &Arrival<'_>,
+        cause: Cause,
+        new: Version<'_>,
+    ) -> Result<(), CatalogError> {
+        self.next_generation();
+        let at = arrival.at;
+        let newest = self.txn.version(at, None)?.map(|row| row.generation());
+        if newest < Some(new.generation()) || arrival.versioning == Versioning::Off {
+            let versioning = match new.name() {
+                VersionName::Id(_) => Versioning::On,
+                VersionName::Null => Versioning::Suspended,
+            };
+            return self.add_version(at, cause, self.txn.current(at)?.as_ref(), new, versioning);
+        }
+        let before = arrival.replaced.as_ref().map(VersionRow::as_older);
+        let after = Some(new.object().map_or(new, Version::Noncurrent));
+        self.change(&Change { at, cause, before, after, moved: None })
+    }
+
+    /// Takes the newer attributes of a version that the bucket has.
+    fn merge_stored(
+        &mut self,
+        at: &KeyPoint,
+        stored: VersionRow,
+        version: &ReplicaVersion,
+    ) -> Result<(), Stop> {
+        let identity = |it: &ReplicaVersion| {
+            (it.name(), it.modified_ms, it.object.as_ref().map(|object| (object.size, object.etag)))
+        };
+        if identity(&stored.as_older().to_replica()) != identity(version) {
+            return Err(CONFLICT.into());
+        }
+        let VersionRow::Object(mut row) = stored else { return Ok(()) };
+        for kind in MUTABLE_ATTRIBUTES {
+            let attributes = merged(&row.attributes, &version.attributes, kind, self.lock_check());
+            if attributes != row.attributes {
+                let revision = row.revision.saturating_add(1);
+                let after = ObjectRow { attributes, revision, ..row.clone() };
+                self.edit_version(at, Edit::Attribute, &row, &after)?;
+                row = after;
+            }
+        }
+        Ok(())
+    }
+
+    fn merge_tombstone(&mut self, at: &KeyPoint, tombstone: Tombstone) -> Result<Applied, Stop> {
+        require(is_position(tombstone.position))?;
+        let Tombstone { position, name, hold_position } = tombstone;
+        let found = match name {
+            VersionName::Null => self.txn.version(at, Some(name))?,
+            VersionName::Id(_) => self.txn.version_at(at, position)?,
+        };
+        if let Some(found) = found {
+            if found.generation() > position || found.name() != name {
+                return Ok(Applied::Done);
+            }
+            if let VersionRow::Object(row) = &found {
+                let mut locks = row.attributes.clone();
+                // The tombstone may have overtaken the release of the hold.
+                if hold_position > locks.stamps().get(AttributeKind::LegalHold) {
+                    locks.change(AttributeChange::Delete(AttributeKind::LegalHold));
+                }
+                self.check_unlocked(&locks, self.lock_check())?;
+            }
+            self.remove_stored(at, Cause::DeleteVersion, self.txn.current(at)?.as_ref(), &found)?;
+        }
+        let stored = self.txn.tombstone(at, item_of(name, position))?.map(|row| row.tombstone);
+        let highest = stored.filter(|stored| stored.position > position).unwrap_or(tombstone);
+        if !bug!("delete-without-tombstone") {
+            self.put_tombstone(at, highest, true)?;
+        }
+        Ok(Applied::Done)
+    }
+}
+
+fn check_version(version: &ReplicaVersion, versioning: Versioning) -> Result<(), Refusal> {
+    let has = |kind| version.attributes.get(kind).is_some();
+    require(
+        is_position(version.position) && (version.tag.is_some() || !has(AttributeKind::ForeignId)),
+    )?;
+    let is_versioned = version.tag.is_some() || version.object.is_none();
+    if (is_versioned && versioning == Versioning::Off)
+        || (versioning != Versioning::On && lock::KINDS.into_iter().any(has))
+    {
+        return Err(Refusal::Replica(ReplicaRefusal::NeedsVersioning));
+    }
+    Ok(())
+}
+
+fn is_position(position: Generation) -> bool {
+    position > Generation(0) && position <= POSITION_MAX
+}
+
+/// The stored attributes with one kind merged. The later change wins, except that an active retention never shortens.
+fn merged(own: &Attributes, other: &Attributes, kind: AttributeKind, now: LockCheck) -> Attributes {
+    let (mut result, mut stamps) = (own.clone(), own.stamps());
+    let position = other.stamps().get(kind).min(POSITION_MAX);
+    let takes_other = match (kind, own.active_retention(now), other.active_retention(now)) {
+        (AttributeKind::Retention, Some(own), Some(other)) => includes(other, own),
+        (AttributeKind::Retention, Some(_), None) => false,
+        (AttributeKind::Retention, None, Some(_)) => true,
+        _ => position > stamps.get(kind),
+    };
+    if takes_other {
+        copy_attribute(&mut result, other, kind);
+    }
+    if position > stamps.get(kind) {
+        stamps.raise(kind, position);
+        result.change(AttributeChange::Put(Attribute::Stamps(stamps)));
+    }
+    result
+}
+
+fn includes(longer: Retention, shorter: Retention) -> bool {
+    longer.until_ms >= shorter.until_ms
+        && (longer.mode == LockMode::Compliance || shorter.mode == LockMode::Governance)
+}
+
+fn copy_attribute(to: &mut Attributes, from: &Attributes, kind: AttributeKind) {
+    to.change(from.get(kind).cloned().map_or(AttributeChange::Delete(kind), AttributeChange::Put));
+}
+
+fn require(is_valid: bool) -> Result<(), Refusal> {
+    is_valid.then_some(()).ok_or(Refusal::Unsupported)
+}
