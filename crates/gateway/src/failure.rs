@@ -48,6 +48,7 @@ fn refused(refusal: &Refusal) -> Failure {
             Failure::Unavailable(refusal.to_string())
         }
         Refusal::FeedGap => S3Error::new(Code::ExpiredCursor, refusal.to_string()).into(),
+        Refusal::Replica(_) => S3Error::new(Code::InvalidBucketState, refusal.to_string()).into(),
         Refusal::NoSuchKey => Failure::NoSuchKey,
         Refusal::NoSuchVersion => Failure::NoSuchVersion,
         Refusal::DeleteMarker { version, modified_ms } => {

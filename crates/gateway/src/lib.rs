@@ -21,6 +21,7 @@ pub mod migration;
 mod observer;
 mod paced_body;
 mod recent;
+pub mod replication;
 mod server;
 mod small_buffers;
 mod spool;
@@ -104,6 +105,7 @@ pub struct Gateway {
     backend: Arc<dyn Backend>,
     auth: Arc<OnceLock<Auth>>,
     settler: Arc<OnceLock<Arc<dyn migration::Settler>>>,
+    linker: Arc<OnceLock<Arc<dyn replication::Linker>>>,
     importer: migration::Importer,
     slow: SlowClients,
     admission: Arc<admission::Admission>,
@@ -164,12 +166,13 @@ impl Gateway {
             grant: None,
             requester: None,
             settler: Arc::default(),
+            linker: Arc::default(),
             quotas: Arc::default(),
             md5: Md5Lanes::new(host),
             admission: Arc::clone(&admission),
             spool: spool_dir.map(|dir| spool::Spool::new(host.clone(), dir.to_owned())),
         };
-        let settler = Arc::clone(&store.settler);
+        let (settler, linker) = (Arc::clone(&store.settler), Arc::clone(&store.linker));
         let importer = migration::Importer(Arc::new(store::Store {
             settler: Arc::default(),
             ..store.clone()
@@ -187,6 +190,7 @@ impl Gateway {
             backend,
             auth,
             settler,
+            linker,
             importer,
             slow,
             admission,
@@ -270,6 +274,13 @@ impl Gateway {
     #[must_use]
     pub fn with_settler(self, settler: Arc<dyn migration::Settler>) -> Self {
         self.settler.get_or_init(|| settler);
+        self
+    }
+
+    /// Serves the replication setting. Only the first call has an effect.
+    #[must_use]
+    pub fn with_linker(self, linker: Arc<dyn replication::Linker>) -> Self {
+        self.linker.get_or_init(|| linker);
         self
     }
 

@@ -13,6 +13,7 @@ mod multipart;
 mod notifications;
 mod quota;
 mod read;
+mod replication;
 mod write;
 
 use crate::admission::Admission;
@@ -21,6 +22,7 @@ use crate::failure::translate;
 use crate::fairness::ticket;
 use crate::md5_lanes::Md5Lanes;
 use crate::migration::Settler;
+use crate::replication::Linker;
 use crate::spool::Spool;
 use crate::storage_quota::StorageQuotas;
 use ashlar_auth::Auth;
@@ -29,11 +31,13 @@ use ashlar_s3::access::{BucketSettings, Grant};
 use ashlar_s3::storage::{
     AbortRequest, AttributeRequest, CompleteRequest, CreateBucketRequest, CreateUploadRequest,
     DeleteRequest, DeleteVersionRequest, GetRequest, ListRequest, LockOptions, PartsRequest,
-    PutPartRequest, PutRequest, RedescribeRequest, RestrictRequest, SettingRequest, Storage,
+    PutPartRequest, PutRequest, RedescribeRequest, ReplicaRequest, RestrictRequest, SettingRequest,
+    Storage,
 };
 use ashlar_s3::{Deleted, Failure, Found, KeyService, Parts, Place, Share, Upload, Written};
 use ashlar_types::feed::{FeedPage, FeedRequest, Requester};
 use ashlar_types::lock::LockCheck;
+use ashlar_types::replication::{Bookmark, ReplicaVersion, SourceBucket};
 use ashlar_types::{
     AbortUpload, Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard,
     ObjectId, PageWith, RangeOp, SettingKind, UploadEntry, UploadId, VersionEntry, VersionId,
@@ -50,6 +54,7 @@ pub(crate) struct Store<C> {
     /// If unset, every request reads its bucket's settings from the root.
     pub(crate) auth: Arc<OnceLock<Auth>>,
     pub(crate) settler: Arc<OnceLock<Arc<dyn Settler>>>,
+    pub(crate) linker: Arc<OnceLock<Arc<dyn Linker>>>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) spool: Option<Arc<Spool>>,
     pub(crate) md5: Md5Lanes,
@@ -73,6 +78,7 @@ impl<C> Clone for Store<C> {
             grant: self.grant.clone(),
             requester: self.requester.clone(),
             settler: Arc::clone(&self.settler),
+            linker: Arc::clone(&self.linker),
         }
     }
 }
@@ -245,6 +251,27 @@ impl<C: Cluster> Storage for Store<C> {
         request: &FeedRequest,
     ) -> Result<FeedPage, Failure> {
         self.feed_page(name, request).await
+    }
+
+    async fn accept_source(
+        &self,
+        name: &BucketName,
+        source: SourceBucket,
+        site: u16,
+    ) -> Result<(), Failure> {
+        self.linker()?.accept(&self.bucket_now(name).await?, source, site).await
+    }
+
+    async fn put_replica(&self, request: ReplicaRequest<'_>) -> Result<bool, Failure> {
+        self.write_replica(request).await
+    }
+
+    async fn list_replicas(
+        &self,
+        name: &BucketName,
+        from: Bookmark,
+    ) -> Result<(Vec<(Vec<u8>, ReplicaVersion)>, Option<Bookmark>), Failure> {
+        self.read_replicas(name, from).await
     }
 
     async fn create_upload(&self, request: CreateUploadRequest<'_>) -> Result<UploadId, Failure> {

@@ -12,9 +12,11 @@ use ashlar_types::encryption::{DefaultEncryption, Scheme};
 use ashlar_types::{BucketSetting, SettingKind, Versioning};
 use std::collections::BTreeMap;
 
-/// The query parameter and kind of each setting that a bucket can have.
+/// The query parameter and kind of each setting that can be taken from another store. Replication rules cannot, because they
+/// name that store's targets.
 pub fn settings() -> impl Iterator<Item = (&'static str, SettingKind)> {
-    SETTINGS.iter().map(|resource| (resource.parameter, resource.kind))
+    let all = SETTINGS.iter().map(|resource| (resource.parameter, resource.kind));
+    all.filter(|(_, kind)| *kind != SettingKind::Replication)
 }
 
 /// Parses a setting as a PUT would. The text of a policy is not checked.

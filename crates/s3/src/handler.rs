@@ -17,6 +17,8 @@ mod object_lock;
 mod objects;
 mod permissions;
 mod precondition;
+mod replicas;
+mod replication;
 mod stored;
 mod versions;
 
@@ -67,7 +69,6 @@ impl Handler<'_> {
             Operation::PutBucketVersioning => self.set_bucket_versioning(upload()?).await,
             Operation::GetBucketAcl => self.bucket_acl().await,
             Operation::GetBucketSetting(setting) => self.bucket_setting(setting).await,
-            Operation::DeleteAbsentSetting(..) => self.delete_absent_setting().await,
             Operation::GetBucketPolicyStatus => self.policy_status(),
             Operation::PutBucketAcl => self.put_bucket_acl(upload()?).await,
             Operation::PutObjectAcl => self.put_object_acl(upload()?).await,
@@ -77,6 +78,9 @@ impl Handler<'_> {
             Operation::ListMultipartUploads => self.list_uploads().await,
             Operation::ListBucketChanges => Box::pin(self.list_changes(upload)).await,
             Operation::ListenBucketNotification => Box::pin(self.listen()).await,
+            Operation::ListReplicas => Box::pin(self.list_replicas()).await,
+            Operation::LinkReplicationSource => Box::pin(self.link_source(upload()?)).await,
+            Operation::PutReplicas => Box::pin(self.put_replicas(upload()?)).await,
             Operation::DeleteObjects => self.delete_objects(upload()?).await,
             Operation::PutObject => self.put_object(upload()?).await,
             Operation::CopyObject => self.with_expiration(self.copy_object().await?).await,

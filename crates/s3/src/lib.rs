@@ -19,6 +19,7 @@ pub mod import;
 pub mod notification;
 mod pipeline;
 mod protocol;
+pub mod replica;
 mod resources;
 mod routing;
 mod signature;

@@ -10,16 +10,18 @@ pub(crate) mod lifecycle;
 pub(crate) mod notification;
 pub(crate) mod object_lock;
 pub(crate) mod permissions;
+pub(crate) mod replication;
 pub(crate) mod settings;
 mod storage_class;
 pub(crate) mod tagging;
 pub(crate) mod website;
 
-use crate::protocol::error::S3Result;
+use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::Request;
 use crate::protocol::response::Answer;
 use ashlar_types::{Attribute, AttributeKind, Attributes, BucketSetting, SettingKind};
 use http::StatusCode;
+use std::collections::BTreeSet;
 
 pub(crate) static SETTINGS: &[SettingResource] = &[
     permissions::POLICY,
@@ -33,6 +35,7 @@ pub(crate) static SETTINGS: &[SettingResource] = &[
     encryption::BUCKET,
     change_feed::BUCKET,
     notification::BUCKET,
+    replication::BUCKET,
 ];
 pub(crate) static ATTRIBUTES: &[AttributeResource] =
     &[tagging::OBJECT, object_lock::RETENTION, object_lock::LEGAL_HOLD];
@@ -41,6 +44,7 @@ static HEADERS: &[AttributeHeaders] = &[
     storage_class::HEADERS,
     object_lock::RETENTION_HEADERS,
     object_lock::LEGAL_HOLD_HEADERS,
+    replication::HEADERS,
 ];
 
 pub(crate) type SettingResource = Resource<SettingKind, BucketSetting>;
@@ -101,4 +105,15 @@ pub(crate) fn set_attribute_headers(answer: &mut Answer, attributes: &Attributes
             (headers.render)(answer, attribute);
         }
     }
+}
+
+/// Gives each rule without an id the first free one of `rule-1`, `rule-2` and so on.
+fn assign_ids(ids: Vec<&mut String>) -> S3Result<()> {
+    let mut taken = BTreeSet::new();
+    if let Some(id) = ids.iter().find(|id| !id.is_empty() && !taken.insert(String::clone(id))) {
+        return Err(S3Error::new(Code::InvalidArgument, format!("two rules have the id {id:?}")));
+    }
+    let free = (1_u32..).map(|number| format!("rule-{number}")).filter(|id| !taken.contains(id));
+    ids.into_iter().filter(|id| id.is_empty()).zip(free).for_each(|(id, free)| *id = free);
+    Ok(())
 }

@@ -24,8 +24,6 @@ pub(crate) enum Operation {
     GetBucketPolicyStatus,
     /// A setting that no bucket has.
     GetBucketSetting(&'static Setting),
-    /// Removes a setting that no bucket has. Holds the name of the operation.
-    DeleteAbsentSetting(&'static str, &'static Setting),
     /// Gets, puts or deletes a stored bucket setting. Holds the name of the operation.
     StoredSetting(&'static str, &'static SettingResource),
     ListObjects,
@@ -34,6 +32,9 @@ pub(crate) enum Operation {
     ListMultipartUploads,
     ListBucketChanges,
     ListenBucketNotification,
+    ListReplicas,
+    LinkReplicationSource,
+    PutReplicas,
     DeleteObjects,
     PutObject,
     CopyObject,
@@ -71,15 +72,16 @@ impl Operation {
             Self::GetBucketPolicyStatus => "GetBucketPolicyStatus",
             Self::PutBucketAcl => "PutBucketAcl",
             Self::GetBucketSetting(setting) => setting.operation,
-            Self::DeleteAbsentSetting(name, _)
-            | Self::StoredSetting(name, _)
-            | Self::StoredAttribute(name, _) => name,
+            Self::StoredSetting(name, _) | Self::StoredAttribute(name, _) => name,
             Self::ListObjects => "ListObjects",
             Self::ListObjectsV2 => "ListObjectsV2",
             Self::ListObjectVersions => "ListObjectVersions",
             Self::ListMultipartUploads => "ListMultipartUploads",
             Self::ListBucketChanges => "ListBucketChanges",
             Self::ListenBucketNotification => "ListenBucketNotification",
+            Self::ListReplicas => "ListReplicas",
+            Self::LinkReplicationSource => "LinkReplicationSource",
+            Self::PutReplicas => "PutReplicas",
             Self::DeleteObjects => "DeleteObjects",
             Self::PutObject => "PutObject",
             Self::CopyObject => "CopyObject",
@@ -171,6 +173,9 @@ fn of_bucket_subresource(request: &Request, subresource: &Subresource) -> Option
         ("PUT", "acl") => Operation::PutBucketAcl,
         ("GET" | "POST", "changes") => Operation::ListBucketChanges,
         ("GET", "events") => Operation::ListenBucketNotification,
+        ("GET", "replica") => Operation::ListReplicas,
+        ("PUT", "replica") => Operation::LinkReplicationSource,
+        ("POST", "replica") => Operation::PutReplicas,
         ("POST", "delete") => Operation::DeleteObjects,
         ("GET", "policyStatus") => Operation::GetBucketPolicyStatus,
         ("GET", "location") => Operation::GetBucketLocation,
@@ -179,12 +184,6 @@ fn of_bucket_subresource(request: &Request, subresource: &Subresource) -> Option
         ("PUT", "versioning") => Operation::PutBucketVersioning,
         ("GET", "versions") => Operation::ListObjectVersions,
         ("GET", _) => Operation::GetBucketSetting(settings::asked(&request.query)?),
-        ("DELETE", _) if settings::asked(&request.query)?.is_absent() => {
-            Operation::DeleteAbsentSetting(
-                subresource.operation(&request.method)?,
-                settings::asked(&request.query)?,
-            )
-        }
         _ => return None,
     })
 }

@@ -17,12 +17,13 @@ pub use failure::Failure;
 pub use requests::{
     AbortRequest, AttributeRequest, CompleteRequest, CreateBucketRequest, CreateUploadRequest,
     DeleteRequest, DeleteVersionRequest, GetRequest, ListRequest, LockOptions, PartsRequest, Place,
-    PutPartRequest, PutRequest, RedescribeRequest, RestrictRequest, SettingCondition,
-    SettingRequest,
+    PutPartRequest, PutRequest, RedescribeRequest, ReplicaData, ReplicaRequest, RestrictRequest,
+    SettingCondition, SettingRequest,
 };
 pub use results::{Content, Deleted, Found, Parts, Share, Written};
 
 use ashlar_types::feed::{FeedPage, FeedRequest};
+use ashlar_types::replication::{Bookmark, ReplicaVersion, SourceBucket};
 use ashlar_types::{
     Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard, PageWith,
     SettingKind, UploadEntry, UploadId, VersionEntry, VersionId, VersionName, Versioning,
@@ -130,6 +131,28 @@ pub trait Storage: Send + Sync + 'static {
         _request: &FeedRequest,
     ) -> Result<FeedPage, Failure> {
         Err(crate::S3Error::not_implemented("the change feed").into())
+    }
+
+    /// Accepts replicas from another bucket, whose site number is `site`. The bucket must be empty or already linked to it.
+    async fn accept_source(
+        &self,
+        _name: &BucketName,
+        _source: SourceBucket,
+        _site: u16,
+    ) -> Result<(), Failure> {
+        Err(crate::S3Error::not_implemented("replication").into())
+    }
+    /// Merges a change from such a bucket. Returns `false` if it must be sent again with its content.
+    async fn put_replica(&self, _request: ReplicaRequest<'_>) -> Result<bool, Failure> {
+        Err(crate::S3Error::not_implemented("replication").into())
+    }
+    /// Keys and versions with their positions, and the start of the rest.
+    async fn list_replicas(
+        &self,
+        _name: &BucketName,
+        _from: Bookmark,
+    ) -> Result<(Vec<(Vec<u8>, ReplicaVersion)>, Option<Bookmark>), Failure> {
+        Err(crate::S3Error::not_implemented("replication").into())
     }
 
     /// Starts an upload.

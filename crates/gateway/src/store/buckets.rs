@@ -8,7 +8,7 @@ use ashlar_s3::storage::{SettingCondition, SettingRequest};
 use ashlar_s3::{Failure, Place, S3Error};
 use ashlar_types::{
     Applied, Bucket, BucketName, BucketSetting, KeyPoint, ObjectKey, RangeAnswer, RangeOp,
-    RangeQuery, Refusal, Versioning,
+    RangeQuery, Refusal, SettingKind, Versioning,
 };
 
 /// How often an operation is begun anew because the bucket was not the one that was remembered.
@@ -105,6 +105,9 @@ impl<C: Cluster> Store<C> {
         let bucket = self.bucket_now(bucket).await?;
         if let Some(BucketSetting::Notifications(setting)) = change.value() {
             self.check_targets(&bucket, setting).await?;
+        }
+        if change.kind() == SettingKind::Replication && condition == SettingCondition::Always {
+            return Box::pin(self.write_replication(&bucket, change)).await;
         }
         let expected = match condition {
             SettingCondition::Always => {

@@ -20,9 +20,9 @@ impl<C: Cluster> Store<C> {
         };
         for rule in &setting.rules {
             let id = TargetName::new(account_of_owner(&bucket.owner), &rule.target).to_string();
-            if directory.get::<Target>(&id).is_none() {
+            if directory.get::<Target>(&id).is_none_or(Target::is_store) {
                 let message = format!(
-                    "the bucket's account has no target {:?}; see `ashlar target ls` and `ashlar target add`",
+                    "the bucket's account has no target {:?} for notifications; see `ashlar target ls` and `ashlar target add`",
                     rule.target
                 );
                 return Err(S3Error::new(Code::InvalidArgument, message).into());

@@ -14,10 +14,8 @@ const ADVICE: &[(&[&str], &str)] = &[
     (&["trace"], "use `ashlar trace`"),
     (&["idp"], "configure sign-on in the configuration file of `ashlar server`"),
     (&["config"], "edit the configuration file of `ashlar server`"),
-    (
-        &["import", "replication", "remote-target", "job"],
-        "to copy from another store, use `ashlar migrate`",
-    ),
+    (&["replication", "remote-target"], "use `ashlar target add` and `ashlar replication`"),
+    (&["import", "job"], "to copy from another store, use `ashlar migrate`"),
     (&["export"], "use `ashlar cluster snapshot save`"),
     (&["kms"], "use `ashlar kms`"),
     (&["usage", "accountinfo"], "use `ashlar account usage`"),

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 /// S3 actions of MinIO that no operation here requires.
 const UNUSED: &str = "s3:DeleteBucketCors s3:ForceDeleteBucket s3:GetObjectVersionForReplication \
     s3:HeadBucket s3:ListenNotification s3:PutObjectFanOut \
-    s3:ReplicateDelete s3:ReplicateObject s3:ReplicateTags s3:ResetBucketReplicationState \
+    s3:ReplicateTags s3:ResetBucketReplicationState \
     s3:RestoreObject";
 
 /// What an action applies to.

@@ -19,8 +19,9 @@ fn row(method: &str, target: &str, header: &str) -> Option<String> {
     let operation = Operation::of(&request).ok()?;
     let (action, subject) = required(operation, &request.method);
     let notes = match operation {
-        Operation::GetBucketSetting(_) | Operation::DeleteAbsentSetting(..) => {
-            "The setting cannot be changed".to_owned()
+        Operation::GetBucketSetting(_) => "The setting cannot be changed".to_owned(),
+        Operation::ListReplicas | Operation::LinkReplicationSource | Operation::PutReplicas => {
+            "For [replication](use/replication.md#permissions) between clusters".to_owned()
         }
         Operation::CopyObject | Operation::UploadPartCopy => {
             "The source is authorised like GetObject".to_owned()

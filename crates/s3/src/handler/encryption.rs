@@ -14,7 +14,7 @@ use crate::storage::keys::{self, Concealer, KeyService, ObjectKeys, reveal};
 use crate::storage::upload::Upload;
 use crate::storage::{Found, Parts, PartsRequest};
 use ashlar_crypto::{Encryptor, Key, Salt};
-use ashlar_types::encryption::{BucketEncryption, Encryption, KeyName, Scheme};
+use ashlar_types::encryption::{BucketEncryption, DefaultEncryption, Encryption, KeyName, Scheme};
 use ashlar_types::{Attribute, AttributeChange, Attributes, BucketSetting, SettingKind, UploadId};
 
 const CUSTOMER_BINDING: &str = "data key";
@@ -42,6 +42,41 @@ impl Handler<'_> {
         self.encryption_headers.set(&self.request, &encryption.scheme);
         attributes.change(AttributeChange::Put(Attribute::Encryption(Box::new(encryption))));
         Ok(Some(keys))
+    }
+
+    /// Creates the keys of a replica: of the same kind and name as the original's, or else by the bucket's default.
+    pub(crate) async fn new_replica_keys(
+        &self,
+        attributes: &mut Attributes,
+    ) -> S3Result<Option<ObjectKeys>> {
+        let (account, bucket) = (self.state()?.account(), self.bucket_encryption());
+        let wanted = match attributes.encryption().map(|encryption| &encryption.scheme) {
+            Some(Scheme::Customer) => return self.check_customer_keys().map(|()| None),
+            Some(Scheme::Managed) => DefaultEncryption::Managed,
+            Some(Scheme::Named(key)) => DefaultEncryption::Named(Some(key.name.clone())),
+            None => match bucket.and_then(|bucket| bucket.default.clone()) {
+                Some(default) => default,
+                None => return Ok(None),
+            },
+        };
+        let scheme = resolve(&wanted, account)?;
+        self.permitted_key(GENERATE, &scheme, false)?;
+        let (encryption, keys) = self.new_server_keys(scheme).await?;
+        attributes.change(AttributeChange::Put(Attribute::Encryption(Box::new(encryption))));
+        Ok(Some(keys))
+    }
+
+    /// The keys that [`Self::new_replica_keys`] has created for a staged upload.
+    pub(crate) async fn staged_keys(
+        &self,
+        attributes: &Attributes,
+    ) -> S3Result<Option<ObjectKeys>> {
+        let Some(encryption) = attributes.encryption().filter(|it| it.scheme != Scheme::Customer)
+        else {
+            return Ok(None);
+        };
+        let key = self.permitted_key(GENERATE, &encryption.scheme, false)?;
+        self.key_service()?.unwrap_keys(key, &encryption.sealed_key).await.map(Some)
     }
 
     /// Makes the backend encrypt the body of an object, or of a part of an upload.
@@ -95,6 +130,10 @@ impl Handler<'_> {
         let (open, attributes) = done(
             self.storage.parts(PartsRequest::new(&self.place()?, self.upload_id()?, 0, 1)).await,
         )?;
+        // Only the sender of a replica may add its parts.
+        if attributes.stamps().replica_of.is_some() {
+            return Err(Code::NoSuchUpload.into());
+        }
         if let Some(encryption) = attributes.encryption() {
             self.permitted_key(GENERATE, &encryption.scheme, false)?;
         }
@@ -109,6 +148,9 @@ impl Handler<'_> {
         attributes: &Attributes,
         verifies: bool,
     ) -> S3Result<Option<ObjectKeys>> {
+        if upload.completed.is_none() && attributes.stamps().replica_of.is_some() {
+            return Err(Code::NoSuchUpload.into());
+        }
         let Some(encryption) = attributes.encryption() else {
             // The object of a completed upload may have been deleted, together with its keys.
             upload.completed.iter_mut().for_each(|object| reveal(None, &mut object.checksums));
@@ -189,13 +231,18 @@ impl Handler<'_> {
         }
     }
 
-    fn new_customer_keys(&self, key: Key) -> S3Result<(Encryption, ObjectKeys)> {
+    fn check_customer_keys(&self) -> S3Result<()> {
         if self.bucket_encryption().is_some_and(|bucket| bucket.blocks_customer_keys == Some(true))
         {
             let message =
                 "the bucket's encryption configuration blocks SSE-C; use SSE-S3 or SSE-KMS";
             return Err(S3Error::new(Code::AccessDenied, message));
         }
+        Ok(())
+    }
+
+    fn new_customer_keys(&self, key: Key) -> S3Result<(Encryption, ObjectKeys)> {
+        self.check_customer_keys()?;
         let data = Key::generate(|bytes| {
             bytes.chunks_mut(16).for_each(|half| half.copy_from_slice(&self.new_salt()));
         });

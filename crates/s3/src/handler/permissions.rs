@@ -40,6 +40,7 @@ impl Handler<'_> {
                 crate::resources::notification::check_accounts(setting, self.state()?.account())?;
                 change
             }
+            Put(BucketSetting::Replication(setting)) => Put(self.checked_replication(setting)?),
             Delete(SettingKind::Ownership) => Put(BucketSetting::Ownership(Ownership::NoControls)),
             other => other,
         })

@@ -5,7 +5,7 @@ use super::versions::not_read;
 use crate::protocol::error::S3Result;
 use crate::protocol::response::{Answer, document, empty};
 use crate::protocol::version::set_version;
-use crate::resources::settings::{Fixed, Setting};
+use crate::resources::settings::Setting;
 use crate::resources::{AttributeResource, SettingResource, attributes_of, lifecycle};
 use crate::storage::SettingRequest;
 use crate::storage::failure::done;
@@ -90,16 +90,8 @@ impl Handler<'_> {
         Ok((parse(&text)?, put_status))
     }
 
-    pub(crate) async fn delete_absent_setting(&self) -> S3Result<Answer> {
-        done(self.storage.existing_bucket(self.bucket()?).await)?;
-        Ok(empty(StatusCode::NO_CONTENT))
-    }
-
     pub(crate) async fn bucket_setting(&self, setting: &Setting) -> S3Result<Answer> {
         done(self.storage.existing_bucket(self.bucket()?).await)?;
-        match setting.answer {
-            Fixed::Absent(code) => Err(code.into()),
-            Fixed::Document(root, elements) => Ok(document(root, |xml| xml.literal(elements))),
-        }
+        Ok(document(setting.root, |xml| xml.literal(setting.elements)))
     }
 }

@@ -35,10 +35,16 @@ pub(crate) fn xml(status: StatusCode, text: String) -> Answer {
 pub(crate) fn json(value: &impl serde::Serialize) -> S3Result<Answer> {
     let text = serde_json::to_string(value);
     let text = text.map_err(|error| S3Error::new(Code::InternalError, error.to_string()))?;
-    let mut answer = xml(StatusCode::OK, text);
-    set(&mut answer, "content-type", "application/json");
+    Ok(binary("application/json", text.into_bytes()))
+}
+
+/// A success with a body of another type.
+pub(crate) fn binary(media_type: &str, body: Vec<u8>) -> Answer {
+    let body = Full::new(Bytes::from(body)).map_err(|never| match never {});
+    let mut answer = Response::new(body.boxed_unsync());
+    set(&mut answer, "content-type", media_type);
     set(&mut answer, "cache-control", "no-store");
-    Ok(answer)
+    answer
 }
 
 /// A document of success.

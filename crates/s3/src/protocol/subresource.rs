@@ -88,6 +88,7 @@ static OF_BUCKET: &[Subresource] = &[
         "metadataJournalTable",
         ["", "UpdateBucketMetadataJournalTableConfiguration", "", ""],
     ),
+    Subresource("replica", ["ListReplicas", "LinkReplicationSource", "", "PutReplicas"]),
     Subresource("session", ["CreateSession", "", "", ""]),
     Subresource("uploads", ["ListMultipartUploads", "", "", ""]),
     Subresource("versions", ["ListObjectVersions", "", "", ""]),

@@ -68,7 +68,7 @@ fn parse(body: &[u8]) -> S3Result<Vec<Rule>> {
     }
     check_limits(&rules)?;
     check_distinct(&rules)?;
-    assign_ids(&mut rules)?;
+    super::assign_ids(rules.iter_mut().map(|rule| &mut rule.id).collect())?;
     Ok(rules)
 }
 
@@ -94,23 +94,6 @@ fn check_distinct(rules: &[Rule]) -> S3Result<()> {
             return invalid(DUPLICATE.to_owned());
         }
     }
-    Ok(())
-}
-
-/// Gives each rule without an id the first free one of `rule-1`, `rule-2` and so on.
-fn assign_ids(rules: &mut [Rule]) -> S3Result<()> {
-    let mut taken = BTreeSet::new();
-    if let Some(rule) =
-        rules.iter().find(|rule| !rule.id.is_empty() && !taken.insert(rule.id.clone()))
-    {
-        return invalid(format!("two rules have the id {:?}", rule.id));
-    }
-    let free = (1_u32..).map(|number| format!("rule-{number}")).filter(|id| !taken.contains(id));
-    rules
-        .iter_mut()
-        .filter(|rule| rule.id.is_empty())
-        .zip(free)
-        .for_each(|(rule, id)| rule.id = id);
     Ok(())
 }
 

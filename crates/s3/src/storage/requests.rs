@@ -1,11 +1,13 @@
 //! The arguments of storage operations. Constructors take the required fields; callers assign the others.
 
 use super::grant::Grant;
+use super::upload::Upload;
 use ashlar_types::lock::DefaultRetention;
+use ashlar_types::replication::ReplicaChange;
 use ashlar_types::{
-    AttributeChange, AttributeKind, Attributes, BucketName, BucketSetting, Checksum, Description,
-    Etag, Generation, ObjectGuard, ObjectId, ObjectKey, PartSummary, RequestToken, SettingChange,
-    Span, UploadId, UploadRecord, VersionName, WriteCondition,
+    AttributeChange, AttributeKind, Attributes, BucketId, BucketName, BucketSetting, Checksum,
+    Description, Etag, Generation, ObjectGuard, ObjectId, ObjectKey, PartSummary, RequestToken,
+    SettingChange, Span, UploadId, UploadRecord, VersionName, WriteCondition,
 };
 use std::sync::Arc;
 
@@ -405,4 +407,29 @@ impl<'a> AbortRequest<'a> {
     pub fn new(place: &'a Place, upload: UploadId) -> Self {
         Self { place, upload }
     }
+}
+
+/// Merges a change from another bucket.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ReplicaRequest<'a> {
+    /// The object.
+    pub place: &'a Place,
+    /// The sending bucket.
+    pub source: BucketId,
+    /// [`ashlar_types::replication::Replicate::resync_ms`].
+    pub resync_ms: u64,
+    /// The change. The storage adds the content.
+    pub change: ReplicaChange,
+    /// The content of an object.
+    pub data: Option<ReplicaData>,
+}
+
+/// See [`ReplicaRequest::data`].
+#[derive(Debug)]
+pub enum ReplicaData {
+    /// To be stored and verified as in [`super::Storage::put`].
+    Body(Box<Upload>),
+    /// All parts of a staged upload.
+    Parts(UploadId, Vec<(PartSummary, ObjectId)>),
 }

@@ -60,6 +60,8 @@ pub struct Upload {
     is_held: bool,
     encryptor: Option<Box<Encryptor>>,
     concealer: Option<Box<Concealer>>,
+    /// Stored without being verified.
+    declared: Option<Box<Checksum>>,
 }
 
 impl std::fmt::Debug for Upload {
@@ -95,6 +97,7 @@ impl Upload {
             is_held: false,
             encryptor: None,
             concealer: None,
+            declared: None,
         })
     }
 
@@ -112,6 +115,7 @@ impl Upload {
             is_held: false,
             encryptor: None,
             concealer: None,
+            declared: None,
         }
     }
 
@@ -162,6 +166,11 @@ impl Upload {
     /// The ETag, given the MD5 of the plaintext.
     pub fn etag(&self, md5: [u8; 16]) -> Etag {
         Etag { md5: self.concealer.as_ref().map_or(md5, |concealer| concealer.etag(md5)), parts: 0 }
+    }
+
+    /// Stores the checksum of a replica's part. It cannot be computed here if the part is SSE-C ciphertext.
+    pub(crate) fn declare(&mut self, checksum: Option<Checksum>) {
+        self.declared = checksum.map(Box::new);
     }
 
     /// The algorithm of the checksum that the client gives.
@@ -264,12 +273,13 @@ impl Upload {
         }
         let mut checksums = Vec::with_capacity(self.checksums.len());
         for (hasher, expected) in self.checksums {
-            let mut computed = hasher.finish();
+            let computed = hasher.finish();
             compare(&computed, &expected, &self.trailers)?;
-            if let Some(concealer) = &self.concealer {
-                concealer.seal(&mut computed);
-            }
             checksums.push(computed);
+        }
+        checksums.extend(self.declared.map(|checksum| *checksum));
+        if let Some(concealer) = &self.concealer {
+            checksums.iter_mut().for_each(|checksum| concealer.seal(checksum));
         }
         Ok(checksums)
     }

@@ -97,7 +97,7 @@ async fn a_missing_operation_is_named_and_changes_nothing() {
     let client = with_object().await;
     for (method, target, name) in [
         ("PUT", "/bkt?logging", "PutBucketLogging"),
-        ("PUT", "/bkt?replication&v=1", "PutBucketReplication"),
+        ("PUT", "/bkt?accelerate&v=1", "PutBucketAccelerateConfiguration"),
         ("GET", "/bkt?inventory", "ListBucketInventoryConfigurations"),
         ("GET", "/bkt?inventory&id=1", "GetBucketInventoryConfiguration"),
         ("PUT", "/bkt/k?annotation", "PutObjectAnnotation"),
