@@ -5,4 +5,5 @@ pub mod identities;
 pub mod job;
 pub mod notify;
 pub mod remote;
+pub mod replicate;
 pub mod source;

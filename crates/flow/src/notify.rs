@@ -13,4 +13,7 @@ mod webhook;
 
 pub use backlog::merge;
 pub use dispatch::Notifier;
+pub(crate) use ranges::LocalRanges;
+pub(crate) use sink::Secrets;
+pub(crate) use targets::{LastError, printable};
 pub use targets::{NewOutbound, Targets};

@@ -3,9 +3,10 @@
 //! Each transfer gets a time slot in which it runs at the full rate. Sharing the rate among all open
 //! transfers would make each so slow that the source closes its connection.
 
-use crate::source::Body;
 use ashlar_host::{Clock, Host};
+use bytes::Bytes;
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,7 +37,10 @@ impl Limiter {
     /// A rate of `None` or 0 is unlimited.
     pub fn new(host: &Host, bytes_per_s: Option<u64>, objects_per_s: Option<u64>) -> Self {
         let rate = |per_s: Option<u64>| {
-            Some(Rate { per_s: per_s.filter(|per_s| *per_s > 0)?, free_at: Mutex::default() })
+            Some(Rate {
+                per_s: per_s.filter(|per_s| *per_s > 0)?.into(),
+                free_at: Mutex::default(),
+            })
         };
         Self(Arc::new(Limits {
             clock: Arc::clone(&host.clock),
@@ -53,13 +57,20 @@ impl Limiter {
         self.0.transferred.load(Ordering::Relaxed)
     }
 
+    /// Changes the rate of a limiter that has one.
+    pub(crate) fn set_bytes_per_s(&self, per_s: u64) {
+        if let Some(rate) = &self.0.bytes {
+            rate.per_s.store(per_s.max(1), Ordering::Relaxed);
+        }
+    }
+
     pub(super) async fn admit_object(&self) {
         if let Some(rate) = &self.0.objects {
             rate.take(&*self.0.clock, 1).await;
         }
     }
 
-    pub(super) async fn admit_transfer(&self, length: u64) -> SemaphorePermit<'_> {
+    pub(crate) async fn admit_transfer(&self, length: u64) -> SemaphorePermit<'_> {
         let permit = match u32::try_from(length) {
             Ok(bytes @ ..=SMALL_BYTES_MAX) => self.0.small.acquire_many(bytes).await,
             _ => self.0.large.acquire().await,
@@ -71,7 +82,10 @@ impl Limiter {
     }
 
     /// Counts the body of an admitted transfer, and spreads it over its slot.
-    pub(super) fn pace(&self, body: Body) -> Body {
+    pub(crate) fn pace<E: Send + 'static>(
+        &self,
+        body: BoxStream<'static, Result<Bytes, E>>,
+    ) -> BoxStream<'static, Result<Bytes, E>> {
         let limits = Arc::clone(&self.0);
         let mut due = limits.clock.now().0;
         let paced = body.then(move |piece| {
@@ -92,7 +106,7 @@ impl Limiter {
 }
 
 struct Rate {
-    per_s: u64,
+    per_s: AtomicU64,
     /// The end of the last slot. Waiters queue on the lock, so a cancelled one uses no slot.
     free_at: Mutex<Duration>,
 }
@@ -108,7 +122,8 @@ impl Rate {
     }
 
     fn time_for(&self, amount: u64) -> Duration {
-        let nanos = u128::from(amount) * 1_000_000_000 / u128::from(self.per_s);
+        let nanos =
+            u128::from(amount) * 1_000_000_000 / u128::from(self.per_s.load(Ordering::Relaxed));
         Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX))
     }
 }

@@ -55,9 +55,7 @@ impl Targets {
         let mut delivery = Delivery::default();
         (delivery.account, delivery.name) = (name.account.clone(), name.name.clone());
         if let Some(error) = self.last_error(name) {
-            let backlog = &mut delivery.backlog;
-            backlog.is_failing = error.is_current;
-            (backlog.last_error, backlog.last_error_ms) = (Some(error.text), Some(error.time_ms));
+            error.describe(&mut delivery.backlog);
         }
         delivery
     }
@@ -80,6 +78,8 @@ pub fn merge(total: &mut Backlog, part: Backlog) {
     total.buckets.dedup();
     total.buckets.truncate(BUCKETS_MAX);
     total.events += part.events;
+    total.failed += part.failed;
+    total.is_scanning |= part.is_scanning;
     total.lag_ms = total.lag_ms.max(part.lag_ms);
     total.lost_events += part.lost_events;
     total.last_loss_ms = total.last_loss_ms.max(part.last_loss_ms);

@@ -17,17 +17,17 @@ pub(super) type Stream = (RangeId, BucketId);
 
 /// A local replica holds only committed events, so reads need no confirmation of leadership.
 #[derive(Clone)]
-pub(super) struct LocalRanges {
-    pub(super) host: Host,
-    pub(super) leading: Leading,
+pub(crate) struct LocalRanges {
+    pub(crate) host: Host,
+    pub(crate) leading: Leading,
 }
 
 impl LocalRanges {
-    pub(super) fn led(&self) -> impl Iterator<Item = RangeId> + use<> {
+    pub(crate) fn led(&self) -> impl Iterator<Item = RangeId> + use<> {
         self.leading.meta.led_ranges().into_iter().filter(|range| *range != RangeId::ROOT)
     }
 
-    pub(super) fn leads(&self, range: RangeId) -> bool {
+    pub(crate) fn leads(&self, range: RangeId) -> bool {
         self.leading.meta.leads(range)
     }
 
@@ -52,15 +52,19 @@ impl LocalRanges {
         }
     }
 
-    /// The command goes to the range's id and not to a key, so a checkpoint never reaches the other side of a split.
     pub(super) async fn execute(&self, (range, bucket): Stream, op: ConsumerOp) -> Result<()> {
+        self.propose(range, RangeOp::Feed(FeedOp::Consumer(bucket, op))).await
+    }
+
+    /// The command goes to the range's id and not to a key, so a checkpoint never reaches the other side of a split.
+    pub(crate) async fn propose(&self, range: RangeId, op: RangeOp) -> Result<()> {
         let meta = &self.leading.meta;
         let epoch = meta.descriptor(range).ok_or_else(|| anyhow!("the replica is gone"))?.epoch;
-        let command = Command { caller: None, op: RangeOp::Feed(FeedOp::Consumer(bucket, op)) };
+        let command = Command { caller: None, op };
         let executing = Box::pin(meta.execute(range, epoch, command));
         match self.host.clock.timeout(COMMAND_TIMEOUT, executing).await??.outcome {
             Outcome::Applied(_) => Ok(()),
-            Outcome::Refused(refusal) => bail!("cannot change a consumer: {refusal}"),
+            Outcome::Refused(refusal) => bail!("the range refused the command: {refusal}"),
         }
     }
 }

@@ -13,10 +13,15 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The content of [`Target::sealed_secrets`], as JSON. A field that is added later needs a default.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Secrets {
-    pub(super) url: String,
-    pub(super) password: Option<String>,
-    pub(super) signing_secret: Option<String>,
+pub(crate) struct Secrets {
+    pub(crate) url: String,
+    pub(crate) password: Option<String>,
+    pub(crate) signing_secret: Option<String>,
+    /// Set for an S3 store, whose secret key is the password.
+    pub(crate) access_key: Option<String>,
+    pub(crate) region: Option<String>,
+    /// In bytes per second.
+    pub(crate) bandwidth: Option<u64>,
 }
 
 pub(super) struct Sink {
@@ -43,7 +48,8 @@ pub(super) struct Sent {
 impl Secrets {
     pub(super) fn is_webhook(&self) -> bool {
         let scheme = self.url.split_once("://").map_or("", |(scheme, _)| scheme);
-        ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
+        self.access_key.is_none()
+            && ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known))
     }
 }
 
@@ -55,6 +61,11 @@ impl Sink {
         secrets: &Secrets,
         mut outbound: Outbound,
     ) -> Result<Self> {
+        ensure!(!target.is_store(), "the target is an S3 store, and receives no notifications");
+        ensure!(
+            secrets.region.is_none() && secrets.bandwidth.is_none(),
+            "only an S3 store has a region or a bandwidth limit; it needs an access key"
+        );
         let client = if secrets.is_webhook() {
             ensure!(target.topic.is_none(), "a webhook has no topic");
             if let Some(pem) = &target.ca_pem {

@@ -3,10 +3,11 @@
 use super::sink::{Secrets, Sink};
 use super::webhook::new_signing_secret;
 use crate::job::api_error;
+use crate::replicate::Store;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ashlar_api::ApiError;
 use ashlar_api::iam::Secret;
-use ashlar_api::targets::{AddTarget, AddedTarget};
+use ashlar_api::targets::{AddTarget, AddedTarget, Backlog};
 use ashlar_auth::{Auth, Directory};
 use ashlar_brokers::Message;
 use ashlar_host::Host;
@@ -26,7 +27,7 @@ const ERROR_CHARS_MAX: usize = 500;
 /// Creates the HTTP client of a target. The argument is [`Target::is_operator_target`].
 pub type NewOutbound = Arc<dyn Fn(bool) -> Result<Outbound> + Send + Sync>;
 
-/// A node's handle to the cluster's notification targets.
+/// A node's handle to the cluster's targets.
 #[derive(Clone)]
 pub struct Targets {
     auth: Auth,
@@ -36,11 +37,22 @@ pub struct Targets {
 }
 
 #[derive(Clone)]
-pub(super) struct LastError {
-    pub(super) text: String,
-    pub(super) time_ms: u64,
+pub(crate) struct LastError {
+    text: String,
+    time_ms: u64,
     /// No attempt has succeeded since.
-    pub(super) is_current: bool,
+    pub(crate) is_current: bool,
+}
+
+impl LastError {
+    pub(crate) fn new(text: &str, time_ms: u64, is_current: bool) -> Self {
+        Self { text: printable(text), time_ms, is_current }
+    }
+
+    pub(crate) fn describe(self, backlog: &mut Backlog) {
+        backlog.is_failing = self.is_current;
+        (backlog.last_error, backlog.last_error_ms) = (Some(self.text), Some(self.time_ms));
+    }
 }
 
 impl Targets {
@@ -61,6 +73,11 @@ impl Targets {
         let directory = self.auth.directory().await.map_err(|failure| api_error(failure.into()))?;
         let old = directory.get::<Target>(&name.to_string()).cloned();
         check_replacement(old.as_ref(), request.replace, is_operator)?;
+        if old.as_ref().is_some_and(|old| old.is_store() != secrets.access_key.is_some()) {
+            return Err(ApiError::conflict(
+                "only an S3 store can replace an S3 store; it needs an access key",
+            ));
+        }
         let mut added = AddedTarget::default();
         added.arn = name.arn(&self.region);
         if secrets.is_webhook() && secrets.signing_secret.is_none() {
@@ -69,9 +86,9 @@ impl Targets {
             secrets.signing_secret =
                 kept.or_else(|| added.signing_secret.clone().map(|secret| secret.0));
         }
-        let sink = self.sink(entity_of(name, request, is_operator), &secrets).map_err(invalid)?;
-        sink.check_address().await.map_err(invalid)?;
-        Box::pin(store(auth, sink.target, &secrets, old)).await.map_err(api_error)?;
+        let target =
+            self.checked(entity_of(name, request, is_operator), &secrets).await.map_err(invalid)?;
+        Box::pin(store(auth, target, &secrets, old)).await.map_err(api_error)?;
         Ok(added)
     }
 
@@ -86,23 +103,29 @@ impl Targets {
         Box::pin(removal).await.map_err(api_error)
     }
 
-    /// Sends S3's test event from this node.
+    /// Sends S3's test event from this node, or checks that an S3 store accepts its key.
     pub async fn test(&self, name: &TargetName) -> Result<(), ApiError> {
+        let failed =
+            |error: &str| ApiError::conflict(format!("the test failed: {}", printable(error)));
+        let target = self.current(name).await.map_err(api_error)?;
+        if target.is_store() {
+            let store = self.open_store(&target).await.map_err(api_error)?;
+            return store.test().await.map_err(|error| failed(&error.to_string()));
+        }
         let mut sink = None;
         let sink = self.current_sink(name, &mut sink).await.map_err(api_error)?;
         let (clock, random) = (&self.host().clock, self.host().random.next_u64());
         let (id, time_ms) = (format!("test-{random:016x}"), clock.wall_ms());
         let body = ashlar_s3::notification::test_message(time_ms).into();
         let message = Message { id, key: String::new(), time_ms, body };
-        match sink.send(&[message], clock.now()).await.error {
-            Some(error) => {
-                Err(ApiError::conflict(format!("the test failed: {}", printable(&error))))
-            }
-            None => Ok(()),
-        }
+        sink.send(&[message], clock.now()).await.error.map_or(Ok(()), |error| Err(failed(&error)))
     }
 
-    pub(super) fn host(&self) -> &Host {
+    pub(crate) fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    pub(crate) fn host(&self) -> &Host {
         self.auth.host()
     }
 
@@ -111,7 +134,7 @@ impl Targets {
     }
 
     /// Whether any account has a target.
-    pub(super) fn exist(&self) -> bool {
+    pub(crate) fn exist(&self) -> bool {
         let directory = self.auth.last_known();
         directory.accounts().any(|account| directory.list::<Target>(&account.id).next().is_some())
     }
@@ -126,17 +149,32 @@ impl Targets {
                 .unwrap_or(false)
     }
 
+    /// A target that may be used now.
+    pub(crate) async fn current(&self, name: &TargetName) -> Result<Target> {
+        let directory = self.auth.directory().await?;
+        // A copy of a cluster that was restored for a test must not write to the real targets.
+        ensure!(!directory.is_paused(), "targets wait for `ashlar cluster confirm-restore`");
+        find(&directory, name).cloned()
+    }
+
+    pub(crate) async fn open_store(&self, target: &Target) -> Result<Store> {
+        let secrets = self.open(target).await?;
+        Store::new(
+            self.host(),
+            target.clone(),
+            &secrets,
+            (self.new_outbound)(target.is_operator_target)?,
+        )
+    }
+
     /// The sink in `cached`, which is replaced if the target has changed.
     pub(super) async fn current_sink<'s>(
         &self,
         name: &TargetName,
         cached: &'s mut Option<Sink>,
     ) -> Result<&'s mut Sink> {
-        let directory = self.auth.directory().await?;
-        // A copy of a cluster that was restored for a test must not notify the real targets.
-        ensure!(!directory.is_paused(), "notifications wait for `ashlar cluster confirm-restore`");
         let old = cached.take();
-        let target = find(&directory, name)?;
+        let target = &self.current(name).await?;
         let sink = match old.filter(|sink| sink.target.sealed_secrets == target.sealed_secrets) {
             Some(sink) => sink,
             None => self.sink(target.clone(), &self.open(target).await?)?,
@@ -167,6 +205,17 @@ impl Targets {
     pub(super) fn forget_errors(&self, is_in_use: impl Fn(&TargetName) -> bool) {
         let directory = self.auth.last_known();
         self.errors.lock().retain(|name, _| is_in_use(name) || find(&directory, name).is_ok());
+    }
+
+    /// Validates a new target and its address, and sets its kind and endpoint.
+    async fn checked(&self, target: Target, secrets: &Secrets) -> Result<Target> {
+        if secrets.access_key.is_none() {
+            let sink = self.sink(target, secrets)?;
+            return sink.check_address().await.map(|()| sink.target);
+        }
+        let outbound = (self.new_outbound)(target.is_operator_target)?;
+        let store = Store::new(self.host(), target, secrets, outbound)?;
+        store.check_address().await.map(|()| store.target)
     }
 
     fn sink(&self, target: Target, secrets: &Secrets) -> Result<Sink> {
@@ -225,13 +274,24 @@ fn secrets_of(request: &AddTarget) -> Result<Secrets> {
         ("URL", Some(&url), TEXT_BYTES_MAX),
         ("topic", request.topic.as_ref(), TEXT_BYTES_MAX),
         ("password", password.as_ref(), TEXT_BYTES_MAX),
+        ("access key", request.access_key.as_ref(), TEXT_BYTES_MAX),
+        ("region", request.region.as_ref(), TEXT_BYTES_MAX),
         ("CA file", request.ca_pem.as_ref(), CA_BYTES_MAX),
     ] {
         if value.is_some_and(|value| !(1..=limit).contains(&value.len())) {
             bail!("the {what} must have 1 to {limit} bytes");
         }
     }
-    Ok(Secrets { url: url.trim().to_owned(), password, signing_secret })
+    let (access_key, region) = (request.access_key.clone(), request.region.clone());
+    let bandwidth = request.bandwidth_bytes_per_second;
+    Ok(Secrets {
+        url: url.trim().to_owned(),
+        password,
+        signing_secret,
+        access_key,
+        region,
+        bandwidth,
+    })
 }
 
 fn entity_of(name: &TargetName, request: &AddTarget, is_operator: bool) -> Target {
@@ -273,7 +333,7 @@ fn binding(target: &Target) -> String {
 }
 
 /// An error may quote the target's response.
-fn printable(error: &str) -> String {
+pub(crate) fn printable(error: &str) -> String {
     error
         .chars()
         .take(ERROR_CHARS_MAX)

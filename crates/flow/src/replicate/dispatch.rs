@@ -1,0 +1,177 @@
+//! Watches the ranges that this node leads, starts a stream for each destination that has work, and cleans up after
+//! removed destinations and deleted buckets.
+
+use super::handle::{Replicator, StreamId};
+use super::stream::Stream;
+use super::transfer::Route;
+use crate::notify::LocalRanges;
+use anyhow::Result;
+use ashlar_control::worker::leading::Leading;
+use ashlar_gateway::migration::Importer;
+use ashlar_host::{Monotonic, TaskKind};
+use ashlar_types::notification::TargetName;
+use ashlar_types::replication::{BucketLinks, Lane, LinkState, ReplicationOp};
+use ashlar_types::{BucketId, BucketName, RangeId};
+use futures::FutureExt as _;
+use futures::future::RemoteHandle;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The pause between two surveys grows with the number of links, which bounds their share of the processor.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_PER_LINK: Duration = Duration::from_micros(200);
+/// Between surveys of a range without links. While the cluster has no target, it is much longer.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+/// How long the last deletes of a deleted bucket may wait for their destination.
+const DELETED_BACKLOG_KEPT: Duration = Duration::from_hours(1);
+
+/// What a range had at its last survey.
+struct Survey {
+    at: Monotonic,
+    has_buckets: bool,
+    links: BTreeSet<StreamId>,
+}
+
+/// Sends replicas on a metadata node.
+pub struct Sender {
+    replicator: Replicator,
+    importer: Importer,
+    ranges: LocalRanges,
+    surveyed: BTreeMap<RangeId, Survey>,
+    /// Dropping a handle cancels its task.
+    streams: BTreeMap<StreamId, RemoteHandle<()>>,
+    cleanups: BTreeMap<(RangeId, BucketId), RemoteHandle<()>>,
+}
+
+impl Sender {
+    /// Sends the queues of the ranges that `leading` reports, and reads objects through `importer`.
+    pub fn new(replicator: Replicator, importer: Importer, leading: Leading) -> Self {
+        let ranges = LocalRanges { host: replicator.host().clone(), leading };
+        let (surveyed, streams, cleanups) = Default::default();
+        Self { replicator, importer, ranges, surveyed, streams, cleanups }
+    }
+
+    /// Runs until it is dropped. The next leader sends again what was not acknowledged.
+    pub async fn run(mut self) {
+        let clock = self.ranges.host.clock.clone();
+        loop {
+            let links: usize = self.surveyed.values().map(|survey| survey.links.len()).sum();
+            match u32::try_from(links).unwrap_or(u32::MAX) {
+                0 => clock.tick(SEARCH_INTERVAL).await,
+                links => clock.sleep(PAUSE_MIN + PAUSE_PER_LINK.saturating_mul(links)).await,
+            }
+            self.survey_all().await;
+        }
+    }
+
+    async fn survey_all(&mut self) {
+        let led: BTreeSet<RangeId> = self.ranges.led().collect();
+        self.surveyed.retain(|range, _| led.contains(range));
+        self.streams
+            .retain(|(range, ..), task| led.contains(range) && task.now_or_never().is_none());
+        self.cleanups
+            .retain(|(range, _), task| led.contains(range) && task.now_or_never().is_none());
+        let interval =
+            if self.replicator.targets.exist() { SEARCH_INTERVAL } else { IDLE_SEARCH_INTERVAL };
+        for range in led {
+            let now = self.ranges.host.clock.now();
+            let is_idle = |survey: &Survey| !survey.has_buckets && now - survey.at < interval;
+            if !self.surveyed.get(&range).is_some_and(is_idle)
+                && let Err(error) = self.survey(range, now).await
+            {
+                tracing::debug!(%range, %error, "cannot read the replicated buckets of a range");
+            }
+        }
+        let exists = |stream: &StreamId| {
+            self.surveyed.get(&stream.0).is_some_and(|it| it.links.contains(stream))
+        };
+        self.replicator.prune(exists);
+    }
+
+    async fn survey(&mut self, range: RangeId, now: Monotonic) -> Result<()> {
+        let buckets = self.ranges.links(range, None).await?;
+        let (is_takeover, mut links) = (!self.surveyed.contains_key(&range), BTreeSet::new());
+        for bucket in &buckets {
+            let needs_cleanup =
+                bucket.is_fenced || bucket.links.iter().any(|link| link.destination.is_none());
+            if needs_cleanup && !self.cleanups.contains_key(&(range, bucket.bucket)) {
+                let cleanup =
+                    clean_up(self.replicator.clone(), self.ranges.clone(), range, bucket.bucket);
+                self.cleanups.insert((range, bucket.bucket), self.spawn(cleanup));
+            }
+            for link in &bucket.links {
+                let id = (range, bucket.bucket, link.id);
+                links.insert(id);
+                let has_work = link.is_scanning || link.lanes.iter().any(|lane| !lane.is_empty());
+                if has_work
+                    && !self.streams.contains_key(&id)
+                    && let Some(route) = self.route(bucket, link)
+                {
+                    let stream =
+                        Stream::new(route, self.ranges.clone(), id, is_takeover.then_some(link));
+                    self.streams.insert(id, self.spawn(stream.run()));
+                }
+            }
+        }
+        self.surveyed.insert(range, Survey { at: now, has_buckets: !buckets.is_empty(), links });
+        Ok(())
+    }
+
+    fn route(&self, bucket: &BucketLinks, link: &LinkState) -> Option<Route> {
+        let (name, account) = bucket.owner.clone().filter(|_| !bucket.is_migrating)?;
+        let destination = link.destination.clone()?;
+        Some(Route {
+            replicator: self.replicator.clone(),
+            importer: self.importer.clone(),
+            bucket: bucket.bucket,
+            name,
+            target: TargetName::new(&account, &destination.target),
+            destination,
+        })
+    }
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> RemoteHandle<()> {
+        let (task, handle) = work.remote_handle();
+        self.ranges.host.tasks.spawn(TaskKind::Request("replicate"), Box::pin(task));
+        handle
+    }
+}
+
+/// Purges the queues of removed destinations, and closes the links of a deleted bucket. The next survey repeats it after an error.
+async fn clean_up(replicator: Replicator, ranges: LocalRanges, range: RangeId, bucket: BucketId) {
+    let (clock, began) = (&ranges.host.clock, ranges.host.clock.now());
+    let cleaning = async {
+        while let Some(state) = ranges.links(range, Some(bucket)).await?.pop() {
+            if let Some(removed) = state.links.iter().find(|link| link.destination.is_none()) {
+                ranges.change_queues(range, bucket, ReplicationOp::Purge(removed.id)).await?;
+                continue;
+            }
+            let Some((name, _)) = state.owner.filter(|_| state.is_fenced) else { break };
+            let is_sent = |link: &LinkState| {
+                link.lane(Lane::Waiting).is_empty() && link.lane(Lane::Retry).is_empty()
+            };
+            let is_drained = state.links.iter().all(is_sent);
+            if (is_drained || clock.now() - began > DELETED_BACKLOG_KEPT)
+                && is_deleted(&replicator, &name, bucket).await?
+            {
+                if !is_drained {
+                    metrics::counter!("ashlar_notification_backlogs_discarded_total").increment(1);
+                    tracing::warn!(bucket = %name, "discarding the unreplicated deletes of a deleted bucket");
+                }
+                ranges.change_queues(range, bucket, ReplicationOp::Close).await?;
+            } else {
+                clock.sleep(5 * SEARCH_INTERVAL).await;
+            }
+        }
+        anyhow::Ok(())
+    };
+    if let Err(error) = Box::pin(cleaning).await {
+        tracing::debug!(%range, %error, "cannot clean up the replication state of a bucket");
+    }
+}
+
+/// A fence alone may still be rolled back.
+async fn is_deleted(replicator: &Replicator, name: &BucketName, bucket: BucketId) -> Result<bool> {
+    Ok(replicator.client().bucket_now(name).await?.is_none_or(|found| found.row.bucket != bucket))
+}

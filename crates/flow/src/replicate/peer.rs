@@ -1,0 +1,271 @@
+//! Sends versions and tombstones to a bucket in an ashlar cluster.
+
+use super::store::{Store, StoreError};
+use super::transfer::{Error, Outcome, PARTS_AT_ONCE, Route, collect, key_of};
+use ashlar_outbound::Body;
+use ashlar_s3::Found;
+use ashlar_s3::replica::{
+    Action, MEDIA_TYPE, Message, PARAMETER, Reply, Response, append_frame, streamed_frame,
+    without_secrets,
+};
+use ashlar_types::encryption::Scheme;
+use ashlar_types::replication::{ItemState, QueueEntry, ReplicaVersion};
+use ashlar_types::{
+    Attribute, AttributeChange, AttributeKind, PartSummary, STANDARD_CLASS, Span, UploadId, decode,
+};
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+use http::header::CONTENT_TYPE;
+
+/// A batch is sent once it has this size. With its last frame, it stays below the protocol's limit.
+const BATCH_BYTES: usize = 768 << 10;
+const READS_AT_ONCE: usize = 8;
+
+pub(super) struct Peer<'a> {
+    pub(super) route: &'a Route,
+    pub(super) store: &'a Store,
+}
+
+impl Store {
+    /// A request of the replication protocol. `None` if the store does not know it.
+    pub(super) async fn call_peer(
+        &self,
+        method: Method,
+        bucket: &str,
+        query: &[(&str, &str)],
+        body: Body,
+    ) -> Result<Option<Response>, StoreError> {
+        let request = self.request(method, bucket, "", &[&[(PARAMETER, "")], query].concat());
+        let (headers, body) = self.send(request, body).await?;
+        if headers.get(CONTENT_TYPE).is_none_or(|kind| kind != MEDIA_TYPE) {
+            return Ok(None);
+        }
+        decode(&body).map(Some).map_err(|error| StoreError::Interrupted(error.to_string()))
+    }
+}
+
+impl Peer<'_> {
+    pub(super) async fn send_small(&self, entries: &[QueueEntry]) -> Vec<Outcome> {
+        let mut replies = self
+            .exchange(entries.iter().map(|entry| (entry, entry.has_new_content)).collect())
+            .await;
+        let lacks = |reply: &Result<Reply, Error>| matches!(reply, Ok(Reply::ContentNeeded));
+        let lacking = entries.iter().zip(&replies).filter(|(_, reply)| lacks(reply));
+        let again = self.exchange(lacking.map(|(entry, _)| (entry, true)).collect()).await;
+        replies
+            .iter_mut()
+            .filter(|reply| lacks(reply))
+            .zip(again)
+            .for_each(|(old, new)| *old = new);
+        replies.into_iter().map(|reply| reply.and_then(done)).collect()
+    }
+
+    /// Sends entries in batches, each with or without its content, and returns one reply for each.
+    async fn exchange(&self, entries: Vec<(&QueueEntry, bool)>) -> Vec<Result<Reply, Error>> {
+        let mut replies = vec![Err(Error::Skipped); entries.len()];
+        let (mut batch, mut indexes) = (Vec::new(), Vec::new());
+        // A read that is not polled while a batch is sent would time out, so each group is finished first.
+        for (group, entries) in entries.chunks(READS_AT_ONCE).enumerate() {
+            let prepared = futures::future::join_all(
+                entries.iter().map(|&(entry, with)| self.prepare(entry, with)),
+            )
+            .await;
+            for (index, prepared) in (group * READS_AT_ONCE..).zip(prepared) {
+                match prepared {
+                    Ok(Some((message, content))) => {
+                        append_frame(&mut batch, &message, &content);
+                        indexes.push(index);
+                    }
+                    other => replies[index] = other.map(|_| Reply::Done),
+                }
+                if batch.len() >= BATCH_BYTES
+                    && !self.flush(&mut batch, &mut indexes, &mut replies).await
+                {
+                    return replies;
+                }
+            }
+        }
+        self.flush(&mut batch, &mut indexes, &mut replies).await;
+        replies
+    }
+
+    /// Returns whether the destination has answered.
+    async fn flush(
+        &self,
+        batch: &mut Vec<u8>,
+        indexes: &mut Vec<usize>,
+        replies: &mut [Result<Reply, Error>],
+    ) -> bool {
+        let Some(&first) = indexes.first() else { return true };
+        match self.post_batch(std::mem::take(batch), indexes.len()).await {
+            Ok(all) => {
+                indexes.drain(..).zip(all).for_each(|(index, reply)| replies[index] = Ok(reply))
+            }
+            Err(error) => replies[first] = Err(error),
+        }
+        indexes.is_empty()
+    }
+
+    /// `None` if there is nothing to send.
+    async fn prepare(
+        &self,
+        entry: &QueueEntry,
+        with_content: bool,
+    ) -> Result<Option<(Message, Bytes)>, Error> {
+        let key = key_of(entry);
+        let (action, content) = match &entry.state {
+            ItemState::Absent => return Ok(None),
+            ItemState::Tombstone(tombstone) => (Action::Remove(*tombstone), Bytes::new()),
+            ItemState::Version(version, _) if !with_content || version.object.is_none() => {
+                (Action::Describe(self.outgoing(version, None)), Bytes::new())
+            }
+            ItemState::Version(version, Some(inline)) => {
+                (Action::Object(self.outgoing(version, None)), inline.clone())
+            }
+            ItemState::Version(version, None) => {
+                let Some(found) = self.route.open(&key, version, Span::All).await? else {
+                    return Ok(None);
+                };
+                (
+                    Action::Object(self.outgoing(version, Some(&found))),
+                    collect(found.content).await?,
+                )
+            }
+        };
+        Ok(Some((self.message(&key, action), content)))
+    }
+
+    pub(super) async fn send_large(&self, entry: &QueueEntry) -> Outcome {
+        let (ItemState::Version(version, _), key) = (&entry.state, &key_of(entry)) else {
+            return Ok(());
+        };
+        match self.post_one(key, Action::Describe(self.outgoing(version, None))).await? {
+            Reply::ContentNeeded => {}
+            other => return done(other),
+        }
+        match &version.object {
+            Some(object) if object.has_parts => self.send_parts(key, version).await,
+            object => {
+                let size = object.as_ref().map_or(0, |object| object.size);
+                let action = |found: &Found| Action::Object(self.outgoing(version, Some(found)));
+                self.stream(key, version, (Span::All, size), action).await.map(drop)
+            }
+        }
+    }
+
+    async fn send_parts(&self, key: &str, version: &ReplicaVersion) -> Outcome {
+        let Some(found) = self.route.open(key, version, Span::Nothing).await? else {
+            return Ok(());
+        };
+        let (outgoing, mut parts) = (self.outgoing(version, Some(&found)), found.record.parts);
+        let (upload, stored) = match self.post_one(key, Action::Begin(outgoing.clone())).await? {
+            Reply::Staged(upload, stored) => {
+                (upload, std::collections::BTreeSet::from_iter(stored))
+            }
+            other => return done(other).and(Err(unexpected())),
+        };
+        parts.retain(|part| !stored.contains(&part.number));
+        let sending: Vec<_> = parts
+            .iter()
+            .map(|part| self.route.with_retries(move || self.send_part(key, version, upload, part)))
+            .collect();
+        let exists = stream::iter(sending)
+            .buffer_unordered(PARTS_AT_ONCE)
+            .try_all(|exists| async move { exists })
+            .await?;
+        let action =
+            if exists { Action::Complete(upload, outgoing) } else { Action::Abort(upload) };
+        done(self.post_one(key, action).await?)
+    }
+
+    async fn send_part(
+        &self,
+        key: &str,
+        version: &ReplicaVersion,
+        upload: UploadId,
+        part: &PartSummary,
+    ) -> Result<bool, Error> {
+        let action = |_: &Found| Action::Part(upload, part.number, part.checksum.clone());
+        self.stream(key, version, (Span::Part(part.number), part.size), action).await
+    }
+
+    /// Streams a span of this size in a request of its own. Returns `false` if the version is gone.
+    async fn stream(
+        &self,
+        key: &str,
+        version: &ReplicaVersion,
+        (span, size): (Span, u64),
+        action: impl FnOnce(&Found) -> Action,
+    ) -> Result<bool, Error> {
+        let is_ciphertext =
+            version.attributes.encryption().is_some_and(|it| it.scheme == Scheme::Customer);
+        let length = if is_ciphertext { version.attributes.stored_length(size) } else { size };
+        let _admitted = self.store.admit(length).await;
+        let Some(found) = self.route.open(key, version, span).await? else { return Ok(false) };
+        let (total, frame) =
+            streamed_frame(&self.message(key, action(&found)), length, found.content);
+        let replies = self.post(self.store.paced(total, frame)).await;
+        let replies = replies.map_err(|error| Error::Failed(error.to_string()))?;
+        done(replies.into_iter().next().ok_or_else(unexpected)?).map(|()| true)
+    }
+
+    /// `found` has the decrypted checksums.
+    fn outgoing(&self, version: &ReplicaVersion, found: Option<&Found>) -> ReplicaVersion {
+        let mut version = without_secrets(version.clone());
+        let Some(object) = &mut version.object else { return version };
+        if let Some(found) = found {
+            object.checksums.clone_from(&found.record.checksums);
+        }
+        match self.route.destination.storage_class.as_deref() {
+            Some(STANDARD_CLASS) => {
+                version.attributes.change(AttributeChange::Delete(AttributeKind::StorageClass))
+            }
+            Some(class) => version
+                .attributes
+                .change(AttributeChange::Put(Attribute::StorageClass(class.to_owned()))),
+            None => {}
+        }
+        version
+    }
+
+    fn message(&self, key: &str, action: Action) -> Message {
+        Message { key: key.to_owned(), resync_ms: self.route.destination.resync_ms, action }
+    }
+
+    async fn post_one(&self, key: &str, action: Action) -> Result<Reply, Error> {
+        let mut batch = Vec::new();
+        append_frame(&mut batch, &self.message(key, action), &[]);
+        self.post_batch(batch, 1).await?.pop().ok_or_else(unexpected)
+    }
+
+    async fn post_batch(&self, batch: Vec<u8>, frames: usize) -> Result<Vec<Reply>, Error> {
+        let _admitted = self.store.admit(batch.len() as u64).await;
+        let replies = self
+            .post(Bytes::from(batch).into())
+            .await
+            .map_err(|error| Error::Link(error.to_string()))?;
+        Some(replies).filter(|replies| replies.len() == frames).ok_or_else(unexpected)
+    }
+
+    async fn post(&self, body: Body) -> Result<Vec<Reply>, StoreError> {
+        let (bucket, source) = (&self.route.destination.bucket, self.route.bucket.0.to_string());
+        match self.store.call_peer(Method::POST, bucket, &[("source", &source)], body).await? {
+            Some(Response::Replies(replies)) => Ok(replies),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
+
+fn done(reply: Reply) -> Outcome {
+    match reply {
+        Reply::Done => Ok(()),
+        Reply::Failed(text) => Err(Error::Failed(format!("the destination answered {text}"))),
+        Reply::Refused(text) => Err(Error::Refused(format!("the destination answered {text}"))),
+        Reply::ContentNeeded | Reply::Staged(..) => Err(unexpected()),
+    }
+}
+
+fn unexpected() -> Error {
+    Error::Link("the target did not answer as an ashlar cluster does".to_owned())
+}

@@ -1,0 +1,175 @@
+//! The connection to a target that is an S3 store, and the limits that all its links share.
+
+use crate::engine::Limiter;
+use crate::notify::Secrets;
+use crate::remote::Remote;
+use anyhow::{Context as _, Result, ensure};
+use ashlar_host::Host;
+use ashlar_outbound::{Body, Options, Outbound, OutboundError, Signing};
+use ashlar_s3::xml;
+use ashlar_sign::Credentials;
+use ashlar_types::notification::Target;
+use bytes::Bytes;
+use http::request::Builder;
+use http::{HeaderMap, Method, StatusCode};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// A transfer must stay above the speed at which a gateway closes a connection, even when many nodes share the limit.
+const BANDWIDTH_MIN: u64 = 64 << 10;
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
+/// Longer than a cluster waits for itself, so that its own error arrives.
+const STALL_TIMEOUT: Duration = Duration::from_secs(45);
+/// The pages of all queues that are in memory for one target.
+const PAGES_MAX: usize = 8;
+const DEFAULT_REGION: &str = "us-east-1";
+
+pub(crate) struct Store {
+    /// The settings that it was built from.
+    pub(crate) target: Target,
+    /// In bytes per second, for the whole cluster.
+    pub(super) bandwidth: Option<u64>,
+    pub(super) limiter: Limiter,
+    pub(super) pages: Arc<Semaphore>,
+    pub(super) remote: Remote,
+    outbound: Arc<Outbound>,
+    signing: Signing,
+}
+
+/// Why a request has no successful response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StoreError {
+    #[error("cannot reach the target: {0}")]
+    Unreachable(OutboundError),
+    /// The store may have acted on the request.
+    #[error("the request to the target failed: {0}")]
+    Interrupted(String),
+    #[error("the target answered {} {code}: {message}", status.as_u16())]
+    Answered { status: StatusCode, code: String, message: String },
+}
+
+impl StoreError {
+    pub(super) fn has_code(&self, wanted: &str) -> bool {
+        matches!(self, Self::Answered { code, .. } if code == wanted)
+    }
+}
+
+impl Store {
+    /// Validates the settings without contacting the store, and sets the kind and endpoint in [`Store::target`].
+    pub(crate) fn new(
+        host: &Host,
+        mut target: Target,
+        secrets: &Secrets,
+        mut outbound: Outbound,
+    ) -> Result<Self> {
+        ensure!(
+            target.topic.is_none() && secrets.signing_secret.is_none(),
+            "an S3 store has neither a topic nor a signing secret"
+        );
+        ensure!(
+            secrets.bandwidth.is_none_or(|limit| limit >= BANDWIDTH_MIN),
+            "the bandwidth limit must be at least {} KiB per second",
+            BANDWIDTH_MIN >> 10
+        );
+        let credentials = Credentials {
+            access_key: secrets.access_key.clone().unwrap_or_default(),
+            secret_key: secrets
+                .password
+                .clone()
+                .context("an S3 store needs the secret key as its password")?,
+            region: secrets.region.as_deref().unwrap_or(DEFAULT_REGION).to_owned(),
+        };
+        let is_word =
+            |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic() && !b"/,".contains(&byte));
+        ensure!(
+            is_word(&credentials.access_key) && is_word(&credentials.region),
+            "an access key and a region cannot contain spaces, slashes or commas"
+        );
+        if let Some(pem) = &target.ca_pem {
+            outbound = outbound.trusting(pem.as_bytes()).context("cannot use the CA file")?;
+        }
+        let outbound = Arc::new(outbound);
+        let remote = Remote::new(Arc::clone(&outbound), &secrets.url, credentials.clone());
+        let remote = remote
+            .ok()
+            .context("the URL of an S3 store must have the form http[s]://HOST[:PORT]")?;
+        (target.kind, target.endpoint) = (Target::STORE.to_owned(), remote.endpoint().to_owned());
+        Ok(Self {
+            target,
+            bandwidth: secrets.bandwidth,
+            limiter: Limiter::new(host, secrets.bandwidth, None),
+            pages: Arc::new(Semaphore::new(PAGES_MAX)),
+            remote,
+            outbound,
+            signing: Signing::new(credentials, None),
+        })
+    }
+
+    /// Fails if the address guard would refuse the store now.
+    pub(crate) async fn check_address(&self) -> Result<()> {
+        Ok(self.outbound.check(&self.target.endpoint.parse()?).await?)
+    }
+
+    /// Checks that the store knows the key. The key need not be allowed to list buckets.
+    pub(crate) async fn test(&self) -> Result<(), StoreError> {
+        match self.send(self.request(Method::GET, "", "", &[]), Body::default()).await {
+            Err(error) if !error.has_code("AccessDenied") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn request(
+        &self,
+        method: Method,
+        bucket: &str,
+        key: &str,
+        query: &[(&str, &str)],
+    ) -> Builder {
+        let separator = if query.is_empty() { "" } else { "?" };
+        let (path, query) = (ashlar_sign::path(bucket, key), ashlar_sign::query(query));
+        Builder::new()
+            .method(method)
+            .uri(format!("{}{path}{separator}{query}", self.target.endpoint))
+    }
+
+    /// The headers and the body of a successful response.
+    pub(super) async fn send(
+        &self,
+        request: Builder,
+        body: Body,
+    ) -> Result<(HeaderMap, Bytes), StoreError> {
+        let interrupted =
+            |error: &dyn std::fmt::Display| StoreError::Interrupted(error.to_string());
+        let request = request.body(body).map_err(|error| StoreError::Answered {
+            status: StatusCode::BAD_REQUEST,
+            code: "InvalidRequest".to_owned(),
+            message: format!("the request cannot be sent: {error}"),
+        })?;
+        let options = Options::new(RESPONSE_BYTES_MAX)
+            .stall_timeout(Some(STALL_TIMEOUT))
+            .signed(&self.signing);
+        // A repeated write could be overtaken by its first attempt without the sender knowing.
+        let is_read = request.method().is_safe();
+        let options = if is_read { options.repeatable() } else { options };
+        let (head, body) = match Box::pin(self.outbound.send(request, options)).await {
+            Ok(response) => response.into_parts(),
+            Err(OutboundError::Io(error)) => return Err(interrupted(&error)),
+            Err(error) => return Err(StoreError::Unreachable(error)),
+        };
+        let body = body.bytes().await.map_err(|error| interrupted(&error))?;
+        let is_xml = body.trim_ascii_start().starts_with(b"<");
+        // CompleteMultipartUpload can report an error with the status 200.
+        let error =
+            is_xml.then(|| xml::parse(&body).ok()).flatten().filter(|root| root.name == "Error");
+        if head.status.is_success() && error.is_none() {
+            return Ok((head.headers, body));
+        }
+        let field = |name| {
+            error.as_ref().and_then(|root| root.raw_text(name)).unwrap_or_default().to_owned()
+        };
+        let status =
+            if head.status.is_success() { StatusCode::INTERNAL_SERVER_ERROR } else { head.status };
+        Err(StoreError::Answered { status, code: field("Code"), message: field("Message") })
+    }
+}
