@@ -22,6 +22,7 @@ pub mod metadata;
 pub mod migration;
 pub mod quotas;
 pub mod relay;
+pub mod replication;
 pub mod requests;
 pub mod session;
 pub mod status;

@@ -1,4 +1,4 @@
-//! The targets of bucket notifications: webhooks and message brokers.
+//! Targets: the webhooks and brokers that receive notifications, and the S3 stores that receive replicas.
 
 use crate::iam::{ByName, InAccount, Secret};
 use crate::{Empty, Operation, Scope, action};
@@ -13,43 +13,35 @@ pub const LIST_TARGETS: Operation<InAccount, Targets> = Operation::get(
     "/targets",
     "sqs:ListQueues",
     Scope::Resource,
-    "List an account's notification targets and their backlogs",
+    "List an account's targets and their backlogs",
 );
 /// Ordered by account and name.
 pub const ALL_TARGETS: Operation<Empty, Targets> = Operation::get(
     "/targets/all",
     action::VIEW_CLUSTER,
     Scope::Cluster,
-    "List the notification targets of all accounts",
+    "List the targets of all accounts",
 );
 /// [`LIST_TARGETS`] and [`ALL_TARGETS`] sum these up.
 pub const NODE_DELIVERIES: Operation<InAccount, NodeDeliveries> = Operation::get(
     "/targets/node",
     action::VIEW_CLUSTER,
     Scope::Cluster,
-    "Report the notifications of the ranges that the receiving node leads",
+    "Report the backlogs in the ranges that the receiving node leads",
 );
 /// It does not contact the target; see [`TEST_TARGET`].
-pub const ADD_TARGET: Operation<AddTarget, AddedTarget> = Operation::post(
-    "/targets/add",
-    "sqs:CreateQueue",
-    Scope::Resource,
-    "Add or replace a notification target",
-);
+pub const ADD_TARGET: Operation<AddTarget, AddedTarget> =
+    Operation::post("/targets/add", "sqs:CreateQueue", Scope::Resource, "Add or replace a target");
 /// Fails with 409 and the cause if the target does not acknowledge the message.
 pub const TEST_TARGET: Operation<ByName, Empty> = Operation::post(
     "/targets/test",
     "sqs:SendMessage",
     Scope::Resource,
-    "Send a test message to a notification target",
+    "Send a test message to a target, or test its key",
 );
 /// Fails with 409 while the target is in use, unless `force` is set.
-pub const REMOVE_TARGET: Operation<RemoveTarget, Empty> = Operation::post(
-    "/targets/remove",
-    "sqs:DeleteQueue",
-    Scope::Resource,
-    "Remove a notification target",
-);
+pub const REMOVE_TARGET: Operation<RemoveTarget, Empty> =
+    Operation::post("/targets/remove", "sqs:DeleteQueue", Scope::Resource, "Remove a target");
 
 /// A new target.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -65,8 +57,14 @@ pub struct AddTarget {
     pub url: Option<Secret>,
     /// Required for a broker: the Kafka topic, NATS subject, AMQP routing key, Redis stream or PostgreSQL table.
     pub topic: Option<String>,
-    /// The password or token of a broker, or the bearer token of a webhook.
+    /// The password or token of a broker, the bearer token of a webhook, or the secret key of an S3 store.
     pub password: Option<Secret>,
+    /// Makes an `http` or `https` target an S3 store, which receives replicas.
+    pub access_key: Option<String>,
+    /// The region of an S3 store; by default `us-east-1`.
+    pub region: Option<String>,
+    /// Limits what the whole cluster sends to an S3 store. At least 65,536.
+    pub bandwidth_bytes_per_second: Option<u64>,
     /// Signs a webhook's requests: `whsec_` and 24 to 64 bytes in Base64. By default it is generated, or kept on replacement.
     pub signing_secret: Option<Secret>,
     /// Further certificate authorities to trust, as PEM.
@@ -118,7 +116,7 @@ pub struct TargetInfo {
     pub name: String,
     /// The ARN for notification configurations.
     pub arn: String,
-    /// `webhook`, `kafka`, `nats`, `amqp`, `redis` or `postgresql`; `missing` for one that was removed while in use.
+    /// `s3`, `webhook`, `kafka`, `nats`, `amqp`, `redis` or `postgresql`; `missing` for one that was removed while in use.
     pub kind: String,
     /// The scheme, host and port of the URL.
     pub endpoint: String,
@@ -126,11 +124,11 @@ pub struct TargetInfo {
     pub topic: Option<String>,
     /// An operator added it, and only an operator can change it.
     pub is_operator_target: bool,
-    /// The state of its notifications.
+    /// The state of its notifications or replicas.
     pub backlog: Backlog,
 }
 
-/// The notifications of one target.
+/// The notifications or replicas that wait for one target. For replication, an event is a changed version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Backlog {
@@ -138,6 +136,12 @@ pub struct Backlog {
     pub buckets: Vec<String>,
     /// The events that await delivery. Large numbers are estimates.
     pub events: u64,
+    /// Those of them that could not be replicated, and are retried.
+    #[serde(default)]
+    pub failed: u64,
+    /// Whether existing objects are still being queued for replication. `events` does not count them yet.
+    #[serde(default)]
+    pub is_scanning: bool,
     /// The age of the oldest of them.
     pub lag_ms: u64,
     /// The events that were removed before their delivery.

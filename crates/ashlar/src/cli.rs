@@ -23,6 +23,7 @@ mod policy;
 mod range;
 mod recover;
 mod replicas;
+mod replication;
 mod server;
 mod signal;
 mod status;
@@ -75,8 +76,10 @@ pub(crate) enum Command {
     Bucket(bucket::BucketArgs),
     /// Map S3 storage classes to erasure-coding profiles.
     StorageClass(storage_class::StorageClassArgs),
-    /// Add, test, list and remove the targets of bucket notifications.
+    /// Add, test, list and remove the targets of notifications and replication.
     Target(notification_target::TargetArgs),
+    /// Replicate buckets to another cluster or S3 store, and compare both sides.
+    Replication(replication::ReplicationArgs),
     /// Create accounts for teams, and set their limits.
     Account(account::AccountArgs),
     /// List, create and delete users.
@@ -135,6 +138,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Bucket(args) => bucket::run(host, args).await,
         Command::StorageClass(args) => storage_class::run(host, args).await,
         Command::Target(args) => notification_target::run(host, args).await,
+        Command::Replication(args) => replication::run(host, args).await,
         Command::Account(args) => account::run(host, args).await,
         Command::User(args) => user::run(host, args).await,
         Command::Key(args) => key::run(host, args).await,

@@ -18,6 +18,7 @@ pub(crate) mod minio;
 mod policy_review;
 mod problems;
 mod quotas;
+pub(crate) mod replication;
 mod requests;
 pub(crate) mod services;
 mod session;
@@ -42,6 +43,7 @@ pub(crate) fn routes() -> Routes {
     buckets::add(&mut routes);
     changes::add(&mut routes);
     targets::add(&mut routes);
+    replication::add(&mut routes);
     storage_classes::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);

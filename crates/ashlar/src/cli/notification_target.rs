@@ -1,7 +1,8 @@
-//! `ashlar target`: the webhooks and brokers that receive bucket notifications.
+//! `ashlar target`: the webhooks and brokers that receive notifications, and the S3 stores that receive replicas.
 
 pub(crate) mod report;
 
+use crate::cli::bucket::size_named;
 use crate::cli::iam::{Printer, Tenant, read_text};
 use crate::cli::output::format::{escaped, printable};
 use anyhow::{Result, bail, ensure};
@@ -23,9 +24,9 @@ pub(crate) struct TargetArgs {
 
 #[derive(Debug, Subcommand)]
 enum TargetCommand {
-    /// Add a webhook or a message broker, and print its ARN. The target is not contacted.
+    /// Add a webhook, a message broker or an S3 store, and print its ARN. The target is not contacted.
     Add(AddArgs),
-    /// Send a test message, and fail unless the target acknowledges it.
+    /// Send a test message, and fail unless the target acknowledges it. For an S3 store, test its key.
     Test {
         /// Name of the target.
         name: String,
@@ -57,7 +58,16 @@ struct AddArgs {
     /// For a broker: the Kafka topic, NATS subject, AMQP routing key, Redis stream or PostgreSQL table.
     #[arg(long)]
     topic: Option<String>,
-    /// File with a broker's password or a webhook's bearer token, or - for standard input. Or set ASHLAR_TARGET_PASSWORD.
+    /// The access key of an S3 store, which then receives replicas. Its secret key is the password.
+    #[arg(long, value_name = "KEY")]
+    store_access_key: Option<String>,
+    /// The region of an S3 store. The default is us-east-1.
+    #[arg(long, value_name = "REGION", requires = "store_access_key")]
+    store_region: Option<String>,
+    /// The most bytes per second that the cluster sends to an S3 store, for example 50MiB.
+    #[arg(long, value_name = "SIZE", requires = "store_access_key")]
+    bandwidth: Option<String>,
+    /// File with a store's secret key, a broker's password or a webhook's bearer token, or - for standard input. Or set ASHLAR_TARGET_PASSWORD.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// File with the secret that signs a webhook's requests. Or set ASHLAR_TARGET_SIGNING_SECRET. By default it is generated.
@@ -78,6 +88,9 @@ impl AddArgs {
         request.signing_secret =
             secret(self.signing_secret_file.as_deref(), "ASHLAR_TARGET_SIGNING_SECRET")?;
         request.ca_pem = self.target_ca_file.as_deref().map(read_text).transpose()?;
+        request.bandwidth_bytes_per_second =
+            self.bandwidth.as_deref().map(size_named).transpose()?.flatten();
+        (request.access_key, request.region) = (self.store_access_key, self.store_region);
         request.account = account;
         request.name = self.name;
         request.url = Some(Secret(self.url));
@@ -115,7 +128,7 @@ async fn execute(out: &Printer, account: Option<String>, command: TargetCommand)
             out.show(&api::ADD_TARGET, &request, |added| report::added(&request, &added)).await
         }
         TargetCommand::Test { name } => {
-            let text = format!("The target {} acknowledged the test message.", printable(&name));
+            let text = format!("The target {} acknowledged the test.", printable(&name));
             out.show(&api::TEST_TARGET, &ByName { account, name }, |_| text).await
         }
         TargetCommand::Ls { all: false } => {

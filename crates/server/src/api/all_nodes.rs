@@ -2,7 +2,7 @@
 
 use crate::api::services::Services;
 use ashlar_api::{ApiError, Empty, Method, Operation};
-use ashlar_types::{ClusterMap, Node};
+use ashlar_types::{ClusterMap, Node, Role};
 use futures::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +17,21 @@ pub(super) async fn ask_all<R: DeserializeOwned>(
     operation: &Operation<Empty, R>,
 ) -> Vec<Result<R, ApiError>> {
     join_all(map.nodes.values().map(|node| ask(services, node, operation, &Empty {}))).await
+}
+
+/// The replies of those metadata nodes that respond.
+pub(super) async fn ask_metadata_nodes<Q: Serialize + Sync, R: DeserializeOwned>(
+    services: &Services,
+    map: &ClusterMap,
+    operation: &Operation<Q, R>,
+    request: &Q,
+) -> Vec<R> {
+    let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
+    join_all(nodes.map(|node| ask(services, node, operation, request)))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 pub(super) async fn ask<Q: Serialize + Sync, R: DeserializeOwned>(

@@ -1,7 +1,8 @@
-//! Reports notification targets that fail, lag or have lost events.
+//! Reports targets that fail, lag or have lost events.
 
 use ashlar_api::status::{Health, Problem};
 use ashlar_api::targets::TargetInfo;
+use ashlar_types::notification::Target;
 use std::cmp::Reverse;
 
 /// A target may fail for this long, for example while it restarts.
@@ -9,15 +10,22 @@ const FAILING_LAG_MS: u64 = 10_000;
 const SLOW_LAG_MS: u64 = 5 * 60_000;
 const LOSS_SHOWN_MS: u64 = 24 * 3_600_000;
 const PROBLEMS_MAX: usize = 20;
+const STORE_REMEDY: &str =
+    "find its buckets with `ashlar target ls --all`, then see `ashlar replication status BUCKET`";
 
 /// A tenant's own target gives only a note, so that no tenant can degrade the cluster's health.
 pub(super) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
     let mut problems = Vec::new();
     for target in targets {
         let severity = if target.is_operator_target { Health::Degraded } else { Health::Healthy };
+        let is_store = target.kind == Target::STORE;
         for (what, remedy) in [loss(target, now_ms), delay(target)].into_iter().flatten() {
+            let (purpose, what, remedy) = match is_store {
+                true => ("replication", what, STORE_REMEDY),
+                false => ("notification", what, remedy),
+            };
             let summary = format!(
-                "the notification target {} of the account {} {what}",
+                "the {purpose} target {} of the account {} {what}",
                 target.name, target.account
             );
             problems.push(Problem { severity, summary, remedy: remedy.to_owned() });
@@ -32,7 +40,8 @@ pub(super) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
 pub(super) fn incomplete() -> Problem {
     Problem {
         severity: Health::Healthy,
-        summary: "not all notification backlogs could be counted in time, so targets may be further behind".to_owned(),
+        summary: "not all backlogs could be counted in time, so targets may be further behind"
+            .to_owned(),
         remedy: "see `ashlar target ls --account ACCOUNT`".to_owned(),
     }
 }

@@ -1,6 +1,6 @@
-//! Manages the targets of bucket notifications, and sums up their state from all metadata nodes.
+//! Manages the targets of notifications and replication, and sums up their state from all metadata nodes.
 
-use crate::api::all_nodes::ask;
+use crate::api::all_nodes::ask_metadata_nodes;
 use crate::api::iam::actor::{Reply, actor};
 use crate::api::services::{Routes, Services, failed};
 use ashlar_admin::Call;
@@ -14,8 +14,7 @@ use ashlar_auth::Directory;
 use ashlar_flow::notify::merge;
 use ashlar_types::identity::Account;
 use ashlar_types::notification::{Target, TargetName};
-use ashlar_types::{ClusterMap, Role};
-use futures::future::join_all;
+use ashlar_types::{BucketId, ClusterMap, RangeDescriptor};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +42,20 @@ async fn node_deliveries(
     request: InAccount,
 ) -> Reply<NodeDeliveries> {
     let Some(leading) = services.leading.clone() else { return Ok(NodeDeliveries::default()) };
-    let deliveries = services.targets.deliveries(leading, request.account.as_deref());
-    deliveries.await.map_err(ApiError::unavailable)
+    let account = request.account.as_deref();
+    let deliveries = services.targets.deliveries(leading.clone(), account);
+    let both =
+        futures::future::try_join(deliveries, services.replicator.report(leading, account, None));
+    let (mut reply, links) = Box::pin(both).await.map_err(ApiError::unavailable)?;
+    let mut stores = BTreeMap::<TargetName, Delivery>::new();
+    for link in links {
+        let delivery = stores.entry(link.target.clone()).or_default();
+        (delivery.account, delivery.name) = (link.target.account, link.target.name);
+        delivery.is_partial |= link.is_partial;
+        merge(&mut delivery.backlog, link.backlog);
+    }
+    reply.deliveries.extend(stores.into_values());
+    Ok(reply)
 }
 
 async fn add_target(services: Arc<Services>, call: Call, request: AddTarget) -> Reply<AddedTarget> {
@@ -110,11 +121,9 @@ pub(super) async fn gather(
     }
     let (request, mut all) =
         (InAccount { account: account.map(str::to_owned) }, Targets::default());
-    let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
-    let replies =
-        join_all(nodes.map(|node| ask(services, node, &api::NODE_DELIVERIES, &request))).await;
-    let replies: Vec<NodeDeliveries> = replies.into_iter().flatten().collect();
-    all.is_complete = backlogs.is_empty() || cover_all_ranges(services, &replies).await;
+    let replies = ask_metadata_nodes(services, map, &api::NODE_DELIVERIES, &request).await;
+    let reported = replies.iter().flat_map(|reply| reply.ranges.clone()).collect();
+    all.is_complete = backlogs.is_empty() || cover_ranges(services, &reported, None).await;
     let deliveries = replies.into_iter().flat_map(|reply| reply.deliveries);
     for Delivery { account, name, backlog, is_partial, .. } in deliveries {
         all.is_complete &= !is_partial;
@@ -129,12 +138,19 @@ pub(super) async fn gather(
     all
 }
 
-/// During an election, no node reports the range.
-async fn cover_all_ranges(services: &Services, replies: &[NodeDeliveries]) -> bool {
-    let reported: BTreeSet<u64> = replies.iter().flat_map(|reply| reply.ranges.clone()).collect();
+/// Whether all ranges, or those of one bucket, were reported. During an election, no node reports the range.
+pub(super) async fn cover_ranges(
+    services: &Services,
+    reported: &BTreeSet<u64>,
+    bucket: Option<BucketId>,
+) -> bool {
+    let is_covered = |range: &RangeDescriptor| {
+        reported.contains(&range.id.0)
+            || bucket.is_some_and(|id| !range.interval.overlaps_bucket(id))
+    };
     let ranges =
         services.host.clock.timeout(ROOT_TIMEOUT, Box::pin(services.client.ranges_now())).await;
-    matches!(ranges, Ok(Ok(ranges)) if ranges.iter().all(|range| reported.contains(&range.id.0)))
+    matches!(ranges, Ok(Ok(ranges)) if ranges.iter().all(is_covered))
 }
 
 fn view(directory: &Directory, region: &str, name: TargetName, backlog: Backlog) -> TargetInfo {

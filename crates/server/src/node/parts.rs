@@ -23,6 +23,7 @@ use ashlar_control::worker::leading::Leading;
 use ashlar_control::worker::work::Work;
 use ashlar_flow::job::{Migrations, Sources};
 use ashlar_flow::notify::Targets;
+use ashlar_flow::replicate::Replicator;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -65,13 +66,12 @@ impl Parts {
         });
         let sources = Sources::new(auth.clone(), outbound::operator_guard(config));
         let day_ms = config.s3.lifecycle_day_seconds.saturating_mul(1000);
+        let targets =
+            Targets::new(auth.clone(), &config.s3.region, outbound::for_targets(host, config));
         let services = Arc::new(Services {
             migrations: Migrations::new(sources, day_ms),
-            targets: Targets::new(
-                auth.clone(),
-                &config.s3.region,
-                outbound::for_targets(host, config),
-            ),
+            replicator: Replicator::new(targets.clone()),
+            targets,
             leading: storage.meta.clone().map(|meta| Leading {
                 client: client.clone(),
                 meta,

@@ -3,6 +3,7 @@
 use super::listeners::{gateway_tls, listen};
 use super::outbound;
 use super::parts::Parts;
+use crate::api::replication::share_bandwidth;
 use crate::api::services::Services;
 use crate::config::NodeConfig;
 use crate::identity::RootKey;
@@ -11,6 +12,7 @@ use ashlar_admin::LocalGateway;
 use ashlar_control::worker::runner::Runner;
 use ashlar_flow::engine::Engine;
 use ashlar_flow::job::MigrationWorker;
+use ashlar_flow::replicate::Sender;
 use ashlar_gateway::{Gateway, ReloadableTls};
 use ashlar_host::Listener;
 use ashlar_iam::QueryService;
@@ -37,14 +39,14 @@ pub(super) async fn start(
     let Services { host, config, auth, usage, .. } = &*parts.services;
     if !config.has(Role::Gateway) {
         if config.has(Role::Meta) {
-            start_migration(runner, parts, &gateway(parts, sign_on)?);
+            start_transfers(runner, parts, &gateway(parts, sign_on)?);
         }
         return Ok(S3Port::default());
     }
     let tls = gateway_tls(host, config)?.as_ref().map(ReloadableTls::new).transpose()?;
     let listener = listen(host, "S3", &config.s3.listen).await?;
     let gateway = gateway(parts, sign_on)?;
-    let engine = start_migration(runner, parts, &gateway);
+    let engine = start_transfers(runner, parts, &gateway);
     let mut gateway = gateway.with_settler(Arc::new(engine));
     if config.s3.minio_api {
         gateway = gateway.with_path_api(Arc::new(crate::api::minio::service(&parts.services)));
@@ -69,16 +71,20 @@ fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Resul
         .with_fairness_delay(Duration::from_micros(config.s3.fairness_delay_micros))
         .with_access_rules(config.s3.access_rules())
         .with_auth(auth.clone())
+        .with_linker(Arc::new(services.replicator.clone()))
         .with_query_api(Arc::new(queries.with_sign_on(sign_on)))
         .with_website_domains(config.s3.website_domains.clone())
         .with_signature_rules(config.s3.signature_rules()))
 }
 
-/// The migration job writes through a gateway, even on a metadata node that does not serve S3.
-fn start_migration(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Engine {
-    let Services { host, client, migrations, .. } = &*parts.services;
+/// Migration and replication use a gateway, even on a metadata node that does not serve S3.
+fn start_transfers(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Engine {
+    let Services { host, client, migrations, replicator, .. } = &*parts.services;
     let engine = Engine::new(host, client.clone(), gateway.importer(), migrations.sources());
     if let Some(leading) = parts.leading() {
+        let sender = Sender::new(replicator.clone(), gateway.importer(), leading.clone());
+        runner.spawn("send replicas", sender.run());
+        runner.spawn("share bandwidth limits", share_bandwidth(Arc::clone(&parts.services)));
         let work = parts.work.clone();
         runner.start(MigrationWorker::new(migrations.clone(), engine.clone(), leading, work));
     }

@@ -7,7 +7,7 @@ use ashlar_api::targets::{AddTarget, AddedTarget, Backlog, TargetInfo, Targets};
 
 const HEADS: [&str; 8] = ["NAME", "KIND", "ENDPOINT", "BUCKETS", "BACKLOG", "LAG", "LOST", "STATE"];
 const BUCKETS_SHOWN: usize = 3;
-const INCOMPLETE: &str =
+pub(crate) const INCOMPLETE: &str =
     "A metadata node did not respond in time, so backlogs may be larger than shown.";
 
 /// The ARN, a generated secret and the next steps.
@@ -19,9 +19,13 @@ pub(super) fn added(request: &AddTarget, added: &AddedTarget) -> String {
         text += "Save the signing secret now. It cannot be shown again.\n";
     }
     let account = request.account.as_deref().map(|name| format!(" --account {}", printable(name)));
-    text += "\nTest the target, and then send a bucket's events to it:\n";
+    let (what, command) = match request.access_key {
+        Some(_) => ("replicate a bucket", format!("ashlar replication add BUCKET {name}/BUCKET")),
+        None => ("send a bucket's events", format!("mc event add ALIAS/BUCKET {arn}")),
+    };
+    text += &format!("\nTest the target, and then {what} to it:\n");
     text += &format!("  ashlar target test {name}{}\n", account.unwrap_or_default());
-    text + &format!("  mc event add ALIAS/BUCKET {arn}\n")
+    text + &format!("  {command}\n")
 }
 
 /// A table, followed by the last errors. `with_accounts` shows names as `ACCOUNT/NAME`.
@@ -55,12 +59,16 @@ fn row(name: String, target: &TargetInfo) -> Vec<String> {
         endpoint,
         buckets(&backlog.buckets),
         backlog.events.to_string(),
-        if backlog.events == 0 { String::new() } else { span(backlog.lag_ms / 1000) },
+        lag(backlog),
         lost(backlog),
         state(target).to_owned(),
     ];
     let cells = cells.iter().map(|cell| printable(if cell.is_empty() { "-" } else { cell }));
     std::iter::once(name).chain(cells).collect()
+}
+
+pub(crate) fn lag(backlog: &Backlog) -> String {
+    if backlog.events == 0 { "-".to_owned() } else { span(backlog.lag_ms / 1000) }
 }
 
 fn buckets(names: &[String]) -> String {
@@ -87,7 +95,7 @@ fn state(target: &TargetInfo) -> &'static str {
     }
 }
 
-fn notes(name: &str, backlog: &Backlog) -> Vec<String> {
+pub(crate) fn notes(name: &str, backlog: &Backlog) -> Vec<String> {
     let error = backlog.last_error.as_deref().map(|error| {
         let at = backlog.last_error_ms.map(|ms| format!(" at {}", time(Some(ms))));
         format!("{name}: last error{}: {}\n", at.unwrap_or_default(), printable(error))
