@@ -5,69 +5,41 @@ Most checks share one node, on which each has its own account. They mostly wait 
 
 import base64
 import contextlib
-import functools
 import itertools
 import json
 import os
 import secrets
-import subprocess
-import sys
 import threading
-import time
-import traceback
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
-import boto3
 import nodes
 import raw
 import urllib3
 from aws_lambda_powertools.utilities.data_classes import S3Event
 from aws_lambda_powertools.utilities.parser.models import S3Model
-from botocore.client import Config
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import KEYS, TIMEOUT_SECONDS, wait
+from deployment import wait
 from standardwebhooks import Webhook as Verifier
 from standardwebhooks import WebhookVerificationError
 from stolen_disk import written_ranges
-from suite import CHECKS, check, equal, refused
+from suite import check, equal, refused
+from tenants import SharedSite, Tenant, main, metrics, started
 from webhooks import ADDRESS, Webhook
 
-ROOT = KEYS["ASHLAR_ROOT_ACCESS_KEY"], KEYS["ASHLAR_ROOT_SECRET_KEY"]
 CREATED, REMOVED = "s3:ObjectCreated:*", "s3:ObjectRemoved:*"
 ALL = CREATED, REMOVED, "s3:ObjectTagging:*", "s3:ObjectAcl:Put"
 TAGS = {"TagSet": [{"Key": "a", "Value": "b"}]}
 ODD_KEYS = ['a b/+%2F"\\\n\x1b[31m', "nul\0", "a\r\nwebhook-id: x\r\n", "<&>?#=", "a//b/", " ", "%", "\u00e9\u2028\U0001f600", "\u00e9" * 512]
-CHECKS_AT_ONCE = 3
-# boto3's default session and the addresses of nodes are not thread-safe.
-SETUP = threading.Lock()
 
 
-class Account:
-    """An account's S3 client and one bucket, and `ashlar target` with its key."""
-
-    def __init__(self, node, keys=ROOT, name=None):
-        self.node, self.keys, self.name = node, keys, name
-        config = Config(retries={"total_max_attempts": 1}, proxies={}, signature_version="s3v4")
-        credentials = {"aws_access_key_id": keys[0], "aws_secret_access_key": keys[1]}
-        with SETUP:
-            self.s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{node.public}", config=config, **credentials)
-        self.bucket = f"bucket-{secrets.token_hex(4)}"
-        self.where = {"Bucket": self.bucket}
+class Account(Tenant):
+    """An account with `ashlar target` and notification rules."""
 
     def with_bucket(self):
-        self.s3.create_bucket(**self.where, ObjectOwnership="ObjectWriter")
-        return self
-
-    def command(self, *words, fails=None, **environment):
-        """The output of a command that succeeds, or else of one whose error contains `fails`."""
-        environment |= {"ASHLAR_ACCESS_KEY": self.keys[0], "ASHLAR_SECRET_KEY": self.keys[1]}
-        command = [nodes.ASHLAR, *words, "--endpoint", f"http://{self.node.admin}"]
-        done = subprocess.run(command, env=nodes.ENV | environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
-        assert (done.returncode == 0) == (fails is None) and (fails or "") in done.stderr, f"{words}: {done.stdout}{done.stderr}"
-        return done.stderr if done.returncode else done.stdout
+        return super().with_bucket(ObjectOwnership="ObjectWriter")
 
     def add(self, name, hook, *flags, **environment):
         return SimpleNamespace(**json.loads(self.command("target", "add", name, hook.url, "--json", *flags, **environment)))
@@ -88,10 +60,6 @@ class Account:
     def notify(self, *rules):
         self.configure(QueueConfigurations=list(rules))
 
-    def write(self, *keys):
-        for key in keys:
-            self.s3.put_object(**self.where, Key=key)
-
     def settle(self, *names):
         """Waits until these targets, or all, have acknowledged every event. No further event can then arrive."""
 
@@ -103,32 +71,18 @@ class Account:
         wait("an empty backlog", is_settled)
 
 
-class Site:
-    def __init__(self, shared_node, stack):
-        self.shared_node, self.stack = shared_node, stack
-        self.create_node = stack.enter_context(nodes.site())
-
-    def new_node(self):
-        with SETUP:
-            return self.create_node()
+class Site(SharedSite):
+    account = Account
 
     def tenant(self):
         """A new account with a bucket, on the shared node."""
-        node, name = self.shared_node.result(), f"tenant-{secrets.token_hex(4)}"
-        key = json.loads(Account(node).command("account", "create", name, "--json"))
-        return Account(node, (key["access_key"], key["secret_key"]), name).with_bucket()
+        return self.new_account(0).with_bucket()
 
     def dead_webhook(self, *path):
         return self.stack.enter_context(Webhook(*path))
 
     def webhook(self, *path):
         return self.dead_webhook(*path).start()
-
-
-def started(node, settings="", **environment):
-    (node.dir / "node.toml").write_text(f"dir = 'd1/node'\ndata.disks = ['d1/disk']\n{settings}")
-    node.start("--config", "node.toml", **environment).ready()
-    return node
 
 
 def rule(arn, *events, element="QueueArn", name=None, **filters):
@@ -154,11 +108,6 @@ def by_key(hook, value):
 
 def event_name(request):
     return request.record["eventName"]
-
-
-def metrics(node):
-    lines = urllib3.request("GET", f"http://{node.admin}/metrics", timeout=30).data.decode().splitlines()
-    return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if line.startswith("ashlar_"))}
 
 
 @check
@@ -625,30 +574,5 @@ def no_secret_of_a_target_is_shown_logged_or_stored(site):
     equal([(name, place) for name, form in forms.items() for place, data in places.items() if form in data], [])
 
 
-def passes(shared_node, one):
-    name, began = one.__name__.replace("_", " "), time.monotonic()
-    try:
-        with contextlib.ExitStack() as stack:
-            one(Site(shared_node, stack))
-    except Exception:  # noqa: BLE001
-        sys.stdout.write(f"FAIL {name}: {traceback.format_exc()}\n")
-        return False
-    sys.stdout.write(f"PASS {name} in {time.monotonic() - began:.1f} s\n")
-    return True
-
-
-def main():
-    # The slowest checks are the last.
-    chosen = [one for one in reversed(CHECKS) if "".join(sys.argv[2:3]) in one.__name__]
-    with nodes.site() as new_node, ThreadPoolExecutor(CHECKS_AT_ONCE) as pool:
-        node = new_node()
-        shared_node = pool.submit(started, node, f"s3.outbound_allow = ['{ADDRESS}']")
-        failed = list(pool.map(functools.partial(passes, shared_node), chosen)).count(False)
-        if failed:
-            print(f"--- the shared node\n{node.log()[-3000:]}")
-    print(f"{len(chosen) - failed} passed, {failed} failed")
-    sys.exit(1 if failed else 0)
-
-
 if __name__ == "__main__":
-    main()
+    main(Site, [lambda node: started(node, f"s3.outbound_allow = ['{ADDRESS}']")])
