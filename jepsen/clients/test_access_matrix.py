@@ -6,7 +6,9 @@ from the router. boto3 builds each request, and it is then signed in each way.
 
 import base64
 import hashlib
+import json
 import re
+import urllib.request
 import uuid
 import zlib
 from concurrent.futures import ThreadPoolExecutor
@@ -32,7 +34,16 @@ EXTENSIONS = {
     "PutBucketChangeFeed": ("PUT", "changeFeed"),
     "DeleteBucketChangeFeed": ("DELETE", "changeFeed"),
     "ListBucketChanges": ("GET", "changes&temporary=true"),
+    "ListReplicas": ("GET", "replica"),
+    "LinkReplicationSource": ("PUT", "replica"),
+    "PutReplicas": ("POST", "replica&source=7"),
 }
+# As in docs/formats/replication.md. Bucket 7, named "far", has the site number 1, and neither versioning nor object lock.
+OFFER = b"\x01\x07\x03far\x01\x00\x00"
+# The empty object "k", with the position 1 and the time 1.
+MESSAGE = b"\x01\x01k\x00\x01\x01\x00\x01\x01\x00" + hashlib.md5().digest() + bytes(6)
+# The response to a batch of one message that was carried out.
+REPLICA_STORED = b"\x01\x02\x01\x00"
 SIGNED_CHUNKS = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
 # A value for each parameter that some operation needs.
 VALUES = {
@@ -57,6 +68,19 @@ VALUES = {
 
 def sha256(data):
     return hashlib.sha256(data).hexdigest()
+
+
+def frame(message):
+    """A message without content, and the CRC-64/NVME of the frame."""
+    data, crc = len(message).to_bytes(8) + bytes(8) + message, 2**64 - 1
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x9A6C9329AC4BC9B5 * (crc & 1)
+    return data + (crc ^ 2**64 - 1).to_bytes(8)
+
+
+BODIES = {"LinkReplicationSource": OFFER, "PutReplicas": frame(MESSAGE)}
 
 
 def version_4(payload, request, credentials, region):
@@ -115,6 +139,12 @@ SIGNERS = {
 }
 
 
+def code_of(operation, answer):
+    if operation != "PutReplicas" or answer.status != 200:
+        return answer.code
+    return None if answer.body == REPLICA_STORED else "AccessDenied" if b"AccessDenied: " in answer.body else repr(answer.body)
+
+
 class Built(Exception):
     """Carries a request out of boto3 before it is sent."""
 
@@ -138,7 +168,7 @@ class Matrix:
         """Creates what one successful call uses up, and returns its request."""
         if operation in EXTENSIONS:
             method, query = EXTENSIONS[operation]
-            return method, f"{self.cluster.endpoints[0]}/{bucket}?{query}", {}, b""
+            return method, f"{self.cluster.endpoints[0]}/{bucket}?{query}", {}, BODIES.get(operation, b"")
         if operation in ("CreateBucket", "DeleteBucket"):
             bucket = self.owner.bucket() if operation == "DeleteBucket" else uuid.uuid4().hex
         values = VALUES | {"Bucket": bucket, "CopySource": f"{bucket}/k", "MetadataDirective": "REPLACE"}
@@ -146,6 +176,8 @@ class Matrix:
         members = self.s3.meta.service_model.operation_model(operation).input_shape.members
         if operation.endswith("Tagging"):
             values["Tagging"] = {"TagSet": [{"Key": "a", "Value": "b"}]}
+        if "ReplicationConfiguration" in members:
+            values["ReplicationConfiguration"] = self.s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
         if "UploadId" in members:
             values |= {"PartNumber": 1, "UploadId": self.s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]}
         if "MultipartUpload" in members:
@@ -159,6 +191,16 @@ class Matrix:
         options = [name for name in request.headers if name.startswith("x-amz-") and "checksum" not in name]
         headers = {name: request.headers[name].decode() for name in options}
         return request.method, request.url, headers, body.encode() if isinstance(body, str) else body
+
+    def replicate(self, bucket):
+        """Stores a rule. A new rule would need further actions, which test_replication.py checks."""
+        target = {"account": self.owner.id, "name": "self", "url": self.cluster.endpoints[0]}
+        body = json.dumps(target | {"access_key": self.owner.keys[0], "password": self.owner.keys[1]}).encode()
+        url = self.cluster.admin[0] + "/api/v1/targets/add"
+        headers = raw.signed_headers(self.cluster, "POST", url, {"content-type": "application/json"}, body)
+        urllib.request.urlopen(urllib.request.Request(url, body, headers), timeout=30).close()
+        rule = {"Status": "Enabled", "Prefix": "", "Destination": {"Bucket": f"arn:aws:s3:::self/{self.owner.bucket()}"}}
+        self.s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration={"Role": "", "Rules": [rule]})
 
     def send(self, built, signer, keys):
         request = AWSRequest(*built)
@@ -184,6 +226,11 @@ class Matrix:
     def failures(self, operation):
         is_lock = re.search("PutObjectLock|Retention|LegalHold", operation)
         bucket = self.owner.bucket(**{"ObjectLockEnabledForBucket": True} if is_lock else {})
+        if operation in BODIES:
+            # Only an empty bucket accepts a new source.
+            equal(self.send(self.prepare("LinkReplicationSource", bucket), SIGNERS["header"], self.owner.keys).status, 200)
+        if operation == "PutBucketReplication":
+            self.replicate(bucket)
         self.s3.put_object(Bucket=bucket, Key="k", Body=b"content")
         accepted, refused = self.callers(ACTIONS[operation], *["s3:GetObject"] * ("Copy" in operation))
         if operation in ("ListBuckets", "CreateBucket"):
@@ -192,14 +239,14 @@ class Matrix:
             built = self.prepare(operation, bucket)
             for caller, (keys, code) in refused.items():
                 answer = self.send(built, signer, keys)
-                # DeleteObjects reports a denial for each key.
-                status = 200 if (operation, caller) == ("DeleteObjects", "forbidden") else 403
-                if (answer.status, answer.code) != (status, None if built[0] == "HEAD" else code):
+                # These report a denial for each key.
+                status = 200 if operation in ("DeleteObjects", "PutReplicas") and caller == "forbidden" else 403
+                if (answer.status, code_of(operation, answer)) != (status, None if built[0] == "HEAD" else code):
                     yield operation, kind, caller, answer.status, answer.code
             for caller, keys in accepted.items():
                 answer = self.send(built if caller == "owner" else self.prepare(operation, bucket), signer, keys)
                 is_unset = answer.status == 404 and re.search("ChangeFeed|Configuration|Policy|TagSet", answer.code or "")
-                if not is_unset and (answer.status >= 300 or answer.code):
+                if not is_unset and (answer.status >= 300 or code_of(operation, answer)):
                     yield operation, kind, caller, answer.status, answer.code
 
 
