@@ -38,12 +38,12 @@ pub const REMOVE_SOURCES: Operation<SelectBucket, BucketReplication> = Operation
     Scope::Resource,
     "Stop accepting replicas in a bucket",
 );
-/// It deletes nothing at the destination.
+/// It repeats the recent deletes, and deletes nothing else at the destination.
 pub const RESYNC: Operation<SelectDestination, BucketReplication> = Operation::post(
     "/replication/resync",
     WRITE,
     Scope::Resource,
-    "Send a destination every version that it lacks",
+    "Link a destination again and queue every version for it",
 );
 /// It also needs `s3:ListBucketVersions`.
 pub const COMPARE: Operation<Compare, Comparison> = Operation::get(

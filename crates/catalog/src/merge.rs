@@ -200,6 +200,10 @@ fn in_use(
         if known.is_migrating() {
             return Ok(Some(Refusal::Migrating));
         }
+        // The neighbour would not know that the bucket's new versions need positions.
+        if known.replication.is_some() && known.row.state == BucketState::Open {
+            return Ok(Some(Refusal::HasReplication));
+        }
         if has_slice(&known, apply_version) {
             return Ok(Some(Refusal::RangeInUse(InUse::Quota)));
         }

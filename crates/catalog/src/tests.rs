@@ -28,6 +28,7 @@ mod quota;
 mod recode;
 mod reconcile;
 mod removals;
+mod replication;
 mod restored;
 mod root;
 mod root_model;

@@ -6,6 +6,7 @@ mod condition;
 mod document;
 mod error;
 mod evaluate;
+mod exceptions;
 mod json;
 mod key_id;
 mod minio;

@@ -7,7 +7,9 @@ pub use queue::*;
 pub use version::*;
 
 use crate::identity::account_of_owner;
-use crate::{Attribute, AttributeKind, Attributes, Bucket, BucketId, BucketName, Tags};
+use crate::{
+    Attribute, AttributeKind, Attributes, Bucket, BucketId, BucketName, Tags, VersionName,
+};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
@@ -76,6 +78,8 @@ pub struct Destination {
     pub target: String,
     /// [`Rule::bucket`].
     pub bucket: String,
+    /// The target's endpoint when the rules were authorised. Nothing is sent to another.
+    pub endpoint: String,
     /// Its id in an ashlar cluster. `None` for a mirror in another kind of store.
     pub remote: Option<BucketId>,
     /// [`Rule::storage_class`].
@@ -180,6 +184,11 @@ impl Link {
     /// Whether the key's delete markers are sent.
     pub fn sends_markers(&self, key: &[u8]) -> bool {
         self.rule_for_deletes(key).is_some_and(|rule| rule.sends_markers)
+    }
+
+    /// Whether a delete marker is sent to an ashlar cluster. The marker `null` replaces an object there for good.
+    pub fn sends_marker(&self, key: &[u8], name: VersionName) -> bool {
+        self.sends_markers(key) && (name != VersionName::Null || self.sends_deletes(key))
     }
 
     /// Whether the key's permanent deletes are sent.

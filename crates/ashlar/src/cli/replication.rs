@@ -51,7 +51,7 @@ enum ReplicationCommand {
     },
     /// List the versions that differ between a bucket and its destination, and fail if there are any.
     Compare(Selection),
-    /// Send a destination every version that it lacks.
+    /// Link a destination again and queue every version for it.
     Resync(Selection),
     /// Stop replicating to a destination. Its replicas stay, and its backlog is discarded.
     #[command(alias = "remove")]

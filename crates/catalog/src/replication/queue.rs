@@ -83,21 +83,21 @@ impl<'s, 'v> Step<'s, 'v> {
 }
 
 impl Queues<'_, '_, '_> {
-    /// Queues a change. An item that is already waiting keeps its place. Returns `false` if a delete does not fit.
+    /// Queues a change. An item that is already waiting keeps its place. A delete that does not fit is counted as lost.
     pub(super) fn add(
         &mut self,
         at: &KeyPoint,
         item: Item,
         unsent: Unsent,
         time_ms: u64,
-    ) -> Result<bool, CatalogError> {
+    ) -> Result<(), CatalogError> {
         let (old, is_delete) = (self.take(at, item)?, unsent == Unsent::Delete);
         if is_delete && self.progress.queued_deletes >= QUEUED_DELETES_MAX {
             let range = self.step.range;
             let counted = self.progress.loss.filter(|loss| loss.range == range);
             let deletes = counted.map_or(0, |loss| loss.deletes).saturating_add(1);
             self.progress.loss = Some(Loss { range, deletes, time_ms });
-            return Ok(false);
+            return Ok(());
         }
         let revision = self.step.next_generation();
         let unsent_before = old.as_ref().filter(|old| old.lane != Lane::Recheck);
@@ -119,7 +119,7 @@ impl Queues<'_, '_, '_> {
         };
         let place = old.filter(|old| old.lane == Lane::Waiting).map(|old| old.sequence);
         self.put(at, item, row, place);
-        Ok(true)
+        Ok(())
     }
 
     /// Drops the entry of an item, if it has one.

@@ -244,7 +244,7 @@ impl Txn<'_> {
                 (link.destination.id, if link.is_mirror() { Item::Null } else { version.item() });
             let is_selected = match version.object() {
                 Some(row) => link.sends_object(&at.key, &row.attributes),
-                None => link.sends_markers(&at.key),
+                None => link.sends_marker(&at.key, version.name()),
             };
             let pending: Option<PendingRow> = self.get(&rows::pending_key(at, item, id))?;
             worst = worst.max(match pending.filter(|row| row.lane != Lane::Recheck) {

@@ -2,21 +2,47 @@
 
 use super::rows::item_of;
 use crate::change::{Cause, Change, Edit};
-use crate::row::{MarkerRow, ObjectContent, ObjectRow, Slice, StoredContent, Version, VersionRow};
+use crate::row::{
+    MarkerRow, ObjectContent, ObjectRow, Slice, StoredContent, UploadRow, Version, VersionRow,
+};
 use crate::step::{Step, Stop};
 use crate::upload::size_of;
 use crate::{CatalogError, key, lock};
 use ashlar_types::lock::{LockCheck, LockMode, Retention};
 use ashlar_types::replication::{
     Location, MUTABLE_ATTRIBUTES, POSITION_MAX, ReplicaChange, ReplicaContent, ReplicaObject,
-    ReplicaRefusal, ReplicaVersion, Replicate, Tombstone,
+    ReplicaRefusal, ReplicaVersion, Replicate, Tombstone, precedes_positions,
 };
 use ashlar_types::{
     Applied, Attribute, AttributeChange, AttributeKind, Attributes, ExtentOwner, Generation,
-    KeyPoint, ObjectId, Refusal, VersionName, Versioning, bug,
+    KeyPoint, ObjectId, Refusal, VersionName, Versioning, bug, decode,
 };
 
 const CONFLICT: Refusal = Refusal::Replica(ReplicaRefusal::Conflict);
+
+/// Part of apply: changing it needs a new apply version.
+const UPLOADS_SEARCHED: usize = 100;
+
+/// How the bucket relates to the sender of a change.
+#[derive(Clone, Copy)]
+struct Relation {
+    /// The bucket's own site.
+    site: u16,
+    is_two_way: bool,
+}
+
+impl Relation {
+    /// A one-way source cannot release a legal hold that was placed in this bucket.
+    fn keeps_hold(self, attributes: &Attributes) -> bool {
+        let stamps = attributes.stamps();
+        let is_local = match stamps.get(AttributeKind::LegalHold) {
+            Generation(0) => stamps.replica_of.is_none(),
+            position => position.0 & 0xffff == u64::from(self.site),
+        };
+        let is_held = attributes.get(AttributeKind::LegalHold) == Some(&Attribute::LegalHold(true));
+        is_held && is_local && !self.is_two_way
+    }
+}
 
 /// A version that the bucket lacks.
 struct Arrival<'a> {
@@ -32,18 +58,21 @@ impl Step<'_, '_> {
     pub(crate) fn replicate(&mut self, op: &Replicate) -> Result<Applied, Stop> {
         let (versioning, slice) = self.admit_growth(&op.at, op.bucket_epoch)?;
         let config = self.txn.config(self.range, op.at.bucket)?;
-        if !config.is_some_and(|config| config.sources.contains(&op.source)) {
-            return Err(Refusal::Replica(ReplicaRefusal::NotLinked).into());
-        }
+        let config = config.filter(|config| config.sources.contains(&op.source));
+        let config = config.ok_or(Refusal::Replica(ReplicaRefusal::NotLinked))?;
+        let is_two_way = config.links.iter().any(|it| it.destination.remote == Some(op.source));
+        let relation = Relation { site: config.site, is_two_way };
         self.sender = Some(op.source);
         let (version, content) = match &op.change {
-            ReplicaChange::Tombstone(tombstone) => return self.merge_tombstone(&op.at, *tombstone),
+            ReplicaChange::Tombstone(tombstone) => {
+                return self.merge_tombstone(&op.at, *tombstone, relation);
+            }
             ReplicaChange::Version(version, content) => (version, content.as_ref()),
         };
         check_version(version, versioning)?;
         let (at, name) = (&op.at, version.name());
         if let Some(stored) = self.txn.version_at(at, version.position)? {
-            self.merge_stored(at, stored, version)?;
+            self.merge_stored(at, stored, version, relation)?;
             return self.discard_replica(at, content);
         }
         let replaced = self.txn.version(at, Some(name))?;
@@ -52,7 +81,13 @@ impl Step<'_, '_> {
         }
         let is_superseded =
             replaced.as_ref().is_some_and(|row| row.generation() > version.position);
-        if (is_superseded && !bug!("late-replica-wins")) || self.is_removed(op, version)? {
+        // A source that has lost its positions, as by a restore, must not believe that its writes arrive.
+        if is_superseded && precedes_positions(version.position) {
+            return Err(CONFLICT.into());
+        }
+        if (is_superseded && !bug!("late-replica-wins"))
+            || self.is_removed(op, version, relation)?
+        {
             return self.discard_replica(at, content);
         }
         let arrival = Arrival { at, version, replaced, versioning, slice };
@@ -62,14 +97,45 @@ impl Step<'_, '_> {
             (None, None) => self.add_marker(&arrival)?,
             (None, Some(_)) => return Err(Refusal::Unsupported.into()),
         }
+        self.abort_obsolete(at, name, version.position)?;
         Ok(Applied::Done)
+    }
+
+    /// Aborts the interrupted transfers of a version that is now stored or removed, and of those that it has replaced.
+    fn abort_obsolete(
+        &mut self,
+        at: &KeyPoint,
+        name: VersionName,
+        position: Generation,
+    ) -> Result<(), CatalogError> {
+        let from = key::of_key(key::family::UPLOAD, at);
+        for (_, value) in
+            self.txn.rows(&from, key::successor(&from).as_deref(), UPLOADS_SEARCHED)?
+        {
+            let row: UploadRow = decode(&value)?;
+            let is_replaced = |staged| name == VersionName::Null && staged < position;
+            if row
+                .attributes
+                .stamps()
+                .replica_of
+                .is_some_and(|it| it == position || is_replaced(it))
+            {
+                self.abort_staged(at, [row.upload])?;
+            }
+        }
+        Ok(())
     }
 
     fn lock_check(&self) -> LockCheck {
         self.by_both_clocks(LockCheck { now_ms: self.change_time_ms(), bypass_governance: false })
     }
 
-    fn is_removed(&self, op: &Replicate, version: &ReplicaVersion) -> Result<bool, Stop> {
+    fn is_removed(
+        &self,
+        op: &Replicate,
+        version: &ReplicaVersion,
+        relation: Relation,
+    ) -> Result<bool, Stop> {
         let row = self.txn.tombstone(&op.at, item_of(version.name(), version.position))?;
         let Some(row) = row.filter(|row| row.tombstone.position >= version.position) else {
             return Ok(false);
@@ -77,7 +143,9 @@ impl Step<'_, '_> {
         if row.tombstone.name != version.name() {
             return Err(CONFLICT.into());
         }
-        Ok(row.is_shared || row.time_ms >= op.resync_ms)
+        let reaches_source =
+            row.sender == Some(op.source) || (row.is_shared && relation.is_two_way);
+        Ok(reaches_source || row.time_ms >= op.resync_ms)
     }
 
     /// Frees content that the bucket does not need.
@@ -215,6 +283,7 @@ impl Step<'_, '_> {
         at: &KeyPoint,
         stored: VersionRow,
         version: &ReplicaVersion,
+        relation: Relation,
     ) -> Result<(), Stop> {
         let identity = |it: &ReplicaVersion| {
             (it.name(), it.modified_ms, it.object.as_ref().map(|object| (object.size, object.etag)))
@@ -224,6 +293,9 @@ impl Step<'_, '_> {
         }
         let VersionRow::Object(mut row) = stored else { return Ok(()) };
         for kind in MUTABLE_ATTRIBUTES {
+            if kind == AttributeKind::LegalHold && relation.keeps_hold(&row.attributes) {
+                continue;
+            }
             let attributes = merged(&row.attributes, &version.attributes, kind, self.lock_check());
             if attributes != row.attributes {
                 let revision = row.revision.saturating_add(1);
@@ -235,7 +307,12 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn merge_tombstone(&mut self, at: &KeyPoint, tombstone: Tombstone) -> Result<Applied, Stop> {
+    fn merge_tombstone(
+        &mut self,
+        at: &KeyPoint,
+        tombstone: Tombstone,
+        relation: Relation,
+    ) -> Result<Applied, Stop> {
         require(is_position(tombstone.position))?;
         let Tombstone { position, name, hold_position } = tombstone;
         let found = match name {
@@ -249,7 +326,9 @@ impl Step<'_, '_> {
             if let VersionRow::Object(row) = &found {
                 let mut locks = row.attributes.clone();
                 // The tombstone may have overtaken the release of the hold.
-                if hold_position > locks.stamps().get(AttributeKind::LegalHold) {
+                if hold_position > locks.stamps().get(AttributeKind::LegalHold)
+                    && !relation.keeps_hold(&locks)
+                {
                     locks.change(AttributeChange::Delete(AttributeKind::LegalHold));
                 }
                 self.check_unlocked(&locks, self.lock_check())?;
@@ -261,6 +340,7 @@ impl Step<'_, '_> {
         if !bug!("delete-without-tombstone") {
             self.put_tombstone(at, highest, true)?;
         }
+        self.abort_obsolete(at, name, position)?;
         Ok(Applied::Done)
     }
 }

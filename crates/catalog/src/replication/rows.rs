@@ -85,8 +85,9 @@ pub(super) struct PendingRow {
 pub(super) struct TombstoneRow {
     pub(super) tombstone: Tombstone,
     pub(super) time_ms: u64,
-    /// Whether it was received from or queued for another bucket.
+    /// Whether it was received from, or is meant for, another bucket.
     pub(super) is_shared: bool,
+    pub(super) sender: Option<BucketId>,
     /// `None` while a destination has yet to get it.
     pub(super) expires_ms: Option<u64>,
 }

@@ -86,7 +86,7 @@ impl Queues<'_, '_, '_> {
                     link.sends_object(&at.key, &object.attributes),
                     object.attributes.stamps().replica_of.is_some(),
                 ),
-                VersionRow::Marker(_) => (link.sends_markers(&at.key), false),
+                VersionRow::Marker(marker) => (link.sends_marker(&at.key, marker.version), false),
             };
             if is_sent && (is_current || !link.is_mirror()) {
                 let item = if link.is_mirror() { Item::Null } else { row.as_older().item() };
@@ -96,7 +96,7 @@ impl Queues<'_, '_, '_> {
             }
         }
         // A peer that was restored from a backup would otherwise keep what was deleted since.
-        let tombstones = link.is_two_way.then(|| ScanStart::Tombstones(Vec::new()));
+        let tombstones = (!link.is_mirror()).then(|| ScanStart::Tombstones(Vec::new()));
         Ok(next.map(ScanStart::Versions).or(tombstones))
     }
 

@@ -41,8 +41,8 @@ impl Step<'_, '_> {
     ) -> Result<(), CatalogError> {
         let item = rows::item_of(tombstone.name, tombstone.position);
         self.remove_tombstone(at, item)?;
-        let row =
-            TombstoneRow { tombstone, time_ms: self.change_time_ms(), is_shared, expires_ms: None };
+        let (time_ms, sender) = (self.change_time_ms(), self.sender);
+        let row = TombstoneRow { tombstone, time_ms, is_shared, sender, expires_ms: None };
         self.txn.put(rows::tombstone_key(at, item), &row);
         self.schedule_tombstone(at, item)
     }

@@ -7,7 +7,7 @@ use crate::row::{ObjectRow, Version};
 use crate::step::Step;
 use ashlar_types::feed::Source;
 use ashlar_types::replication::{Item, Link, MUTABLE_ATTRIBUTES, Tombstone};
-use ashlar_types::{AttributeKind, Generation, bug};
+use ashlar_types::{AttributeKind, Generation, VersionName, bug};
 
 /// What a change means for one destination.
 #[derive(Clone, Copy)]
@@ -37,14 +37,15 @@ impl Step<'_, '_> {
         let (time_ms, mut is_shared) = (self.change_time_ms(), self.sender.is_some());
         for link in &config.links {
             let item = if link.is_mirror() { Item::Null } else { version.item() };
-            let effect = self.effect(link, change);
+            let effect = self.effect(link, change)?;
             if matches!(effect, Effect::None) {
                 continue;
             }
             let mut queues = self.queues(at.bucket, link.destination.id)?;
             match effect {
                 Effect::Queue(unsent) => {
-                    is_shared |= queues.add(at, item, unsent, time_ms)? && !link.is_mirror();
+                    queues.add(at, item, unsent, time_ms)?;
+                    is_shared |= !link.is_mirror();
                 }
                 Effect::Withdraw | Effect::None => queues.remove(at, item)?,
             }
@@ -57,18 +58,26 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn effect(&self, link: &Link, change: &Change<'_>) -> Effect {
+    fn effect(&self, link: &Link, change: &Change<'_>) -> Result<Effect, CatalogError> {
         if self.sender.is_some() && self.sender == link.destination.remote {
-            return Effect::None;
+            return Ok(Effect::None);
         }
         let effect = match edited(change) {
             Some(rows) => of_edit(link, change, rows),
-            None if link.is_mirror() => on_mirror(link, change),
+            None if link.is_mirror() => {
+                let uncovers_marker =
+                    change.after.is_none() && self.txn.version(change.at, None)?.is_some();
+                on_mirror(link, change, uncovers_marker)
+            }
             None => on_peer(link, change),
         };
         // As in S3, each bucket has its own lifecycle. Two-way links must converge, though.
-        let is_local = matches!(self.source, Some(Source::Lifecycle(_))) && !link.is_two_way;
-        match effect {
+        // A scan cannot tell who added a marker, so a peer gets all that destroy nothing.
+        let is_marker =
+            matches!(change.after, Some(Version::Marker(it)) if it.version != VersionName::Null);
+        let is_shared = link.is_two_way || (is_marker && !link.is_mirror());
+        let is_local = matches!(self.source, Some(Source::Lifecycle(_))) && !is_shared;
+        Ok(match effect {
             Effect::Queue(_)
                 if is_local
                     && (link.is_mirror() || change.after.is_none())
@@ -78,7 +87,7 @@ impl Step<'_, '_> {
             }
             Effect::Queue(_) if is_local => Effect::None,
             other => other,
-        }
+        })
     }
 }
 
@@ -110,29 +119,32 @@ fn on_peer(link: &Link, change: &Change<'_>) -> Effect {
         (Some(Version::Current(row) | Version::Noncurrent(row)), _) => {
             Effect::queue_if(link.sends_object(key, &row.attributes), Unsent::Content)
         }
-        (Some(Version::Marker(_)), _) => Effect::queue_if(link.sends_markers(key), Unsent::Content),
-        (None, Some(Version::Marker(_))) => {
-            Effect::queue_if(link.sends_markers(key), Unsent::Delete)
+        (Some(Version::Marker(row)), _) => {
+            Effect::queue_if(link.sends_marker(key, row.version), Unsent::Content)
+        }
+        (None, Some(Version::Marker(row))) => {
+            Effect::queue_if(link.sends_marker(key, row.version), Unsent::Delete)
         }
         (None, _) => Effect::queue_if(link.sends_deletes(key), Unsent::Delete),
     }
 }
 
 /// A mirror follows the current object. An entry for a key without one deletes the key there.
-fn on_mirror(link: &Link, change: &Change<'_>) -> Effect {
+fn on_mirror(link: &Link, change: &Change<'_>, uncovers_marker: bool) -> Effect {
     let key = &change.at.key;
     let selects = |row: &ObjectRow| link.sends_object(key, &row.attributes);
     let was_current = matches!(change.before, Some(Version::Current(_)));
     match (change.after, change.moved) {
-        (Some(Version::Current(row)), _) => Effect::queue_if(selects(row), Unsent::Content),
-        (None, Some(Move::Promoted(row))) => {
-            let is_sent = selects(row) && (!was_current || link.sends_deletes(key));
-            Effect::queue_if(is_sent, Unsent::Content)
+        (Some(Version::Current(row)), _) | (None, Some(Move::Promoted(row))) => {
+            Effect::queue_if(selects(row), Unsent::Content)
         }
         (Some(_), moved) if was_current || moved.is_some() => {
             Effect::queue_if(link.sends_markers(key), Unsent::Delete)
         }
-        (None, _) if was_current => Effect::queue_if(link.sends_deletes(key), Unsent::Delete),
+        (None, _) if was_current => {
+            let is_sent = link.sends_deletes(key) || (uncovers_marker && link.sends_markers(key));
+            Effect::queue_if(is_sent, Unsent::Delete)
+        }
         _ => Effect::None,
     }
 }

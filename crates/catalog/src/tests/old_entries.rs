@@ -142,6 +142,9 @@ fn of_ranges(version: u32) -> Vec<String> {
     if version >= NOTIFICATION_VERSIONS.ranges {
         feed(&mut log, super::consumers::recorded_commands());
     }
+    if version >= REPLICATION_VERSIONS.ranges {
+        feed(&mut log, super::replication::recorded_commands());
+    }
     log.lines
 }
 

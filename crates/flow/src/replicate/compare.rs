@@ -160,11 +160,11 @@ fn differences<T>(
     let (mut comparison, mut found) = (Comparison::default(), BTreeMap::new());
     for (place, version) in local.entries.into_iter().filter(|(place, _)| is_covered(place)) {
         let (copy, key) = (remote.entries.remove(&place), &place.0);
-        if !if version.object.is_some() {
-            link.sends_object(key, &version.attributes)
-        } else {
-            link.sends_markers(key)
-        } {
+        let is_selected = match version.object {
+            Some(_) => link.sends_object(key, &version.attributes),
+            None => link.sends_marker(key, version.name()),
+        };
+        if !is_selected {
             continue;
         }
         comparison.compared += 1;

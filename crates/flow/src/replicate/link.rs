@@ -80,7 +80,7 @@ impl Replicator {
         .await
     }
 
-    /// Links the selected destinations again, and sends them every version that they lack.
+    /// Links the selected destinations again, and queues every version for them.
     pub async fn resync(
         &self,
         bucket: &Bucket,
@@ -92,13 +92,14 @@ impl Replicator {
             for index in 0..setting.destinations.len() {
                 let old = &setting.destinations[index];
                 if is_selected(old) {
-                    let remote = self.contact(bucket, &setting, old).await?;
+                    let (endpoint, remote) = self.contact(bucket, &setting, old).await?;
                     let new = &mut setting.destinations[index];
                     // A mirror's queue has keys, and a cluster's has versions.
                     if remote.is_some() != new.remote.is_some() {
                         new.id = LinkId(self.host().random.next_u64());
                     }
-                    (new.remote, new.is_by_root) = (remote, new.is_by_root || is_by_root);
+                    new.is_by_root = is_by_root || (new.is_by_root && new.endpoint == endpoint);
+                    (new.endpoint, new.remote) = (endpoint, remote);
                     new.resync_ms = self.host().clock.wall_ms().max(new.resync_ms + 1);
                 }
             }
@@ -153,13 +154,14 @@ impl Replicator {
             Some(known) => {
                 (wanted.id, wanted.remote, wanted.resync_ms) =
                     (known.id, known.remote, known.resync_ms);
+                wanted.endpoint.clone_from(&known.endpoint);
                 if old.link(known).rules == new.link(known).rules {
                     wanted.is_by_root = known.is_by_root;
                 }
             }
             None => {
                 wanted.id = LinkId(self.host().random.next_u64());
-                wanted.remote = self.contact(bucket, new, &wanted).await?;
+                (wanted.endpoint, wanted.remote) = self.contact(bucket, new, &wanted).await?;
                 // The bucket may have been a destination before, and have deleted replicas since.
                 wanted.resync_ms = self.host().clock.wall_ms();
             }
@@ -167,13 +169,13 @@ impl Replicator {
         Ok(wanted)
     }
 
-    /// Links the destination if it is in an ashlar cluster, and returns its id there.
+    /// Links the destination if it is in an ashlar cluster, and returns its endpoint and its id there.
     async fn contact(
         &self,
         bucket: &Bucket,
         setting: &Replication,
         to: &Destination,
-    ) -> Result<Option<BucketId>, Failure> {
+    ) -> Result<(String, Option<BucketId>), Failure> {
         let invalid = |problem: String| {
             let message = format!(
                 "cannot replicate to {}/{}: {}",
@@ -198,7 +200,7 @@ impl Replicator {
         };
         let linking = Box::pin(link(&store, setting, to, &offer));
         match self.host().clock.timeout(CONTACT_TIMEOUT, linking).await {
-            Ok(Ok(Ok(remote))) => Ok(remote),
+            Ok(Ok(Ok(remote))) => Ok((store.target.endpoint.clone(), remote)),
             Ok(Ok(Err(refusal))) => Err(refusal),
             Ok(Err(error)) => Err(invalid(error.to_string())),
             Err(_) => Err(invalid(format!(
@@ -249,7 +251,7 @@ fn check_two_way(setting: &Replication, destination: &Destination) -> Result<(),
     let link = setting.link(destination);
     if link.is_two_way && !link.rules.iter().all(|rule| rule.sends_markers && rule.sends_deletes) {
         return refuse(
-            "buckets that replicate both ways must also replicate delete markers and deletes, in every rule on both sides",
+            "buckets that replicate both ways must also replicate delete markers and deletes, in every rule on both sides; see --deletes",
         );
     }
     Ok(())

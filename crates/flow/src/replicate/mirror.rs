@@ -7,7 +7,7 @@ use ashlar_s3::replica::{mirror_headers, tagging_document};
 use ashlar_s3::xml;
 use ashlar_types::encryption::Scheme;
 use ashlar_types::replication::{ItemState, Lane, QueueEntry, ReplicaObject, ReplicaVersion};
-use ashlar_types::{PartSummary, Span};
+use ashlar_types::{AttributeKind, PartSummary, Span};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -97,8 +97,20 @@ impl Mirror<'_> {
             ));
         }
         let current = Current { key, version, object };
-        if (self.lane == Lane::Recheck || !entry.has_new_content) && self.has_copy(current).await? {
-            return self.put_tags(current).await;
+        let is_recheck = self.lane == Lane::Recheck;
+        if (is_recheck || !entry.has_new_content)
+            && let Some(copy) = self.copy_of(current).await?
+        {
+            let has_tags = version.attributes.get(AttributeKind::Tags).is_some()
+                || copy.contains_key("x-amz-tagging-count");
+            if is_recheck && !has_tags {
+                return Ok(());
+            }
+            match self.put_tags(current).await {
+                // A refused recheck would cause another one, so the object is sent with its tags instead.
+                Err(Error::Refused(_)) if is_recheck => {}
+                other => return other,
+            }
         }
         match inline {
             _ if object.has_parts => self.put_parts(current).await,
@@ -151,11 +163,16 @@ impl Mirror<'_> {
         }
     }
 
-    async fn has_copy(&self, Current { key, object, .. }: Current<'_>) -> Result<bool, Error> {
+    /// The headers of the key's object, if that has the same content.
+    async fn copy_of(
+        &self,
+        Current { key, object, .. }: Current<'_>,
+    ) -> Result<Option<HeaderMap>, Error> {
         let headers = self.head(key).await?.unwrap_or_default();
         let has = |name, value: String| headers.get(name).is_some_and(|found| *found == value);
-        Ok(has(ETAG, format!("\"{}\"", object.etag))
-            && has(CONTENT_LENGTH, object.size.to_string()))
+        let is_same = has(ETAG, format!("\"{}\"", object.etag))
+            && has(CONTENT_LENGTH, object.size.to_string());
+        Ok(is_same.then_some(headers))
     }
 
     async fn delete(&self, key: &str) -> Outcome {

@@ -118,11 +118,9 @@ impl Stream {
         let mut last_work = self.now();
         while let Some(state) = self.state().await {
             let may_send = self.window.lock().may_send(self.now());
-            match if may_send {
-                self.step(&state, &mut passes, &mut pages).await
-            } else {
-                Ok(false)
-            } {
+            let stepped =
+                if may_send { self.step(&state, &mut passes, &mut pages).await } else { Ok(false) };
+            match stepped {
                 Ok(true) => {
                     last_work = self.now();
                     continue;
@@ -214,7 +212,7 @@ impl Stream {
         pages: &mut mpsc::Sender<Page>,
     ) -> Result<bool> {
         let Route { replicator, target, .. } = &self.route;
-        let store = replicator.store(target).await?;
+        let store = self.route.store().await?;
         let of_target = Arc::clone(&store.pages).acquire_owned().await?;
         let permits = [of_target, replicator.account_pages(&target.account).acquire_owned().await?];
         let from = self.window.lock().cursor(lane);
@@ -250,9 +248,8 @@ impl Stream {
     }
 
     async fn send_large(&self, lane: Lane, entry: QueueEntry) {
-        let Route { replicator, target, .. } = &self.route;
         let is_paused = self.window.lock().is_paused(self.now());
-        let outcome = match replicator.store(target).await {
+        let outcome = match self.route.store().await {
             Ok(_) if is_paused => Err(Error::Skipped),
             Ok(store) => Box::pin(self.route.send_large(&store, lane, &entry)).await,
             Err(error) => Err(Error::Link(format!("{error:#}"))),

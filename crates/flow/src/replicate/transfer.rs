@@ -7,11 +7,14 @@ use ashlar_outbound::Body;
 use ashlar_s3::replica::Reader;
 use ashlar_s3::storage::GetRequest;
 use ashlar_s3::{Content, Failure, Found, Place};
+use ashlar_types::encryption::Scheme;
 use ashlar_types::notification::TargetName;
 use ashlar_types::replication::{Destination, ItemState, Lane, QueueEntry, ReplicaVersion};
 use ashlar_types::{BucketId, BucketName, ObjectKey, Span};
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Larger objects are streamed one by one.
@@ -61,11 +64,30 @@ pub(super) fn is_large(entry: &QueueEntry) -> bool {
     version.object.as_ref().is_some_and(|object| object.has_parts || object.size > SMALL_BYTES_MAX)
 }
 
+/// Whether requests use TLS or stay on this machine.
+fn is_confidential(endpoint: &str) -> bool {
+    let uri = endpoint.parse::<http::Uri>().unwrap_or_default();
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    uri.scheme_str() == Some("https")
+        || host == "localhost"
+        || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+}
+
 pub(super) fn key_of(entry: &QueueEntry) -> String {
     String::from_utf8_lossy(&entry.key).into_owned()
 }
 
 impl Route {
+    /// The right to replace a target is not the right to read the buckets that replicate to it.
+    pub(super) async fn store(&self) -> anyhow::Result<Arc<Store>> {
+        let store = self.replicator.store(&self.target).await?;
+        anyhow::ensure!(
+            store.target.endpoint == self.destination.endpoint,
+            "the URL of the target has changed; run `ashlar replication resync` to send the bucket there"
+        );
+        Ok(store)
+    }
+
     /// One outcome for each entry.
     pub(super) async fn send_small(
         &self,
@@ -100,6 +122,13 @@ impl Route {
         version: &ReplicaVersion,
         span: Span,
     ) -> Result<Option<Found>, Error> {
+        let is_decrypted =
+            version.attributes.encryption().is_some_and(|it| it.scheme != Scheme::Customer);
+        if is_decrypted && !is_confidential(&self.destination.endpoint) {
+            return Err(Error::Refused(
+                "an encrypted object needs a target with an https URL".to_owned(),
+            ));
+        }
         let key = ObjectKey::parse(key).map_err(|error| Error::Refused(error.to_string()))?;
         let place = Place { bucket: self.name.clone(), key };
         let name = self.destination.remote.map(|_| version.name());
@@ -151,4 +180,21 @@ impl Store {
 
 pub(super) async fn collect(content: Content) -> Result<Bytes, Error> {
     Ok(content.try_collect::<BytesMut>().await?.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn plaintext_leaves_the_machine_only_through_tls() {
+        let allowed = [
+            "https://s3.example.com",
+            "http://localhost:9000",
+            "http://127.0.0.2",
+            "http://[::1]:9000",
+        ];
+        assert!(allowed.into_iter().all(super::is_confidential));
+        let refused =
+            ["http://s3.example.com", "http://10.0.0.1:9000", "http://localhost.example.com", ""];
+        assert!(!refused.into_iter().any(super::is_confidential));
+    }
 }

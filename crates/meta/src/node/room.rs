@@ -22,7 +22,7 @@ use crate::group::replicas::Replicas;
 use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
 use ashlar_types::migration::ImportAction;
-use ashlar_types::replication::{ReplicaChange, ReplicationOp};
+use ashlar_types::replication::ReplicationOp;
 use ashlar_types::{BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -196,13 +196,13 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         | RangeOp::Redescribe(_)
         | RangeOp::PutWith(..)
         | RangeOp::CreateUploadWith(..)
-        | RangeOp::RedescribeWith(..) => true,
+        | RangeOp::RedescribeWith(..)
+        | RangeOp::Replicate(_) => true,
         RangeOp::ChangeAttribute(op) | RangeOp::ChangeRetention(op, _) => {
             op.change.value().is_some()
         }
         RangeOp::Import(op) => !matches!(op.action, ImportAction::AbortUpload(_)),
         RangeOp::Attributed(_, op) => adds_rows(op),
-        RangeOp::Replicate(op) => matches!(op.change, ReplicaChange::Version(..)),
         RangeOp::Replication(_, op) => matches!(op, ReplicationOp::Scan { .. }),
         RangeOp::Delete(_)
         | RangeOp::Feed(_)

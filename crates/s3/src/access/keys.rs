@@ -13,7 +13,8 @@ use crate::resources::object_lock::{hold_name, mode_name};
 use crate::resources::tagging::OBJECT_TAGS_MAX;
 use crate::routing::Operation as Op;
 use ashlar_policy::{Context, Options};
-use ashlar_types::{Attribute, Tags};
+use ashlar_types::encryption::Scheme;
+use ashlar_types::{Attribute, AttributeKind, Attributes, Tags};
 use http::HeaderMap;
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
@@ -223,6 +224,31 @@ pub(crate) fn of_attribute(attribute: Option<&Attribute>, now_ms: u64) -> BodyKe
         }
         _ => BodyKeys::new(),
     }
+}
+
+/// The keys of a request that would write a replica's attributes into the request's bucket.
+pub(crate) fn of_replica(authorizer: &Authorizer, attributes: &Attributes) -> BodyKeys {
+    let kinds = [AttributeKind::Tags, AttributeKind::Retention, AttributeKind::LegalHold];
+    let of_kind = |kind| of_attribute(attributes.get(kind), authorizer.origin.now_ms);
+    let mut keys: BodyKeys = kinds.into_iter().flat_map(of_kind).collect();
+    let mut set = |option: &str, value: &str| {
+        keys.insert(format!("s3:x-amz-{option}"), vec![value.to_owned()])
+    };
+    if let Some(Attribute::StorageClass(class)) = attributes.get(AttributeKind::StorageClass) {
+        set("storage-class", class);
+    }
+    match attributes.encryption().map(|encryption| &encryption.scheme) {
+        Some(Scheme::Managed) => set("server-side-encryption", "AES256"),
+        Some(Scheme::Customer) => set("server-side-encryption-customer-algorithm", "AES256"),
+        Some(Scheme::Named(key)) => {
+            let mut own = key.clone();
+            own.account.clone_from(&authorizer.caller().account.id);
+            set(KEY_ID, &authorizer.key_arn(&own));
+            set("server-side-encryption", "aws:kms")
+        }
+        None => None,
+    };
+    keys
 }
 
 /// One key per tag, and the key `names` that lists them.

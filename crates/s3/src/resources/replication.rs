@@ -103,7 +103,7 @@ pub fn authorize_rule(
     region: &str,
 ) -> S3Result<()> {
     let denied = |lacking: String| {
-        let message = format!("access denied: a replication rule needs {lacking}");
+        let message = format!("access denied: replicating these objects needs {lacking}");
         Err(S3Error::new(Code::AccessDenied, message))
     };
     if caller.account.id != bucket.account() {
@@ -113,11 +113,22 @@ pub fn authorize_rule(
     if !caller.allows("sqs:SendMessage", &target, origin) {
         return denied(format!("sqs:SendMessage on {target}"));
     }
-    let keys = format!("{}*", rule.prefix.as_deref().unwrap_or_default());
-    if !explain(caller, bucket, Some(&keys), &Attributes::default(), "s3:GetObject", origin, &())
-        .is_allowed()
-    {
-        return denied(format!("s3:GetObject on {ARN_PREFIX}{}/{keys}", bucket.bucket.name));
+    let prefix = rule.prefix.as_deref().unwrap_or_default();
+    let (keys, arn) =
+        (format!("{prefix}*"), format!("{ARN_PREFIX}{}/{prefix}", bucket.bucket.name));
+    for action in ["s3:GetObject", "s3:GetObjectVersion"] {
+        let decision =
+            explain(caller, bucket, Some(&keys), &Attributes::default(), action, origin, &());
+        if !decision.is_allowed() {
+            return denied(format!("{action} on {arn}*"));
+        }
+        let own = caller.policies.iter().chain(&caller.session_policies).map(|policy| &**policy);
+        let mut policies = own.chain(bucket.settings.policy());
+        if !caller.is_root() && policies.any(|policy| policy.denies_some_under(action, &arn)) {
+            return denied(format!(
+                "the root user, because a policy denies {action} on a part of {arn}*"
+            ));
+        }
     }
     Ok(())
 }

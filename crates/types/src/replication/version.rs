@@ -26,6 +26,11 @@ pub fn position_after(newest: Generation, time_ms: u64, site: u16) -> Generation
     Generation(tick << 16 | u64::from(site))
 }
 
+/// Whether a generation is from before its bucket was replicated. A position is greater from February 1970 on.
+pub fn precedes_positions(generation: Generation) -> bool {
+    generation.0 < 1 << 52
+}
+
 /// The replication state of a version or of a staged upload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

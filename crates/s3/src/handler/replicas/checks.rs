@@ -1,13 +1,13 @@
 //! Validates and authorises the messages of another cluster. A sender is trusted no further than any other client.
 
-use crate::access::{Authorizer, Check};
+use crate::access::{Authorizer, Check, keys};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::replica::Action;
 use crate::resources::tagging::OBJECT_TAGS_MAX;
 use ashlar_types::replication::{POSITION_MAX, ReplicaVersion, TIME_MS_MAX};
 use ashlar_types::{
-    Attribute, AttributeKind, Checksum, ForeignId, Generation, ObjectKey, STORAGE_CLASSES,
-    VersionName,
+    Attribute, AttributeKind, Attributes, Checksum, ForeignId, Generation, ObjectKey,
+    STORAGE_CLASSES, VersionName,
 };
 
 /// Above what a request or a migration can store.
@@ -17,31 +17,40 @@ const SEALED_BYTES_MAX: usize = 128;
 /// The end of the year 9999.
 const RETENTION_MS_MAX: u64 = 253_402_300_799_999;
 
+const WRITE: &str = "s3:ReplicateObject";
+
 /// The actions that a message needs.
 #[derive(Clone)]
 pub(super) struct Needs {
     allowed: &'static str,
     /// The ordinary actions with the same effect. A policy that denies them must not be bypassed.
     not_denied: Vec<&'static str>,
+    /// Those of the version, which policies can test.
+    attributes: Attributes,
 }
 
 impl Needs {
     pub(super) fn of(action: &Action) -> Self {
-        let deletes = |not_denied| Self { allowed: "s3:ReplicateDelete", not_denied };
-        let mut not_denied = vec!["s3:PutObject"];
+        let deletes = |not_denied| Self {
+            allowed: "s3:ReplicateDelete",
+            not_denied,
+            attributes: Attributes::default(),
+        };
         match action {
             Action::Remove(tombstone) => {
                 let mut actions = vec!["s3:DeleteObjectVersion"];
                 actions.extend((tombstone.name == VersionName::Null).then_some("s3:DeleteObject"));
                 actions.extend((tombstone.hold_position.0 > 0).then_some("s3:PutObjectLegalHold"));
-                return deletes(actions);
+                deletes(actions)
             }
             Action::Describe(version)
             | Action::Object(version)
             | Action::Begin(version)
             | Action::Complete(_, version) => {
                 if version.object.is_none() {
-                    return deletes(vec!["s3:DeleteObject"]);
+                    // The marker `null` replaces a version.
+                    let replaces = version.tag.is_none().then_some("s3:DeleteObjectVersion");
+                    return deletes(["s3:DeleteObject"].into_iter().chain(replaces).collect());
                 }
                 let (attributes, stamps) = (&version.attributes, version.attributes.stamps());
                 let changes = |kind| attributes.get(kind).is_some() || stamps.get(kind).0 > 0;
@@ -50,15 +59,21 @@ impl Needs {
                     (AttributeKind::Retention, "s3:PutObjectRetention"),
                     (AttributeKind::LegalHold, "s3:PutObjectLegalHold"),
                 ];
-                not_denied.extend(protected.into_iter().filter(|it| changes(it.0)).map(|it| it.1));
+                let changed = protected.into_iter().filter(|it| changes(it.0)).map(|it| it.1);
+                let not_denied = changed.chain(["s3:PutObject"]).collect();
+                Self { allowed: WRITE, not_denied, attributes: attributes.clone() }
             }
-            Action::Part(..) | Action::Abort(_) => {}
+            // The beginning and the completion of the upload are checked with its attributes.
+            Action::Part(..) | Action::Abort(_) => {
+                Self { allowed: WRITE, not_denied: Vec::new(), attributes: Attributes::default() }
+            }
         }
-        Self { allowed: "s3:ReplicateObject", not_denied }
     }
 
     pub(super) fn require(&self, authorizer: &Authorizer, key: &ObjectKey) -> S3Result<()> {
-        let check = |action| Check { action, key: Some(key), ..authorizer.on_target() };
+        let body = keys::of_replica(authorizer, &self.attributes);
+        let check =
+            |action| Check { action, key: Some(key), body: Some(&body), ..authorizer.on_target() };
         authorizer.require(&check(self.allowed))?;
         self.not_denied
             .iter()
@@ -138,7 +153,7 @@ mod tests {
     use super::*;
     use ashlar_types::access::Acl;
     use ashlar_types::replication::ReplicaObject;
-    use ashlar_types::{AttributeChange, Attributes, Description, Etag};
+    use ashlar_types::{AttributeChange, Description, Etag};
 
     fn check(content_bytes: u64, change: impl FnOnce(&mut ReplicaVersion)) -> bool {
         let (etag, description) = (Etag { md5: [0; 16], parts: 0 }, Description::default());

@@ -1,0 +1,374 @@
+//! Replication (C15): what is queued, and that two buckets converge whatever happens to their messages.
+
+mod convergence;
+mod site;
+
+use super::attributes::retag;
+use super::feed::{LEFT, RIGHT, attributed, entry};
+use super::format::hex;
+use super::merge::split;
+use super::support::*;
+use super::workload::delete_version;
+use crate::key::family;
+use ashlar_types::lifecycle::{Action, LifecycleBatch, Scanned};
+use ashlar_types::lock::{LockMode, Retention};
+use ashlar_types::metering::DAY_MS;
+use ashlar_types::replication::*;
+use ashlar_types::*;
+use site::{LINK, START_MS, Site, config, configure, message};
+
+const DONE: Outcome = Outcome::Applied(Applied::Done);
+
+fn pair(versioning: Versioning) -> [Site; 2] {
+    [1, 2].map(|number| Site::linked(number, versioning))
+}
+
+/// A versioned bucket with a mirror that gets no permanent deletes.
+fn mirrored() -> Site {
+    let (mut site, mut setting) = (Site::new(1, Versioning::On), config(1));
+    let link = &mut setting.links[0];
+    (link.destination.remote, link.is_two_way, link.rules[0].sends_deletes) = (None, false, false);
+    site.range.duty(configure(1, setting));
+    site
+}
+
+/// A bucket that only receives, from the buckets 1 and 3.
+fn destination(versioning: Versioning) -> Site {
+    let mut site = Site::new(2, versioning);
+    site.range.duty(configure(
+        1,
+        Config { links: vec![], sources: vec![BucketId(1), BucketId(3)], ..config(2) },
+    ));
+    site
+}
+
+fn keys(entries: &[QueueEntry]) -> Vec<&str> {
+    entries.iter().map(|entry| str::from_utf8(&entry.key).unwrap()).collect()
+}
+
+fn set(version: VersionName, attribute: Attribute) -> RangeOp {
+    let change = AttributeChange::Put(attribute);
+    RangeOp::ChangeAttribute(Box::new(ChangeAttribute {
+        change,
+        ..*retag("k", Some(version), None)
+    }))
+}
+
+/// The commands that `old_entries.txt` pins.
+pub(super) fn recorded_commands() -> Vec<RangeOp> {
+    let change = |op| RangeOp::Replication(BUCKET, op);
+    let mut ops = vec![put_op("old", 1, inline("text")), configure(1, config(1))];
+    ops.extend(std::iter::repeat_n(change(ReplicationOp::Scan { link: LINK, now_ms: 4 }), 2));
+    ops.push(attributed(5, put_op("k", 2, inline("text"))));
+    ops.push(attributed(6, RangeOp::ChangeAttribute(retag("k", None, Some("v")))));
+    ops.push(attributed(7, delete("k", WriteCondition::Always)));
+    let receipt = |revision, result| Receipt {
+        key: b"old".to_vec(),
+        item: Item::Null,
+        revision: Generation(revision),
+        result,
+    };
+    for receipt in [receipt(2, TransferResult::Refused), receipt(2, TransferResult::Done)] {
+        ops.push(change(ReplicationOp::Acknowledge {
+            link: LINK,
+            now_ms: 8,
+            receipts: vec![receipt],
+        }));
+    }
+    let mut other = Site::linked(2, Versioning::Off);
+    other.put("k");
+    ops.extend(other.queue(Lane::Waiting).iter().map(|entry| message(2, entry)));
+    other.send(delete("k", WriteCondition::Always));
+    ops.extend(other.queue(Lane::Waiting).iter().map(|entry| message(2, entry)));
+    ops.extend([change(ReplicationOp::Close), change(ReplicationOp::Purge(LINK))]);
+    ops
+}
+
+#[test]
+fn a_replica_has_the_id_time_and_tags_of_its_original_and_is_not_sent_back() {
+    let [mut from, mut to] = pair(Versioning::On);
+    let version = from.put("k");
+    from.send(RangeOp::ChangeAttribute(retag("k", Some(version), Some("v"))));
+    from.send(delete("k", WriteCondition::Always));
+    assert_eq!((from.queue(Lane::Waiting).len(), from.status("k", version)), (2, Status::Pending));
+    from.drain_to(&mut to);
+    assert_eq!((to.versions().len(), to.versions()), (2, from.versions()));
+    assert_eq!(
+        [from.status("k", version), to.status("k", version)],
+        [Status::Completed, Status::Replica]
+    );
+    assert_eq!(to.queue(Lane::Waiting), []);
+    assert_eq!([from.range.count(family::QUEUE), from.range.count(family::UNSENT)], [0, 0]);
+}
+
+#[test]
+fn c15_a_change_during_a_transfer_stays_queued() {
+    let [mut from, _] = pair(Versioning::Off);
+    from.put("k");
+    let sent = from.queue(Lane::Waiting).remove(0);
+    from.put("k");
+    from.acknowledge(&sent, TransferResult::Done);
+    let queued = from.queue(Lane::Waiting);
+    assert!(matches!(queued[..], [QueueEntry { has_new_content: true, .. }]), "{queued:?}");
+}
+
+#[test]
+fn a_refused_item_is_retried_in_its_own_queue() {
+    let [mut from, _] = pair(Versioning::On);
+    let [refused, _] = ["a", "b"].map(|key| from.put(key));
+    let first = from.queue(Lane::Waiting).remove(0);
+    from.acknowledge(&first, TransferResult::Refused);
+    assert_eq!([keys(&from.queue(Lane::Waiting)), keys(&from.queue(Lane::Retry))], [["b"], ["a"]]);
+    assert_eq!(from.status("a", refused), Status::Failed);
+}
+
+#[test]
+fn c15_a_late_transfer_does_not_restore_a_deleted_version() {
+    for versioning in [Versioning::Off, Versioning::On] {
+        let [mut from, mut to] = pair(versioning);
+        let version = from.put("k");
+        let late = message(1, &from.queue(Lane::Waiting)[0]);
+        from.send(delete_version("k", version));
+        from.drain_to(&mut to);
+        assert_eq!((to.send(late), to.versions()), (DONE, vec![]));
+    }
+}
+
+#[test]
+fn c15_a_write_wins_over_the_version_that_it_replaces_even_with_a_slow_clock() {
+    let [mut fast, mut slow] = pair(Versioning::Off);
+    fast.clock_ms += DAY_MS;
+    fast.put("k");
+    let late = message(1, &fast.queue(Lane::Waiting)[0]);
+    fast.drain_to(&mut slow);
+    slow.put("k");
+    let newest = slow.versions();
+    slow.send(late);
+    slow.drain_to(&mut fast);
+    assert_eq!([fast.versions(), slow.versions()], [newest.clone(), newest]);
+}
+
+#[test]
+fn a_tombstone_expires_a_week_after_its_acknowledgement() {
+    let [mut from, mut to] = pair(Versioning::On);
+    let version = from.put("k");
+    from.send(delete_version("k", version));
+    let rows_after = |site: &mut Site, days: u64| {
+        for _ in 0..days * 24 {
+            site.range.now_ms += DAY_MS / 24;
+            site.range.duty(RangeOp::ReportHash);
+        }
+        site.range.count(family::UNSENT)
+    };
+    assert_eq!(rows_after(&mut from, 8), 2, "the tombstone and its unsent item");
+    from.drain_to(&mut to);
+    assert_eq!([rows_after(&mut from, 6), rows_after(&mut from, 2)], [1, 0]);
+}
+
+#[test]
+fn c15_both_sides_of_a_split_keep_their_queues() {
+    let [mut from, mut to] = pair(Versioning::On);
+    for key in ["a", "x", "b", "y", "z"] {
+        from.put(key);
+    }
+    split(&mut from.range, LEFT, RIGHT, "m");
+    assert_eq!(keys(&from.queue(Lane::Waiting)), ["a", "b", "x", "y", "z"]);
+    from.drain_to(&mut to);
+    assert_eq!((to.versions().len(), from.range.count(family::QUEUE)), (5, 0));
+}
+
+#[test]
+fn existing_versions_are_pending_until_the_scan_has_sent_them() {
+    let (mut from, mut to) = (Site::new(1, Versioning::On), Site::linked(2, Versioning::On));
+    let versions = ["a", "b", "b", "b", "b", "c", "d"].map(|key| from.put(key));
+    from.range.duty(configure(1, config(1)));
+    assert_eq!(from.status("d", versions[6]), Status::Pending);
+    from.scan();
+    from.drain_to(&mut to);
+    assert_eq!(
+        (to.versions(), from.status("d", versions[6])),
+        (from.versions(), Status::Completed)
+    );
+}
+
+#[test]
+fn c15_lifecycle_does_not_expire_an_unsent_version() {
+    let [mut from, mut to] = pair(Versioning::Off);
+    let version = from.put("k");
+    let (modified_ms, etag) =
+        (from.versions()[0].1.modified_ms, from.versions()[0].1.object.as_ref().map(|it| it.etag));
+    let scanned = Scanned { version, modified_ms, etag, attributes: Attributes::default() };
+    let actions = vec![(b"k".to_vec(), Action::Expire(scanned))];
+    let expire = RangeOp::Lifecycle(LifecycleBatch { bucket: BUCKET, now_ms: 5000, actions });
+    from.range.duty(expire.clone());
+    assert_eq!(from.versions().len(), 1);
+    from.drain_to(&mut to);
+    from.range.duty(expire);
+    assert_eq!(from.versions(), []);
+}
+
+#[test]
+fn a_sender_can_neither_delete_a_locked_replica_nor_shorten_its_retention() {
+    let [mut from, mut to] = pair(Versioning::On);
+    let retention =
+        |until_ms| Attribute::Retention(Retention { mode: LockMode::Compliance, until_ms });
+    let version = from.put("k");
+    from.drain_to(&mut to);
+    to.send(set(version, retention(START_MS + DAY_MS)));
+    from.send(set(version, retention(START_MS + 5000)));
+    from.drain_to(&mut to);
+    assert_eq!(
+        to.versions()[0].1.attributes.get(AttributeKind::Retention),
+        Some(&retention(START_MS + DAY_MS))
+    );
+    let position = to.versions()[0].1.position;
+    let tombstone = Tombstone { position, name: version, hold_position: POSITION_MAX };
+    let removal = site::replicate(1, b"k", ReplicaChange::Tombstone(tombstone));
+    assert_eq!(to.send(removal), Outcome::Refused(Refusal::Locked));
+}
+
+#[test]
+fn a_replica_from_an_unknown_bucket_or_without_versioning_is_refused() {
+    let (mut from, mut to) = (Site::linked(1, Versioning::On), Site::linked(2, Versioning::Off));
+    from.put("k");
+    let entry = from.queue(Lane::Waiting).remove(0);
+    for (sender, refusal) in [(3, ReplicaRefusal::NotLinked), (1, ReplicaRefusal::NeedsVersioning)]
+    {
+        assert_eq!(to.send(message(sender, &entry)), Outcome::Refused(Refusal::Replica(refusal)));
+    }
+}
+
+#[test]
+fn deletes_beyond_the_limit_are_counted_as_lost() {
+    let [mut from, _] = pair(Versioning::Off);
+    for key in (0..70).map(|number| number.to_string()) {
+        from.put(&key);
+        from.send(delete(&key, WriteCondition::Always));
+    }
+    assert_eq!(from.queue(Lane::Waiting).len(), 64);
+    assert_eq!(from.link(LEFT).unwrap().loss.map(|(deletes, _)| deletes), Some(6));
+}
+
+#[test]
+fn a_removed_destination_is_purged_and_an_older_setting_does_not_return() {
+    let [mut from, _] = pair(Versioning::On);
+    for key in ["a", "b", "c", "d", "e"] {
+        from.put(key);
+    }
+    from.range.duty(configure(2, Config { links: vec![], sources: vec![], ..config(1) }));
+    from.range.duty(configure(1, config(1)));
+    for _ in 0..3 {
+        assert_eq!(from.link(LEFT).map(|link| link.destination), Some(None));
+        entry(&mut from.range, LEFT, RangeOp::Replication(BUCKET, ReplicationOp::Purge(LINK)));
+    }
+    let families = [family::LINKS, family::QUEUE, family::UNSENT];
+    assert_eq!(families.map(|family| from.range.count(family)), [0; 3]);
+}
+
+#[test]
+fn a_key_whose_request_may_still_reach_a_mirror_is_checked_again() {
+    let mut from = mirrored();
+    from.put("k");
+    let first = from.queue(Lane::Waiting).remove(0);
+    from.acknowledge(&first, TransferResult::Failed);
+    from.send(delete("k", WriteCondition::Always));
+    let second = from.queue(Lane::Waiting).remove(0);
+    for _repeated in 0..2 {
+        from.acknowledge(&second, TransferResult::Done);
+    }
+    let queued = [Lane::Waiting, Lane::Recheck].map(|lane| from.queue(lane)).concat();
+    assert!(matches!(queued[..], [QueueEntry { state: ItemState::Absent, .. }]), "{queued:?}");
+}
+
+#[test]
+fn a_mirror_follows_the_version_that_a_permanent_delete_uncovers() {
+    let mut from = mirrored();
+    let [older, newer] = ["k", "k"].map(|key| from.put(key));
+    from.send(delete_version("k", newer));
+    assert_eq!(from.status("k", older), Status::Pending);
+    from.send(delete("k", WriteCondition::Always));
+    let newest = from.put("k");
+    from.send(delete_version("k", newest));
+    assert!(matches!(from.queue(Lane::Waiting)[..], [QueueEntry { state: ItemState::Absent, .. }]));
+}
+
+#[test]
+fn the_marker_null_is_sent_only_with_permanent_deletes() {
+    let (mut from, mut setting) = (Site::new(1, Versioning::Suspended), config(1));
+    setting.links[0].rules[0].sends_deletes = false;
+    from.range.duty(configure(1, setting));
+    from.send(delete("k", WriteCondition::Always));
+    from.scan();
+    assert_eq!((from.versions().len(), from.queue(Lane::Waiting)), (1, vec![]));
+}
+
+#[test]
+fn the_deletes_of_an_earlier_source_do_not_hide_the_objects_of_a_new_one() {
+    let (mut earlier, mut to) = (Site::linked(1, Versioning::Off), destination(Versioning::Off));
+    earlier.put("k");
+    earlier.send(delete("k", WriteCondition::Always));
+    earlier.drain_to(&mut to);
+    let mut later = Site::new(1, Versioning::Off);
+    later.put("k");
+    later.range.duty(configure(1, config(1)));
+    later.scan();
+    let RangeOp::Replicate(mut op) = message(3, &later.queue(Lane::Waiting)[0]) else { panic!() };
+    op.resync_ms = to.clock_ms + 1;
+    assert_eq!((to.send(RangeOp::Replicate(op)), to.versions()), (DONE, later.versions()));
+}
+
+#[test]
+fn a_source_that_has_lost_its_positions_is_refused() {
+    let ([mut from, mut to], mut restored) = (pair(Versioning::Off), Site::new(1, Versioning::Off));
+    from.put("k");
+    from.drain_to(&mut to);
+    restored.put("k");
+    restored.range.duty(configure(1, config(1)));
+    restored.scan();
+    let refusal = Outcome::Refused(Refusal::Replica(ReplicaRefusal::Conflict));
+    assert_eq!(to.send(message(1, &restored.queue(Lane::Waiting)[0])), refusal);
+}
+
+#[test]
+fn a_one_way_source_cannot_release_the_legal_hold_of_its_destination() {
+    let (mut from, mut to) = (Site::linked(1, Versioning::On), destination(Versioning::On));
+    let version = from.put("k");
+    from.drain_to(&mut to);
+    to.send(set(version, Attribute::LegalHold(true)));
+    from.clock_ms += 10;
+    for is_held in [true, false] {
+        from.send(set(version, Attribute::LegalHold(is_held)));
+        from.drain_to(&mut to);
+    }
+    from.send(delete_version("k", version));
+    assert_eq!(
+        to.send(message(1, &from.queue(Lane::Waiting)[0])),
+        Outcome::Refused(Refusal::Locked)
+    );
+}
+
+#[test]
+fn a_delete_aborts_the_interrupted_transfer_of_its_version_and_no_other_upload() {
+    let [mut from, mut to] = pair(Versioning::On);
+    let (version, mut stamps) = (from.put("k"), Stamps::default());
+    stamps.replica_of = Some(from.versions()[0].1.position);
+    let RangeOp::CreateUpload(staged) = create_upload("k", 1) else { panic!() };
+    to.send(RangeOp::create_upload(staged, Attributes::from_iter([Attribute::Stamps(stamps)])));
+    to.send(create_upload("k", 2));
+    assert_eq!(to.range.count(family::UPLOAD), 2);
+    from.send(delete_version("k", version));
+    from.drain_to(&mut to);
+    assert_eq!(to.range.count(family::UPLOAD), 1);
+}
+
+#[test]
+fn stored_rows_keep_their_bytes() {
+    let [mut from, _] = pair(Versioning::On);
+    let version = from.put("k");
+    from.send(delete_version("k", version));
+    let families = [family::BUCKET, family::LINKS, family::UNSENT, family::QUEUE];
+    let rows = families.into_iter().flat_map(|family| from.range.rows.of(family));
+    let rows: Vec<String> =
+        rows.map(|(key, value)| format!("{} {}", hex(key), hex(value))).collect();
+    assert_eq!(rows, include_str!("replication/rows.txt").lines().collect::<Vec<_>>());
+}
