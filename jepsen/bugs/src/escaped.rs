@@ -244,6 +244,42 @@ pub const TESTED: &[Tested] = &[
         test: "c14_only_delivered_events_expire_and_the_feed_stays_while_it_has_a_consumer",
     },
     Tested {
+        id: "child-without-replication-queue",
+        what: "the right side of a split does not inherit its unsent versions",
+        target: "-p ashlar-catalog --lib",
+        test: "c15_both_sides_of_a_split_keep_their_queues",
+    },
+    Tested {
+        id: "lifecycle-expires-unsent",
+        what: "a version expires although a destination has yet to get it",
+        target: "-p ashlar-catalog --lib",
+        test: "c15_lifecycle_does_not_expire_an_unsent_version",
+    },
+    Tested {
+        id: "position-by-the-clock-alone",
+        what: "a write on a slow clock loses against the version that it replaced",
+        target: "-p ashlar-catalog --lib",
+        test: "c15_a_write_wins_over_the_version_that_it_replaces_even_with_a_slow_clock",
+    },
+    Tested {
+        id: "receipt-ignores-revision",
+        what: "a receipt removes an item that has changed during its transfer",
+        target: "-p ashlar-catalog --lib",
+        test: "c15_a_change_during_a_transfer_stays_queued",
+    },
+    Tested {
+        id: "delete-without-tombstone",
+        what: "a late transfer restores a deleted version",
+        target: "-p ashlar-catalog --lib",
+        test: "c15_a_late_transfer_does_not_restore_a_deleted_version",
+    },
+    Tested {
+        id: "late-replica-wins",
+        what: "a late transfer replaces a newer object",
+        target: "-p ashlar-catalog --lib",
+        test: "c15_two_buckets_converge_and_nothing_deleted_returns",
+    },
+    Tested {
         id: "list-ends-at-a-silent-range",
         what: "a listing ends early at an unreachable range",
         target: "-p ashlar-client --test client",

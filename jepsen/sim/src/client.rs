@@ -120,8 +120,8 @@ impl Client {
             Work::Buckets => self.race_for_buckets(options).await,
             Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
             Work::Large => self.stream_large_objects(options).await,
-            Work::Feed | Work::Notify => {
-                unreachable!("the readers of a feed are no clients of the history")
+            Work::Feed | Work::Notify | Work::Replicate => {
+                unreachable!("this work has no clients in the history")
             }
         }
     }
@@ -130,7 +130,7 @@ impl Client {
     pub(crate) async fn audit_beside(&self, work: Work, gateway: usize) -> bool {
         match work {
             // objects in parts are objects
-            Work::Uploads | Work::Large | Work::Feed | Work::Notify => true,
+            Work::Uploads | Work::Large | Work::Feed | Work::Notify | Work::Replicate => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,
@@ -479,7 +479,7 @@ fn name_of(entry: &ListEntry) -> String {
 }
 
 /// Bytes as they come from a client.
-fn body(content: &Bytes) -> Upload {
+pub(crate) fn body(content: &Bytes) -> Upload {
     let pieces: Vec<Result<Bytes, Failure>> =
         content.chunks(32 << 10).map(|piece| Ok(content.slice_ref(piece))).collect();
     Upload::copied(futures::stream::iter(pieces).boxed(), content.len() as u64)

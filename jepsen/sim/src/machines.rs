@@ -80,20 +80,28 @@ fn address(id: u8) -> IpAddr {
     Ipv4Addr::new(127, 0, 0, id).into()
 }
 
+/// The key of the root user of every cluster.
+pub(crate) fn root_key() -> RootKey {
+    RootKey {
+        access_key: "ASHLSIMULATION".to_owned(),
+        secret_key: "only in a simulation".to_owned(),
+    }
+}
+
 impl Machines {
     /// Machines with empty disks but for the root key that all nodes share.
     pub(crate) fn lay_out(options: &Options) -> Result<Self> {
-        let fabric = Fabric::new(options.seed, options.weather);
-        let founding = founding(options);
-        let root_key = RootKey {
-            access_key: "ASHLSIMULATION".to_owned(),
-            secret_key: "only in a simulation".to_owned(),
-        };
+        Self::lay_out_on(Fabric::new(options.seed, options.weather), options)
+    }
+
+    /// The same, on a network that other machines may use.
+    pub(crate) fn lay_out_on(fabric: Fabric, options: &Options) -> Result<Self> {
+        let (founding, root_key) = (founding(options), root_key());
         let mut all = Vec::new();
         for founder in &founding.nodes {
             let id = u8::try_from(founder.id).context("a simulation has few nodes")?;
             let seed = options.seed.wrapping_mul(64).wrapping_add(founder.id);
-            let host = SimHost::new(&fabric, address(id), seed);
+            let host = SimHost::new(&fabric, address(options.address_offset + id), seed);
             let config = config(options, founder, &founding);
             let (booted, life) = host.boot();
             NodeDir::open(&booted, &config.dir)?.set_root_key(&root_key)?;
@@ -102,7 +110,7 @@ impl Machines {
         }
         for id in options.nodes + 1..=options.nodes + options.spares {
             let seed = options.seed.wrapping_mul(64).wrapping_add(id.into());
-            let host = SimHost::new(&fabric, address(id), seed);
+            let host = SimHost::new(&fabric, address(options.address_offset + id), seed);
             let config = spare(options, id, &founding);
             all.push(Machine { host, config, is_member: false, places: 0, life: None, node: None });
         }
@@ -145,7 +153,7 @@ fn founder(options: &Options, id: u8) -> Founder {
         id: id.into(),
         name: format!("node-{id}"),
         zone: format!("zone-{}", usize::from(id) % ZONES + 1),
-        address: format!("{}:7400", address(id)),
+        address: format!("{}:7400", address(options.address_offset + id)),
         roles: roles(options, id),
     }
 }

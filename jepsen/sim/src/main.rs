@@ -20,6 +20,7 @@ mod options;
 mod record;
 mod run;
 mod scale;
+mod second_site;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod standstill;
 mod webhook;

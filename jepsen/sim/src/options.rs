@@ -252,6 +252,8 @@ pub(crate) enum Work {
     Feed,
     /// Two webhooks receive the bucket's notifications. It has the restrictions of `feed`.
     Notify,
+    /// Buckets replicate to and from a second cluster. No seed draws it.
+    Replicate,
 }
 
 impl Work {
@@ -364,6 +366,8 @@ const LATER_FAULTS: [Fault; 12] = [
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub(crate) seed: u64,
+    /// Added to the last part of each address.
+    pub(crate) address_offset: u8,
     pub(crate) nodes: u8,
     pub(crate) disks: usize,
     pub(crate) voters: u8,
@@ -470,6 +474,7 @@ impl Options {
         }
         let mut options = Self {
             seed,
+            address_offset: 0,
             nodes,
             spares,
             keeps_versions,
@@ -631,6 +636,7 @@ impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             seed,
+            address_offset: _,
             nodes,
             disks,
             voters,

@@ -1,7 +1,7 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
-use crate::invariants::{Seen, arrived, c13, c14, d1, d3, d4, d7, l1, r4, watch, whole};
+use crate::invariants::{Seen, arrived, c13, c14, c15, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
 use crate::nemesis::Nemesis;
@@ -73,6 +73,10 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         true => Some(c14::Targets::start(&world, &options).await?),
         false => None,
     };
+    let links = match options.work.contains(&Work::Replicate) {
+        true => Some(c15::Links::start(&world, &options).await?),
+        false => None,
+    };
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -104,6 +108,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         }
         if let Some(targets) = targets {
             targets.check(&recorder, &options).await;
+        }
+        if let Some(links) = links {
+            links.check(&recorder).await?;
         }
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
@@ -145,7 +152,7 @@ fn turns_taken(world: &World) -> BTreeMap<String, usize> {
     all
 }
 
-async fn found(world: &World, nodes: usize) -> Result<()> {
+pub(crate) async fn found(world: &World, nodes: usize) -> Result<()> {
     let began = Instant::now();
     world.start_first(nodes).await;
     while let Err(why) = world.first_ready(nodes).await {
@@ -178,7 +185,7 @@ async fn create_buckets(world: &World, options: Options) -> Result<()> {
 }
 
 /// Not before all nodes have told what they know.
-async fn once_supported<F: Future<Output = Result<(), Failure>>>(
+pub(crate) async fn once_supported<F: Future<Output = Result<(), Failure>>>(
     request: impl Fn() -> F,
 ) -> Result<(), Failure> {
     let began = Instant::now();
@@ -232,11 +239,11 @@ fn hands(work: Work) -> Range<u64> {
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
         Work::Large => 24..26,
-        Work::Feed | Work::Notify => 0..0,
+        Work::Feed | Work::Notify | Work::Replicate => 0..0,
     }
 }
 
-async fn heal(world: &World, options: &Options) {
+pub(crate) async fn heal(world: &World, options: &Options) {
     world.fabric().heal();
     for index in 0..world.count() {
         let hardware = world.hardware(index);
@@ -266,7 +273,7 @@ async fn all_join(world: &World) -> Result<()> {
 }
 
 /// What has rotted in a log is met when a new leader reads it, which may be long after the last fault: its node has failed then.
-async fn supervise(world: World, is_over: Arc<AtomicBool>) {
+pub(crate) async fn supervise(world: World, is_over: Arc<AtomicBool>) {
     while !is_over.load(Ordering::Relaxed) {
         for index in 0..world.count() {
             world.restart_failed(index).await;
@@ -315,7 +322,7 @@ async fn in_time(patience: Duration, mut work: impl AsyncFnMut() -> bool) -> boo
     true
 }
 
-async fn end(world: &World, recorder: &Recorder) {
+pub(crate) async fn end(world: &World, recorder: &Recorder) {
     for index in 0..world.count() {
         let began = Instant::now();
         if tokio::time::timeout(STOP_MAX, world.stop(index)).await.is_err() {

@@ -132,7 +132,7 @@ impl Targets {
 }
 
 /// Calls the admin API of the first node.
-async fn call<T, F>(world: &World, request: impl FnOnce(ApiClient) -> F) -> Option<T>
+pub(super) async fn call<T, F>(world: &World, request: impl FnOnce(ApiClient) -> F) -> Option<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, ApiError>> + Send + 'static,
@@ -142,7 +142,9 @@ where
     within(DRAIN_MAX, process.life.spawn(request(api))).await?.ok()
 }
 
-async fn eventually<T, F: Future<Output = Option<T>>>(attempt: impl Fn() -> F) -> Option<T> {
+pub(super) async fn eventually<T, F: Future<Output = Option<T>>>(
+    attempt: impl Fn() -> F,
+) -> Option<T> {
     let began = Instant::now();
     while began.elapsed() < DRAIN_MAX {
         if let Some(value) = attempt().await {
