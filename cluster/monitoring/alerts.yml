@@ -139,7 +139,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Notifications to the target {{ $labels.target }} of {{ $labels.account }} fail. Find the error with `ashlar target ls --all`."
+          summary: "Deliveries to the target {{ $labels.target }} of {{ $labels.account }} fail. Find the error with `ashlar target ls --all`."
       - alert: AshlarTargetLagging
         expr: max by (job, account, target) (ashlar_target_lag_seconds) > 600
         for: 5m

@@ -1,4 +1,4 @@
-"""Notification targets in the console and in `ashlar target`, on one node: test_console_targets.py BINARY [WORD]."""
+"""Targets and their rules in the console and in `ashlar target`, on one node: test_console_targets.py BINARY [WORD]."""
 
 import base64
 import contextlib
@@ -89,7 +89,7 @@ def the_console_adds_tests_and_removes_a_target(_):
         arn = page.get_by_label("ARN").input_value()
         click(page, "Close")
         click(page, "Test audit")
-        expect(page.get_by_text("audit acknowledged the test message")).to_be_visible()
+        expect(page.get_by_text("audit acknowledged the test")).to_be_visible()
         equal(hook.requests.get(timeout=30)[0]["Authorization"], "Bearer a-token")
         subscribe("audited", arn)
         hook.status = 500
@@ -125,6 +125,28 @@ def an_edit_keeps_the_other_rules(_):
             submit(page, f"Remove notification rule {name}", "Remove")
         expect(card).to_contain_text("not sent to any target")
         equal(rules_of("ruled"), {})
+
+
+@check
+def the_console_replicates_a_bucket_to_a_store(_):
+    for bucket in "original", "replica":
+        S3.create_bucket(Bucket=bucket)
+    S3.put_object(Bucket="original", Key=f"{MARKUP}k", Body=b"x")
+    with session() as page:
+        visit(page, "targets")
+        store = {"Name": "store", "URL": f"http://{NODE.public}", "Access key": ROOT["access_key"], "Secret key": ROOT["secret_key"]}
+        submit(page, "Add S3 store", "Add", store)
+        expect(row_of(page, "store")).to_contain_text("s3")
+        visit(page, "buckets/settings?bucket=original")
+        submit(page, "Add replication rule", "Add", {"Destination bucket": "replica", "Prefix": MARKUP})
+        card = page.get_by_role("region", name="Replication")
+        expect(card).to_contain_text(f"{MARKUP}*")
+        until(lambda: S3.list_objects_v2(Bucket="replica")["KeyCount"] == 1, 60)
+        S3.delete_object(Bucket="replica", Key=f"{MARKUP}k")
+        submit(page, "Resync store/replica", "Resync")
+        until(lambda: S3.list_objects_v2(Bucket="replica")["KeyCount"] == 1, 60)
+        submit(page, "Remove store/replica", "Remove")
+        expect(card).to_contain_text("not replicated")
 
 
 @check

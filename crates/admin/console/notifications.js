@@ -68,7 +68,7 @@ function describe(rule) {
 async function editRule(rule, save) {
   // The list only supplies suggestions, and needs a permission of its own.
   const { targets } = await get("/targets").catch(() => ({ targets: [] }));
-  const arns = targets.filter(({ kind }) => kind !== "missing").map(({ arn }) => arn);
+  const arns = targets.filter(({ kind }) => !["missing", "s3"].includes(kind)).map(({ arn }) => arn);
   const chosen = rule ? eventsOf(rule) : ["s3:ObjectCreated:*"];
   const events = [...new Set([...Object.keys(EVENTS), ...chosen])];
   const arn = textOf(rule, DESTINATION) ?? (arns.length === 1 ? arns[0] : null);

@@ -8,6 +8,7 @@ import { bytes } from "./format.js";
 import { ask, checkbox, choice, confirm, editor, field } from "./forms.js";
 import { notificationRules } from "./notifications.js";
 import { publicSwitch } from "./public.js";
+import { replicationCard } from "./replication.js";
 import { RULE_LISTS, ruleList } from "./rules.js";
 import { s3, s3Xml, xml } from "./s3.js";
 import { actions, badge, button, card, link, region } from "./ui.js";
@@ -186,6 +187,7 @@ export function settingsPage({ bucket }) {
     me.can_view_cluster && card("Capacity", null, rows(QUOTA, PROFILE)),
     RULE_LISTS.map((kind) => ruleList(bucket, kind)),
     notificationRules(bucket),
+    replicationCard(bucket),
   ];
 }
 

@@ -1,4 +1,4 @@
-// The webhooks and brokers that receive bucket notifications, and their backlogs.
+// The webhooks, brokers and S3 stores that receive notifications or replicas, and their backlogs.
 
 import { get, me, post } from "./api.js";
 import { h } from "./dom.js";
@@ -7,6 +7,7 @@ import { ask, checkbox, copyable, editor, field, show } from "./forms.js";
 import {
   actions,
   badge,
+  button,
   createButton,
   empty,
   heading,
@@ -21,6 +22,7 @@ import {
 } from "./ui.js";
 
 const BUCKETS_SHOWN = 3;
+const MIB = 1024 ** 2;
 
 /** Naming an account needs a further permission, so the caller's own is left out. */
 function selector({ arn, name }) {
@@ -30,10 +32,13 @@ function selector({ arn, name }) {
 
 const label = (target) => (selector(target).account ? `${target.account}/${target.name}` : target.name);
 
+const given = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => value));
+
 export function targetsPage() {
   const load = () => get(me.can_view_cluster ? "/targets/all" : "/targets");
+  const controls = [button("Add S3 store", addStore), createButton("Add target", add)];
   return [
-    heading("Targets", "Webhooks and brokers that receive bucket notifications", createButton("Add target", add)),
+    heading("Targets", "Webhooks, brokers and S3 stores that receive notifications or replicas", controls),
     region(load, render, { live: true }),
   ];
 }
@@ -46,7 +51,7 @@ function render({ targets, is_complete }) {
       ".card.targets",
       targets.length
         ? table(["Name", "Endpoint", "Buckets", "Backlog", "Lag", "Lost", "State", ""], targets.map(row))
-        : empty("bell", "No targets yet", "Add a target, then add a notification rule in a bucket's settings."),
+        : empty("bell", "No targets yet", "Add a target, then add a rule in a bucket's settings."),
     ),
     errors.length > 0 && listCard("Last errors", null, errors),
   ];
@@ -116,11 +121,40 @@ function add() {
     checkbox("Replace an existing target, and keep its rules and backlog", "replace"),
   ];
   const submit = async (values) => {
-    const given = Object.fromEntries(Object.entries(values).filter(([, value]) => value));
-    const added = await post("/targets/add", { ...given, url: values.url.trim(), replace: "replace" in values });
+    const request = { ...given(values), url: values.url.trim(), replace: "replace" in values };
+    const added = await post("/targets/add", request);
     return () => showAdded(values.name, added);
   };
   ask({ title: "Add a target", content, verb: "Add", submit });
+}
+
+function addStore() {
+  const content = [
+    field("Name", "name", { required: true, maxlength: 64 }),
+    field("URL", "url", { required: true, placeholder: "https://s3.example.com" }),
+    field("Access key", "access_key", { required: true, autocomplete: "off" }),
+    field("Secret key", "password", { required: true, type: "password", autocomplete: "new-password" }),
+    h(
+      "details",
+      h("summary", "More options"),
+      h(
+        ".stack",
+        field("Region", "region", { placeholder: "us-east-1" }),
+        field("Bandwidth in MiB/s", "bandwidth", { type: "number", min: 0, step: "any", placeholder: "Unlimited" }),
+        editor("Certificate authorities (PEM)", "ca_pem", "", { rows: 3, required: false }),
+      ),
+    ),
+    checkbox("Replace an existing target, and keep its rules and backlog", "replace"),
+  ];
+  const submit = ({ bandwidth, replace, url, ...values }) =>
+    post("/targets/add", {
+      ...given(values),
+      url: url.trim(),
+      bandwidth_bytes_per_second: bandwidth ? Math.round(bandwidth * MIB) : null,
+      replace: Boolean(replace),
+    });
+  const done = "Test the store, then add a replication rule in a bucket's settings";
+  ask({ title: "Add an S3 store", content, verb: "Add", submit, done });
 }
 
 function showAdded(name, { arn, signing_secret }) {
@@ -134,7 +168,7 @@ function showAdded(name, { arn, signing_secret }) {
 
 async function test(target) {
   await post("/targets/test", selector(target)).finally(refresh);
-  toast(`${label(target)} acknowledged the test message`);
+  toast(`${label(target)} acknowledged the test`);
 }
 
 function remove(target) {

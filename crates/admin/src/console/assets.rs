@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = embed![
     "objects.js",
     "overview.js",
     "public.js",
+    "replication.js",
     "requests.js",
     "rules.js",
     "s3.js",
