@@ -294,6 +294,81 @@ def later_changes_of_tags_and_locks_are_replicated_and_enforced(sites):
 
 
 @check
+def the_default_encryption_and_retention_of_the_destination_apply(sites):
+    source, destination = sites.accounts()
+    destination.versioned(ObjectLockEnabledForBucket=True)
+    encryption = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    destination.s3.put_bucket_encryption(**destination.where, ServerSideEncryptionConfiguration=encryption)
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
+    destination.s3.put_object_lock_configuration(**destination.where, ObjectLockConfiguration=lock)
+    source.versioned().replicate(destination, "--deletes")
+    versions = [source.put("k", size) for size in SIZES]
+    put_parts(source.s3, source.at("parts"), [5 * MIB, 1000], ChecksumAlgorithm="SHA256")
+    source.settle()
+    equal([destination.listing(), source.differences()], [source.listing(), []])
+    for entry in source.listing():
+        own, copy = source.describe(entry), destination.describe(entry)
+        assert copy.pop("ObjectLockRetainUntilDate") > in_days(0.9), copy
+        equal([copy.pop("ServerSideEncryption"), copy.pop("ObjectLockMode")], ["AES256", "GOVERNANCE"])
+        equal(copy, own)
+
+    source.delete("k", versions[0])
+    eventually(lambda: source.backlog()["failed"], 1, "refused deletes")
+    equal(source.differences(), [("extra", "k", versions[0])])
+    destination.s3.put_object_retention(**destination.at("k", versions[0]), Retention={}, BypassGovernanceRetention=True)
+    source.settle()
+    equal(destination.versions(), source.versions())
+
+
+@check
+def a_replica_over_the_quota_of_the_destination_is_retried(sites):
+    source, destination = sites.versioned()
+    operator = sites.account(destination.node)
+    operator.command("bucket", "quota", destination.bucket, "64KiB")
+    source.replicate(destination)
+    source.put("large", 300_000)
+    put_parts(source.s3, source.at("parts"), [300_000])
+    source.put("small")
+    eventually(lambda: [source.backlog()[name] for name in ("events", "failed")], [2, 2], "backlog and failures")
+    equal(destination.current_keys(), ["small"])
+    assert "quota" in source.backlog()["last_error"].lower(), source.backlog()
+    operator.command("bucket", "quota", destination.bucket, "none")
+    source.settle()
+    assert_same(source, destination, 3)
+
+
+@check
+def a_copy_of_an_object_onto_itself_is_replicated(sites):
+    for (source, destination), count in (sites.versioned(), 12), (sites.unversioned(), 4):
+        source.replicate(destination)
+        for size in SIZES:
+            source.put(str(size), size)
+        for change in {"MetadataDirective": "REPLACE", "Metadata": {"a": "b"}}, {"StorageClass": "STANDARD_IA"}:
+            source.settle()
+            for key in map(str, SIZES):
+                source.s3.copy_object(**source.at(key), CopySource=source.at(key), **change)
+        source.settle()
+        assert_same(source, destination, count)
+
+
+@check
+def the_deletes_of_a_bucket_outlast_it(sites):
+    source, destination = sites.unversioned()
+    link = sites.link(destination)
+    source.replicate(destination, "--deletes", url=link.url)
+    source.write("a", "b")
+    source.settle()
+    equal(destination.current_keys(), ["a", "b"])
+    link.is_open.clear()
+    for key in "ab":
+        source.delete(key)
+    source.s3.delete_bucket(**source.where)
+    link.is_open.set()
+    eventually(destination.listing, [])
+    refused(404, "ReplicationConfigurationNotFoundError", rules_of, source.with_bucket())
+
+
+@check
 def compare_finds_differences_and_resync_repairs_them(sites):
     source, destination = sites.versioned()
     source.replicate(destination)
@@ -416,6 +491,25 @@ def two_way_replication_converges_after_conflicting_writes(sites):
         settle_both(one, other)
         assert_same(one, other, count)
         equal(one.s3.get_object_tagging(**one.at("tagged"))["TagSet"], tag_set(by="other")["TagSet"], "the later tags")
+
+
+@check
+def the_longer_of_two_concurrent_retentions_wins(sites):
+    one, other = sites.versioned(ObjectLockEnabledForBucket=True)
+    links = sites.link(other), sites.link(one)
+    one.replicate(other, "--deletes", url=links[0].url)
+    other.replicate(one, "--deletes", url=links[1].url)
+    one.put("k")
+    settle_both(one, other)
+    for link in links:
+        link.is_open.clear()
+    longer, shorter = ({"Mode": "GOVERNANCE", "RetainUntilDate": in_days(days)} for days in (2, 1))
+    one.s3.put_object_retention(**one.at("k"), Retention=longer)
+    other.s3.put_object_retention(**other.at("k"), Retention=shorter)
+    for link in links:
+        link.is_open.set()
+    settle_both(one, other)
+    equal([bucket.s3.get_object_retention(**bucket.at("k"))["Retention"] for bucket in (one, other)], [longer] * 2)
 
 
 @check
