@@ -19,7 +19,9 @@ const LANES: [Lane; 3] = [Lane::Waiting, Lane::Retry, Lane::Recheck];
 pub(super) enum Unsent {
     Content,
     Attributes,
-    /// Its removal.
+    /// Its removal, if that only adds or removes a delete marker.
+    Marker,
+    /// Its permanent removal.
     Delete,
 }
 
@@ -91,7 +93,8 @@ impl Queues<'_, '_, '_> {
         unsent: Unsent,
         time_ms: u64,
     ) -> Result<(), CatalogError> {
-        let (old, is_delete) = (self.take(at, item)?, unsent == Unsent::Delete);
+        let (old, is_delete) =
+            (self.take(at, item)?, matches!(unsent, Unsent::Marker | Unsent::Delete));
         if is_delete && self.progress.queued_deletes >= QUEUED_DELETES_MAX {
             let range = self.step.range;
             let counted = self.progress.loss.filter(|loss| loss.range == range);
@@ -107,11 +110,12 @@ impl Queues<'_, '_, '_> {
             revision,
             content_revision: match unsent {
                 Unsent::Attributes => old.as_ref().and_then(|old| old.content_revision),
-                Unsent::Content | Unsent::Delete => Some(revision),
+                Unsent::Content | Unsent::Marker | Unsent::Delete => Some(revision),
             },
             since_ms: unsent_before.map_or(time_ms, |old| old.since_ms),
             changed_ms: time_ms,
             is_delete,
+            is_permanent: unsent == Unsent::Delete,
             is_refused: false,
             needs_recheck: old
                 .as_ref()

@@ -4,7 +4,8 @@ use super::rows::{self, ConfigRow, PendingRow, ProgressRow, QueueName, QueueRow,
 use crate::CatalogError;
 use crate::content::read_inline;
 use crate::key::{self, family};
-use crate::row::{KnownBucket, ObjectContent, ObjectRow, Version, VersionRow};
+use crate::range::HEAD_FIELD;
+use crate::row::{HeadRow, KnownBucket, ObjectContent, ObjectRow, Version, VersionRow};
 use crate::split::bucket_of;
 use crate::step::Step;
 use crate::txn::Txn;
@@ -13,7 +14,7 @@ use ashlar_types::replication::{
     QueueBacklog, QueueEntry, ReplicationAnswer, ReplicationQuery, Status,
 };
 use ashlar_types::{
-    Attribute, AttributeChange, BucketId, BucketState, KeyPoint, QueryRefusal, RangeAnswer,
+    Attribute, AttributeChange, BucketId, BucketState, KeyPoint, LOST, QueryRefusal, RangeAnswer,
     RangeDescriptor, RangeId, VersionName, decode,
 };
 use bytes::Bytes;
@@ -120,6 +121,8 @@ impl Reader<'_, '_> {
         let rows = self.txn.queue(name, &(from.max(lane.start)..lane.end), ENTRIES_MAX)?;
         let last = rows.last().filter(|_| rows.len() == ENTRIES_MAX);
         let next = last.map_or(lane.end, |(sequence, _)| sequence + 1);
+        let head: Option<HeadRow> = self.txn.get(&key::state(name.range, HEAD_FIELD))?;
+        let head = head.ok_or(CatalogError::Inconsistent("a range state row is missing"))?;
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (sequence, row) in rows {
             if bytes > PAGE_BYTES {
@@ -128,6 +131,16 @@ impl Reader<'_, '_> {
             let Some(pending) = self.pending(name, &row)? else { continue };
             let at = KeyPoint::new(name.bucket, row.key);
             let state = self.item_state(&link, &at, row.item)?;
+            let is_selected = match &state {
+                // A change of the tags is sent even if the object no longer matches.
+                ItemState::Version(version, _) if version.object.is_some() => {
+                    link.rules.iter().any(|rule| rule.covers(&at.key))
+                }
+                ItemState::Version(version, _) => link.sends_marker(&at.key, version.name()),
+                _ if pending.is_permanent => link.sends_deletes(&at.key),
+                _ => link.sends_markers(&at.key),
+            };
+            let state = if is_selected { state } else { ItemState::Unselected };
             bytes += postcard::experimental::serialized_size(&(&at.key, &state)).unwrap_or(0);
             entries.push(QueueEntry {
                 key: at.key,
@@ -137,6 +150,7 @@ impl Reader<'_, '_> {
                 since_ms: pending.since_ms,
                 has_new_content: pending.content_revision.is_some(),
                 is_refused: pending.is_refused,
+                predates_restore: head.generation.0.saturating_sub(pending.revision.0) >= LOST,
                 state,
             });
         }

@@ -368,7 +368,10 @@ fn merged(own: &Attributes, other: &Attributes, kind: AttributeKind, now: LockCh
     let (mut result, mut stamps) = (own.clone(), own.stamps());
     let position = other.stamps().get(kind).min(POSITION_MAX);
     let takes_other = match (kind, own.active_retention(now), other.active_retention(now)) {
-        (AttributeKind::Retention, Some(own), Some(other)) => includes(other, own),
+        (AttributeKind::Retention, Some(own), Some(other)) => {
+            result.change(AttributeChange::Put(Attribute::Retention(joined(own, other))));
+            false
+        }
         (AttributeKind::Retention, Some(_), None) => false,
         (AttributeKind::Retention, None, Some(_)) => true,
         _ => position > stamps.get(kind),
@@ -383,9 +386,10 @@ fn merged(own: &Attributes, other: &Attributes, kind: AttributeKind, now: LockCh
     result
 }
 
-fn includes(longer: Retention, shorter: Retention) -> bool {
-    longer.until_ms >= shorter.until_ms
-        && (longer.mode == LockMode::Compliance || shorter.mode == LockMode::Governance)
+/// The weakest retention that includes both.
+fn joined(one: Retention, other: Retention) -> Retention {
+    let mode = if one.mode == LockMode::Compliance { one.mode } else { other.mode };
+    Retention { mode, until_ms: one.until_ms.max(other.until_ms) }
 }
 
 fn copy_attribute(to: &mut Attributes, from: &Attributes, kind: AttributeKind) {

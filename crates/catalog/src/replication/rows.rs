@@ -75,6 +75,8 @@ pub(super) struct PendingRow {
     pub(super) since_ms: u64,
     pub(super) changed_ms: u64,
     pub(super) is_delete: bool,
+    /// Whether that delete is sent only with permanent deletes, and not with delete markers.
+    pub(super) is_permanent: bool,
     pub(super) is_refused: bool,
     /// A request for an earlier state may still reach the mirror.
     pub(super) needs_recheck: bool,

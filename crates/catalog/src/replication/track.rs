@@ -123,7 +123,9 @@ fn on_peer(link: &Link, change: &Change<'_>) -> Effect {
             Effect::queue_if(link.sends_marker(key, row.version), Unsent::Content)
         }
         (None, Some(Version::Marker(row))) => {
-            Effect::queue_if(link.sends_marker(key, row.version), Unsent::Delete)
+            let unsent =
+                if row.version == VersionName::Null { Unsent::Delete } else { Unsent::Marker };
+            Effect::queue_if(link.sends_marker(key, row.version), unsent)
         }
         (None, _) => Effect::queue_if(link.sends_deletes(key), Unsent::Delete),
     }
@@ -139,12 +141,12 @@ fn on_mirror(link: &Link, change: &Change<'_>, uncovers_marker: bool) -> Effect 
             Effect::queue_if(selects(row), Unsent::Content)
         }
         (Some(_), moved) if was_current || moved.is_some() => {
-            Effect::queue_if(link.sends_markers(key), Unsent::Delete)
+            Effect::queue_if(link.sends_markers(key), Unsent::Marker)
         }
-        (None, _) if was_current => {
-            let is_sent = link.sends_deletes(key) || (uncovers_marker && link.sends_markers(key));
-            Effect::queue_if(is_sent, Unsent::Delete)
+        (None, _) if was_current && uncovers_marker && link.sends_markers(key) => {
+            Effect::Queue(Unsent::Marker)
         }
+        (None, _) if was_current => Effect::queue_if(link.sends_deletes(key), Unsent::Delete),
         _ => Effect::None,
     }
 }

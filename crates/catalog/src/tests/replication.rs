@@ -362,6 +362,47 @@ fn a_delete_aborts_the_interrupted_transfer_of_its_version_and_no_other_upload()
 }
 
 #[test]
+fn a_waiting_delete_is_not_sent_once_the_rule_excludes_deletes() {
+    let [mut from, _] = pair(Versioning::On);
+    let version = from.put("k");
+    from.send(delete_version("k", version));
+    let mut setting = config(1);
+    setting.links[0].rules[0].sends_deletes = false;
+    from.range.duty(configure(2, setting));
+    assert_eq!(from.queue(Lane::Waiting)[0].state, ItemState::Unselected);
+}
+
+#[test]
+fn an_entry_from_a_backup_is_marked_until_its_key_changes() {
+    let mut from = mirrored();
+    for key in ["a", "b"] {
+        from.put(key);
+    }
+    from.range.restore(crate::Restoration { holder: NodeId(1), root_index: LOST, lost: LOST });
+    from.put("b");
+    let marks = from.queue(Lane::Waiting).into_iter().map(|entry| entry.predates_restore);
+    assert_eq!(Vec::from_iter(marks), [true, false]);
+}
+
+#[test]
+fn c15_concurrent_retentions_converge_on_one_that_includes_both() {
+    let [mut one, mut two] = pair(Versioning::On);
+    let retention =
+        |mode, days| Attribute::Retention(Retention { mode, until_ms: START_MS + days * DAY_MS });
+    let version = one.put("k");
+    one.drain_to(&mut two);
+    one.send(set(version, retention(LockMode::Compliance, 1)));
+    two.send(set(version, retention(LockMode::Governance, 2)));
+    one.drain_to(&mut two);
+    two.drain_to(&mut one);
+    assert_eq!(one.versions(), two.versions());
+    assert_eq!(
+        one.versions()[0].1.attributes.get(AttributeKind::Retention),
+        Some(&retention(LockMode::Compliance, 2))
+    );
+}
+
+#[test]
 fn stored_rows_keep_their_bytes() {
     let [mut from, _] = pair(Versioning::On);
     let version = from.put("k");

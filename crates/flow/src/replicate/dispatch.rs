@@ -40,7 +40,9 @@ pub struct Sender {
     ranges: LocalRanges,
     surveyed: BTreeMap<RangeId, Survey>,
     /// Dropping a handle cancels its task.
-    streams: BTreeMap<StreamId, RemoteHandle<()>>,
+    streams: BTreeMap<StreamId, RemoteHandle<bool>>,
+    /// The streams that ended with requests in flight.
+    interrupted: BTreeSet<StreamId>,
     cleanups: BTreeMap<(RangeId, BucketId), RemoteHandle<()>>,
 }
 
@@ -48,8 +50,8 @@ impl Sender {
     /// Sends the queues of the ranges that `leading` reports, and reads objects through `importer`.
     pub fn new(replicator: Replicator, importer: Importer, leading: Leading) -> Self {
         let ranges = LocalRanges { host: replicator.host().clone(), leading };
-        let (surveyed, streams, cleanups) = Default::default();
-        Self { replicator, importer, ranges, surveyed, streams, cleanups }
+        let (surveyed, streams, interrupted, cleanups) = Default::default();
+        Self { replicator, importer, ranges, surveyed, streams, interrupted, cleanups }
     }
 
     /// Runs until it is dropped. The next leader sends again what was not acknowledged.
@@ -68,8 +70,11 @@ impl Sender {
     async fn survey_all(&mut self) {
         let led: BTreeSet<RangeId> = self.ranges.led().collect();
         self.surveyed.retain(|range, _| led.contains(range));
-        self.streams
-            .retain(|(range, ..), task| led.contains(range) && task.now_or_never().is_none());
+        self.streams.retain(|id, task| {
+            let ended = task.now_or_never();
+            self.interrupted.extend((ended == Some(false)).then_some(*id));
+            led.contains(&id.0) && ended.is_none()
+        });
         self.cleanups
             .retain(|(range, _), task| led.contains(range) && task.now_or_never().is_none());
         let interval =
@@ -86,6 +91,7 @@ impl Sender {
         let exists = |stream: &StreamId| {
             self.surveyed.get(&stream.0).is_some_and(|it| it.links.contains(stream))
         };
+        self.interrupted.retain(exists);
         self.replicator.prune(exists);
     }
 
@@ -108,8 +114,8 @@ impl Sender {
                     && !self.streams.contains_key(&id)
                     && let Some(route) = self.route(bucket, link)
                 {
-                    let stream =
-                        Stream::new(route, self.ranges.clone(), id, is_takeover.then_some(link));
+                    let taken_over = (self.interrupted.remove(&id) || is_takeover).then_some(link);
+                    let stream = Stream::new(route, self.ranges.clone(), id, taken_over);
                     self.streams.insert(id, self.spawn(stream.run()));
                 }
             }
@@ -131,7 +137,10 @@ impl Sender {
         })
     }
 
-    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> RemoteHandle<()> {
+    fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> RemoteHandle<T> {
         let (task, handle) = work.remote_handle();
         self.ranges.host.tasks.spawn(TaskKind::Request("replicate"), Box::pin(task));
         handle

@@ -12,9 +12,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::header::{CONTENT_LENGTH, ETAG};
+use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::request::Builder;
 use http::{HeaderMap, Method, StatusCode};
+use jiff::fmt::rfc2822::DateTimeParser;
 use md5::{Digest as _, Md5};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -75,6 +76,9 @@ impl Mirror<'_> {
 
     pub(super) async fn send(&self, entry: &QueueEntry) -> Outcome {
         let key = &key_of(entry);
+        if entry.state == ItemState::Unselected {
+            return Ok(());
+        }
         // Stores and proxies resolve such paths, and would overwrite or delete another key, perhaps in another bucket.
         if key.starts_with('/')
             || key.contains("//")
@@ -86,6 +90,11 @@ impl Mirror<'_> {
                 )),
                 _ => Ok(()),
             };
+        }
+        if entry.predates_restore
+            && let Some(outcome) = self.keep_newer(key, entry).await?
+        {
+            return outcome;
         }
         let ItemState::Version(version, inline) = &entry.state else {
             return self.delete(key).await;
@@ -130,6 +139,26 @@ impl Mirror<'_> {
         }
     }
 
+    /// The outcome of an entry from a backup, if the mirror has since got an object that may now be the only copy.
+    async fn keep_newer(&self, key: &str, entry: &QueueEntry) -> Result<Option<Outcome>, Error> {
+        let Some(headers) = self.head(key).await? else { return Ok(None) };
+        let modified = headers
+            .get(LAST_MODIFIED)
+            .and_then(|it| DateTimeParser::new().parse_timestamp(it).ok());
+        if modified.is_some_and(|time| time.as_second() < (entry.since_ms / 1000).cast_signed()) {
+            return Ok(None);
+        }
+        let ItemState::Version(version, _) = &entry.state else {
+            tracing::warn!(bucket = %self.route.name, key, "not repeating a delete from a backup, because the mirror has a newer object");
+            return Ok(Some(Ok(())));
+        };
+        if version.object.as_ref().is_some_and(|object| has_content(&headers, object)) {
+            return Ok(Some(Ok(())));
+        }
+        let text = "the mirror has an object that is newer than the restored one; copy it back, or overwrite it with `ashlar replication resync`";
+        Ok(Some(Err(Error::Refused(text.to_owned()))))
+    }
+
     fn request(&self, method: Method, key: &str, query: &[(&str, &str)]) -> Builder {
         self.store.request(method, &self.route.destination.bucket, key, query)
     }
@@ -168,11 +197,7 @@ impl Mirror<'_> {
         &self,
         Current { key, object, .. }: Current<'_>,
     ) -> Result<Option<HeaderMap>, Error> {
-        let headers = self.head(key).await?.unwrap_or_default();
-        let has = |name, value: String| headers.get(name).is_some_and(|found| *found == value);
-        let is_same = has(ETAG, format!("\"{}\"", object.etag))
-            && has(CONTENT_LENGTH, object.size.to_string());
-        Ok(is_same.then_some(headers))
+        Ok(self.head(key).await?.filter(|headers| has_content(headers, object)))
     }
 
     async fn delete(&self, key: &str) -> Outcome {
@@ -286,4 +311,9 @@ impl Mirror<'_> {
         let request = self.request(Method::POST, current.key, &[("uploadId", upload)]);
         self.send_bytes(request, document.into()).await.map(|_| true)
     }
+}
+
+fn has_content(headers: &HeaderMap, object: &ReplicaObject) -> bool {
+    let has = |name, value: String| headers.get(name).is_some_and(|found| *found == value);
+    has(ETAG, format!("\"{}\"", object.etag)) && has(CONTENT_LENGTH, object.size.to_string())
 }

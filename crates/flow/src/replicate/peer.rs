@@ -115,7 +115,7 @@ impl Peer<'_> {
     ) -> Result<Option<(Message, Bytes)>, Error> {
         let key = key_of(entry);
         let (action, content) = match &entry.state {
-            ItemState::Absent => return Ok(None),
+            ItemState::Absent | ItemState::Unselected => return Ok(None),
             ItemState::Tombstone(tombstone) => (Action::Remove(*tombstone), Bytes::new()),
             ItemState::Version(version, _) if !with_content || version.object.is_none() => {
                 (Action::Describe(self.outgoing(version, None)), Bytes::new())

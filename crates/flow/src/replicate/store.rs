@@ -170,6 +170,10 @@ impl Store {
         };
         let status =
             if head.status.is_success() { StatusCode::INTERNAL_SERVER_ERROR } else { head.status };
-        Err(StoreError::Answered { status, code: field("Code"), message: field("Message") })
+        // A tenant must not read the responses of a server of its choice. A cluster explains with this code why it refuses a link.
+        let code = field("Code");
+        let is_shown = self.target.is_operator_target || code == "InvalidBucketState";
+        let message = if is_shown { field("Message") } else { "see the target's log".to_owned() };
+        Err(StoreError::Answered { status, code, message })
     }
 }

@@ -61,7 +61,7 @@ struct Passes {
 }
 
 impl Stream {
-    /// `taken_over` is the state in which this node found the queues when it became the range's leader.
+    /// `taken_over` is the state in which this node found the queues, if an earlier stream may have left requests in flight.
     pub(super) fn new(
         route: Route,
         ranges: LocalRanges,
@@ -75,8 +75,8 @@ impl Stream {
         Self { route, ranges, id, window: Mutex::new(window) }
     }
 
-    /// Returns when the queues are empty, or the destination has changed.
-    pub(super) async fn run(self) {
+    /// Ends when the queues are empty, or the destination has changed. Returns whether it has cancelled no request.
+    pub(super) async fn run(self) -> bool {
         let ((pages, page_receiver), (large, large_receiver)) =
             (mpsc::channel(0), mpsc::channel(LARGE_WAITING_MAX));
         let sending = page_receiver
@@ -90,6 +90,7 @@ impl Stream {
             () = Box::pin(self.watch()) => {}
             () = Box::pin(self.read(pages)) => {}
         }
+        self.window.lock().is_empty()
     }
 
     fn now(&self) -> Monotonic {

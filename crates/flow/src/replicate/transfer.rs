@@ -138,7 +138,10 @@ impl Route {
         let reader = Reader { storage, account, is_by_root: self.destination.is_by_root };
         match Box::pin(reader.get(request)).await {
             Ok(found) => {
-                Ok(Some(found).filter(|found| found.record.generation == version.position))
+                // The name may now be that of another account's bucket.
+                let is_own = storage.bucket(&self.name).await?.row.bucket == self.bucket;
+                Ok(Some(found)
+                    .filter(|found| is_own && found.record.generation == version.position))
             }
             Err(Failure::NoSuchKey | Failure::NoSuchVersion | Failure::DeleteMarker { .. }) => {
                 Ok(None)

@@ -120,6 +120,7 @@ mod tests {
             since_ms: 0,
             has_new_content: true,
             is_refused: false,
+            predates_restore: false,
             state: ItemState::Absent,
         };
         let mut entries = Vec::from_iter(page.iter().map(entry));

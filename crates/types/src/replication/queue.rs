@@ -186,6 +186,8 @@ pub struct QueueEntry {
     pub has_new_content: bool,
     /// Whether the last attempt was refused.
     pub is_refused: bool,
+    /// Whether it was queued before the cluster was restored from a backup. Later changes may have been sent and lost.
+    pub predates_restore: bool,
     /// The item as it is now.
     pub state: ItemState,
 }
@@ -199,6 +201,8 @@ pub enum ItemState {
     Tombstone(Tombstone),
     /// The key of a mirror has no current object.
     Absent,
+    /// The rules have changed, and no longer send it.
+    Unselected,
 }
 
 /// The unsent items of one destination in one range. Large numbers are estimates.

@@ -59,7 +59,7 @@ pub(super) fn message(sender: u8, entry: &QueueEntry) -> RangeOp {
             )
         }
         ItemState::Tombstone(tombstone) => ReplicaChange::Tombstone(tombstone),
-        ItemState::Absent => panic!("only a mirror has absent items"),
+        other => panic!("nothing is sent for {other:?}"),
     };
     replicate(sender, &entry.key, change)
 }
