@@ -31,7 +31,7 @@ pub const REMOVE: Operation<SelectDestination, BucketReplication> = Operation::p
     Scope::Resource,
     "Stop replicating a bucket to a destination",
 );
-/// A source can be linked again only while the bucket is empty.
+/// A source can link itself again with [`RESYNC`].
 pub const REMOVE_SOURCES: Operation<SelectBucket, BucketReplication> = Operation::post(
     "/replication/remove-sources",
     WRITE,

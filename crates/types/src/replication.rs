@@ -34,6 +34,8 @@ pub struct Replication {
     pub destinations: Vec<Destination>,
     /// The buckets whose replicas are accepted.
     pub sources: Vec<SourceBucket>,
+    /// The last [`SOURCES_MAX`] removed sources. They can be linked again although the bucket is not empty.
+    pub former_sources: Vec<BucketId>,
 }
 
 /// Selects objects for one destination.

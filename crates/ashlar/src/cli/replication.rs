@@ -58,7 +58,7 @@ enum ReplicationCommand {
     Rm {
         #[command(flatten)]
         selection: Selection,
-        /// Stop accepting replicas instead. A source can be linked again only while the bucket is empty.
+        /// Stop accepting replicas instead. A source can link itself again with a resync, unless its key is revoked.
         #[arg(long, conflicts_with = "destination")]
         sources: bool,
     },
@@ -102,10 +102,13 @@ async fn execute(out: &Printer, command: ReplicationCommand, json: bool) -> Resu
         }
         ReplicationCommand::Compare(selection) => compare(&out.api, selection, json).await,
         ReplicationCommand::Resync(selection) => {
-            out.show(&api::RESYNC, &selection.request(), text).await
+            let started =
+                |_| "The resync has started; see `ashlar replication status`.\n".to_owned();
+            out.show(&api::RESYNC, &selection.request(), started).await
         }
         ReplicationCommand::Rm { selection: Selection { bucket, .. }, sources: true } => {
-            out.show(&api::REMOVE_SOURCES, &SelectBucket { bucket }, text).await
+            let removed = |_| "The bucket no longer accepts replicas.\n".to_owned();
+            out.show(&api::REMOVE_SOURCES, &SelectBucket { bucket }, removed).await
         }
         ReplicationCommand::Rm { selection, .. } => {
             out.show(&api::REMOVE, &selection.request(), text).await
@@ -145,10 +148,9 @@ fn line_of(Difference { key, version, kind, .. }: &Difference) -> String {
 
 fn report(status: &BucketReplication) -> String {
     let mut sections = vec![if status.destinations.is_empty() {
-        format!(
-            "The bucket {} has no destination. Add one with `ashlar replication add`.\n",
-            status.bucket
-        )
+        let advice =
+            if status.sources.is_empty() { " Add one with `ashlar replication add`." } else { "" };
+        format!("The bucket {} has no destination.{advice}\n", status.bucket)
     } else {
         table(&HEADS, status.destinations.iter().map(row))
     }];

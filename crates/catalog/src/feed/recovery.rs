@@ -35,7 +35,7 @@ pub(crate) fn recovered_feeds(
         root.buckets_with_rules().filter(|one| target.interval.overlaps_bucket(one.row.bucket))
     {
         let (row, id) = (bucket.row.clone(), bucket.row.bucket);
-        known.entry(id).or_insert(KnownBucket::new(row));
+        known.entry(id).or_insert_with(|| KnownBucket::new(row));
         let new = || (FeedRow::new(bucket.name.clone(), head), ConsumersRow::default());
         feeds.entry(id).or_insert_with(new).1.origin = BucketOrigin::of(bucket);
     }

@@ -184,7 +184,8 @@ impl Queues<'_, '_, '_> {
             row.since_ms = if is_done { row.changed_ms } else { row.since_ms };
         } else if !is_done {
             (row.lane, row.is_refused) = (Lane::Retry, receipt.result == TransferResult::Refused);
-            row.content_revision = row.content_revision.or(is_mirror.then_some(row.revision));
+            row.content_revision =
+                row.content_revision.or_else(|| is_mirror.then_some(row.revision));
         } else if row.needs_recheck {
             (row.lane, row.since_ms) = (Lane::Recheck, now_ms);
             (row.needs_recheck, row.is_refused) = (false, false);

@@ -56,7 +56,8 @@ struct Reader<'a, 'v> {
 impl Reader<'_, '_> {
     fn buckets(&self, only: Option<BucketId>) -> Result<Vec<BucketLinks>, CatalogError> {
         let id = self.range.id;
-        let prefix = only.map_or(key::of_range(family::LINKS, id), |one| rows::config_key(id, one));
+        let prefix =
+            only.map_or_else(|| key::of_range(family::LINKS, id), |one| rows::config_key(id, one));
         let (mut all, mut links) = (Vec::<BucketLinks>::new(), Vec::new());
         for (row, value) in self.txn.rows_under(&prefix)? {
             let bucket = bucket_of(&row)?;
@@ -217,7 +218,8 @@ impl Reader<'_, '_> {
         let interval = &self.range.interval;
         let (page, next) = self.txn.versions_from(bucket, interval, from, PAGE_VERSIONS)?;
         let end = interval.end.as_ref().filter(|end| end.bucket == bucket);
-        let next = next.or(end.map(|end| Bookmark { key: end.key.clone(), older_than: None }));
+        let next =
+            next.or_else(|| end.map(|end| Bookmark { key: end.key.clone(), older_than: None }));
         let page = page.into_iter().map(|found| (found.at.key, found.row.as_older().to_replica()));
         Ok(ReplicationAnswer::Versions(page.collect(), next))
     }

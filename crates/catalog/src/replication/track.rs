@@ -71,11 +71,11 @@ impl Step<'_, '_> {
             }
             None => on_peer(link, change),
         };
-        // As in S3, each bucket has its own lifecycle. Two-way links must converge, though.
+        // As in S3, each bucket has its own lifecycle, so a rule here never removes data there.
         // A scan cannot tell who added a marker, so a peer gets all that destroy nothing.
         let is_marker =
             matches!(change.after, Some(Version::Marker(it)) if it.version != VersionName::Null);
-        let is_shared = link.is_two_way || (is_marker && !link.is_mirror());
+        let is_shared = is_marker && !link.is_mirror();
         let is_local = matches!(self.source, Some(Source::Lifecycle(_))) && !is_shared;
         Ok(match effect {
             Effect::Queue(_)

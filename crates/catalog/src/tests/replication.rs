@@ -192,7 +192,7 @@ fn existing_versions_are_pending_until_the_scan_has_sent_them() {
 }
 
 #[test]
-fn c15_lifecycle_does_not_expire_an_unsent_version() {
+fn c15_lifecycle_neither_expires_an_unsent_version_nor_deletes_a_replica() {
     let [mut from, mut to] = pair(Versioning::Off);
     let version = from.put("k");
     let (modified_ms, etag) =
@@ -204,7 +204,7 @@ fn c15_lifecycle_does_not_expire_an_unsent_version() {
     assert_eq!(from.versions().len(), 1);
     from.drain_to(&mut to);
     from.range.duty(expire);
-    assert_eq!(from.versions(), []);
+    assert_eq!((from.versions(), from.queue(Lane::Waiting)), (vec![], vec![]));
 }
 
 #[test]

@@ -182,6 +182,14 @@ fn differences<T>(
         Difference::new(String::from_utf8_lossy(&key).into_owned(), id, kind)
     };
     comparison.differences = found.into_iter().map(difference).collect();
+    // The version `null` is missing at one position and extra at another.
+    comparison.differences.dedup_by(|next, first| {
+        let is_same = (&next.key, &next.version) == (&first.key, &first.version);
+        if is_same {
+            "content".clone_into(&mut first.kind);
+        }
+        is_same
+    });
     comparison.next = end.map(|(key, Reverse(highest))| format!("{}-{highest}", hex::encode(key)));
     comparison
 }

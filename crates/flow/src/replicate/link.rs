@@ -42,7 +42,8 @@ impl Linker for Replicator {
                 return refuse(format!("a bucket accepts at most {SOURCES_MAX} sources"));
             }
             // Versions that were written independently have no common order.
-            let is_related = setting.destinations.iter().any(|it| it.remote == Some(source.bucket));
+            let is_related = setting.former_sources.contains(&source.bucket)
+                || setting.destinations.iter().any(|it| it.remote == Some(source.bucket));
             let listing = self.client().replica_versions(bucket.row.bucket, Bookmark::default());
             if !is_related && !listing.await.map_err(failed)?.0.is_empty() {
                 return refuse("the destination must be empty, or already replicate to the source");
@@ -50,6 +51,7 @@ impl Linker for Replicator {
             if setting.site == 0 || setting.site == site {
                 setting.site = self.new_site(site);
             }
+            setting.former_sources.retain(|former| *former != source.bucket);
             setting.sources.push(source.clone());
             Ok(setting)
         })
@@ -68,6 +70,7 @@ impl Replicator {
         self.update(bucket, |old| async move {
             let mut new = edit(&old)?;
             (new.revision, new.site, new.sources) = (old.revision, old.site, old.sources.clone());
+            new.former_sources.clone_from(&old.former_sources);
             if new.site == 0 && !new.rules.is_empty() {
                 new.site = self.new_site(0);
             }
@@ -111,7 +114,8 @@ impl Replicator {
     /// Stops accepting replicas.
     pub async fn forget_sources(&self, bucket: &Bucket) -> Result<(), Failure> {
         self.update(bucket, |mut setting| async move {
-            setting.sources.clear();
+            setting.former_sources.splice(..0, setting.sources.drain(..).map(|it| it.bucket));
+            setting.former_sources.truncate(SOURCES_MAX);
             Ok(setting)
         })
         .await
@@ -251,7 +255,7 @@ fn check_two_way(setting: &Replication, destination: &Destination) -> Result<(),
     let link = setting.link(destination);
     if link.is_two_way && !link.rules.iter().all(|rule| rule.sends_markers && rule.sends_deletes) {
         return refuse(
-            "buckets that replicate both ways must also replicate delete markers and deletes, in every rule on both sides; see --deletes",
+            "buckets that replicate both ways must also replicate delete markers and deletes, in every rule on both sides; add --deletes, or end two-way replication with `ashlar replication rm BUCKET --sources`",
         );
     }
     Ok(())

@@ -100,7 +100,7 @@ impl Peer<'_> {
         let Some(&first) = indexes.first() else { return true };
         match self.post_batch(std::mem::take(batch), indexes.len()).await {
             Ok(all) => {
-                indexes.drain(..).zip(all).for_each(|(index, reply)| replies[index] = Ok(reply))
+                indexes.drain(..).zip(all).for_each(|(index, reply)| replies[index] = Ok(reply));
             }
             Err(error) => replies[first] = Err(error),
         }
@@ -163,7 +163,7 @@ impl Peer<'_> {
             Reply::Staged(upload, stored) => {
                 (upload, std::collections::BTreeSet::from_iter(stored))
             }
-            other => return done(other).and(Err(unexpected())),
+            other => return done(other).and_then(|()| Err(unexpected())),
         };
         parts.retain(|part| !stored.contains(&part.number));
         let sending: Vec<_> = parts
@@ -219,7 +219,7 @@ impl Peer<'_> {
         }
         match self.route.destination.storage_class.as_deref() {
             Some(STANDARD_CLASS) => {
-                version.attributes.change(AttributeChange::Delete(AttributeKind::StorageClass))
+                version.attributes.change(AttributeChange::Delete(AttributeKind::StorageClass));
             }
             Some(class) => version
                 .attributes

@@ -173,7 +173,11 @@ impl Store {
         // A tenant must not read the responses of a server of its choice. A cluster explains with this code why it refuses a link.
         let code = field("Code");
         let is_shown = self.target.is_operator_target || code == "InvalidBucketState";
-        let message = if is_shown { field("Message") } else { "see the target's log".to_owned() };
+        let message = match error {
+            None => "the response has no S3 error document".to_owned(),
+            Some(_) if is_shown => field("Message"),
+            Some(_) => "see the target's log".to_owned(),
+        };
         Err(StoreError::Answered { status, code, message })
     }
 }

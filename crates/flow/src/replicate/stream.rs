@@ -295,7 +295,7 @@ impl Stream {
         outcome: Outcome,
     ) -> Option<TransferResult> {
         let count = |outcome| {
-            metrics::counter!("ashlar_replication_items_total", "outcome" => outcome).increment(1)
+            metrics::counter!("ashlar_replication_items_total", "outcome" => outcome).increment(1);
         };
         let (result, text) = match outcome {
             Ok(()) => {

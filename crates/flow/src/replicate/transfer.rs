@@ -158,7 +158,7 @@ impl Route {
         for _ in 1..PART_ATTEMPTS {
             match attempt().await {
                 Err(Error::Link(_) | Error::Failed(_)) => {
-                    self.replicator.host().clock.sleep(PART_RETRY_AFTER).await
+                    self.replicator.host().clock.sleep(PART_RETRY_AFTER).await;
                 }
                 other => return other,
             }

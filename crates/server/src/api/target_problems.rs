@@ -56,8 +56,7 @@ fn loss(TargetInfo { backlog, .. }: &TargetInfo, now_ms: u64) -> Option<(String,
 }
 
 fn delay(TargetInfo { backlog, .. }: &TargetInfo) -> Option<(String, &'static str)> {
-    let waiting =
-        format!("{} events wait, the oldest for {} s", backlog.events, backlog.lag_ms / 1000);
+    let waiting = format!("backlog {}, lag {} s", backlog.events, backlog.lag_ms / 1000);
     match &backlog.last_error {
         Some(error) if backlog.is_failing && backlog.lag_ms >= FAILING_LAG_MS => Some((
             format!("fails: {error}; {waiting}"),
