@@ -860,6 +860,13 @@ pub const CATALOGUE: &[Bug] = &[
         faults: "split --work notify",
         seed: Seed::Known(3),
     },
+    Bug {
+        id: "failed-transfer-acknowledged",
+        what: "a version leaves the queue although the destination could not be reached",
+        breaks: "C15",
+        faults: "kill --work replicate",
+        seed: Seed::Known(6),
+    },
 ];
 
 /// The bug of this name.

@@ -253,7 +253,7 @@ pub const TESTED: &[Tested] = &[
         id: "lifecycle-expires-unsent",
         what: "a version expires although a destination has yet to get it",
         target: "-p ashlar-catalog --lib",
-        test: "c15_lifecycle_does_not_expire_an_unsent_version",
+        test: "c15_lifecycle_neither_expires_an_unsent_version_nor_deletes_a_replica",
     },
     Tested {
         id: "position-by-the-clock-alone",
