@@ -24,6 +24,8 @@ SIGNED_HEADERS = "host;x-amz-content-sha256;x-amz-date"
 class Writes:
     # The times of the request and of its response, on the monotonic clock.
     acknowledged: dict[str, tuple[float, float]] = field(default_factory=dict)
+    # The key of the last of them.
+    latest: str = ""
     # Each error ends one client.
     errors: list[Exception] = field(default_factory=list)
     clients: list[Future[None]] = field(default_factory=list)
@@ -39,21 +41,25 @@ def connect(port: int) -> "closing[HTTPConnection]":
     return closing(HTTPConnection(ADDRESS, port, timeout=60))
 
 
-def put(connection: HTTPConnection, key: str = "", query: str = "", body: bytes = b"") -> None:
-    """Send a signed PUT. The key and the query must need no escaping."""
+def request(connection: HTTPConnection, method: str, key: str = "", query: str = "", body: bytes = b"") -> tuple[int, bytes]:
+    """Send a signed request, and return the status and the body. The key must need no escaping, and the query must be canonical."""
     path, now = f"/{BUCKET}/{key}".rstrip("/"), time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope, digest = f"{now[:8]}/us-east-1/s3/aws4_request", hashlib.sha256(body).hexdigest()
     headers = dict(zip(SIGNED_HEADERS.split(";"), [f"{connection.host}:{connection.port}", digest, now], strict=True))
-    canonical = "\n".join(["PUT", path, query, *map(":".join, headers.items()), "", SIGNED_HEADERS, digest])
+    canonical = "\n".join([method, path, query, *map(":".join, headers.items()), "", SIGNED_HEADERS, digest])
     signature = f"AWS4{SECRET_KEY}".encode()
     for text in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"]:
         signature = hmac.digest(signature, text.encode(), "sha256")
     headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope}, SignedHeaders={SIGNED_HEADERS}, Signature={signature.hex()}"
-    connection.request("PUT", f"{path}?{query}".rstrip("?"), body, headers)
+    connection.request(method, f"{path}?{query}".rstrip("?"), body, headers)
     response = connection.getresponse()
-    answer = response.read()
-    if response.status != 200:
-        raise HTTPException(f"PUT {path}: {response.status} {answer!r}")
+    return response.status, response.read()
+
+
+def put(connection: HTTPConnection, key: str = "", query: str = "", body: bytes = b"") -> None:
+    status, answer = request(connection, "PUT", key, query, body)
+    if status != 200:
+        raise HTTPException(f"PUT /{BUCKET}/{key}: {status} {answer!r}")
 
 
 @contextmanager
@@ -72,6 +78,7 @@ def writing(port: int, count: int, rate: float = float("inf")) -> Iterator[Write
                     writes.errors.append(error)
                     return
                 writes.acknowledged[key] = started, time.monotonic()
+                writes.latest = key
 
     with ThreadPoolExecutor(CLIENTS) as pool:
         try:
