@@ -153,12 +153,14 @@ def the_author_of_a_rule_needs_the_objects_and_the_target(sites):
     source, destination = sites.versioned()
     source.add_target(destination)
     configuring, sending = allow("s3:PutReplicationConfiguration"), allow("sqs:SendMessage")
-    reading = allow("s3:GetObject", f"arn:aws:s3:::{source.bucket}/in/*")
-    wanted, needs = rule(destination, Filter={"Prefix": "in/"}), [configuring, sending, reading]
+    keys = f"arn:aws:s3:::{source.bucket}/in/"
+    reading = [allow(action, f"{keys}*") for action in ("s3:GetObject", "s3:GetObjectVersion")]
+    wanted, needs = rule(destination, Filter={"Prefix": "in/"}), [configuring, sending, *reading]
     for lacking in needs:
         user = source.user(*(one for one in needs if one is not lacking))
         refused(403, "AccessDenied", configure, user, wanted)
         user.add_rule(destination, "--prefix", "in/", fails=lacking["Action"][0])
+    refused(403, "AccessDenied", configure, source.user(*needs, allow("s3:GetObject", f"{keys}secret") | {"Effect": "Deny"}), wanted)
     author = source.user(*needs)
     refused(403, "AccessDenied", configure, author, rule(destination))
     equal(destination.status()["sources"], [])
@@ -409,20 +411,47 @@ def resync_fills_a_destination_that_was_created_again(sites):
 
 
 @check
-def a_destination_that_forgets_its_sources_accepts_no_more_replicas(sites):
+def a_destination_that_forgets_its_sources_accepts_no_replicas_until_a_resync(sites):
     source, destination = sites.versioned()
     source.replicate(destination)
-    version = source.put("before")
+    source.put("before")
     source.settle()
     destination.replication("rm", "--sources")
     source.put("after")
     eventually(lambda: "does not accept" in (source.backlog()["last_error"] or ""), True, "the error")
-    source.replication("resync", fails="empty")
     equal([destination.status()["sources"], destination.current_keys()], [[], ["before"]])
-    destination.delete("before", version)
     source.replication("resync")
     source.settle()
     assert_same(source, destination, 2)
+
+
+@check
+def a_target_with_a_new_url_gets_nothing_until_a_resync(sites):
+    source, destination = sites.versioned()
+    source.replicate(destination)
+    source.settle()
+    link = sites.link(destination)
+    source.add_target(destination, "--replace", url=link.url)
+    source.put("k")
+    eventually(lambda: "resync" in (source.backlog()["last_error"] or ""), True, "the error")
+    equal([link.received_bytes, destination.listing()], [0, []])
+    source.replication("resync")
+    source.settle()
+    assert_same(source, destination, 1)
+
+
+@check
+def turning_deletes_off_stops_those_in_the_backlog(sites):
+    source, destination = sites.unversioned()
+    linking = allow("s3:ListBucketVersions s3:PutReplicationConfiguration s3:ReplicateObject")
+    source.replicate(destination.user(linking), "--deletes")
+    source.put("k")
+    source.settle()
+    source.delete("k")
+    eventually(lambda: source.backlog()["failed"], 1, "refused deletes")
+    source.add_rule(destination)
+    source.settle()
+    equal(destination.current_keys(), ["k"])
 
 
 @check

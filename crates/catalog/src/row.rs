@@ -752,6 +752,7 @@ macro_rules! rows {
         })*
     };
 }
+pub(crate) use rows;
 
 rows! {
     ExtentsRow: "extents row",

@@ -3,7 +3,7 @@
 //! Tombstones and unsent items lie in an object family, so they follow their key. Only the order of the items is keyed by range.
 
 use crate::key::{self, family};
-use crate::row::{ObjectContent, Version};
+use crate::row::{ObjectContent, Version, rows};
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan};
 use ashlar_types::replication::{
@@ -92,15 +92,6 @@ pub(super) struct TombstoneRow {
     pub(super) sender: Option<BucketId>,
     /// `None` while a destination has yet to get it.
     pub(super) expires_ms: Option<u64>,
-}
-
-macro_rules! rows {
-    ($($type:ty: $name:literal),* $(,)?) => {
-        $(impl Versioned for $type {
-            const NAME: &'static str = $name;
-            const VERSION: u8 = 1;
-        })*
-    };
 }
 
 rows! {
