@@ -1,5 +1,6 @@
 """Bucket replication between two clusters: what is copied, rules and permissions. Run: test_replication.py BINARY [WORD]"""
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
@@ -17,7 +18,7 @@ from replicas import (
     write_many,
 )
 from suite import check, equal, refused
-from tenants import main
+from tenants import main, started
 
 ODD_KEYS = ['a b/+%2F"\\\n', "<&>?#=", "a//b/", "a/../b", " ", "%", "\u00e9\U0001f600", "\u00e9" * 512]
 DESCRIPTION = {
@@ -205,6 +206,21 @@ def the_destination_authorises_each_replica_and_a_refused_one_delays_no_other(si
 
 
 @check
+def a_policy_against_unencrypted_uploads_refuses_only_unencrypted_replicas(sites):
+    source, destination = sites.unversioned()
+    statement = allow("s3:PutObject", f"arn:aws:s3:::{destination.bucket}/*") | {"Effect": "Deny", "Principal": "*"}
+    statement["Condition"] = {"StringNotEquals": {"s3:x-amz-server-side-encryption": "AES256"}}
+    destination.s3.put_bucket_policy(**destination.where, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    source.replicate(destination)
+    source.put("plain")
+    for size in SIZES:
+        source.put(str(size), size, ServerSideEncryption="AES256")
+    put_parts(source.s3, source.at("parts"), [1000], ServerSideEncryption="AES256")
+    eventually(lambda: [source.backlog()[name] for name in ("events", "failed")], [1, 1], "backlog and failures")
+    equal(source.differences(), [("missing", "plain", "null")])
+
+
+@check
 def delete_markers_are_replicated_and_deletes_only_on_request(sites):
     source, destination = sites.versioned()
     source.add_target(destination)
@@ -251,6 +267,8 @@ def a_bucket_without_versioning_replicates_overwrites_and_deletes(sites):
     source.settle()
     equal(destination.current_keys(), ["kept", "overwritten"])
     assert_same(source, destination, 2)
+    destination.put("kept")
+    equal(source.differences(), [("content", "kept", "null")])
 
 
 @check
@@ -571,6 +589,19 @@ def an_object_under_a_kms_key_waits_for_a_key_of_that_name(sites):
     for entry in source.listing():
         own, copy = source.describe(entry), destination.describe(entry)
         equal([copy["Body"], copy["ServerSideEncryption"], copy["SSEKMSKeyId"].split("/")[-1]], [own["Body"], "aws:kms", "app"])
+
+
+@check
+def lifecycle_sends_its_delete_markers_but_not_its_removals(sites):
+    source = sites.account(started(sites.new_node(), "s3.lifecycle_day_seconds = 1")).versioned()
+    destination = sites.new_account(1).versioned()
+    source.replicate(destination, "--deletes")
+    written = {("k", source.put("k")) for _ in range(2)}
+    expiry = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
+    source.s3.put_bucket_lifecycle_configuration(**source.where, LifecycleConfiguration={"Rules": [expiry]})
+    eventually(lambda: source.versions() & written, set(), "versions at the source")
+    source.settle()
+    equal([destination.versions() & written, destination.current_keys()], [written, []])
 
 
 @check

@@ -13,6 +13,7 @@ from replicas import (
     assert_same,
     eventually,
     put_parts,
+    start,
     start_with_master_key,
     tag_set,
     write_many,
@@ -137,6 +138,28 @@ def a_mirror_with_a_key_encrypts_what_the_source_has_encrypted(sites):
     for name in source.current_keys():
         own, copy = (bucket.s3.get_object(**bucket.at(name)) for bucket in (source, mirror))
         equal([copy["ServerSideEncryption"], copy["Body"].read()], ["AES256", own["Body"].read()])
+
+
+@check
+def the_backlog_of_a_restored_source_does_not_delete_a_newer_object_in_a_mirror(sites):
+    node, mirror = start_with_master_key(sites.new_node()), MinioBucket(sites).with_bucket()
+    source = Bucket(node).with_bucket()
+    source.replicate(mirror, "--deletes")
+    source.put("k")
+    source.settle()
+    mirror.server.stop()
+    source.delete("k")
+    node.ask("cluster", "snapshot", "save", "backup")
+    mirror.server.start()
+    source.put("k", 7)
+    source.settle()
+
+    node.kill()
+    node.wipe("d1/node/meta")
+    node.ask("cluster", "snapshot", "restore", "backup")
+    start(node).ask("cluster", "confirm-restore")
+    eventually(lambda: [(backlog := source.backlog())["events"] - backlog["failed"], source.status()["is_complete"]], [0, True], "untried changes")
+    equal([source.current_keys(), mirror.s3.head_object(**mirror.at("k"))["ContentLength"]], [[], 7])
 
 
 @check
