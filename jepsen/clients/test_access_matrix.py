@@ -40,8 +40,8 @@ EXTENSIONS = {
 }
 # As in docs/formats/replication.md. Bucket 7, named "far", has the site number 1, and neither versioning nor object lock.
 OFFER = b"\x01\x07\x03far\x01\x00\x00"
-# The empty object "k", with the position 1 and the time 1.
-MESSAGE = b"\x01\x01k\x00\x01\x01\x00\x01\x01\x00" + hashlib.md5().digest() + bytes(6)
+# The empty object "r", with the position 1 and the time 1.
+MESSAGE = b"\x01\x01r\x00\x01\x01\x00\x01\x01\x00" + hashlib.md5().digest() + bytes(6)
 # The response to a batch of one message that was carried out.
 REPLICA_STORED = b"\x01\x02\x01\x00"
 SIGNED_CHUNKS = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
@@ -247,7 +247,7 @@ class Matrix:
                 answer = self.send(built if caller == "owner" else self.prepare(operation, bucket), signer, keys)
                 is_unset = answer.status == 404 and re.search("ChangeFeed|Configuration|Policy|TagSet", answer.code or "")
                 if not is_unset and (answer.status >= 300 or code_of(operation, answer)):
-                    yield operation, kind, caller, answer.status, answer.code
+                    yield operation, kind, caller, answer.status, code_of(operation, answer)
 
 
 @check
