@@ -30,6 +30,7 @@ from servers import ACCESS_KEY, SECRET_KEY, Ashlar, Minio, Server
 from workloads import TOPOLOGIES
 from writer import BUCKET
 
+CLIENTS = 32
 LAG_P99_MS_MAX = 2000
 DRAIN_RATIO_MIN = 3
 # The lag counts only if the writes reach this share of their rate.
@@ -61,7 +62,7 @@ class Sites:
 
     def fill(self, limit: str) -> float:
         """Write objects to the source as fast as it takes them, and return their rate."""
-        arguments = ["put", f"--bucket={BUCKET}", f"--size={len(writer.BODY)}", "--concurrency=32", limit]
+        arguments = ["put", f"--bucket={BUCKET}", f"--size={len(writer.BODY)}", f"--concurrency={CLIENTS}", limit]
         report = Bench(self.programs["ashlar-load"], 0, "one", self.source).load(arguments)
         if report["errors"]:
             raise self.source.failure(0, "writes failed")
@@ -166,7 +167,7 @@ def measure_lag(programs: Programs, arguments: argparse.Namespace) -> tuple[Rows
         peak = sites.fill(f"--seconds={min(10, arguments.seconds)}")
     with running("ashlar", programs, arguments.dir) as sites:
         sites.add_rule()
-        with writer.writing(sites.source.s3_ports[0], math.ceil(peak / 2 * arguments.seconds), peak / 2) as writes:
+        with writer.writing(sites.source.s3_ports[0], math.ceil(peak / 2 * arguments.seconds), peak / 2, CLIENTS) as writes:
             lags = sample_lags(sites, writes)
             writes.wait()
         sites.wait_for_replicas(list(writes.acknowledged))
@@ -174,7 +175,9 @@ def measure_lag(programs: Programs, arguments: argparse.Namespace) -> tuple[Rows
     rate = len(starts) / (max(ends) - min(starts))
     row = {"Peak PUT/s": figure(peak), "Intended PUT/s": figure(peak / 2), "Achieved PUT/s": figure(rate), "Samples": f"{len(lags):,}"}
     row |= {f"{name}, ms": figure(percentile(lags, share)) for name, share in [("p50", 0.5), ("p99", 0.99), ("Maximum", 1)]}
-    return [row], percentile(lags, 0.99) < LAG_P99_MS_MAX and rate >= RATE_SHARE_MIN * peak / 2
+    if is_too_slow := rate < RATE_SHARE_MIN * peak / 2:
+        row["Achieved PUT/s"] += ", which is too few"
+    return [row], percentile(lags, 0.99) < LAG_P99_MS_MAX and not is_too_slow
 
 
 def drain(sites: Sites, backlog: int) -> tuple[float, dict[str, str]]:

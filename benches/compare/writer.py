@@ -63,7 +63,7 @@ def put(connection: HTTPConnection, key: str = "", query: str = "", body: bytes 
 
 
 @contextmanager
-def writing(port: int, count: int, rate: float = float("inf")) -> Iterator[Writes]:
+def writing(port: int, count: int, rate: float = float("inf"), clients: int = CLIENTS) -> Iterator[Writes]:
     """Write new objects in the background, at most `rate` per second, until `count` or the end of the context."""
     writes, numbers, stopped, began = Writes(), itertools.count(), threading.Event(), time.monotonic()
     prefix = time.monotonic_ns()
@@ -80,9 +80,9 @@ def writing(port: int, count: int, rate: float = float("inf")) -> Iterator[Write
                 writes.acknowledged[key] = started, time.monotonic()
                 writes.latest = key
 
-    with ThreadPoolExecutor(CLIENTS) as pool:
+    with ThreadPoolExecutor(clients) as pool:
         try:
-            writes.clients = [pool.submit(client) for _ in range(CLIENTS)]
+            writes.clients = [pool.submit(client) for _ in range(clients)]
             yield writes
         finally:
             stopped.set()
