@@ -124,7 +124,7 @@ fn a_refused_item_is_retried_in_its_own_queue() {
 
 #[test]
 fn c15_a_late_transfer_does_not_restore_a_deleted_version() {
-    for versioning in [Versioning::Off, Versioning::On] {
+    for versioning in [Versioning::Suspended, Versioning::On] {
         let [mut from, mut to] = pair(versioning);
         let version = from.put("k");
         let late = message(1, &from.queue(Lane::Waiting)[0]);
