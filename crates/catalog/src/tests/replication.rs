@@ -77,9 +77,9 @@ pub(super) fn recorded_commands() -> Vec<RangeOp> {
     }
     let mut other = Site::linked(2, Versioning::Off);
     other.put("k");
-    ops.extend(other.queue(Lane::Waiting).iter().map(|entry| message(2, entry)));
+    ops.extend(other.queue(Lane::Waiting).iter().map(|entry| attributed(9, message(2, entry))));
     other.send(delete("k", WriteCondition::Always));
-    ops.extend(other.queue(Lane::Waiting).iter().map(|entry| message(2, entry)));
+    ops.extend(other.queue(Lane::Waiting).iter().map(|entry| attributed(9, message(2, entry))));
     ops.extend([change(ReplicationOp::Close), change(ReplicationOp::Purge(LINK))]);
     ops
 }
