@@ -15,6 +15,7 @@ pub(crate) mod keys;
 #[cfg(test)]
 mod manual;
 mod origin;
+pub(crate) mod replication;
 mod requester;
 mod signer;
 pub(crate) mod token;

@@ -7,7 +7,8 @@ pub(crate) mod frame;
 mod mirror;
 mod source;
 
-pub use crate::resources::replication::{authorize_rule, setting_of};
+pub use crate::access::replication::authorize_rule;
+pub use crate::resources::replication::setting_of;
 pub use frame::{BATCH_BYTES_MAX, append_frame, streamed_frame};
 pub use mirror::{mirror_headers, tagging_document};
 pub use source::{Reader, without_secrets};

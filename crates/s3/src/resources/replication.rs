@@ -2,16 +2,14 @@
 
 use super::tagging::{OBJECT_TAGS_MAX, render_set};
 use super::{AttributeHeaders, Resource, SettingResource};
-use crate::access::{Caller, Origin, explain};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::{document, set};
 use crate::protocol::xml::{Element, Xml, parse_setting};
-use crate::storage::bucket::BucketState;
 use ashlar_types::notification::TargetName;
 use ashlar_types::replication::{DESTINATIONS_MAX, Destination, Replication, Rule, Status};
 use ashlar_types::{
-    Attribute, AttributeKind, Attributes, BucketSetting, KEY_BYTES_MAX, STANDARD_CLASS,
-    STORAGE_CLASSES, SettingKind,
+    Attribute, AttributeKind, BucketSetting, KEY_BYTES_MAX, STANDARD_CLASS, STORAGE_CLASSES,
+    SettingKind,
 };
 use http::StatusCode;
 
@@ -92,45 +90,6 @@ pub fn setting_of(role: String, mut rules: Vec<Rule>) -> S3Result<Replication> {
     super::assign_ids(rules.iter_mut().map(|rule| &mut rule.id).collect())?;
     (setting.role, setting.rules) = (role, rules);
     Ok(setting)
-}
-
-/// A rule reads objects and hands them to a target, so its author needs the right to do both.
-pub fn authorize_rule(
-    caller: &Caller,
-    bucket: &BucketState,
-    rule: &Rule,
-    origin: &Origin,
-    region: &str,
-) -> S3Result<()> {
-    let denied = |lacking: String| {
-        let message = format!("access denied: replicating these objects needs {lacking}");
-        Err(S3Error::new(Code::AccessDenied, message))
-    };
-    if caller.account.id != bucket.account() {
-        return denied("a key of the account that owns the bucket".to_owned());
-    }
-    let target = TargetName::new(bucket.account(), &rule.target).arn(region);
-    if !caller.allows("sqs:SendMessage", &target, origin) {
-        return denied(format!("sqs:SendMessage on {target}"));
-    }
-    let prefix = rule.prefix.as_deref().unwrap_or_default();
-    let (keys, arn) =
-        (format!("{prefix}*"), format!("{ARN_PREFIX}{}/{prefix}", bucket.bucket.name));
-    for action in ["s3:GetObject", "s3:GetObjectVersion"] {
-        let decision =
-            explain(caller, bucket, Some(&keys), &Attributes::default(), action, origin, &());
-        if !decision.is_allowed() {
-            return denied(format!("{action} on {arn}*"));
-        }
-        let own = caller.policies.iter().chain(&caller.session_policies).map(|policy| &**policy);
-        let mut policies = own.chain(bucket.settings.policy());
-        if !caller.is_root() && policies.any(|policy| policy.denies_some_under(action, &arn)) {
-            return denied(format!(
-                "the root user, because a policy denies {action} on a part of {arn}*"
-            ));
-        }
-    }
-    Ok(())
 }
 
 fn check_rule(rule: &Rule) -> S3Result<()> {
