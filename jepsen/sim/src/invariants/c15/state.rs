@@ -1,6 +1,5 @@
 //! Reads what one bucket of a pair holds.
 
-use crate::client::PATIENCE;
 use crate::invariants::c13::ask;
 use crate::invariants::c14::call;
 use crate::world::{World, within};
@@ -15,6 +14,9 @@ use futures::TryStreamExt as _;
 use md5::{Digest as _, Md5};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// By key and position.
 pub(super) type Versions = BTreeMap<(String, Generation), Version>;
@@ -57,7 +59,7 @@ impl Side {
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
         let door = self.world.door(gateway)?;
-        within(PATIENCE, door.life.spawn(request(door.backend))).await?.ok()
+        within(REQUEST_TIMEOUT, door.life.spawn(request(door.backend))).await?.ok()
     }
 
     pub(super) async fn find(&self) -> Option<Bucket> {
