@@ -403,6 +403,18 @@ fn c15_concurrent_retentions_converge_on_one_that_includes_both() {
 }
 
 #[test]
+fn c15_an_empty_range_of_a_replicated_bucket_does_not_merge_even_after_its_rules_are_removed() {
+    let [mut from, _] = pair(Versioning::On);
+    split(&mut from.range, LEFT, RIGHT, "m");
+    let refusal = Outcome::Refused(Refusal::HasReplication);
+    assert_eq!(entry(&mut from.range, RIGHT, RangeOp::End(RIGHT)), refusal);
+    from.range.duty(configure(2, Config { links: vec![], sources: vec![], ..config(1) }));
+    from.range.duty(RangeOp::Replication(BUCKET, ReplicationOp::Purge(LINK)));
+    assert_eq!(from.range.count(family::LINKS), 0);
+    assert_eq!(entry(&mut from.range, RIGHT, RangeOp::End(RIGHT)), refusal);
+}
+
+#[test]
 fn stored_rows_keep_their_bytes() {
     let [mut from, _] = pair(Versioning::On);
     let version = from.put("k");
