@@ -66,7 +66,8 @@ pub(super) async fn delete(store: &Store, counters: impl IntoIterator<Item = u64
 pub(super) async fn until(store: &Store, what: &str, wanted: impl Fn(&Space) -> bool) -> Space {
     for _ in 0..2_000 {
         let space = store.space();
-        if wanted(&space) {
+        // The counters and the segments are read at different moments, so only two equal readings show one state.
+        if wanted(&space) && store.space() == space {
             return space;
         }
         store.core.host.clock.sleep(Duration::from_millis(5)).await;
