@@ -16,6 +16,7 @@ pub(crate) use rows::{QueueRow, config_key};
 use crate::row::{KnownBucket, ObjectRow};
 use crate::step::{Step, Stop};
 use crate::{CatalogError, key};
+use ashlar_types::feed::Source;
 use ashlar_types::replication::{
     Config, Link, LinkId, MUTABLE_ATTRIBUTES, ReplicationOp, position_after,
 };
@@ -24,6 +25,9 @@ use ashlar_types::{
     Generation, KeyPoint, REPLICATION_VERSIONS, Refusal, bug,
 };
 use rows::{ConfigRow, ScanStart};
+
+/// The lowest time that gives a position, as opposed to an earlier generation.
+const EARLIEST_POSITION_MS: u64 = 1 << 32;
 
 impl Step<'_, '_> {
     pub(crate) fn replication(
@@ -112,7 +116,10 @@ impl Step<'_, '_> {
         let newest = self.txn.version(at, None)?.map(|row| row.generation());
         let newest = newest.max(self.txn.highest_tombstone(at)?).unwrap_or_default();
         let newest = if bug!("position-by-the-clock-alone") { Generation(0) } else { newest };
-        self.position_after(at.bucket, newest)
+        // An expiration must not hide a later write that has yet to arrive from another cluster.
+        let is_expiration = matches!(self.source, Some(Source::Lifecycle(_)));
+        let time_ms = if is_expiration { EARLIEST_POSITION_MS } else { self.change_time_ms() };
+        Ok(position_after(newest, time_ms, self.site(at.bucket)?))
     }
 
     /// Records that a client or a lifecycle rule has changed an attribute of `row`.
@@ -124,24 +131,20 @@ impl Step<'_, '_> {
     ) -> Result<(), CatalogError> {
         if self.is_replicated && MUTABLE_ATTRIBUTES.contains(&kind) {
             let mut stamps = row.attributes.stamps();
-            stamps.raise(kind, self.position_after(bucket, stamps.get(kind))?);
+            let site = self.site(bucket)?;
+            stamps.raise(kind, position_after(stamps.get(kind), self.change_time_ms(), site));
             row.attributes.change(AttributeChange::Put(Attribute::Stamps(stamps)));
         }
         Ok(())
     }
 
-    fn position_after(
-        &self,
-        bucket: BucketId,
-        newest: Generation,
-    ) -> Result<Generation, CatalogError> {
-        let site = self.txn.config(self.range, bucket)?.map_or(0, |config| config.site);
-        Ok(position_after(newest, self.change_time_ms(), site))
+    fn site(&self, bucket: BucketId) -> Result<u16, CatalogError> {
+        Ok(self.txn.config(self.range, bucket)?.map_or(0, |config| config.site))
     }
 
     /// Cluster time can be far behind after an outage, so a change has the time of its request.
     fn change_time_ms(&self) -> u64 {
-        self.source.as_ref().map_or(self.head.time_ms, ashlar_types::feed::Source::time_ms)
+        self.source.as_ref().map_or(self.head.time_ms, Source::time_ms)
     }
 }
 

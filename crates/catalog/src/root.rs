@@ -38,6 +38,7 @@ mod restored;
 mod rows;
 mod sessions;
 mod settings;
+mod site;
 mod topology;
 
 /// Ids of an entry's commands: index x this + position.

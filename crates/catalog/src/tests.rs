@@ -34,6 +34,7 @@ mod root;
 mod root_model;
 mod scripts;
 mod settings;
+mod site;
 mod split;
 mod stored_messages;
 mod stories;

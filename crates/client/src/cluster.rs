@@ -4,6 +4,7 @@ pub(crate) mod busy_disks;
 pub(crate) mod call;
 pub(crate) mod deadline;
 mod fallback;
+pub(crate) mod fence;
 pub(crate) mod handle;
 pub(crate) mod inner;
 pub(crate) mod pings;

@@ -17,6 +17,7 @@ mod metadata;
 mod state;
 
 pub use cluster::deadline::Deadline;
+pub use cluster::fence::with_fence;
 pub use cluster::handle::Client;
 pub use config::ClientConfig;
 pub use data::column::{Column, ColumnFailure};

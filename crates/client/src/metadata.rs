@@ -17,4 +17,5 @@ mod replicas;
 mod replication;
 pub(crate) mod root_outage;
 mod settings;
+mod site;
 mod versions;

@@ -102,6 +102,8 @@ impl BucketSetting {
             Self::Notifications(setting) => {
                 (setting.rules.len(), setting.rules.iter().map(|rule| rule.events.len()).sum())
             }
+            // An account at its limit must still reach the other site.
+            Self::Replication(setting) if setting.is_only_for_site() => return 0,
             Self::Replication(setting) => {
                 (setting.rules.len(), setting.rules.iter().map(|rule| rule.tags.len()).sum())
             }

@@ -7,6 +7,7 @@
 use crate::account_quota::AccountQuota;
 use crate::keyring::{KeyRestriction, Keyring, NamedKey};
 use crate::notification::Target;
+use crate::site::Site;
 use crate::{Tags, Versioned};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -369,6 +370,7 @@ entities!(
     MigrationRecord,
     ImportRecord,
     Target,
+    Site,
 );
 
 impl EntityKind {
@@ -380,8 +382,10 @@ impl EntityKind {
             crate::TENANT_VERSIONS.root
         } else if self <= Self::ImportRecord {
             crate::MIGRATION_VERSIONS.root
-        } else {
+        } else if self <= Self::Target {
             crate::NOTIFICATION_VERSIONS.root
+        } else {
+            crate::REPLICATION_VERSIONS.root
         }
     }
 }

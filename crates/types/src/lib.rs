@@ -46,6 +46,7 @@ pub mod replication;
 mod root;
 pub mod seeded;
 mod settings;
+pub mod site;
 mod split;
 mod storage_class;
 mod subject;

@@ -2,6 +2,7 @@
 
 use crate::feed::{Event, EventKind, Method, Requester, Source};
 use crate::identity::account_of_owner;
+use crate::site::PEER_ARN;
 use crate::{AttributeKind, Bucket, BucketId, BucketName, Generation};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -60,7 +61,10 @@ pub enum RuleElement {
 impl Rule {
     /// Part of apply: changing it needs a new apply version.
     pub fn matches(&self, event: &Event) -> bool {
+        // The site that accepted the write reports it.
+        let is_copy = matches!(&event.source, Source::Request(it) if it.principal == PEER_ARN);
         self.types.contains(EventType::of(event))
+            && !is_copy
             && !matches!(event.source, Source::Import(_))
             && event.key.starts_with(self.prefix.as_bytes())
             && event.key.ends_with(self.suffix.as_bytes())

@@ -7,6 +7,7 @@ pub use queue::*;
 pub use version::*;
 
 use crate::identity::account_of_owner;
+use crate::site::PEER;
 use crate::{
     Attribute, AttributeKind, Attributes, Bucket, BucketId, BucketName, Tags, VersionName,
 };
@@ -30,7 +31,7 @@ pub struct Replication {
     pub role: String,
     /// The rules.
     pub rules: Vec<Rule>,
-    /// One for each remote bucket that a rule names.
+    /// One for each remote bucket that a rule names, and one for the other site.
     pub destinations: Vec<Destination>,
     /// The buckets whose replicas are accepted.
     pub sources: Vec<SourceBucket>,
@@ -80,7 +81,7 @@ pub struct Destination {
     pub target: String,
     /// [`Rule::bucket`].
     pub bucket: String,
-    /// The target's endpoint when the rules were authorised. Nothing is sent to another.
+    /// The target's endpoint when the rules were authorised. Nothing is sent to another. For the other site, the id of the pairing.
     pub endpoint: String,
     /// Its id in an ashlar cluster. `None` for a mirror in another kind of store.
     pub remote: Option<BucketId>,
@@ -97,8 +98,22 @@ pub struct Destination {
 pub struct SourceBucket {
     /// Its id in its cluster.
     pub bucket: BucketId,
-    /// Its name there.
+    /// Its name there, or [`PEER`].
     pub name: String,
+}
+
+impl SourceBucket {
+    /// Whether it is in the other site.
+    pub fn is_site(&self) -> bool {
+        self.name == PEER
+    }
+}
+
+impl Destination {
+    /// Whether it is in the other site. It then has no stored rule, and gets everything.
+    pub fn is_site(&self) -> bool {
+        self.target == PEER
+    }
 }
 
 impl Rule {
@@ -125,11 +140,24 @@ impl Replication {
         self.sources.iter().any(|source| source.bucket == bucket)
     }
 
+    /// Whether no user has configured anything in it.
+    pub fn is_only_for_site(&self) -> bool {
+        self.rules.is_empty() && self.sources.iter().all(SourceBucket::is_site)
+    }
+
     /// The destination with its enabled rules.
     pub fn link(&self, destination: &Destination) -> Link {
         let rules = self.rules.iter().filter(|rule| rule.is_enabled && rule.names(destination));
         let mut rules: Vec<Rule> = rules.cloned().collect();
         rules.sort_by_key(|rule| Reverse(rule.priority));
+        rules.extend(destination.is_site().then(|| Rule {
+            is_enabled: true,
+            target: destination.target.clone(),
+            bucket: destination.bucket.clone(),
+            sends_markers: true,
+            sends_deletes: true,
+            ..Rule::default()
+        }));
         let is_two_way = destination.remote.is_some_and(|remote| self.has_source(remote));
         Link { destination: destination.clone(), rules, is_two_way }
     }

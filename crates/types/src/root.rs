@@ -319,6 +319,13 @@ pub enum RootOp {
         /// The change.
         change: SettingChange,
     },
+    /// A change that a secondary site copies from its primary.
+    Follow {
+        /// Must equal [`crate::site::Site::fence`].
+        fence: u64,
+        /// The change.
+        op: Box<Self>,
+    },
 }
 
 /// One command to the root.
@@ -484,6 +491,14 @@ pub enum RootRefusal {
         /// The limit.
         limit: u64,
     },
+    /// Only the primary site accepts the change.
+    #[error(
+        "this is the secondary site: change buckets, settings and identities at the primary, or run `ashlar site promote` here"
+    )]
+    SecondarySite,
+    /// The site was promoted, or another node copies the primary's configuration now.
+    #[error("the site's state changed concurrently")]
+    StaleFence,
 }
 
 fn held(range: RangeId, voters: &[NodeId], moving: Option<&ReplicaMove>) -> String {

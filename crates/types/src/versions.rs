@@ -14,7 +14,7 @@ pub struct ApplyVersions {
     /// 5: buckets have profiles of their own; work behind the foreground can be paused; a quota that was taken back is
     /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves. 7: bucket settings.
     /// 8: account quotas; bucket quotas outlast their buckets. 9: migration records and more identity kinds.
-    /// 10: the change feed setting. 11: notification rules and targets. 12: the replication setting.
+    /// 10: the change feed setting. 11: notification rules and targets. 12: the replication setting, and sites.
     pub root: u32,
     /// Of the ranges of data. 1: the first. 2: ranges split. 3: buckets keep versions. 4: buckets have quotas, empty
     /// ranges end. 5: no range ends with a slice of a quota, all others may; what a fence frees has a generation of its own.
@@ -60,7 +60,7 @@ pub const MIGRATION_VERSIONS: ApplyVersions = ApplyVersions { root: 9, ranges: 9
 pub const FEED_VERSIONS: ApplyVersions = ApplyVersions { root: 10, ranges: 10 };
 /// The first versions with bucket notifications.
 pub const NOTIFICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 11, ranges: 11 };
-/// The first versions with bucket replication.
+/// The first versions with bucket replication and sites.
 pub const REPLICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 12, ranges: 12 };
 /// The newest apply versions that this binary supports.
 pub const KNOWN_VERSIONS: ApplyVersions = REPLICATION_VERSIONS;
@@ -168,6 +168,7 @@ impl RootOp {
             Self::RecordUsage(_) | Self::SetClassProfile { .. } => SETTINGS_VERSIONS.root,
             Self::SetVersioning { .. } => OBJECT_VERSIONS.root,
             Self::Identity(op) => op.apply_version(),
+            Self::Follow { op, .. } => op.apply_version().max(REPLICATION_VERSIONS.root),
             Self::CreateBucketWith { settings, .. } => {
                 let versions = settings.iter().map(|setting| setting.kind().apply_version());
                 versions.fold(SETTINGS_VERSIONS.root, u32::max)

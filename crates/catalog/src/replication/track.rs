@@ -75,7 +75,8 @@ impl Step<'_, '_> {
         // A scan cannot tell who added a marker, so a peer gets all that destroy nothing.
         let is_marker =
             matches!(change.after, Some(Version::Marker(it)) if it.version != VersionName::Null);
-        let is_shared = is_marker && !link.is_mirror();
+        // The other site applies no rules itself.
+        let is_shared = (is_marker && !link.is_mirror()) || link.destination.is_site();
         let is_local = matches!(self.source, Some(Source::Lifecycle(_))) && !is_shared;
         Ok(match effect {
             Effect::Queue(_)

@@ -16,7 +16,8 @@ impl Root {
         old: u64,
         new: u64,
     ) -> Result<(), RootRefusal> {
-        if new <= old || self.versions.root < TENANT_VERSIONS.root {
+        // A secondary must be able to copy an account that is above a lowered limit.
+        if new <= old || self.versions.root < TENANT_VERSIONS.root || self.is_secondary() {
             return Ok(());
         }
         let account = account_of_owner(owner);

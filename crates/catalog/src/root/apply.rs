@@ -73,7 +73,9 @@ impl Root {
         let judged = if self.head.cluster.is_none() && !bootstrap {
             Err(RootRefusal::NotBootstrapped)
         } else {
-            self.operation(txn, id, &command.op)
+            self.admit(&command.op).and_then(|op| {
+                self.operation(txn, id, op).inspect(|_| self.journal_for_peer(txn, op))
+            })
         };
         let outcome = judged.unwrap_or_else(RootOutcome::Refused);
         self.remember(txn, command.nonce, &outcome);
@@ -168,6 +170,8 @@ impl Root {
             RootOp::EndRange(estate) => self.end_range(txn, estate),
             RootOp::Merge(merged) => self.merge(txn, merged),
             RootOp::Identity(op) => self.identity_op(txn, op),
+            // `admit` has removed the outer one.
+            RootOp::Follow { .. } => Err(RootRefusal::StaleFence),
             RootOp::AddDisk(disk) => self.add_disk(txn, disk),
             RootOp::SetQuota { name, bucket, after, limit } => {
                 self.set_quota(txn, name, *bucket, *after, *limit)

@@ -405,7 +405,19 @@ fn of_root(version: u32) -> Vec<String> {
         log.entry(super::settings::replace_tags(8, None));
         account_quotas(&mut log);
     }
+    if version >= REPLICATION_VERSIONS.root {
+        sites(&mut log);
+    }
     log.lines
+}
+
+fn sites(log: &mut RootLog) {
+    use super::site::{follow, set_role};
+    log.entry(set_role(&log.roots, site::SiteRole::Secondary, 7));
+    let create = || create_shared_bucket("copied", 10);
+    for op in [create(), follow(6, create()), follow(7, create())] {
+        log.entry(op);
+    }
 }
 
 fn account_quotas(log: &mut RootLog) {

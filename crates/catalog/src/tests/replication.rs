@@ -208,6 +208,22 @@ fn c15_lifecycle_neither_expires_an_unsent_version_nor_deletes_a_replica() {
 }
 
 #[test]
+fn c15_an_expiration_does_not_hide_a_later_write_that_is_still_on_its_way() {
+    let [mut from, mut to] = pair(Versioning::On);
+    let version = from.put("k");
+    from.drain_to(&mut to);
+    let old = to.versions().remove(0).1;
+    let later = from.put("k");
+    let (modified_ms, etag) = (old.modified_ms, old.object.map(|it| it.etag));
+    let scanned = Scanned { version, modified_ms, etag, attributes: Attributes::default() };
+    let (now_ms, actions) = (START_MS + DAY_MS, vec![(b"k".to_vec(), Action::Expire(scanned))]);
+    to.range.duty(RangeOp::Lifecycle(LifecycleBatch { bucket: BUCKET, now_ms, actions }));
+    from.drain_to(&mut to);
+    let versions = to.versions();
+    assert_eq!((versions.len(), versions[0].1.name()), (3, later));
+}
+
+#[test]
 fn a_sender_can_neither_delete_a_locked_replica_nor_shorten_its_retention() {
     let [mut from, mut to] = pair(Versioning::On);
     let retention =

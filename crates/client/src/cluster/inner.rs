@@ -206,7 +206,7 @@ impl Inner {
 
     /// The nonce makes resends recognisable.
     pub(crate) fn root_command(&self, op: RootOp) -> RootCommand {
-        RootCommand { nonce: self.host.random.next_u128(), op }
+        RootCommand { nonce: self.host.random.next_u128(), op: super::fence::fenced(op) }
     }
 
     pub(crate) async fn send_root(&self, command: &RootCommand) -> Result<RootOutcome, Failure> {

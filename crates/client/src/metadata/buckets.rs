@@ -155,8 +155,27 @@ impl Client {
         if name.as_str() == "minio" && account_of_owner(owner) != FIRST_ACCOUNT {
             settings.push(BucketSetting::MinioPathsReserved(()));
         }
+        self.create_dated_bucket(name, owner, self.0.host.clock.wall_ms(), settings).await
+    }
+
+    /// Creates a bucket with the name, owner and creation time of one in another cluster.
+    pub async fn copy_bucket(
+        &self,
+        original: &Bucket,
+        settings: Vec<BucketSetting>,
+    ) -> Result<Bucket, Failure> {
+        let Bucket { name, owner, created_ms, .. } = original;
+        self.create_dated_bucket(name, owner, *created_ms, settings).await
+    }
+
+    async fn create_dated_bucket(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        created_ms: u64,
+        settings: Vec<BucketSetting>,
+    ) -> Result<Bucket, Failure> {
         let (bucket, owner) = (BucketId(self.0.host.random.next_u64()), owner.to_owned());
-        let created_ms = self.0.host.clock.wall_ms();
         let op = match settings.iter().map(|setting| setting.kind().apply_version()).max() {
             None => RootOp::CreateBucket { name: name.clone(), bucket, owner, created_ms },
             Some(root) => {

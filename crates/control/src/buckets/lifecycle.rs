@@ -119,6 +119,9 @@ impl RangeWorker for LifecycleJob {
                 }
             }
         }
+        if !tasks.is_empty() && !self.is_responsible().await? {
+            return Ok(Vec::new());
+        }
         // Interrupted scans come first, because a range has one cursor for all buckets.
         tasks.sort_by_key(|(_, task)| task.cursor.is_none());
         Ok(tasks)
@@ -152,6 +155,12 @@ impl LifecycleJob {
         Self { host, client, work, day, scans, clock, next_reading }
     }
 
+    /// Of two paired sites, only one applies the rules.
+    async fn is_responsible(&self) -> Result<bool> {
+        let site = self.client.site().await?;
+        Ok(site.is_none_or(|site| site.applies_lifecycle(self.host.clock.wall_ms())))
+    }
+
     /// Counts the due actions, so that progress can be shown, and then applies them.
     async fn apply(
         &mut self,
@@ -176,6 +185,7 @@ impl LifecycleJob {
             self.work.show(Self::NAME, vec![job.clone()]);
             // The node's own copy can be a second old, which is enough to delete several pages.
             ensure!(!self.client.pauses().await?.hold(WorkKind::Lifecycle, None), "paused");
+            ensure!(self.is_responsible().await?, "this site may no longer be the primary");
             ensure!(
                 self.client.lifecycle(bucket).await?.as_ref() == Some(rules),
                 "the rules have changed"

@@ -85,19 +85,19 @@ impl Inner {
         }
         let group = self.group_at(RangeId::ROOT, Epoch(0))?;
         check_known(command.op.apply_version(), group.state.apply_version(), "the root range")?;
-        if let Some((name, bucket)) = added_bucket(&command.op)
+        if let Some((name, bucket)) = added_bucket(command.op.unfenced())
             && group.is_full()
             && let Some(done) = self.recall_bucket(name, bucket).await?
         {
             return Ok(done);
         }
         if group.is_full()
-            && let Some((query, stored)) = added_setting(&command.op)
+            && let Some((query, stored)) = added_setting(command.op.unfenced())
             && self.root_query(query).await? != stored
         {
             return Err(NotDone::NoRoom);
         }
-        if group.is_full() && self.adds_identity(&command.op).await? {
+        if group.is_full() && self.adds_identity(command.op.unfenced()).await? {
             return Err(NotDone::NoRoom);
         }
         let done =
