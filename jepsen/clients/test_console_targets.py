@@ -178,6 +178,26 @@ def markup_in_a_listing_stays_text(_):
 
 
 @check
+def the_overview_shows_sites_only_when_paired_and_does_not_wait_for_them(_):
+    backlog = {"events": 2, "lag_ms": 5000, "last_error": MARKUP, "last_error_ms": 1}
+    site = {"role": "secondary", "term": 3, "peer_url": MARKUP, "outgoing": backlog, "error": MARKUP, "discarded": [MARKUP]}
+    with session() as page:
+        card, held = page.get_by_role("region", name="Sites"), []
+        with page.expect_response("**/v1/site?*"):
+            page.reload()
+        expect(page.get_by_role("region", name="Zones")).to_be_visible()
+        expect(card).to_be_hidden()
+        page.route("**/v1/site?*", lambda route: held.append(route))
+        page.reload()
+        expect(page.get_by_role("region", name="Zones")).to_be_visible()
+        expect(page.get_by_role("progressbar", name="Loading")).to_have_count(0)
+        held[-1].fulfill(json=site | {"conflicts": [{"bucket": "b", "problem": MARKUP}]})
+        texts = ["Secondary, term 3", f"{MARKUP} (no answer)", "Unknown", "2 changes, the oldest for 5 s", "Unknown", *[MARKUP] * 4]
+        expect(card.locator("dd")).to_contain_text(texts)
+        expect(page.locator("main img")).to_have_count(0)
+
+
+@check
 def the_command_reads_secrets_from_files_and_reports_failures(_):
     token, secret = NODE.dir / "token", NODE.dir / "secret"
     token.write_bytes("\ufeffa-token\r\n".encode())

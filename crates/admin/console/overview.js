@@ -1,11 +1,11 @@
-// The overview: health, capacity, traffic and a map of the disks.
+// The overview: health, capacity, traffic, a map of the disks, and the other site.
 
-import { get } from "./api.js";
+import { get, me } from "./api.js";
 import { chart } from "./chart.js";
-import { h, icon } from "./dom.js";
-import { NONE, bytes, count, sentence } from "./format.js";
+import { fill, h, icon } from "./dom.js";
+import { NONE, bytes, count, date, duration, sentence } from "./format.js";
 import { diskTone, disksOf, zonesOf } from "./nodes.js";
-import { card, figure, heading, link, meter, prose, region } from "./ui.js";
+import { badge, card, facts, figure, heading, link, meter, prose, region } from "./ui.js";
 
 const TONES = { healthy: "good", degraded: "warn", critical: "bad" };
 const REQUESTS = [
@@ -39,7 +39,8 @@ export function overviewPage() {
     return { status, samples: traffic.filter(({ at_ms }) => at_ms >= traffic.at(-1).at_ms - period.value * 60_000) };
   };
   const content = region(load, overview, { live: true });
-  return [heading("Overview", "Health, capacity and traffic of the whole cluster", period), content];
+  const title = heading("Overview", "Health, capacity and traffic of the whole cluster", period);
+  return [title, content, me.can_view_cluster && sitesRegion()];
 }
 
 function overview({ status, samples }) {
@@ -124,4 +125,54 @@ function zone(status, [name, nodes]) {
       h(".blocks", disksOf(status, node).map(block)),
     );
   return h(".zone", h("h3", name), h("ul", nodes.map(row)));
+}
+
+/** Loads separately, because the request waits for the other site. It is empty until the cluster is known to be paired. */
+function sitesRegion() {
+  let isPaired = false;
+  const load = async () => {
+    const site = await get("/site").catch((error) => (isPaired ? Promise.reject(error) : null));
+    isPaired = Boolean(site) && site.role !== "unpaired";
+    return isPaired && site;
+  };
+  return fill(region(load, (site) => site && sites(site), { live: true }));
+}
+
+function sites(site) {
+  const { outgoing, incoming, conflicts, discarded } = site;
+  const list = (lines) => lines.length > 0 && lines.map((line) => h("p", line));
+  const details = facts([
+    ["This site", `${sentence(site.role)}, term ${site.term}`],
+    ["Other site", `${site.peer_url ?? NONE} (${site.peer_role ?? "no answer"})`],
+    ["Configuration", configuration(site)],
+    ["To send", backlog(outgoing)],
+    ["To receive", incoming ? backlog(incoming) : "Unknown"],
+    ["Error", site.error && prose(site.error)],
+    ["Last error sending", lastError(outgoing)],
+    ["Last error receiving", incoming && lastError(incoming)],
+    ["Conflicts", list(conflicts.map(({ bucket, problem }) => [h("strong", bucket), ": ", prose(problem)]))],
+    ["Discarded changes", list(discarded)],
+  ]);
+  const isFailing = site.error || outgoing.is_failing || incoming?.is_failing;
+  const state = site.is_in_sync ? badge("in sync", "good") : badge("not in sync", isFailing ? "bad" : "warn");
+  return card("Sites", state, h(".setting", details));
+}
+
+function configuration({ is_configuration_current, synced_ms }) {
+  if (is_configuration_current) return "Current";
+  const state = is_configuration_current === false ? "Being copied" : "Unknown";
+  return synced_ms ? `${state}, last confirmed ${date(synced_ms)}` : state;
+}
+
+function backlog({ events, lag_ms, failed, is_scanning }) {
+  const parts = [
+    events > 0 && `${count(events, "change")}, the oldest for ${duration(Math.floor(lag_ms / 1000))}`,
+    failed > 0 && `${failed.toLocaleString()} failed`,
+    is_scanning && "existing objects are still being queued",
+  ];
+  return sentence(parts.filter(Boolean).join(", ") || "nothing");
+}
+
+function lastError({ last_error, last_error_ms }) {
+  return last_error && `${date(last_error_ms)}: ${last_error}`;
 }

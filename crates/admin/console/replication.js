@@ -20,28 +20,30 @@ export function replicationCard(bucket) {
 }
 
 function row(bucket, { destination, mode, prefixes, deletes, backlog }) {
+  const isSite = mode === "site";
   const send = (path) => () => post(path, { bucket, destination });
   const remove = () =>
     confirm("Remove", destination, "The replicas stay. Unsent changes are discarded.", send("/replication/remove"));
   const resync = () =>
     ask({
-      title: `Resync ${destination}?`,
+      title: `Resync ${isSite ? "the other site" : destination}?`,
       content: h("p", "Queues every version again, and repeats the recent deletes."),
       verb: "Resync",
       submit: send("/replication/resync"),
     });
   const lag = duration(Math.floor(backlog.lag_ms / 1000));
   const details = facts([
-    ["Destination", `${destination} (${mode})`],
+    ["Destination", isSite ? "The other site" : `${destination} (${mode})`],
     ["Objects", prefixes.map((prefix) => `${prefix}*`).join(", ")],
     ["Permanent deletes", deletes ? "Replicated" : "Not replicated"],
     ["Backlog", backlog.events ? `${count(backlog.events, "change")}, the oldest for ${lag}` : "None"],
     ["Lost deletes", backlog.lost_events > 0 && backlog.lost_events.toLocaleString()],
     ["Last error", backlog.last_error && `${date(backlog.last_error_ms)}: ${backlog.last_error}`],
   ]);
-  const controls = Object.entries({ Remove: remove, Resync: resync }).map(([label, action]) =>
-    button(label, action, { subject: destination }),
-  );
+  const controls = [
+    !isSite && button("Remove", remove, { subject: destination }),
+    button("Resync", resync, { subject: destination }),
+  ];
   return h(".setting", details, actions(state(prefixes, backlog), controls));
 }
 

@@ -23,6 +23,8 @@ import {
 
 const BUCKETS_SHOWN = 3;
 const MIB = 1024 ** 2;
+/** The other site of a pair. Only `ashlar site` manages this target. */
+const SITE = "@site";
 
 /** Naming an account needs a further permission, so the caller's own is left out. */
 function selector({ arn, name }) {
@@ -60,7 +62,8 @@ function render({ targets, is_complete }) {
 function row(target) {
   const { arn, kind, endpoint, topic, backlog } = target;
   const name = label(target);
-  const details = [kind, topic, target.is_operator_target && "added by an operator"];
+  const isSite = target.name === SITE;
+  const details = isSite ? ["the other site"] : [kind, topic, target.is_operator_target && "added by an operator"];
   return [
     nameButton("bell", name, () => show(name, copyable("ARN", arn))),
     [endpoint || NONE, h("small", details.filter(Boolean).join(" · "))],
@@ -70,6 +73,7 @@ function row(target) {
     lost(backlog),
     state(target),
     kind !== "missing" &&
+      !isSite &&
       actions(
         rowButton("Test", name, () => test(target)),
         rowButton("Remove", name, () => remove(target)),
