@@ -76,3 +76,20 @@ tests:
       - expr: ALERTS
         eval_time: 120m
         exp_samples: []
+  - name: a restart of the other site and a passing conflict are quiet; lasting ones are not
+    interval: 1m
+    input_series:
+      - {series: ashlar_site_failing_seconds, values: 0x4 0+60x4 0x10 0+60x29 0x10}
+      - {series: ashlar_site_conflicts, values: 0x4 1x4 0x10 2x29 0x10}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples:
+          - {labels: '{alertname="AshlarSiteConflicts"}', value: 1}
+          - {labels: '{alertname="AshlarSiteFailing"}', value: 1}
+      - expr: ALERTS
+        eval_time: 55m
+        exp_samples: []

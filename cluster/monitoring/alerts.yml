@@ -161,3 +161,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} discarded the undelivered events of a deleted bucket or a removed target. Check that the removal was intended."
+      - alert: AshlarSiteFailing
+        expr: max by (job) (ashlar_site_failing_seconds) > 300
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "The configuration has not been copied between the sites for {{ $value | humanizeDuration }}. Run `ashlar site status`."
+      - alert: AshlarSiteConflicts
+        expr: max by (job) (ashlar_site_conflicts) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} buckets are not replicated between the sites. Run `ashlar site status`."
