@@ -25,6 +25,7 @@ pub mod relay;
 pub mod replication;
 pub mod requests;
 pub mod session;
+pub mod sites;
 pub mod status;
 pub mod storage_classes;
 pub mod targets;

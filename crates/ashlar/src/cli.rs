@@ -26,6 +26,7 @@ mod replicas;
 mod replication;
 mod server;
 mod signal;
+mod site;
 mod status;
 mod storage_class;
 mod target;
@@ -80,6 +81,8 @@ pub(crate) enum Command {
     Target(notification_target::TargetArgs),
     /// Replicate buckets to another cluster or S3 store, and compare both sides.
     Replication(replication::ReplicationArgs),
+    /// Pair this cluster with a second site, and fail over to it.
+    Site(site::SiteArgs),
     /// Create accounts for teams, and set their limits.
     Account(account::AccountArgs),
     /// List, create and delete users.
@@ -139,6 +142,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::StorageClass(args) => storage_class::run(host, args).await,
         Command::Target(args) => notification_target::run(host, args).await,
         Command::Replication(args) => replication::run(host, args).await,
+        Command::Site(args) => site::run(host, args).await,
         Command::Account(args) => account::run(host, args).await,
         Command::User(args) => user::run(host, args).await,
         Command::Key(args) => key::run(host, args).await,

@@ -50,6 +50,14 @@ pub struct DemoWish {
 
 /// Lays the demo out in its directory, or finds it there.
 pub async fn lay_out(host: &Host, wish: &DemoWish) -> Result<DemoFacts> {
+    lay_out_keyed(host, wish, || RootKey::from_env_or_random(host)).await
+}
+
+pub(crate) async fn lay_out_keyed(
+    host: &Host,
+    wish: &DemoWish,
+    new_root_key: impl FnOnce() -> Result<RootKey>,
+) -> Result<DemoFacts> {
     if host.disk.exists(&DemoFacts::path(&wish.dir)) {
         let mut facts = DemoFacts::load(host, &wish.dir)?;
         if let Some(node) = facts.nodes.iter().find(|node| process::runs(node.pid, &node.config)) {
@@ -64,7 +72,7 @@ pub async fn lay_out(host: &Host, wish: &DemoWish) -> Result<DemoFacts> {
         facts.processes = wish.processes;
         return Ok(facts);
     }
-    let root_key = RootKey::from_env_or_random(host)?;
+    let root_key = new_root_key()?;
     host.disk
         .create_dir_all(&wish.dir)
         .with_context(|| format!("cannot create the directory {}", wish.dir.display()))?;

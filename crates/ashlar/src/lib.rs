@@ -2,6 +2,7 @@
 
 pub mod demo;
 mod demo_facts;
+pub mod demo_sites;
 pub mod process;
 
 pub use ashlar_control::data::audit;

@@ -7,6 +7,7 @@ use ashlar_types::identity::{
     AccessKey, Account, ClusterAccess, Disabled, Entity, EntityKey, EntityKind, FIRST_ACCOUNT,
     IdentityChange, ManagedPolicy, Permissions, Role, Stored, User,
 };
+use ashlar_types::site::Site;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
@@ -158,7 +159,23 @@ impl Directory {
 
     /// Whether any account, or the root key, uses this access key id.
     pub fn is_key_taken(&self, id: &str) -> bool {
-        id == self.configured_key || self.root_key(id).or_else(|| self.get(id)).is_some()
+        let stored = self.root_key(id).or_else(|| self.site_key(id)).or_else(|| self.get(id));
+        id == self.configured_key || stored.is_some()
+    }
+
+    /// The revision of the root's journal that this view has reached.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// A number that every restore or recovery changes.
+    pub fn restore_epoch(&self) -> u64 {
+        self.access().map_or(0, |access| access.session_epoch)
+    }
+
+    /// The key that the paired sites share, if it has this id.
+    pub(crate) fn site_key(&self, id: &str) -> Option<&AccessKey> {
+        self.get::<Site>(Site::ID)?.key.as_ref().filter(|key| key.id == id)
     }
 
     /// Whether the user or group with this unique id is disabled.

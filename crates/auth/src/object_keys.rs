@@ -28,7 +28,7 @@ impl Auth {
         }
         let id = NamedKey::id_of(account, name);
         let key = NamedKey {
-            versions: vec![self.new_version(&id).await?],
+            versions: vec![self.new_key_version(&id).await?],
             id,
             account: account.to_owned(),
             name: name.to_owned(),
@@ -52,7 +52,7 @@ impl Auth {
 
     /// Adds a version for new objects. Existing objects keep theirs.
     pub async fn rotate_named_key(&self, account: &str, name: &str) -> Result<NamedKey, KeyError> {
-        let version = self.new_version(&NamedKey::id_of(account, name)).await?;
+        let version = self.new_key_version(&NamedKey::id_of(account, name)).await?;
         self.change_named_key(account, name, |key| key.versions.push(version.clone())).await
     }
 
@@ -107,7 +107,8 @@ impl Auth {
         .await
     }
 
-    async fn new_version(&self, id: &str) -> Result<Vec<u8>, Failure> {
+    /// New key material for [`NamedKey::versions`] of the key with this id.
+    pub async fn new_key_version(&self, id: &str) -> Result<Vec<u8>, Failure> {
         self.seal(&binding(id), self.new_key().expose()).await
     }
 

@@ -173,6 +173,10 @@ impl Directory {
             let first = self.get(FIRST_ACCOUNT).ok_or(Code::InvalidAccessKeyId)?;
             return Ok((rotated, self.root_caller(first)));
         }
+        if let Some(key) = self.site_key(id) {
+            let first = public_account(self.usable_account(FIRST_ACCOUNT)?);
+            return Ok((Some(key), Caller::other_site(first)));
+        }
         let key =
             self.get::<AccessKey>(id).filter(|key| key.active).ok_or(Code::InvalidAccessKeyId)?;
         let account = self.usable_account(&key.account)?;

@@ -6,18 +6,19 @@ use ashlar_s3::SecretKey;
 use ashlar_types::identity::AccessKey;
 
 impl Auth {
-    pub(crate) async fn seal_secret(
-        &self,
-        id: &str,
-        secret: &SecretKey,
-    ) -> Result<Vec<u8>, Failure> {
+    /// The value of [`AccessKey::sealed_secret`].
+    pub async fn seal_secret(&self, id: &str, secret: &SecretKey) -> Result<Vec<u8>, Failure> {
         self.seal(&key_binding(id), secret.expose().as_bytes()).await
     }
 
-    pub(crate) async fn open_secret(&self, key: &AccessKey) -> Result<SecretKey, Failure> {
+    /// The secret of a key; `None` if it is damaged.
+    pub async fn secret_of(&self, key: &AccessKey) -> Result<Option<SecretKey>, Failure> {
         let plain = self.open(&key_binding(&key.id), &key.sealed_secret).await?;
-        let secret = plain.and_then(|bytes| String::from_utf8(bytes).ok());
-        secret.map(SecretKey::new).ok_or_else(|| Failure::Unavailable {
+        Ok(plain.and_then(|bytes| String::from_utf8(bytes).ok()).map(SecretKey::new))
+    }
+
+    pub(crate) async fn open_secret(&self, key: &AccessKey) -> Result<SecretKey, Failure> {
+        self.secret_of(key).await?.ok_or_else(|| Failure::Unavailable {
             reason: format!(
                 "the secret of access key {} cannot be decrypted: replace the key",
                 key.id

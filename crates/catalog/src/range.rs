@@ -264,6 +264,7 @@ impl Range {
             source: None,
             is_replicated: false,
             sender: None,
+            is_remote_expiration: false,
         }
     }
 

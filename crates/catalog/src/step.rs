@@ -44,6 +44,8 @@ pub(crate) struct Step<'s, 'v> {
     pub(crate) is_replicated: bool,
     /// The bucket whose replica is being merged.
     pub(crate) sender: Option<BucketId>,
+    /// Whether a lifecycle rule has caused that change in the other cluster.
+    pub(crate) is_remote_expiration: bool,
 }
 
 impl Step<'_, '_> {

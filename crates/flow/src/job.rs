@@ -17,6 +17,6 @@ mod status;
 mod worker;
 
 pub use context::Migrations;
-pub(crate) use context::api_error;
+pub use context::api_error;
 pub use sources::Sources;
 pub use worker::MigrationWorker;

@@ -6,4 +6,5 @@ pub mod job;
 pub mod notify;
 pub mod remote;
 pub mod replicate;
+pub mod site;
 pub mod source;

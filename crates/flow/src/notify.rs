@@ -15,5 +15,5 @@ pub use backlog::merge;
 pub use dispatch::Notifier;
 pub(crate) use ranges::LocalRanges;
 pub(crate) use sink::Secrets;
-pub(crate) use targets::{LastError, printable};
+pub(crate) use targets::{CA_BYTES_MAX, LastError, TEXT_BYTES_MAX, binding, printable};
 pub use targets::{NewOutbound, Targets};

@@ -89,7 +89,7 @@ fn query(refusal: &QueryRefusal) -> Failure {
 fn root(refusal: &RootRefusal) -> Failure {
     match refusal {
         RootRefusal::BucketExists(_) => Failure::BucketExists,
-        RootRefusal::LockNeedsVersioning => {
+        RootRefusal::LockNeedsVersioning | RootRefusal::SecondarySite => {
             S3Error::new(Code::InvalidBucketState, refusal.to_string()).into()
         }
         RootRefusal::AccountQuota { resource, .. } => {
@@ -120,6 +120,7 @@ fn root(refusal: &RootRefusal) -> Failure {
         | RootRefusal::BadReplicas { .. }
         | RootRefusal::NodeInUse { .. }
         | RootRefusal::StaleIdentities
+        | RootRefusal::StaleFence
         | RootRefusal::IdentityLimit
         | RootRefusal::StaleQuota { .. }
         | RootRefusal::DiskInUse(_) => Failure::Internal(refusal.to_string()),

@@ -95,6 +95,10 @@ impl Meters {
 impl Throttle for Meters {
     fn admit(&self, record: &RequestRecord, extensions: &Extensions) -> Result<(), S3Error> {
         let caller = record.caller.as_ref().filter(|caller| !caller.is_anonymous());
+        // The other site sends the objects of all accounts, and has its own bandwidth limit.
+        if caller.is_some_and(|caller| caller.is_other_site()) {
+            return Ok(());
+        }
         let account = caller.map(|caller| &caller.account.id).or(record.bucket_account.as_ref());
         // A website request can run several operations, and counts once.
         let request =

@@ -124,7 +124,12 @@ impl<C: Cluster> Storage for Store<C> {
 
     async fn create_bucket(&self, request: CreateBucketRequest<'_>) -> Result<(), Failure> {
         let CreateBucketRequest { bucket, owner, settings, .. } = request;
-        self.cluster.create_bucket(bucket, owner, settings).await.map(drop).map_err(translate)
+        let created =
+            self.cluster.create_bucket(bucket, owner, settings).await.map_err(translate)?;
+        if let Some(linker) = self.linker.get() {
+            linker.created(&created).await;
+        }
+        Ok(())
     }
 
     async fn bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {

@@ -93,6 +93,7 @@ impl From<Failure> for Error {
             Failure::Root(RootRefusal::IdentityLimit | RootRefusal::AccountQuota { .. }) => {
                 Code::LimitExceeded
             }
+            Failure::Root(RootRefusal::SecondarySite) => Code::InvalidInput,
             Failure::Root(_) | Failure::Unavailable { .. } | Failure::NoSpace => {
                 Code::ServiceUnavailable
             }

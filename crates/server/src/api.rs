@@ -22,6 +22,9 @@ pub(crate) mod replication;
 mod requests;
 pub(crate) mod services;
 mod session;
+pub(crate) mod site_port;
+mod site_problems;
+mod sites;
 mod status;
 mod storage_classes;
 mod target_problems;
@@ -44,6 +47,7 @@ pub(crate) fn routes() -> Routes {
     changes::add(&mut routes);
     targets::add(&mut routes);
     replication::add(&mut routes);
+    sites::add(&mut routes);
     storage_classes::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);

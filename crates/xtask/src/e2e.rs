@@ -43,6 +43,8 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_replication.py target/debug/ashlar"),
     (Tier::Cluster, "test_replication_faults.py target/debug/ashlar"),
     (Tier::Deep, "test_replication_remote.py target/debug/ashlar"),
+    (Tier::Cluster, "test_sites.py target/debug/ashlar"),
+    (Tier::Deep, "test_sites_demo.py target/debug/ashlar"),
     (Tier::Cluster, "test_storage_classes.py target/debug/ashlar"),
     (Tier::Cluster, "test_policies.py target/debug/ashlar"),
     (Tier::Cluster, "test_usage.py target/debug/ashlar"),

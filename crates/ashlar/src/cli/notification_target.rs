@@ -101,7 +101,7 @@ impl AddArgs {
 }
 
 /// Reads the file if there is one, and otherwise the variable. Spaces are part of a secret.
-fn secret(file: Option<&Path>, variable: &str) -> Result<Option<Secret>> {
+pub(crate) fn secret(file: Option<&Path>, variable: &str) -> Result<Option<Secret>> {
     let text = match (file, std::env::var(variable)) {
         (Some(path), _) => read_text(path)?,
         (None, Ok(text)) => text,

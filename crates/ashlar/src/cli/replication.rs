@@ -142,7 +142,7 @@ async fn compare(client: &ApiClient, selection: Selection, json: bool) -> Result
     Ok(())
 }
 
-fn line_of(Difference { key, version, kind, .. }: &Difference) -> String {
+pub(crate) fn line_of(Difference { key, version, kind, .. }: &Difference) -> String {
     printable(&format!("{kind:7}  {}  {key}", version.as_deref().unwrap_or("-")))
 }
 

@@ -2,6 +2,7 @@
 
 use crate::cli::notification_target::report;
 use crate::cli::output::format::{as_json, bytes, span};
+use crate::cli::site;
 use crate::cli::target::{AskArgs, api};
 use anyhow::{Context, Result, ensure};
 use ashlar_api::jobs::JobInfo;
@@ -9,7 +10,7 @@ use ashlar_api::key_protection::KEY_PROTECTION;
 use ashlar_api::status::{Health, STATUS, Status, Tolerance};
 use ashlar_api::targets::ALL_TARGETS;
 use ashlar_api::topology::RemovalInfo;
-use ashlar_api::{ApiClient, Empty, WAIT_MAX};
+use ashlar_api::{ApiClient, Empty, WAIT_MAX, sites};
 use ashlar_host::Host;
 use clap::Args;
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use std::time::Duration;
 /// A monitor needs a prompt result, so `--check` does not wait for a busy node beyond this.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = WAIT_MAX.saturating_add(CHECK_TIMEOUT);
-/// The line about targets is omitted after this time, so that an outage does not delay the rest.
+/// The lines about the site and the targets are omitted after this time, so that an outage does not delay the rest.
 const TARGETS_TIMEOUT: Duration = Duration::from_secs(1);
 const JOBS_SHOWN: usize = 5;
 
@@ -33,17 +34,24 @@ pub(crate) struct StatusArgs {
 
 pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
     let api = api(&host, &args.ask)?;
-    let targets = async { if args.ask.json { None } else { target_summary(&host, &api).await } };
-    let calls = async {
-        tokio::join!(api.call(&STATUS, &Empty {}), api.call(&KEY_PROTECTION, &Empty {}), targets)
+    let extra_rows = async {
+        if args.ask.json {
+            return Vec::new();
+        }
+        let (site, targets) = tokio::join!(site_summary(&host, &api), target_summary(&host, &api));
+        let rows = [("Site", site), ("Targets", targets)].into_iter();
+        rows.filter_map(|(label, value)| Some((label, value?))).collect()
     };
-    let (status, keys, targets) = host
+    let calls = async {
+        tokio::join!(api.call(&STATUS, &Empty {}), api.call(&KEY_PROTECTION, &Empty {}), extra_rows)
+    };
+    let (status, keys, extra_rows) = host
         .clock
         .timeout(if args.check { CHECK_TIMEOUT } else { TIMEOUT }, calls)
         .await
         .context("the node does not respond; try another one")?;
     let (status, keys) = (status?, keys.ok().map(|keys| keys.summary));
-    print!("{}", if args.ask.json { as_json(&status)? } else { text(&status, keys, targets) });
+    print!("{}", if args.ask.json { as_json(&status)? } else { text(&status, keys, extra_rows) });
     ensure!(
         !args.check || status.health == Health::Healthy,
         "the cluster is {}",
@@ -57,7 +65,12 @@ async fn target_summary(host: &Host, api: &ApiClient) -> Option<String> {
     report::summary(&list.ok()?.ok()?)
 }
 
-fn text(status: &Status, keys: Option<String>, targets: Option<String>) -> String {
+async fn site_summary(host: &Host, api: &ApiClient) -> Option<String> {
+    let status = host.clock.timeout(TARGETS_TIMEOUT, api.call(&sites::STATUS, &Empty {})).await;
+    site::summary(&status.ok()?.ok()?)
+}
+
+fn text(status: &Status, keys: Option<String>, extra_rows: Vec<(&str, String)>) -> String {
     let Status { nodes, disks, capacity, .. } = status;
     let unknown = || "unknown".to_owned();
     let zones: BTreeSet<_> = nodes.iter().map(|node| &node.zone).collect();
@@ -86,7 +99,7 @@ fn text(status: &Status, keys: Option<String>, targets: Option<String>) -> Strin
         ("Jobs", jobs(status).join(&format!("\n{:11}", ""))),
     ];
     let mut text = String::new();
-    for (label, value) in rows.into_iter().chain(targets.map(|summary| ("Targets", summary))) {
+    for (label, value) in rows.into_iter().chain(extra_rows) {
         text += &format!("{label:11}{value}\n");
     }
     for problem in &status.problems {

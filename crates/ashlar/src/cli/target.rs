@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use ashlar::demo::DemoFacts;
 use ashlar::operator::Member;
-use ashlar::process;
+use ashlar::{demo_sites, process};
 use ashlar_api::{ApiClient, Endpoint, SigningKey, Waiting};
 use ashlar_host::Host;
 use clap::Args;
@@ -90,8 +90,11 @@ pub(crate) fn member_place(host: &Host, ask: &AskArgs) -> Result<PathBuf> {
     }
     let dir = pointed_dir(host, &pointer_path())
         .context("no cluster selected; pass --member with a node's configuration file or first data directory, or set ASHLAR_MEMBER; from another machine, pass --endpoint")?;
-    let facts = DemoFacts::load(host, &dir)?;
-    let running = facts.nodes.iter().find(|node| process::runs(node.pid, &node.config));
+    let mut nodes = Vec::new();
+    for cluster in demo_sites::cluster_dirs(host, &dir) {
+        nodes.extend(DemoFacts::load(host, &cluster)?.nodes);
+    }
+    let running = nodes.iter().find(|node| process::runs(node.pid, &node.config));
     let running = running.with_context(|| {
         format!(
             "the demo in {} is not running; start it with `ashlar demo`, or pass --member",

@@ -11,7 +11,7 @@ use crate::{CatalogError, key, lock};
 use ashlar_types::lock::{LockCheck, LockMode, Retention};
 use ashlar_types::replication::{
     Location, MUTABLE_ATTRIBUTES, POSITION_MAX, ReplicaChange, ReplicaContent, ReplicaObject,
-    ReplicaRefusal, ReplicaVersion, Replicate, Tombstone, precedes_positions,
+    ReplicaRefusal, ReplicaVersion, Replicate, Tombstone, is_expiration_marker, precedes_positions,
 };
 use ashlar_types::{
     Applied, Attribute, AttributeChange, AttributeKind, Attributes, ExtentOwner, Generation,
@@ -164,9 +164,11 @@ impl Step<'_, '_> {
 
     fn add_marker(&mut self, arrival: &Arrival<'_>) -> Result<(), Stop> {
         self.check_replaceable(arrival)?;
+        let ReplicaVersion { position, modified_ms, .. } = *arrival.version;
+        self.is_remote_expiration = is_expiration_marker(position, modified_ms);
         let marker = MarkerRow {
-            generation: arrival.version.position,
-            modified_ms: arrival.version.modified_ms,
+            generation: position,
+            modified_ms,
             version: arrival.version.name(),
             token: None,
             foreign_id: arrival.version.attributes.foreign_id().cloned(),
@@ -314,7 +316,8 @@ impl Step<'_, '_> {
         relation: Relation,
     ) -> Result<Applied, Stop> {
         require(is_position(tombstone.position))?;
-        let Tombstone { position, name, hold_position } = tombstone;
+        let Tombstone { position, name, hold_position, is_expiration } = tombstone;
+        self.is_remote_expiration = is_expiration;
         let found = match name {
             VersionName::Null => self.txn.version(at, Some(name))?,
             VersionName::Id(_) => self.txn.version_at(at, position)?,

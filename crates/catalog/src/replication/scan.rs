@@ -112,7 +112,8 @@ impl Queues<'_, '_, '_> {
         for (row, value) in &page {
             let (at, [rows::TOMBSTONE, ..]) = key::point_of(row)? else { continue };
             let TombstoneRow { tombstone, is_shared, .. } = decode(value)?;
-            if is_shared && link.sends_deletes(&at.key) {
+            let is_withheld = tombstone.is_expiration && !link.destination.is_site();
+            if is_shared && !is_withheld && link.sends_deletes(&at.key) {
                 let item = rows::item_of(tombstone.name, tombstone.position);
                 self.add(&at, item, Unsent::Delete, now_ms)?;
                 self.step.schedule_tombstone(&at, item)?;

@@ -53,9 +53,13 @@ impl Step<'_, '_> {
         }
         let has_peers = !config.sources.is_empty() || !config.links.iter().all(Link::is_mirror);
         if change.after.is_none() && has_peers && !bug!("delete-without-tombstone") {
-            self.put_tombstone(at, tombstone_of(version), is_shared)?;
+            self.put_tombstone(at, tombstone_of(version, self.is_expiration()), is_shared)?;
         }
         Ok(())
+    }
+
+    fn is_expiration(&self) -> bool {
+        self.is_remote_expiration || matches!(self.source, Some(Source::Lifecycle(_)))
     }
 
     fn effect(&self, link: &Link, change: &Change<'_>) -> Result<Effect, CatalogError> {
@@ -77,7 +81,7 @@ impl Step<'_, '_> {
             matches!(change.after, Some(Version::Marker(it)) if it.version != VersionName::Null);
         // The other site applies no rules itself.
         let is_shared = (is_marker && !link.is_mirror()) || link.destination.is_site();
-        let is_local = matches!(self.source, Some(Source::Lifecycle(_))) && !is_shared;
+        let is_local = self.is_expiration() && !is_shared;
         Ok(match effect {
             Effect::Queue(_)
                 if is_local
@@ -152,8 +156,8 @@ fn on_mirror(link: &Link, change: &Change<'_>, uncovers_marker: bool) -> Effect 
     }
 }
 
-fn tombstone_of(version: Version<'_>) -> Tombstone {
+fn tombstone_of(version: Version<'_>, is_expiration: bool) -> Tombstone {
     let hold = |row: &ObjectRow| row.attributes.stamps().get(AttributeKind::LegalHold);
     let hold_position = version.object().map_or(Generation(0), hold);
-    Tombstone { position: version.generation(), name: version.name(), hold_position }
+    Tombstone { position: version.generation(), name: version.name(), hold_position, is_expiration }
 }

@@ -213,6 +213,7 @@ fn c15_an_expiration_does_not_hide_a_later_write_that_is_still_on_its_way() {
     let version = from.put("k");
     from.drain_to(&mut to);
     let old = to.versions().remove(0).1;
+    from.clock_ms += 1000;
     let later = from.put("k");
     let (modified_ms, etag) = (old.modified_ms, old.object.map(|it| it.etag));
     let scanned = Scanned { version, modified_ms, etag, attributes: Attributes::default() };
@@ -221,6 +222,33 @@ fn c15_an_expiration_does_not_hide_a_later_write_that_is_still_on_its_way() {
     from.drain_to(&mut to);
     let versions = to.versions();
     assert_eq!((versions.len(), versions[0].1.name()), (3, later));
+}
+
+#[test]
+fn c16_an_expiration_reaches_the_other_site_and_none_of_its_destinations() {
+    for (versioning, archive) in [(Versioning::Off, Some(BucketId(9))), (Versioning::On, None)] {
+        let [mut from, mut to] = pair(versioning);
+        let (mut primary, mut secondary) = (config(1), config(2));
+        primary.links[0].destination.target = ashlar_types::site::PEER.to_owned();
+        secondary.links[0].destination.remote = archive;
+        from.send(configure(2, primary));
+        to.send(configure(2, secondary.clone()));
+        let version = from.put("k");
+        from.drain_to(&mut to);
+        assert_eq!(to.queue(Lane::Waiting).len(), 1);
+        let old = from.versions().remove(0).1;
+        let (modified_ms, etag) = (old.modified_ms, old.object.map(|it| it.etag));
+        let scanned = Scanned { version, modified_ms, etag, attributes: Attributes::default() };
+        let (now_ms, actions) = (START_MS + DAY_MS, vec![(b"k".to_vec(), Action::Expire(scanned))]);
+        from.range.duty(RangeOp::Lifecycle(LifecycleBatch { bucket: BUCKET, now_ms, actions }));
+        from.drain_to(&mut to);
+        assert!(to.versions().first().is_none_or(|newest| newest.1.object.is_none()));
+        assert_eq!(to.queue(Lane::Waiting), []);
+        secondary.links[0].destination.resync_ms = 1;
+        to.send(configure(3, secondary));
+        to.scan();
+        assert_eq!(to.queue(Lane::Waiting), []);
+    }
 }
 
 #[test]
@@ -238,7 +266,8 @@ fn a_sender_can_neither_delete_a_locked_replica_nor_shorten_its_retention() {
         Some(&retention(START_MS + DAY_MS))
     );
     let position = to.versions()[0].1.position;
-    let tombstone = Tombstone { position, name: version, hold_position: POSITION_MAX };
+    let tombstone =
+        Tombstone { position, name: version, hold_position: POSITION_MAX, is_expiration: false };
     let removal = site::replicate(1, b"k", ReplicaChange::Tombstone(tombstone));
     assert_eq!(to.send(removal), Outcome::Refused(Refusal::Locked));
 }

@@ -32,7 +32,7 @@ impl Migrations {
 }
 
 /// An error that does not come from the cluster is a refusal.
-pub(crate) fn api_error(error: anyhow::Error) -> ApiError {
+pub fn api_error(error: anyhow::Error) -> ApiError {
     match error.downcast_ref() {
         Some(Failure::Unknown { .. }) => ApiError::unknown(error),
         Some(Failure::Unavailable { .. }) => ApiError::unavailable(error),

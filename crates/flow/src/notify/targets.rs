@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 const TARGETS_MAX: usize = 100;
 /// For each of the URL, the topic and the password.
-const TEXT_BYTES_MAX: usize = 4096;
-const CA_BYTES_MAX: usize = 64 << 10;
+pub(crate) const TEXT_BYTES_MAX: usize = 4096;
+pub(crate) const CA_BYTES_MAX: usize = 64 << 10;
 const ERROR_CHARS_MAX: usize = 500;
 
 /// Creates the HTTP client of a target. The argument is [`Target::is_operator_target`].
@@ -94,6 +94,9 @@ impl Targets {
 
     /// Removes a target. The caller has checked whether it is in use.
     pub async fn remove(&self, name: &TargetName, is_operator: bool) -> Result<(), ApiError> {
+        if name.name == ashlar_types::site::PEER {
+            return Err(ApiError::conflict("this is the other site; see `ashlar site unpair`"));
+        }
         let removal = self.auth.update(|directory, changes| {
             let target = find(directory, name)?;
             check_replacement(Some(target), true, is_operator)?;
@@ -129,7 +132,7 @@ impl Targets {
         self.auth.host()
     }
 
-    pub(super) fn region(&self) -> &str {
+    pub(crate) fn region(&self) -> &str {
         &self.region
     }
 
@@ -158,13 +161,12 @@ impl Targets {
     }
 
     pub(crate) async fn open_store(&self, target: &Target) -> Result<Store> {
-        let secrets = self.open(target).await?;
-        Store::new(
-            self.host(),
-            target.clone(),
-            &secrets,
-            (self.new_outbound)(target.is_operator_target)?,
-        )
+        self.new_store(target.clone(), &self.open(target).await?)
+    }
+
+    pub(crate) fn new_store(&self, target: Target, secrets: &Secrets) -> Result<Store> {
+        let outbound = (self.new_outbound)(target.is_operator_target)?;
+        Store::new(self.host(), target, secrets, outbound)
     }
 
     /// The sink in `cached`, which is replaced if the target has changed.
@@ -213,8 +215,7 @@ impl Targets {
             let sink = self.sink(target, secrets)?;
             return sink.check_address().await.map(|()| sink.target);
         }
-        let outbound = (self.new_outbound)(target.is_operator_target)?;
-        let store = Store::new(self.host(), target, secrets, outbound)?;
+        let store = self.new_store(target, secrets)?;
         store.check_address().await.map(|()| store.target)
     }
 
@@ -328,7 +329,7 @@ fn find<'d>(directory: &'d Directory, name: &TargetName) -> Result<&'d Target> {
     })
 }
 
-fn binding(target: &Target) -> String {
+pub(crate) fn binding(target: &Target) -> String {
     format!("notification target {}", target.id)
 }
 

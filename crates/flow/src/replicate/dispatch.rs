@@ -5,6 +5,7 @@ use super::handle::{Replicator, StreamId};
 use super::stream::Stream;
 use super::transfer::Route;
 use crate::notify::LocalRanges;
+use crate::site::state::Pairing;
 use anyhow::Result;
 use ashlar_control::worker::leading::Leading;
 use ashlar_gateway::migration::Importer;
@@ -160,8 +161,16 @@ async fn clean_up(replicator: Replicator, ranges: LocalRanges, range: RangeId, b
             let is_sent = |link: &LinkState| {
                 link.lane(Lane::Waiting).is_empty() && link.lane(Lane::Retry).is_empty()
             };
-            let is_drained = state.links.iter().all(is_sent);
-            if (is_drained || clock.now() - began > DELETED_BACKLOG_KEPT)
+            let pairing = Pairing::of(&*replicator.targets.auth().directory().await?).ok();
+            let unsent = state.links.iter().filter(|link| !is_sent(link));
+            let (sites, others): (Vec<_>, Vec<_>) =
+                unsent.filter_map(|link| link.destination.as_ref()).partition(|it| it.is_site());
+            // The other site would keep the bucket for ever without these deletes. An earlier one never gets them.
+            let is_awaited =
+                pairing.is_some_and(|own| sites.iter().any(|it| it.endpoint == own.id()));
+            let is_drained = others.is_empty();
+            if !is_awaited
+                && (is_drained || clock.now() - began > DELETED_BACKLOG_KEPT)
                 && is_deleted(&replicator, &name, bucket).await?
             {
                 if !is_drained {

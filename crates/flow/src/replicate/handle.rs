@@ -2,11 +2,13 @@
 
 use super::store::Store;
 use crate::notify::{LastError, Targets};
+use crate::site::gate::Gate;
 use anyhow::{Result, ensure};
 use ashlar_client::Client;
 use ashlar_host::Host;
 use ashlar_types::notification::{Target, TargetName};
 use ashlar_types::replication::LinkId;
+use ashlar_types::site::{PEER, Site};
 use ashlar_types::{BucketId, RangeId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -22,7 +24,8 @@ pub(super) type StreamId = (RangeId, BucketId, LinkId);
 /// See the module. Cheap to clone.
 #[derive(Clone)]
 pub struct Replicator {
-    pub(super) targets: Targets,
+    pub(crate) targets: Targets,
+    pub(super) gate: Arc<Gate>,
     state: Arc<Mutex<State>>,
 }
 
@@ -36,7 +39,7 @@ struct State {
 impl Replicator {
     /// Replicates to the stores among `targets`.
     pub fn new(targets: Targets) -> Self {
-        Self { targets, state: Arc::default() }
+        Self { targets, gate: Arc::default(), state: Arc::default() }
     }
 
     /// The targets with a bandwidth limit to which this node is sending now.
@@ -65,7 +68,9 @@ impl Replicator {
     }
 
     /// The connection to a target, which is replaced if the target has changed.
-    pub(super) async fn store(&self, name: &TargetName) -> Result<Arc<Store>> {
+    pub(crate) async fn store(&self, name: &TargetName) -> Result<Arc<Store>> {
+        // All accounts share the other site.
+        let name = &if name.name == PEER { Site::target() } else { name.clone() };
         let target = self.targets.current(name).await?;
         ensure!(
             target.is_store(),

@@ -2,6 +2,7 @@
 
 use super::handle::Replicator;
 use super::store::{Store, StoreError};
+use crate::site::state::Pairing;
 use ashlar_client::Failure as ClientFailure;
 use ashlar_gateway::replication::Linker;
 use ashlar_outbound::Body;
@@ -27,6 +28,22 @@ impl Linker for Replicator {
         self.change_rules(bucket, |_| Ok(wanted.clone())).await
     }
 
+    /// With positions from the start, the bucket can be merged with one that the other site creates under the same name.
+    async fn created(&self, bucket: &Bucket) {
+        if Pairing::of(&self.targets.auth().last_known()).is_err() {
+            return;
+        }
+        let update = self.update(bucket, |mut setting| async move {
+            if setting.site == 0 {
+                setting.site = self.new_site(0);
+            }
+            Ok(setting)
+        });
+        if let Err(failure) = Box::pin(update).await {
+            tracing::warn!(bucket = %bucket.name, %failure, "cannot prepare a new bucket for the other site; its link will do so");
+        }
+    }
+
     async fn accept(
         &self,
         bucket: &Bucket,
@@ -38,7 +55,7 @@ impl Linker for Replicator {
             if setting.has_source(source.bucket) {
                 return Ok(setting);
             }
-            if setting.sources.len() >= SOURCES_MAX {
+            if setting.sources.iter().filter(|it| !it.is_site()).count() >= SOURCES_MAX {
                 return refuse(format!("a bucket accepts at most {SOURCES_MAX} sources"));
             }
             // Versions that were written independently have no common order.
@@ -78,6 +95,7 @@ impl Replicator {
                 let destination = self.resolve(bucket, (&old, &new), wanted).await?;
                 new.destinations.push(destination);
             }
+            new.destinations.extend(old.destinations.iter().filter(|it| it.is_site()).cloned());
             Ok(new)
         })
         .await
@@ -95,7 +113,10 @@ impl Replicator {
             for index in 0..setting.destinations.len() {
                 let old = &setting.destinations[index];
                 if is_selected(old) {
-                    let (endpoint, remote) = self.contact(bucket, &setting, old).await?;
+                    let (endpoint, remote) = match old.is_site() {
+                        true => (old.endpoint.clone(), old.remote),
+                        false => self.contact(bucket, &setting, old).await?,
+                    };
                     let new = &mut setting.destinations[index];
                     // A mirror's queue has keys, and a cluster's has versions.
                     if remote.is_some() != new.remote.is_some() {
@@ -111,17 +132,18 @@ impl Replicator {
         .await
     }
 
-    /// Stops accepting replicas.
+    /// Stops accepting replicas, except from the other site.
     pub async fn forget_sources(&self, bucket: &Bucket) -> Result<(), Failure> {
         self.update(bucket, |mut setting| async move {
-            setting.former_sources.splice(..0, setting.sources.drain(..).map(|it| it.bucket));
+            let removed = setting.sources.extract_if(.., |it| !it.is_site());
+            setting.former_sources.splice(..0, removed.map(|it| it.bucket));
             setting.former_sources.truncate(SOURCES_MAX);
             Ok(setting)
         })
         .await
     }
 
-    async fn update<F: Future<Output = Result<Replication, Failure>>>(
+    pub(super) async fn update<F: Future<Output = Result<Replication, Failure>>>(
         &self,
         bucket: &Bucket,
         change: impl Fn(Replication) -> F,
@@ -214,7 +236,7 @@ impl Replicator {
         }
     }
 
-    fn new_site(&self, taken: u16) -> u16 {
+    pub(super) fn new_site(&self, taken: u16) -> u16 {
         let random = || self.host().random.next_u64().to_be_bytes();
         let mut sites =
             std::iter::repeat_with(random).map(|[high, low, ..]| u16::from_be_bytes([high, low]));

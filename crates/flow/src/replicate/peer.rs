@@ -241,11 +241,19 @@ impl Peer<'_> {
 
     async fn post_batch(&self, batch: Vec<u8>, frames: usize) -> Result<Vec<Reply>, Error> {
         let _admitted = self.store.admit(batch.len() as u64).await;
-        let replies = self
-            .post(Bytes::from(batch).into())
-            .await
-            .map_err(|error| Error::Link(error.to_string()))?;
+        let replies = match self.post(Bytes::from(batch).into()).await {
+            Ok(replies) => replies,
+            Err(error) if self.is_obsolete(&error).await => vec![Reply::Done; frames],
+            Err(error) => return Err(Error::Link(error.to_string())),
+        };
         Some(replies).filter(|replies| replies.len() == frames).ok_or_else(unexpected)
+    }
+
+    /// Whether the last deletes of a deleted bucket have no bucket in the other site to apply to.
+    async fn is_obsolete(&self, error: &StoreError) -> bool {
+        self.route.destination.is_site()
+            && (error.has_code("NoSuchBucket") || error.has_code("InvalidBucketState"))
+            && self.route.is_deleted().await
     }
 
     async fn post(&self, body: Body) -> Result<Vec<Reply>, StoreError> {

@@ -8,6 +8,7 @@ use ashlar_control::worker::leading::Leading;
 use ashlar_types::BucketId;
 use ashlar_types::notification::TargetName;
 use ashlar_types::replication::{Lane, LinkId, LinkState};
+use ashlar_types::site::Site;
 use std::time::Duration;
 
 /// After this, the remaining backlogs are estimated from their sequence numbers alone.
@@ -28,7 +29,7 @@ pub struct LinkReport {
 }
 
 impl Replicator {
-    /// The links of one account or bucket, or all.
+    /// The links of one account or bucket, or all. The link to the other site belongs to no account.
     pub async fn report(
         &self,
         leading: Leading,
@@ -47,6 +48,11 @@ impl Replicator {
                 };
                 for link in &found.links {
                     let Some(destination) = &link.destination else { continue };
+                    let target = match (destination.is_site(), account) {
+                        (true, Some(_)) => continue,
+                        (true, None) => Site::target(),
+                        (false, _) => TargetName::new(&owner, &destination.target),
+                    };
                     let id = (range, found.bucket, link.id);
                     let mut backlog = self.estimate(id, link);
                     let is_partial = backlog.events > 0 && clock.now() >= deadline;
@@ -58,8 +64,11 @@ impl Replicator {
                             counted.oldest_ms.map_or(0, |at| clock.wall_ms().saturating_sub(at));
                     }
                     backlog.is_failing |= backlog.failed > 0;
+                    if destination.is_site() && bucket.is_none() {
+                        backlog.last_error =
+                            backlog.last_error.map(|error| format!("bucket {name}: {error}"));
+                    }
                     backlog.buckets.push(name.to_string());
-                    let target = TargetName::new(&owner, &destination.target);
                     reports.push(LinkReport { target, link: link.id, backlog, is_partial });
                 }
             }

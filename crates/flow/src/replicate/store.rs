@@ -12,6 +12,7 @@ use ashlar_types::notification::Target;
 use bytes::Bytes;
 use http::request::Builder;
 use http::{HeaderMap, Method, StatusCode};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -50,7 +51,7 @@ pub(crate) enum StoreError {
 }
 
 impl StoreError {
-    pub(super) fn has_code(&self, wanted: &str) -> bool {
+    pub(crate) fn has_code(&self, wanted: &str) -> bool {
         matches!(self, Self::Answered { code, .. } if code == wanted)
     }
 }
@@ -119,7 +120,7 @@ impl Store {
         }
     }
 
-    pub(super) fn request(
+    pub(crate) fn request(
         &self,
         method: Method,
         bucket: &str,
@@ -134,7 +135,7 @@ impl Store {
     }
 
     /// The headers and the body of a successful response.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         request: Builder,
         body: Body,
@@ -179,5 +180,31 @@ impl Store {
             Some(_) => "see the target's log".to_owned(),
         };
         Err(StoreError::Answered { status, code, message })
+    }
+}
+
+/// Whether requests use TLS or stay on this machine.
+pub(crate) fn is_confidential(endpoint: &str) -> bool {
+    let uri = endpoint.parse::<http::Uri>().unwrap_or_default();
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    uri.scheme_str() == Some("https")
+        || host == "localhost"
+        || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn plaintext_leaves_the_machine_only_through_tls() {
+        let allowed = [
+            "https://s3.example.com",
+            "http://localhost:9000",
+            "http://127.0.0.2",
+            "http://[::1]:9000",
+        ];
+        assert!(allowed.into_iter().all(super::is_confidential));
+        let refused =
+            ["http://s3.example.com", "http://10.0.0.1:9000", "http://localhost.example.com", ""];
+        assert!(!refused.into_iter().any(super::is_confidential));
     }
 }

@@ -226,6 +226,9 @@ impl Stream {
                 Duration::from_millis(now_ms.abs_diff(entry.since_ms)) >= RECHECK_AFTER
             }
         });
+        if self.route.destination.is_site() && !entries.is_empty() {
+            Box::pin(self.route.await_configuration(&store)).await?;
+        }
         let has_more = entries.len() == read && from < next && next < end;
         self.window.lock().admit(lane, &mut entries, next);
         if !entries.is_empty() {

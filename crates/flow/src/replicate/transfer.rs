@@ -1,7 +1,8 @@
 //! What the transfers to both kinds of destination share: their results, and reading the source.
 
 use super::handle::Replicator;
-use super::store::Store;
+use super::store::{Store, is_confidential};
+use crate::site::state::Pairing;
 use ashlar_gateway::migration::Importer;
 use ashlar_outbound::Body;
 use ashlar_s3::replica::Reader;
@@ -13,7 +14,6 @@ use ashlar_types::replication::{Destination, ItemState, Lane, QueueEntry, Replic
 use ashlar_types::{BucketId, BucketName, ObjectKey, Span};
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,15 +64,6 @@ pub(super) fn is_large(entry: &QueueEntry) -> bool {
     version.object.as_ref().is_some_and(|object| object.has_parts || object.size > SMALL_BYTES_MAX)
 }
 
-/// Whether requests use TLS or stay on this machine.
-fn is_confidential(endpoint: &str) -> bool {
-    let uri = endpoint.parse::<http::Uri>().unwrap_or_default();
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    uri.scheme_str() == Some("https")
-        || host == "localhost"
-        || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
-}
-
 pub(super) fn key_of(entry: &QueueEntry) -> String {
     String::from_utf8_lossy(&entry.key).into_owned()
 }
@@ -81,11 +72,35 @@ impl Route {
     /// The right to replace a target is not the right to read the buckets that replicate to it.
     pub(super) async fn store(&self) -> anyhow::Result<Arc<Store>> {
         let store = self.replicator.store(&self.target).await?;
+        if self.destination.is_site() {
+            let pairing = Pairing::of(&self.replicator.targets.auth().last_known())?;
+            anyhow::ensure!(
+                pairing.id() == self.destination.endpoint,
+                "the bucket is not linked yet"
+            );
+            return Ok(store);
+        }
         anyhow::ensure!(
             store.target.endpoint == self.destination.endpoint,
             "the URL of the target has changed; run `ashlar replication resync` to send the bucket there"
         );
         Ok(store)
+    }
+
+    /// Waits until the other site has the configuration under which the items were written.
+    pub(super) async fn await_configuration(&self, store: &Arc<Store>) -> anyhow::Result<()> {
+        let Replicator { gate, targets, .. } = &self.replicator;
+        match gate.pass(targets.auth(), store, Some(&self.name)).await {
+            // A deleted bucket is a conflict until its last deletes have arrived.
+            Err(_) if self.is_deleted().await => gate.pass(targets.auth(), store, None).await,
+            result => result,
+        }
+    }
+
+    /// Whether the bucket that queued the items is gone.
+    pub(super) async fn is_deleted(&self) -> bool {
+        let found = self.replicator.client().bucket_now(&self.name).await;
+        found.is_ok_and(|found| found.is_none_or(|bucket| bucket.row.bucket != self.bucket))
     }
 
     /// One outcome for each entry.
@@ -124,7 +139,9 @@ impl Route {
     ) -> Result<Option<Found>, Error> {
         let is_decrypted =
             version.attributes.encryption().is_some_and(|it| it.scheme != Scheme::Customer);
-        if is_decrypted && !is_confidential(&self.destination.endpoint) {
+        // The URLs of the sites were checked when they were paired.
+        let is_site = self.destination.is_site();
+        if is_decrypted && !is_site && !is_confidential(&self.destination.endpoint) {
             return Err(Error::Refused(
                 "an encrypted object needs a target with an https URL".to_owned(),
             ));
@@ -134,7 +151,8 @@ impl Route {
         let name = self.destination.remote.map(|_| version.name());
         let mut request = GetRequest::new(&place, name, span);
         request.all_parts = span == Span::Nothing;
-        let (storage, account) = (self.importer.storage(), &self.target.account);
+        let (storage, account) =
+            (self.importer.storage(), (!is_site).then_some(&*self.target.account));
         let reader = Reader { storage, account, is_by_root: self.destination.is_by_root };
         match Box::pin(reader.get(request)).await {
             Ok(found) => {
@@ -183,21 +201,4 @@ impl Store {
 
 pub(super) async fn collect(content: Content) -> Result<Bytes, Error> {
     Ok(content.try_collect::<BytesMut>().await?.freeze())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn plaintext_leaves_the_machine_only_through_tls() {
-        let allowed = [
-            "https://s3.example.com",
-            "http://localhost:9000",
-            "http://127.0.0.2",
-            "http://[::1]:9000",
-        ];
-        assert!(allowed.into_iter().all(super::is_confidential));
-        let refused =
-            ["http://s3.example.com", "http://10.0.0.1:9000", "http://localhost.example.com", ""];
-        assert!(!refused.into_iter().any(super::is_confidential));
-    }
 }

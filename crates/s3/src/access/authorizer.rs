@@ -208,7 +208,16 @@ impl Authorizer {
         BucketState::load(&*self.storage, bucket).await
     }
 
+    /// The other site has authorised its writes under the same policies, and must be able to pass all of them on.
+    pub(crate) fn is_site_transfer(&self) -> bool {
+        matches!(self.operation, Operation::PutReplicas | Operation::ListReplicas)
+            && self.caller().is_other_site()
+    }
+
     async fn admit(&self) -> S3Result<()> {
+        if self.is_site_transfer() {
+            return Ok(());
+        }
         let check = self.on_target();
         if self.source.is_some() && self.caller().is_anonymous() {
             return Err(S3Error::new(Code::AccessDenied, "a copy requires a signed request"));

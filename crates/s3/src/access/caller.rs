@@ -5,6 +5,7 @@ use ashlar_policy::{
     AclGrant, Context, Decision, Identity, Options, Policies, Policy, Principal, Request, evaluate,
 };
 use ashlar_types::identity::FIRST_ACCOUNT;
+use ashlar_types::site;
 use http::HeaderMap;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ const PRINCIPAL_KEYS: [&str; 6] = [
 const SERVICE_ACCOUNT: &str = "ashlar:serviceaccount";
 /// The entry that marks a login key.
 const LOGIN: &str = "ashlar:login";
+/// The user id of the other site. Generated ids have another form.
+const OTHER_SITE: &str = "site";
 
 /// The names of an account in the S3 API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -118,6 +121,18 @@ impl Caller {
     /// The root of the first account, which administers the cluster.
     pub fn first_root() -> Self {
         Self::root(Account::first("ashlar"))
+    }
+
+    /// The other site of a pair. It has no policies, and may only exchange replicas and configuration.
+    pub fn other_site(account: Account) -> Self {
+        let arn = site::PEER_ARN.to_owned();
+        let kind = CallerKind::User { id: OTHER_SITE.into(), name: site::PEER.into(), arn };
+        Self { account, kind, ..Self::default() }
+    }
+
+    /// Whether the request is signed with the key that the paired sites share.
+    pub fn is_other_site(&self) -> bool {
+        !self.is_temporary && matches!(&self.kind, CallerKind::User { id, .. } if id == OTHER_SITE)
     }
 
     /// An administrator who acts as the root of `account`, but remains subject to its own denials.

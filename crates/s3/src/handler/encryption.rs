@@ -19,6 +19,10 @@ use ashlar_types::{Attribute, AttributeChange, Attributes, BucketSetting, Settin
 
 const CUSTOMER_BINDING: &str = "data key";
 
+fn named_key(scheme: &Scheme) -> Option<&KeyName> {
+    if let Scheme::Named(key) = scheme { Some(key) } else { None }
+}
+
 impl Handler<'_> {
     /// Creates the keys of a new object or upload, if it is to be encrypted, and adds them to its attributes.
     pub(crate) async fn new_keys(
@@ -49,6 +53,9 @@ impl Handler<'_> {
         &self,
         attributes: &mut Attributes,
     ) -> S3Result<Option<ObjectKeys>> {
+        if self.authorizer.is_site_transfer() {
+            return self.renew_keys(attributes).await;
+        }
         let (account, bucket) = (self.state()?.account(), self.bucket_encryption());
         let wanted = match attributes.encryption().map(|encryption| &encryption.scheme) {
             Some(Scheme::Customer) => return self.check_customer_keys().map(|()| None),
@@ -66,6 +73,18 @@ impl Handler<'_> {
         Ok(Some(keys))
     }
 
+    /// A version from the other site keeps its scheme, whatever the bucket's settings are now.
+    async fn renew_keys(&self, attributes: &mut Attributes) -> S3Result<Option<ObjectKeys>> {
+        let scheme = attributes.encryption().map(|encryption| encryption.scheme.clone());
+        let Some(scheme) = scheme.filter(|scheme| *scheme != Scheme::Customer) else {
+            return Ok(None);
+        };
+        let (sealed_key, keys) = self.key_service()?.generate_keys(named_key(&scheme)).await?;
+        let encryption = Box::new(Encryption { scheme, sealed_key });
+        attributes.change(AttributeChange::Put(Attribute::Encryption(encryption)));
+        Ok(Some(keys))
+    }
+
     /// The keys that [`Self::new_replica_keys`] has created for a staged upload.
     pub(crate) async fn staged_keys(
         &self,
@@ -75,7 +94,10 @@ impl Handler<'_> {
         else {
             return Ok(None);
         };
-        let key = self.permitted_key(GENERATE, &encryption.scheme, false)?;
+        let key = match self.authorizer.is_site_transfer() {
+            true => named_key(&encryption.scheme),
+            false => self.permitted_key(GENERATE, &encryption.scheme, false)?,
+        };
         self.key_service()?.unwrap_keys(key, &encryption.sealed_key).await.map(Some)
     }
 

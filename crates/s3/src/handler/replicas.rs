@@ -181,6 +181,7 @@ impl Delivery<'_, '_> {
         if let Some(&BucketSetting::ObjectLock(Some(default))) =
             self.handler.setting(SettingKind::ObjectLock)
             && version.attributes.get(AttributeKind::Retention).is_none()
+            && !self.handler.authorizer.is_site_transfer()
         {
             version.attributes.change(AttributeChange::Put(Attribute::DefaultRetention(default)));
         }

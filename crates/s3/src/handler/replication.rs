@@ -34,10 +34,11 @@ impl Handler<'_> {
 
     /// The bucket that the request names as its sender, which must have been linked.
     pub(super) fn linked_source(&self) -> S3Result<BucketId> {
-        let source = self.request.number("source")?.map(BucketId);
+        let id = self.request.number("source")?.map(BucketId);
+        let mut sources = self.replication().into_iter().flat_map(|setting| &setting.sources);
         let is_linked =
-            |source: &BucketId| self.replication().is_some_and(|it| it.has_source(*source));
-        source.filter(|source| is_linked(source) && !self.caller.is_anonymous()).ok_or_else(|| {
+            sources.any(|it| Some(it.bucket) == id && it.is_site() == self.caller.is_other_site());
+        id.filter(|_| is_linked && !self.caller.is_anonymous()).ok_or_else(|| {
             S3Error::new(Code::InvalidBucketState, ReplicaRefusal::NotLinked.to_string())
         })
     }

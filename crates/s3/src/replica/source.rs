@@ -11,8 +11,8 @@ use ashlar_types::{Attribute, AttributeChange};
 pub struct Reader<'a> {
     /// The local storage.
     pub storage: &'a dyn Storage,
-    /// The id of the account that owns the bucket.
-    pub account: &'a str,
+    /// The id of the account that owns the bucket. With `None`, the KMS keys of all accounts are used.
+    pub account: Option<&'a str>,
     /// [`ashlar_types::replication::Destination::is_by_root`].
     pub is_by_root: bool,
 }
@@ -30,7 +30,7 @@ impl Reader<'_> {
         let key = match scheme {
             Scheme::Customer => return Ok(found),
             Scheme::Managed => None,
-            Scheme::Named(key) if key.account != self.account => {
+            Scheme::Named(key) if self.account.is_some_and(|own| own != key.account) => {
                 return denied(format!("its KMS key {} belongs to another account", key.name));
             }
             Scheme::Named(key) if !self.is_by_root && service.requires_allow(key) => {

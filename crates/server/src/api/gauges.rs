@@ -7,6 +7,7 @@ use ashlar_api::status::{Capacity, Health, Status};
 use ashlar_api::targets::TargetInfo;
 use ashlar_control::ops::bucket_usage::BucketUsage;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use ashlar_flow::site::Summary;
 use ashlar_host::Monotonic;
 use metrics::gauge;
 use std::cmp::Reverse;
@@ -44,6 +45,9 @@ impl Worker for ClusterGauges {
             record_space(&status);
             record_buckets(buckets, config.admin.bucket_metrics_max);
             record_targets(targets, config.admin.bucket_metrics_max);
+            if let Some(site) = self.0.sites.summary() {
+                record_site(&site, host.clock.wall_ms());
+            }
             gauge!("ashlar_cluster_until_full_seconds")
                 .set(growth.seconds_until_full(step.now, &status.capacity));
         });
@@ -139,6 +143,15 @@ fn record_targets(mut targets: Vec<TargetInfo>, tenant_count_max: usize) {
         gauge!("ashlar_target_last_loss_timestamp_seconds", &labels)
             .set(float(backlog.last_loss_ms.unwrap_or(0) / 1000));
     }
+}
+
+fn record_site(site: &Summary, now_ms: u64) {
+    let failing_ms =
+        site.failure.as_ref().map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms));
+    gauge!("ashlar_site_primary").set(u8::from(site.is_primary));
+    gauge!("ashlar_site_term").set(float(site.term));
+    gauge!("ashlar_site_failing_seconds").set(float(failing_ms) / 1000.0);
+    gauge!("ashlar_site_conflicts").set(float(site.conflicts.len() as u64));
 }
 
 #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]

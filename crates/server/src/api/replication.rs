@@ -12,6 +12,7 @@ use ashlar_api::replication::{
     NodeTransfers, SelectBucketId, SelectDestination,
 };
 use ashlar_api::{ApiError, Empty};
+use ashlar_flow::job::api_error;
 use ashlar_flow::notify::merge;
 use ashlar_s3::Failure;
 use ashlar_s3::access::BucketState;
@@ -126,6 +127,9 @@ async fn remove(
     let state = writable(&services, &call, &request.bucket).await?;
     let removed =
         select(&services, &state.bucket, request.destination.as_deref()).await?.destination;
+    if removed.is_site() {
+        Box::pin(services.sites.remove_stale_link(&state.bucket)).await.map_err(api_error)?;
+    }
     let edit = |old: &Replication| {
         with_rules(
             old,
@@ -207,8 +211,10 @@ fn name_of(destination: &Destination) -> String {
 /// The only destination that `wanted` matches.
 async fn select(services: &Services, bucket: &Bucket, wanted: Option<&str>) -> Reply<Link> {
     let setting = services.client.replication(bucket).await.map_err(failed)?;
-    let matches =
-        |one: &&Destination| wanted.is_none_or(|name| name == one.target || name == name_of(one));
+    let matches = |one: &&Destination| match wanted {
+        Some(name) => name == one.target || name == name_of(one),
+        None => !one.is_site() || setting.destinations.len() == 1,
+    };
     let names = Vec::from_iter(setting.destinations.iter().map(name_of)).join(", ");
     match Vec::from_iter(setting.destinations.iter().filter(matches))[..] {
         [only] => Ok(setting.link(only)),
@@ -241,7 +247,8 @@ async fn gather(services: &Services, bucket: &Bucket) -> Reply<BucketReplication
         status.destinations.push(info);
     }
     status.bucket = bucket.name.to_string();
-    status.sources = setting.sources.into_iter().map(|source| source.name).collect();
+    let sources = setting.sources.into_iter().filter(|source| !source.is_site());
+    status.sources = sources.map(|source| source.name).collect();
     Ok(status)
 }
 
@@ -249,6 +256,7 @@ fn describe(link: &Link) -> DestinationInfo {
     let mut info = DestinationInfo::default();
     info.destination = name_of(&link.destination);
     match (link.is_mirror(), link.is_two_way) {
+        _ if link.destination.is_site() => "site",
         (true, _) => "mirror",
         (_, true) => "two-way",
         _ => "one-way",

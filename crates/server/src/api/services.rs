@@ -23,6 +23,7 @@ pub(crate) struct Services {
     pub(crate) migrations: ashlar_flow::job::Migrations,
     pub(crate) targets: ashlar_flow::notify::Targets,
     pub(crate) replicator: ashlar_flow::replicate::Replicator,
+    pub(crate) sites: ashlar_flow::site::Sites,
     /// `None` on a node without metadata.
     pub(crate) leading: Option<ashlar_control::worker::leading::Leading>,
     pub(crate) auditor: Arc<Auditor>,

@@ -7,7 +7,7 @@ use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
-use crate::api::{target_problems, targets};
+use crate::api::{site_problems, target_problems, targets};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
 use ashlar_api::status::{
@@ -97,12 +97,17 @@ pub(super) async fn gather(services: &Services) -> Report {
     };
     let is_unmet =
         |wanted: &Profile| overview.map.wide.is_some_and(|used| used.parity < wanted.parity);
+    let now_ms = services.host.clock.wall_ms();
     let evidence = problems::Evidence {
         lost_objects: audit.map_or(0, |audit| audit.durability.lost.objects),
         unmet_profile: services.config.profile().ok().flatten().filter(is_unmet),
         assessment,
         key_problem: key_protection::problem(&keys),
-        target_problems: target_problems::find(&targets.targets, services.host.clock.wall_ms()),
+        target_problems: [
+            site_problems::find(services.sites.summary(), now_ms),
+            target_problems::find(&targets.targets, now_ms),
+        ]
+        .concat(),
     };
     status.problems = problems::find(&status, &evidence);
     status.health = status.problems.first().map_or(Health::Healthy, |worst| worst.severity);

@@ -3,6 +3,7 @@
 use ashlar_api::status::{Health, Problem};
 use ashlar_api::targets::TargetInfo;
 use ashlar_types::notification::Target;
+use ashlar_types::site::PEER;
 use std::cmp::Reverse;
 
 /// A target may fail for this long, for example while it restarts.
@@ -21,6 +22,7 @@ pub(super) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
         let is_store = target.kind == Target::STORE;
         for (what, remedy) in [loss(target, now_ms), delay(target)].into_iter().flatten() {
             let (purpose, what, remedy) = match is_store {
+                true if target.name == PEER => ("replication", what, "see `ashlar site status`"),
                 true => ("replication", what, STORE_REMEDY),
                 false => ("notification", what, remedy),
             };

@@ -14,6 +14,7 @@ use ashlar_auth::Directory;
 use ashlar_flow::notify::merge;
 use ashlar_types::identity::Account;
 use ashlar_types::notification::{Target, TargetName};
+use ashlar_types::site::Site;
 use ashlar_types::{BucketId, ClusterMap, RangeDescriptor};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -117,6 +118,8 @@ pub(super) async fn gather(
     for owner in directory.accounts().filter(|owner| account.is_none_or(|id| id == owner.id)) {
         let names =
             directory.list::<Target>(&owner.id).map(|one| TargetName::new(&owner.id, &one.name));
+        // The backlog of the other site names the buckets of all accounts.
+        let names = names.filter(|name| account.is_none() || *name != Site::target());
         backlogs.extend(names.map(|name| (name, Backlog::default())));
     }
     let (request, mut all) =

@@ -18,6 +18,7 @@ use ashlar_control::ranges::RangeLimits;
 use ashlar_control::worker::leading::Leading;
 use ashlar_control::worker::runner::Runner;
 use ashlar_flow::notify::Notifier;
+use ashlar_flow::site::SiteWorker;
 use ashlar_meta::Busy;
 use ashlar_node::DataNode;
 use ashlar_placement::Settings;
@@ -68,6 +69,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
     start_roles(runner, &duty, &control, &parts.archive, parts.leading(), config);
     if let Some(leading) = parts.leading() {
         control.start_feed_workers(runner, &leading, auth, config.meta.feed_bytes_max);
+        runner.start(SiteWorker(services.sites.clone()));
         runner
             .spawn("deliver notifications", Notifier::new(services.targets.clone(), leading).run());
     }

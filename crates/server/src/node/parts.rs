@@ -24,6 +24,7 @@ use ashlar_control::worker::work::Work;
 use ashlar_flow::job::{Migrations, Sources};
 use ashlar_flow::notify::Targets;
 use ashlar_flow::replicate::Replicator;
+use ashlar_flow::site::Sites;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -68,9 +69,11 @@ impl Parts {
         let day_ms = config.s3.lifecycle_day_seconds.saturating_mul(1000);
         let targets =
             Targets::new(auth.clone(), &config.s3.region, outbound::for_targets(host, config));
+        let replicator = Replicator::new(targets.clone());
         let services = Arc::new(Services {
             migrations: Migrations::new(sources, day_ms),
-            replicator: Replicator::new(targets.clone()),
+            sites: Sites::new(replicator.clone()),
+            replicator,
             targets,
             leading: storage.meta.clone().map(|meta| Leading {
                 client: client.clone(),

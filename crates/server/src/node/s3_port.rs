@@ -5,6 +5,7 @@ use super::outbound;
 use super::parts::Parts;
 use crate::api::replication::share_bandwidth;
 use crate::api::services::Services;
+use crate::api::site_port::SitePort;
 use crate::config::NodeConfig;
 use crate::identity::RootKey;
 use anyhow::Result;
@@ -72,7 +73,10 @@ fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Resul
         .with_access_rules(config.s3.access_rules())
         .with_auth(auth.clone())
         .with_linker(Arc::new(services.replicator.clone()))
-        .with_query_api(Arc::new(queries.with_sign_on(sign_on)))
+        .with_query_api(Arc::new(SitePort {
+            services: Arc::clone(services),
+            queries: queries.with_sign_on(sign_on),
+        }))
         .with_website_domains(config.s3.website_domains.clone())
         .with_signature_rules(config.s3.signature_rules()))
 }

@@ -26,6 +26,11 @@ pub fn position_after(newest: Generation, time_ms: u64, site: u16) -> Generation
     Generation(tick << 16 | u64::from(site))
 }
 
+/// Whether a lifecycle rule has added this delete marker. It then directly follows the expired version, and so precedes its own time.
+pub fn is_expiration_marker(position: Generation, modified_ms: u64) -> bool {
+    !precedes_positions(position) && (position.0 >> 20) + 1000 < modified_ms
+}
+
 /// Whether a generation is from before its bucket was replicated. A position is greater from February 1970 on.
 pub fn precedes_positions(generation: Generation) -> bool {
     generation.0 < 1 << 52
@@ -128,6 +133,8 @@ pub struct Tombstone {
     pub name: VersionName,
     /// The position at which its legal hold was last changed, or 0. The hold was off afterwards.
     pub hold_position: Generation,
+    /// A lifecycle rule has removed it, so only the other site gets the tombstone.
+    pub is_expiration: bool,
 }
 
 /// See [`crate::RangeOp::Replicate`]. It can be repeated, and commutes with other commands of its kind.

@@ -71,6 +71,9 @@ impl Needs {
     }
 
     pub(super) fn require(&self, authorizer: &Authorizer, key: &ObjectKey) -> S3Result<()> {
+        if authorizer.is_site_transfer() {
+            return authorizer.charge_pending();
+        }
         let body = keys::of_replica(authorizer, &self.attributes);
         let check =
             |action| Check { action, key: Some(key), body: Some(&body), ..authorizer.on_target() };

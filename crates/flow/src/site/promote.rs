@@ -1,0 +1,109 @@
+//! Makes a secondary the primary.
+
+use super::connection::Connection;
+use super::follower::Purpose;
+use super::handle::Sites;
+use super::protocol::Query;
+use super::state::{Pairing, is_stale_fence};
+use crate::notify::printable;
+use anyhow::{Context as _, Result, anyhow, ensure};
+use ashlar_api::sites::Promotion;
+use ashlar_types::bug;
+use std::time::Duration;
+
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
+
+impl Sites {
+    /// If the other site answers, its last changes are copied first. Only `force` overrides a failure of that.
+    pub async fn promote(&self, force: bool) -> Result<Promotion> {
+        let mut own = Pairing::load(self.auth()).await?;
+        let contact = Box::pin(async {
+            let connection = self.connect().await?;
+            let (peer, _) = connection.progress(&own).await?;
+            anyhow::Ok((connection, peer))
+        });
+        let (mut promotion, mut peer_term) = (Promotion::default(), 0);
+        let handover = match contact.await {
+            Ok((connection, peer)) => {
+                (own, peer_term) = (own.observe(self.auth(), &peer).await?, peer.term);
+                let handover = match own.is_primary() {
+                    true => Ok(()),
+                    false => self.take_over_in_time(&connection).await,
+                };
+                match handover {
+                    Err(error) if !force => return Err(error.context(
+                        "this site was not promoted, and the other may have stepped down; repeat the command, or pass --force to discard its last configuration changes",
+                    )),
+                    handover => handover,
+                }
+            }
+            Err(error) => Err(error),
+        };
+        promotion.handover_error = handover.err().map(|error| printable(&format!("{error:#}")));
+        // The other site may have been promoted without this one's knowledge, and the latest promotion must win.
+        let overrules = own.is_primary() && force && promotion.handover_error.is_some();
+        promotion.was_primary = own.is_primary() && !overrules;
+        if !promotion.was_primary {
+            promotion.synced_ms = Pairing::load(self.auth()).await?.synced_ms();
+            let seen = own.state.term;
+            peer_term = peer_term.max(seen + u64::from(overrules));
+            let revision = || self.auth().last_known().revision();
+            own = own
+                .update(self.auth(), |stored| promote(stored, seen, peer_term, revision()))
+                .await?;
+            tracing::warn!(term = own.state.term, "this site is now the primary");
+        }
+        promotion.term = own.state.term;
+        Ok(promotion)
+    }
+
+    async fn take_over_in_time(&self, connection: &Connection<'_>) -> Result<()> {
+        let taking =
+            self.host().clock.timeout(HANDOVER_TIMEOUT, Box::pin(self.take_over(connection)));
+        let late = |_| anyhow!("the handover took more than {} s", HANDOVER_TIMEOUT.as_secs());
+        taking.await.map_err(late)?
+    }
+
+    /// Copies the configuration, makes it read-only at the other site, and copies the rest.
+    async fn take_over(&self, connection: &Connection<'_>) -> Result<()> {
+        loop {
+            let own = Pairing::load(self.auth()).await?;
+            let (peer, _) = connection.progress(&own).await?;
+            let is_ahead = !peer.is_primary && own.sender(self.auth()).recency() >= peer.recency();
+            if own.is_primary() || is_ahead {
+                return Ok(());
+            }
+            ensure!(
+                peer.is_primary || !(own.state.is_restored && own.state.was_primary),
+                "this site was restored from a time when the sites had no contact, so either may have the newer configuration; to use the other's, promote that site"
+            );
+            match self.follow(connection, own, &peer, Purpose::Handover).await {
+                Ok(()) if !peer.is_primary => return Ok(()),
+                Ok(()) => {
+                    let own = Pairing::load(self.auth()).await?;
+                    let asking = connection.ask(&own, Query::HandOver);
+                    asking.await.context("cannot ask the primary to step down")?;
+                    if bug!("handover-without-last-changes") {
+                        return Ok(());
+                    }
+                }
+                // The worker has started a round of its own. It starts none once the other site has stepped down.
+                Err(error) if is_stale_fence(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// `seen` is the term in which the promotion was decided.
+fn promote(stored: &mut Pairing, seen: u64, peer_term: u64, revision: u64) -> Result<()> {
+    // The other site would follow it, and lose its identities.
+    ensure!(
+        stored.state.is_complete,
+        "this site has never had a complete copy of the configuration; to use it on its own, run `ashlar site unpair --force`"
+    );
+    if !stored.is_primary() || stored.state.term == seen {
+        stored.promote(peer_term, revision);
+    }
+    Ok(())
+}
