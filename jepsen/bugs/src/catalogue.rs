@@ -867,6 +867,34 @@ pub const CATALOGUE: &[Bug] = &[
         faults: "kill --work replicate",
         seed: Seed::Known(6),
     },
+    Bug {
+        id: "old-primary-stays",
+        what: "a primary keeps its role although the other site has a later term",
+        breaks: "C16",
+        faults: "split --work failover",
+        seed: Seed::Known(2),
+    },
+    Bug {
+        id: "secondary-accepts-settings",
+        what: "a secondary site accepts configuration changes from clients",
+        breaks: "C16",
+        faults: "split --work failover",
+        seed: Seed::Known(2),
+    },
+    Bug {
+        id: "objects-overtake-settings",
+        what: "a primary sends objects before the secondary has their configuration",
+        breaks: "C16",
+        faults: "split --work failover",
+        seed: Seed::Known(2),
+    },
+    Bug {
+        id: "handover-without-last-changes",
+        what: "a site is promoted without the changes that preceded the other's stepping down",
+        breaks: "C16",
+        faults: "split --work failover",
+        seed: Seed::Known(2),
+    },
 ];
 
 /// The bug of this name.

@@ -120,7 +120,7 @@ impl Client {
             Work::Buckets => self.race_for_buckets(options).await,
             Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
             Work::Large => self.stream_large_objects(options).await,
-            Work::Feed | Work::Notify | Work::Replicate => {
+            Work::Feed | Work::Notify | Work::Replicate | Work::Failover => {
                 unreachable!("this work has no clients in the history")
             }
         }
@@ -130,7 +130,12 @@ impl Client {
     pub(crate) async fn audit_beside(&self, work: Work, gateway: usize) -> bool {
         match work {
             // objects in parts are objects
-            Work::Uploads | Work::Large | Work::Feed | Work::Notify | Work::Replicate => true,
+            Work::Uploads
+            | Work::Large
+            | Work::Feed
+            | Work::Notify
+            | Work::Replicate
+            | Work::Failover => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,

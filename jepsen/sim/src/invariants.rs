@@ -7,6 +7,7 @@ pub(crate) mod arrived;
 pub(crate) mod c13;
 pub(crate) mod c14;
 pub(crate) mod c15;
+pub(crate) mod c16;
 pub(crate) mod d1;
 pub(crate) mod d2;
 pub(crate) mod d3;

@@ -254,6 +254,8 @@ pub(crate) enum Work {
     Notify,
     /// Buckets replicate to and from a second cluster. No seed draws it.
     Replicate,
+    /// A second cluster is paired as a site, and both are promoted at random. It allows no other work, and no quota.
+    Failover,
 }
 
 impl Work {

@@ -1,7 +1,7 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
-use crate::invariants::{Seen, arrived, c13, c14, c15, d1, d3, d4, d7, l1, r4, watch, whole};
+use crate::invariants::{Seen, arrived, c13, c14, c15, c16, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
 use crate::nemesis::Nemesis;
@@ -77,6 +77,10 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         true => Some(c15::Links::start(&world, &options).await?),
         false => None,
     };
+    let failovers = match options.work.contains(&Work::Failover) {
+        true => Some(c16::Failovers::start(&world, &recorder, &options).await?),
+        false => None,
+    };
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -111,6 +115,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         }
         if let Some(links) = links {
             links.check(&recorder).await?;
+        }
+        if let Some(failovers) = failovers {
+            failovers.check(&recorder).await?;
         }
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
@@ -239,7 +246,7 @@ fn hands(work: Work) -> Range<u64> {
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
         Work::Large => 24..26,
-        Work::Feed | Work::Notify | Work::Replicate => 0..0,
+        Work::Feed | Work::Notify | Work::Replicate | Work::Failover => 0..0,
     }
 }
 

@@ -3,9 +3,9 @@
 //! The run's bucket has a mirror from the start, and gets a one-way destination during the faults. Another pair of buckets
 //! replicates both ways while both sites write.
 
-mod setup;
-mod state;
-mod writer;
+pub(super) mod setup;
+pub(super) mod state;
+pub(super) mod writer;
 
 use super::c14::eventually;
 use crate::client::BUCKET;
@@ -91,7 +91,7 @@ impl Links {
 }
 
 /// Waits until nothing is queued and both sides list the same, and compares the content. Returns the listing.
-async fn converged(
+pub(super) async fn converged(
     name: &str,
     sides: &[Side; 2],
     list: impl AsyncFn(&Side) -> Option<Versions>,

@@ -16,11 +16,11 @@ use ashlar_types::replication::{Destination, LinkId, Rule};
 /// Each site's name for the other.
 const TARGET: &str = "other";
 
-fn endpoint(site: &World) -> String {
+pub(crate) fn endpoint(site: &World) -> String {
     format!("http://{}:9000", site.addresses()[0])
 }
 
-pub(super) async fn create(world: &World, name: &str, is_versioned: bool) -> Result<Side> {
+pub(crate) async fn create(world: &World, name: &str, is_versioned: bool) -> Result<Side> {
     let side = Side::new(world, name);
     let name = side.bucket.clone();
     let created = side.ask(0, move |backend| async move {

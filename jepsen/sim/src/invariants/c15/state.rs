@@ -19,37 +19,37 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// By key and position.
-pub(super) type Versions = BTreeMap<(String, Generation), Version>;
+pub(crate) type Versions = BTreeMap<(String, Generation), Version>;
 
 /// What both sides must agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Version {
+pub(crate) struct Version {
     /// `None` in a mirror.
-    pub(super) name: Option<VersionName>,
+    pub(crate) name: Option<VersionName>,
     modified_ms: u64,
     /// The size and the ETag, unless it is a delete marker.
-    pub(super) object: Option<(u64, Option<Etag>)>,
+    pub(crate) object: Option<(u64, Option<Etag>)>,
     tags: Option<Attribute>,
 }
 
 /// A bucket in one of the sites.
 #[derive(Clone)]
-pub(super) struct Side {
-    pub(super) world: World,
-    pub(super) bucket: BucketName,
+pub(crate) struct Side {
+    pub(crate) world: World,
+    pub(crate) bucket: BucketName,
 }
 
 impl Side {
-    pub(super) fn new(world: &World, bucket: &str) -> Self {
+    pub(crate) fn new(world: &World, bucket: &str) -> Self {
         Self { world: world.clone(), bucket: BucketName::parse(bucket).expect("a valid name") }
     }
 
-    pub(super) fn place(&self, key: &str) -> Place {
+    pub(crate) fn place(&self, key: &str) -> Place {
         Place { bucket: self.bucket.clone(), key: ObjectKey::parse(key).expect("a short key") }
     }
 
     /// The result of a request to a gateway, if it succeeds.
-    pub(super) async fn ask<T, F>(
+    pub(crate) async fn ask<T, F>(
         &self,
         gateway: usize,
         request: impl FnOnce(Arc<dyn Backend>) -> F,
@@ -62,12 +62,12 @@ impl Side {
         within(REQUEST_TIMEOUT, door.life.spawn(request(door.backend))).await?.ok()
     }
 
-    pub(super) async fn find(&self) -> Option<Bucket> {
+    pub(crate) async fn find(&self) -> Option<Bucket> {
         let name = self.bucket.clone();
         ask(&self.world, 0, |client| async move { client.bucket_now(&name).await }).await?.ok()?
     }
 
-    pub(super) async fn versions(&self) -> Option<Versions> {
+    pub(crate) async fn versions(&self) -> Option<Versions> {
         let (id, mut all) = (self.find().await?.row.bucket, Versions::new());
         let mut next = Some(Bookmark::default());
         while let Some(from) = next {
@@ -83,7 +83,7 @@ impl Side {
     }
 
     /// The current objects, with only what a mirror keeps of them.
-    pub(super) async fn current_objects(&self) -> Option<Versions> {
+    pub(crate) async fn current_objects(&self) -> Option<Versions> {
         let mut newest = Versions::new();
         for ((key, _), version) in self.versions().await? {
             let object = version.object.map(|(size, _)| (size, None));
@@ -97,7 +97,7 @@ impl Side {
     }
 
     /// The MD5 digest of an object's content.
-    pub(super) async fn read(&self, key: &str, version: Option<VersionName>) -> Option<[u8; 16]> {
+    pub(crate) async fn read(&self, key: &str, version: Option<VersionName>) -> Option<[u8; 16]> {
         let place = self.place(key);
         self.ask(0, move |backend| async move {
             let content = backend.get(&place, version, Span::All).await?.content;
@@ -108,7 +108,7 @@ impl Side {
     }
 
     /// The destinations that have yet to get something.
-    pub(super) async fn backlog(&self) -> Option<Vec<DestinationInfo>> {
+    pub(crate) async fn backlog(&self) -> Option<Vec<DestinationInfo>> {
         let request = SelectBucket { bucket: self.bucket.to_string() };
         let mut status =
             call(&self.world, |api| async move { api.call(&STATUS, &request).await }).await?;
@@ -127,7 +127,7 @@ fn summary(version: &ReplicaVersion) -> Version {
 }
 
 /// The first version that is not the same on both sides.
-pub(super) fn difference(own: &Versions, other: &Versions) -> Option<String> {
+pub(crate) fn difference(own: &Versions, other: &Versions) -> Option<String> {
     let at = own.keys().chain(other.keys()).find(|at| own.get(*at) != other.get(*at))?;
     Some(format!("{at:?} is {:?} here and {:?} there", own.get(at), other.get(at)))
 }

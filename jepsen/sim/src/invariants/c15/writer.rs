@@ -11,14 +11,14 @@ const KEYS_MAX: u64 = 4;
 
 /// What one writer did to versions that have ids.
 #[derive(Default)]
-pub(super) struct Writes {
+pub(crate) struct Writes {
     written: Vec<VersionName>,
     /// The versions that it tried to delete, and whether that was acknowledged.
     deleted: Vec<(VersionName, bool)>,
 }
 
 /// Runs until the faults of its site are over.
-pub(super) async fn write(side: Side, number: u64, options: Options) -> Writes {
+pub(crate) async fn write(side: Side, number: u64, options: Options) -> Writes {
     let (dice, mut writes) = (Dice::new(options.seed ^ (number + 1) << 48), Writes::default());
     while !side.world.is_safety_over() {
         tokio::time::sleep(dice.millis(0, 400)).await;
@@ -64,7 +64,7 @@ async fn any_version(side: &Side, dice: &Dice) -> Option<(String, VersionName)> 
 }
 
 /// The first version that was lost or has returned.
-pub(super) fn problem(all: &[Writes], versions: &Versions) -> Option<String> {
+pub(crate) fn problem(all: &[Writes], versions: &Versions) -> Option<String> {
     let exists = |name: &VersionName| versions.values().any(|version| version.name == Some(*name));
     let deleted = || all.iter().flat_map(|writes| &writes.deleted);
     if let Some((name, _)) = deleted().find(|(name, is_done)| *is_done && exists(name)) {
