@@ -231,8 +231,8 @@ fn c16_an_expiration_reaches_the_other_site_and_none_of_its_destinations() {
         let (mut primary, mut secondary) = (config(1), config(2));
         primary.links[0].destination.target = ashlar_types::site::PEER.to_owned();
         secondary.links[0].destination.remote = archive;
-        from.send(configure(2, primary));
-        to.send(configure(2, secondary.clone()));
+        from.range.duty(configure(2, primary));
+        to.range.duty(configure(2, secondary.clone()));
         let version = from.put("k");
         from.drain_to(&mut to);
         assert_eq!(to.queue(Lane::Waiting).len(), 1);
@@ -245,7 +245,7 @@ fn c16_an_expiration_reaches_the_other_site_and_none_of_its_destinations() {
         assert!(to.versions().first().is_none_or(|newest| newest.1.object.is_none()));
         assert_eq!(to.queue(Lane::Waiting), []);
         secondary.links[0].destination.resync_ms = 1;
-        to.send(configure(3, secondary));
+        to.range.duty(configure(3, secondary));
         to.scan();
         assert_eq!(to.queue(Lane::Waiting), []);
     }
