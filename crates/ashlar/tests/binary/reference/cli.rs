@@ -24,6 +24,7 @@ const VARIABLES: &[(&str, &str)] = &[
         "Secret for `--peers`. This and the root keys can be read from a file: add `_FILE` to the name.",
     ),
     ("ASHLAR_LOG", "Log filter: a level such as `debug`, or a list such as `warn,ashlar=info`."),
+    ("ASHLAR_PEER_SECRET_KEY", "For `ashlar site pair`, in place of `--peer-secret-file`."),
     ("ASHLAR_RESTART_DISKS", "Set by the server when it restarts itself. Do not set it."),
     ("ASHLAR_RESTART_KEYS", "Set by the server when it restarts itself. Do not set it."),
     ("ASHLAR_ROOT_ACCESS_KEY", "Root access key of a new cluster. Generated if unset."),
