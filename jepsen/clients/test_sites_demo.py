@@ -79,7 +79,7 @@ def the_demo_fails_over_under_load_and_hands_back(clusters):
         record.verify(first)
         record.verify(second)
 
-    assert "has handed over" in demo.ashlar("site", "promote")
+    assert "The other site is the secondary" in demo.ashlar("site", "promote")
     first.sync()
     equal([second.roles(), second.compare()], [("secondary", "primary", 3), first.compare()])
     demo.process.terminate()
