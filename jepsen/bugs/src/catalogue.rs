@@ -872,7 +872,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a primary keeps its role although the other site has a later term",
         breaks: "C16",
         faults: "split --work failover",
-        seed: Seed::Sought(&[2]),
+        seed: Seed::Known(2),
     },
     Bug {
         id: "secondary-accepts-settings",
@@ -893,7 +893,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a site is promoted without the changes that preceded the other's stepping down",
         breaks: "C16",
         faults: "split --work failover",
-        seed: Seed::Sought(&[2]),
+        seed: Seed::Known(2),
     },
 ];
 
