@@ -36,7 +36,7 @@ pub struct Site {
     pub id: String,
     /// The role.
     pub role: SiteRole,
-    /// [`RootOp::Follow`] must name it. Raising it stops whoever is copying from the primary.
+    /// [`RootOp::Follow`] must name it. Raising it stops a copy that is in progress.
     pub fence: u64,
     /// The key with which both sites sign their requests.
     pub key: Option<AccessKey>,

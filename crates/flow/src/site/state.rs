@@ -171,7 +171,7 @@ impl Pairing {
     ) -> Result<Self> {
         let update = auth.update(|directory, changes| {
             let old = Self::of(directory)?;
-            ensure!(old.id() == self.id(), "the cluster was paired anew");
+            ensure!(old.id() == self.id(), "the pairing was replaced");
             let mut new = old.clone();
             change(&mut new)?;
             if new != old {
