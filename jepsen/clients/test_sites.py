@@ -372,6 +372,28 @@ def existing_and_later_identities_buckets_and_objects_follow(clusters):
 
 
 @check
+def only_the_site_that_accepts_a_write_sends_its_notification(clusters):
+    primary, secondary = clusters.paired()
+    hook = clusters.stack.enter_context(Webhook()).start()
+    tenant = primary.new_account().versioned()
+    arn = json.loads(tenant.command("target", "add", "hook", hook.url, "--json"))["arn"]
+    rule = {"QueueArn": arn, "Events": ["s3:ObjectCreated:*"]}
+    tenant.s3.put_bucket_notification_configuration(**tenant.where, NotificationConfiguration={"QueueConfigurations": [rule]})
+    primary.sync()
+    tenant.put("k", 1)
+    primary.sync()
+    # The events of a key are ordered, so one for the replica would precede this one.
+    secondary.view(tenant).put("k", 2)
+
+    def sizes():
+        events = {request.id: request.object["size"] for request in hook.acknowledged() if request.message.get("Records")}
+        return sorted(events.values())
+
+    eventually(lambda: set(sizes()), {1, 2})
+    equal(sizes(), [1, 2])
+
+
+@check
 def a_deleted_bucket_with_objects_at_the_secondary_is_a_conflict_until_it_is_merged_or_emptied(clusters):
     primary, secondary = clusters.paired()
     kept = primary.new_account().versioned()
