@@ -58,12 +58,18 @@ impl Step<'_, '_> {
         if !self.must_change(known.as_ref(), epoch, BucketState::Fenced)? {
             return Ok(false);
         }
-        if self.usage(bucket)?.objects > 0 || self.is_migrating(bucket)? {
+        if self.is_in_use(bucket)? {
             return Err(Refusal::BucketNotEmpty.into());
         }
         let versioning = known.map_or(Versioning::Off, |known| known.versioning);
         self.put_bucket(&BucketRow { bucket, epoch, state: BucketState::Fenced, versioning })?;
         Ok(true)
+    }
+
+    /// Whether the bucket cannot be deleted. A key that deletes and recreates it must not end its history.
+    pub(crate) fn is_in_use(&self, bucket: BucketId) -> Result<bool, CatalogError> {
+        let is_held = |known: KnownBucket| known.is_migrating() || known.recording().is_some();
+        Ok(self.usage(bucket)?.objects > 0 || self.known_bucket(bucket)?.is_some_and(is_held))
     }
 
     pub(crate) fn unfence_bucket(
@@ -131,7 +137,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Keeps the quota slice, the migration mode, the change feed and replication.
+    /// Keeps the quota slice, the migration mode, the change feed, replication and history.
     fn put_bucket(&mut self, row: &BucketRow) -> Result<(), CatalogError> {
         let known = match self.known_bucket(row.bucket)? {
             Some(known) => KnownBucket { row: row.clone(), ..known },

@@ -64,7 +64,7 @@ impl<'a> Change<'a> {
 }
 
 impl Step<'_, '_> {
-    /// Writes the version rows and the `null` pointer, frees the content of a removed version, updates usage, queues the change for
+    /// Writes the version rows and the `null` pointer, hides or frees a removed version, updates usage, queues the change for
     /// replication and records the event.
     ///
     /// Store a new version's content afterwards: it may have the same row keys as the content that is freed.
@@ -73,6 +73,9 @@ impl Step<'_, '_> {
         crate::tests::changes::record(change);
         let Change { at, cause, before, after, moved } = *change;
         if let (Cause::Edit(_), Some(edited)) = (cause, after) {
+            if let (Cause::Edit(Edit::Redescribe), Some(Version::Current(row))) = (cause, before) {
+                self.hide_description(at, row)?;
+            }
             self.write_row(at, edited, Some(edited.encode()));
             self.track_change(change)?;
             return self.record_event(change);
@@ -84,7 +87,9 @@ impl Step<'_, '_> {
             self.insert_version(at, Version::Noncurrent(row));
         }
         if let Some(before) = before {
-            self.free_version(at, before)?;
+            if !self.hide(at, before, after)? {
+                self.free_version(at, before)?;
+            }
             self.expire_foreign_id(at, before);
             if !(cause == Cause::Delete && after.is_none() && bug!("delete-without-effect")) {
                 self.remove_version(at, before);
@@ -123,7 +128,11 @@ impl Step<'_, '_> {
         self.txn.write_version(Permit(()), version.key(at), value);
     }
 
-    fn free_version(&mut self, at: &KeyPoint, version: Version<'_>) -> Result<(), CatalogError> {
+    pub(crate) fn free_version(
+        &mut self,
+        at: &KeyPoint,
+        version: Version<'_>,
+    ) -> Result<(), CatalogError> {
         let (Version::Current(row) | Version::Noncurrent(row)) = version else { return Ok(()) };
         match &row.content {
             ObjectContent::Plain(content) => self.free(at, row.object, content),
@@ -134,8 +143,12 @@ impl Step<'_, '_> {
         }
     }
 
-    /// Makes the repair index refer to the object by its generation, which also finds a noncurrent version.
-    fn own_as_version(&mut self, at: &KeyPoint, row: &ObjectRow) -> Result<(), CatalogError> {
+    /// Makes the repair index refer to the object by its generation, which also finds a noncurrent or hidden version.
+    pub(crate) fn own_as_version(
+        &mut self,
+        at: &KeyPoint,
+        row: &ObjectRow,
+    ) -> Result<(), CatalogError> {
         let ObjectContent::Plain(content) = &row.content else { return Ok(()) };
         let (at, generation, object) = (at.clone(), row.generation, row.object);
         let extents = self.txn.extents_of(&at, object, content)?;

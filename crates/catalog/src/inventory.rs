@@ -3,22 +3,27 @@
 //! Each page is one view; between two pages the range goes on. So the walk goes in the direction in which an extent
 //! can move between families: a current object or a part may be freed into the gc queue, and nothing ever leaves the
 //! gc queue for a record. Objects are walked by key, each key from its newest version on, whether that is the current
-//! object or an older one: a version's place never changes. Other families are walked in the order of their keys. A part stays
+//! object, an older one or a hidden one: a version's place never changes. Other families are walked in the order of their keys. A part stays
 //! in its row when its upload becomes an object; therefore *every* part row is met in the second stage, also those that
 //! the manifest of an object has listed in the first.
 
-use crate::CatalogError;
+use crate::history::{Entries, Entry, Place};
 use crate::key::{self, family};
 use crate::manifest::Wanted;
 use crate::merged::Versions;
-use crate::row::{ExtentRow, ObjectContent, ObjectRow, PartRow, UploadStateRow, VersionRow};
+use crate::row::{ExtentRow, ObjectContent, ObjectRow, PartRow, UploadStateRow};
 use crate::txn::Txn;
+use crate::{CatalogError, KeySpan};
 use ashlar_types::{
     ExtentId, ExtentOwner, Generation, HeldContent, InventoryEntry, InventoryPosition, KeyPoint,
-    OBJECT_VERSIONS, ObjectId, PAGE_ENTRIES_MAX, RangeAnswer, RangeDescriptor, UploadId, decode,
+    OBJECT_VERSIONS, ObjectId, PAGE_ENTRIES_MAX, RangeAnswer, RangeDescriptor, UploadId, bug,
+    decode,
 };
 
 type Row = (Vec<u8>, Vec<u8>);
+
+/// In a position, stands for the end of a version. No part has this number.
+const ALL_PARTS: u16 = u16::MAX;
 
 /// A page of what a range names, behind a position, of about so many extents. `version`: by which the range applies.
 pub(crate) fn page(
@@ -100,31 +105,71 @@ impl<'a, 'v> Page<'a, 'v> {
         }
     }
 
+    /// The same for hidden versions.
+    fn hidden(&self, after: Option<&InventoryPosition>) -> KeySpan {
+        let from = match after {
+            Some(InventoryPosition::Object(at) | InventoryPosition::ObjectPart { at, .. }) => {
+                key::of_key(family::HIDDEN, at)
+            }
+            Some(InventoryPosition::Version { at, generation }) => {
+                behind(key::hidden(at, *generation, u128::MAX))
+            }
+            Some(InventoryPosition::VersionPart { at, generation, object, .. }) => {
+                key::hidden(at, *generation, object.0)
+            }
+            _ => Vec::new(),
+        };
+        let (start, end) = key::object_interval(family::HIDDEN, &self.range.interval);
+        (from.max(start), end)
+    }
+
+    /// The position between a version that was given and the next one, which may have the same generation.
+    fn between(
+        &self,
+        (at, generation, id): (KeyPoint, Generation, u128),
+        next: &Entry,
+    ) -> InventoryPosition {
+        if !self.has_versions {
+            InventoryPosition::Object(at)
+        } else if next.at == at && next.row.generation() == generation {
+            InventoryPosition::VersionPart {
+                at,
+                generation,
+                object: ObjectId(id),
+                number: ALL_PARTS,
+            }
+        } else {
+            InventoryPosition::Version { at, generation }
+        }
+    }
+
     /// Where to go on, if not all was given.
     fn objects(
         &mut self,
         after: Option<&InventoryPosition>,
     ) -> Result<Option<InventoryPosition>, CatalogError> {
-        let mut versions = self.versions(after);
+        let mut versions = Entries::new(self.txn, self.versions(after), self.hidden(after));
         let mut last = None;
         while let Some(found) = versions.next()? {
-            if self.room == 0 {
-                return Ok(last);
+            let is_hidden = matches!(found.place, Place::Hidden(_));
+            if was_given(&found, after) || (is_hidden && bug!("audit-skips-history")) {
+                continue;
             }
-            let (at, generation) = (found.at.clone(), found.generation());
-            match found.row {
-                VersionRow::Object(object) => {
-                    if let Some(inside) = self.object(&at, object, found.is_current, after)? {
+            if self.room == 0 {
+                return Ok(last.map(|last| self.between(last, &found)));
+            }
+            let (at, generation, id) = (found.at.clone(), found.row.generation(), found.id);
+            let is_current = matches!(found.place, Place::Current);
+            match found.into_owner() {
+                Some(object) => {
+                    if let Some(inside) = self.object(&at, object, is_current, after)? {
                         return Ok(Some(inside));
                     }
                 }
                 // it names nothing, and takes its time
-                VersionRow::Marker(_) => self.room -= 1,
+                None => self.room -= 1,
             }
-            last = Some(match self.has_versions {
-                true => InventoryPosition::Version { at, generation },
-                false => InventoryPosition::Object(at),
-            });
+            last = Some((at, generation, id));
         }
         Ok(None)
     }
@@ -263,6 +308,13 @@ impl<'a, 'v> Page<'a, 'v> {
         }
         Ok(None)
     }
+}
+
+/// Whether a position inside a generation lies after the version.
+fn was_given(entry: &Entry, after: Option<&InventoryPosition>) -> bool {
+    matches!(after, Some(InventoryPosition::VersionPart { at, generation, object, number })
+        if (at, *generation) == (&entry.at, entry.row.generation())
+            && (entry.id, ALL_PARTS) <= (object.0, *number))
 }
 
 /// The first row that can follow.

@@ -32,6 +32,8 @@ pub(crate) mod family {
     pub(crate) const EVENT: u8 = b'f';
     /// Range: extents to delete.
     pub(crate) const GARBAGE: u8 = b'g';
+    /// Object: removed versions that the bucket's history keeps.
+    pub(crate) const HIDDEN: u8 = b'h';
     /// Object: the migration mark of a key.
     pub(crate) const MARK: u8 = b'i';
     /// Object: the generation of an imported version.
@@ -70,10 +72,11 @@ pub(crate) mod family {
     pub(crate) const ROOT: u8 = b'z';
 
     /// Keyed by bucket and key, in byte order.
-    pub(crate) const OF_OBJECTS: [u8; 13] = [
+    pub(crate) const OF_OBJECTS: [u8; 14] = [
         CURRENT,
         INLINE,
         REFERRERS,
+        HIDDEN,
         MARK,
         FOREIGN_ID,
         DELETED,
@@ -204,6 +207,18 @@ pub(crate) fn null_pointer(at: &KeyPoint) -> VersionKey {
 /// Whether a row of `v` is such a pointer.
 pub(crate) fn is_null_pointer(row: &[u8]) -> bool {
     row.ends_with(&u64::MAX.to_be_bytes())
+}
+
+/// The newest version comes first. Replication can add a removed version again, so the generation alone is not unique.
+pub(crate) fn hidden(at: &KeyPoint, generation: Generation, id: u128) -> Vec<u8> {
+    behind_key(family::HIDDEN, at, &[&(!generation.0).to_be_bytes(), &id.to_be_bytes()])
+}
+
+/// All rows of one key in an object family.
+pub(crate) fn key_interval(family: u8, at: &KeyPoint) -> KeySpan {
+    let start = of_key(family, at);
+    let end = successor(&start);
+    (start, end)
 }
 
 pub(crate) fn inline(at: &KeyPoint, object: ObjectId) -> Vec<u8> {

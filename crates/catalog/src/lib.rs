@@ -17,6 +17,7 @@ mod cursor;
 mod deleted;
 mod feed;
 mod foreign_ids;
+mod history;
 mod inventory;
 mod key;
 mod lifecycle;

@@ -6,8 +6,8 @@
 use crate::key::{self, family};
 use crate::merged::{Found, Versions};
 use crate::row::{MarkerRow, ObjectRow, VersionRow, summary};
-use crate::txn::Txn;
-use crate::{CatalogError, KeySpan, View};
+use crate::txn::{Source, Txn};
+use crate::{CatalogError, KeySpan};
 use ashlar_types::{
     AttributeKind, Attributes, BucketId, Interval, KeyPoint, ListEntry, ListVersions,
     PAGE_ENTRIES_MAX, Page, PageWith, VersionEntry, VersionName, bug, common_prefix, decode,
@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 
 /// What is to be walked.
 pub(crate) struct Walk<'a> {
-    pub(crate) view: &'a dyn View,
+    pub(crate) view: Source<'a>,
     pub(crate) interval: &'a Interval,
     pub(crate) family: u8,
     pub(crate) bucket: BucketId,
@@ -127,16 +127,14 @@ pub(crate) const UPLOADS: u8 = family::UPLOAD;
 /// The family in which older versions are listed.
 pub(crate) const VERSIONS: u8 = family::VERSION;
 
-/// The entry of a current object. Rows of formats 1 and 2 have no attributes, so only their summary
+/// The entry of a current object. Rows of formats 1, 2 and 4 have no attributes, so only their summary
 /// is decoded.
 pub(crate) fn object_entry(
     Row { key, value }: Row<'_>,
     kinds: &[AttributeKind],
 ) -> Result<(ListEntry, Attributes), CatalogError> {
     let attributes = match value {
-        [3..=u8::MAX, ..] if !kinds.is_empty() => {
-            decode::<ObjectRow>(value)?.attributes.select(kinds)
-        }
+        [3 | 5.., ..] if !kinds.is_empty() => decode::<ObjectRow>(value)?.attributes.select(kinds),
         _ => Attributes::default(),
     };
     Ok((ListEntry::Key { key, summary: summary(value)? }, attributes))

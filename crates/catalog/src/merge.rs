@@ -148,8 +148,7 @@ impl Range {
         let mut step = self.step(txn);
         let is_later = step.bucket_row(row.bucket)?.is_none_or(|known| known.epoch < row.epoch);
         let is_open = row.state == BucketState::Open;
-        let is_unused = step.usage(row.bucket)?.objects == 0 && !step.is_migrating(row.bucket)?;
-        if is_later && (is_open || is_unused) {
+        if is_later && (is_open || !step.is_in_use(row.bucket)?) {
             step.install_bucket(row)?;
         }
         Ok(())
@@ -203,6 +202,9 @@ fn in_use(
         // The neighbour would not know that the bucket's new versions need positions.
         if known.replication.is_some() && known.row.state == BucketState::Open {
             return Ok(Some(Refusal::HasReplication));
+        }
+        if known.recording().is_some() {
+            return Ok(Some(Refusal::HasHistory));
         }
         if has_slice(&known, apply_version) {
             return Ok(Some(Refusal::RangeInUse(InUse::Quota)));

@@ -13,17 +13,19 @@ use std::collections::VecDeque;
 const FIRST_ROWS: usize = 4;
 const ROWS_MAX: usize = 256;
 
+type Row = (Vec<u8>, Vec<u8>);
+
 /// The rows of one family.
-struct Cursor {
+pub(crate) struct Cursor {
     /// Where those begin that were not read; `None`: there are none.
     next: Option<Vec<u8>>,
     end: Option<Vec<u8>>,
-    read: VecDeque<(Vec<u8>, Vec<u8>)>,
+    read: VecDeque<Row>,
     ask_for: usize,
 }
 
 impl Cursor {
-    fn new((start, end): KeySpan) -> Self {
+    pub(crate) fn new((start, end): KeySpan) -> Self {
         Self { next: Some(start), end, read: VecDeque::new(), ask_for: FIRST_ROWS }
     }
 
@@ -47,6 +49,20 @@ impl Cursor {
             Some(from) => Self::new((from, self.end.take())),
             None => Self { next: None, ..Self::new((Vec::new(), None)) },
         };
+    }
+
+    pub(crate) fn pop(&mut self, txn: &Txn<'_>) -> Result<Option<Row>, CatalogError> {
+        self.fill(txn)?;
+        Ok(self.read.pop_front())
+    }
+
+    /// Skips the rest of a key's rows in `family`, and keeps later rows that were read.
+    pub(crate) fn skip_key(&mut self, family: u8, at: &KeyPoint) {
+        let (_, Some(end)) = key::key_interval(family, at) else { return };
+        self.read.drain(..self.read.partition_point(|(row, _)| *row < end));
+        if self.next.as_ref().is_some_and(|next| *next < end) {
+            self.seek(Some(end));
+        }
     }
 
     /// What tells rows of the same key apart comes last.
@@ -111,6 +127,12 @@ impl<'a, 'v> Versions<'a, 'v> {
         let behind = |family| key::successor(&key::point(family, bucket, prefix));
         self.currents.seek(behind(key::family::CURRENT));
         self.olders.seek(behind(key::family::VERSION));
+    }
+
+    /// Skips the remaining versions of a key.
+    pub(crate) fn skip_key(&mut self, at: &KeyPoint) {
+        self.currents.skip_key(key::family::CURRENT, at);
+        self.olders.skip_key(key::family::VERSION, at);
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<Found>, CatalogError> {

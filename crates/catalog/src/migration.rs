@@ -87,6 +87,7 @@ impl Step<'_, '_> {
         }
         let (from, to) = self.rows_of(family::UPLOAD, known.row.bucket);
         if self.usage(known.row.bucket)?.objects > 0
+            || known.recording().is_some()
             || !self.txn.rows(&from, to.as_deref(), 1)?.is_empty()
         {
             return Err(Refusal::BucketNotEmpty.into());
@@ -227,6 +228,7 @@ impl Step<'_, '_> {
             version: id.map_or(VersionName::Null, ForeignId::name),
             token: None,
             foreign_id: id.cloned(),
+            since: self.history_stamp(),
         };
         let new = Version::Marker(&marker);
         Ok(self.add_version(at, Cause::Delete, current.as_ref(), new, versioning)?)

@@ -101,6 +101,8 @@ impl Step<'_, '_> {
             has_id: versioning == Versioning::On,
             revision: 0,
             attributes: self.start_retention(attributes.clone(), op.modified_ms),
+            since: self.history_stamp(),
+            content_since: None,
         };
         self.add_version(&op.at, Cause::Put, current.as_ref(), Version::Current(&row), versioning)?;
         self.store(&owner, &op.content)?;
@@ -153,6 +155,7 @@ impl Step<'_, '_> {
         }
         self.check_new_version(&op.at, attributes.unwrap_or(&row.attributes), versioning)?;
         let before = row.clone();
+        self.restamp(&op.at, &mut row)?;
         row.generation = self.version_generation(&op.at)?;
         row.modified_ms = op.modified_ms;
         row.description = op.description.clone();

@@ -1,7 +1,7 @@
 //! A range: its head in memory, and how an entry is applied.
 //!
 //! Per command: is the session refused, is the result remembered, are the extents its own, then the operation; what it
-//! came to is remembered. Refusals that a caller mends and sends again under the same seq (`BucketEpoch`, `NoRoom`,
+//! came to is remembered. Refusals that a caller mends and sends again under the same seq (`BucketEpoch`, `Frozen`, `NoRoom`,
 //! `OutsideRange`, `RequesterRequired`) are not remembered, and their extents are not freed: the resend names them again.
 
 use crate::key::{self, family};
@@ -265,6 +265,7 @@ impl Range {
             is_replicated: false,
             sender: None,
             is_remote_expiration: false,
+            history: None,
         }
     }
 
@@ -360,6 +361,7 @@ impl Range {
             }
             RangeOp::Feed(op) => self.step(txn).feed(op),
             RangeOp::Replication(bucket, op) => self.step(txn).replication(*bucket, op),
+            RangeOp::History(bucket, op) => self.step(txn).history(*bucket, op),
             RangeOp::Lifecycle(batch) => self.step(txn).lifecycle(batch),
             RangeOp::ChangeSlice(step) => self.step(txn).change_slice(step),
             RangeOp::Abandon(op) => self.abandon(txn, caller, op),

@@ -1,18 +1,19 @@
 //! The reads of a range. Each is answered from one view that has applied the read index (R11).
 
 use crate::content::Pieces;
+use crate::history::{Entries, Entry, HistoryReader};
 use crate::key::{self, family};
 use crate::list::{OBJECTS, Row, UPLOADS, VERSIONS, Walk, object_entry, version_page};
 use crate::manifest::{PartWindow, Wanted};
-use crate::merged::{Found, Versions};
 use crate::object::{is_own_success, written};
 use crate::range::{HEAD_FIELD, SPLIT_FIELD};
 use crate::row::{
     Completed, ExtentRow, HeadRow, KnownBucket, MarkerRow, MissingRow, ObjectContent, ObjectRow,
     PartRow, ResultRow, SplitRow, UploadRow, UploadStateRow, UsageRow, VersionRow,
 };
-use crate::txn::Txn;
+use crate::txn::{Source, Txn};
 use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
+use ashlar_types::history::{HistoryAnswer, HistoryQuery};
 use ashlar_types::migration::{MigrationAnswer, MigrationQuery};
 use ashlar_types::{
     Applied, AttributeKind, Attributes, BucketId, BucketShare, BucketState, COLLECT_SHARDS_MAX,
@@ -51,7 +52,7 @@ impl<E: Into<CatalogError>> From<E> for Stop {
 /// (R11): the head of the range that applies may be further by then.
 pub struct RangeReader<'a> {
     descriptor: RangeDescriptor,
-    view: &'a dyn View,
+    view: Source<'a>,
     txn: Txn<'a>,
 }
 
@@ -59,7 +60,11 @@ impl<'a> RangeReader<'a> {
     /// The range in `view`; `None`: it has no rows there.
     pub fn open(view: &'a dyn View, id: RangeId) -> Result<Option<Self>, CatalogError> {
         let descriptor = descriptor_in(view, id)?;
-        Ok(descriptor.map(|descriptor| Self { descriptor, view, txn: Txn::new(view) }))
+        Ok(descriptor.map(|descriptor| Self::over(descriptor, Source { view, point: None })))
+    }
+
+    fn over(descriptor: RangeDescriptor, view: Source<'a>) -> Self {
+        Self { descriptor, view, txn: Txn::over(view) }
     }
 
     /// Its epoch and interval in the view.
@@ -238,10 +243,11 @@ impl<'a> RangeReader<'a> {
             }
             RangeQuery::VersionPieces { at, version, object, from, to } => {
                 self.inside(at)?;
-                let row = self.version_row(at, Some(*version))?;
-                if row.object != *object {
-                    return Err(QueryRefusal::NoSuchVersion.into());
-                }
+                let row = match self.version_row(at, Some(*version)) {
+                    Ok(row) if row.object == *object => row,
+                    Err(Stop::Failed(error)) => return Err(Stop::Failed(error)),
+                    _ => self.recorded(at, *object)?.ok_or(QueryRefusal::NoSuchVersion)?,
+                };
                 let parts = self.txn.part_window(at, &row, Wanted::StoredBytes(*from, *to))?;
                 Ok(RangeAnswer::Pieces(self.pieces(at, &row, &parts, *from, *to)?))
             }
@@ -257,11 +263,41 @@ impl<'a> RangeReader<'a> {
             RangeQuery::Replication(query) => {
                 Ok(crate::replication::answer(&self.txn, &self.descriptor, query)?)
             }
+            RangeQuery::History(query) => self.history(query),
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
                 Ok(RangeAnswer::MergeState(Box::new(state)))
             }
         }
+    }
+
+    fn history(&self, query: &HistoryQuery) -> Result<RangeAnswer, Stop> {
+        let reader = HistoryReader { txn: &self.txn, range: &self.descriptor };
+        Ok(RangeAnswer::History(match query {
+            HistoryQuery::Read(bucket, past, query) => {
+                self.overlapping(*bucket)?;
+                reader.check(*bucket, *past)??;
+                let view = Source { point: Some(past.point), ..self.view };
+                return Self::over(self.descriptor.clone(), view).answer(query);
+            }
+            HistoryQuery::Compare(compare) => {
+                self.inside(&KeyPoint::new(compare.bucket, &compare.from[..]))?;
+                HistoryAnswer::Differences(reader.compare(compare)??)
+            }
+            HistoryQuery::Prunable { bucket, retention, from, is_one_key } => {
+                self.inside(&KeyPoint::new(*bucket, &from.key[..]))?;
+                HistoryAnswer::Prunable(reader.prunable(
+                    *bucket,
+                    retention.as_ref(),
+                    from,
+                    *is_one_key,
+                )?)
+            }
+            HistoryQuery::Buckets(only) => {
+                only.map_or(Ok(()), |bucket| self.overlapping(bucket))?;
+                HistoryAnswer::Buckets(reader.buckets(*only)?)
+            }
+        }))
     }
 
     fn migration(&self, query: &MigrationQuery) -> Result<MigrationAnswer, Stop> {
@@ -395,12 +431,21 @@ impl<'a> RangeReader<'a> {
         to: u64,
     ) -> Result<RangeAnswer, Stop> {
         self.inside(at)?;
-        let row = self.current(at)?;
-        if row.object != object {
-            return Err(QueryRefusal::NoSuchKey.into());
-        }
+        let row = match self.txn.current(at)? {
+            Some(row) if row.object == object => row,
+            _ => self.recorded(at, object)?.ok_or(QueryRefusal::NoSuchKey)?,
+        };
         let parts = self.txn.part_window(at, &row, Wanted::StoredBytes(from, to))?;
         Ok(RangeAnswer::Pieces(self.pieces(at, &row, &parts, from, to)?))
+    }
+
+    /// Finds a content in a bucket with history, for a read that continues.
+    fn recorded(&self, at: &KeyPoint, object: ObjectId) -> Result<Option<ObjectRow>, CatalogError> {
+        let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), at.bucket))?;
+        match known.and_then(|known| known.history) {
+            Some(_) => self.txn.content_owner(at, object),
+            None => Ok(None),
+        }
     }
 
     fn current(&self, at: &KeyPoint) -> Result<ObjectRow, Stop> {
@@ -587,7 +632,7 @@ impl<'a> RangeReader<'a> {
     fn share(&self, bucket: BucketId) -> Result<BucketShare, CatalogError> {
         let usage: Option<UsageRow> = self.txn.get(&key::usage(self.id(), bucket))?;
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), bucket))?;
-        let UsageRow { objects, bytes, uploading } = usage.unwrap_or_default();
+        let UsageRow { objects, bytes, uploading, .. } = usage.unwrap_or_default();
         let slice = known.and_then(|known| known.slice).and_then(|slice| slice.bytes);
         Ok(BucketShare { objects, bytes, uploading, slice })
     }
@@ -670,19 +715,19 @@ impl<'a> RangeReader<'a> {
     fn middle(&self) -> Result<Option<KeyPoint>, CatalogError> {
         let half = self.count_objects()? / 2;
         let span = |family| key::object_interval(family, &self.descriptor.interval);
-        let mut versions = Versions::new(&self.txn, span(family::CURRENT), span(family::VERSION));
-        let Some(Found { at: first, .. }) = versions.next()? else { return Ok(None) };
+        let mut versions = Entries::within(&self.txn, span);
+        let Some(Entry { at: first, .. }) = versions.next()? else { return Ok(None) };
         let behind = |family| {
             let from = key::successor(&key::of_key(family, &first));
             (from.unwrap_or_default(), span(family).1)
         };
         // asked again and again where there is nothing else
-        let mut others = Versions::new(&self.txn, behind(family::CURRENT), behind(family::VERSION));
+        let mut others = Entries::within(&self.txn, behind);
         if others.next()?.is_none() {
             return Ok(None);
         }
         let mut visited = 1;
-        while let Some(Found { at, .. }) = versions.next()? {
+        while let Some(Entry { at, .. }) = versions.next()? {
             if visited >= half && at != first {
                 return Ok(Some(at));
             }

@@ -5,6 +5,7 @@
 //! The root's directory, buckets and quotas follow the ranges.
 
 use crate::feed::recovered_feeds;
+use crate::history::Recording;
 use crate::key::{self, family};
 use crate::range::{MERGE_FIELD, export_intervals, head_rows};
 use crate::row::{KnownBucket, MergeRow, Slice, UsageRow, counted};
@@ -15,8 +16,8 @@ use crate::{
     restore_range,
 };
 use ashlar_types::{
-    BucketId, BucketRow, ClusterMap, Epoch, Generation, Interval, LOST, RangeDescriptor, RangeId,
-    SliceChanged, decode, encode,
+    Bucket, BucketId, BucketRow, ClusterMap, Epoch, Generation, Interval, LOST, RangeDescriptor,
+    RangeId, SliceChanged, decode, encode,
 };
 use std::collections::BTreeMap;
 
@@ -150,13 +151,21 @@ impl Reconciliation {
     ) -> Result<Rows, CatalogError> {
         let mut known = BTreeMap::new();
         for (_, value) in txn.rows_under(&key::of_range(family::BUCKET, source.descriptor.id))? {
-            let KnownBucket { row, mode, replication, .. } = decode(&value)?;
+            let KnownBucket { row, mode, replication, history, .. } = decode(&value)?;
             if self.buckets.get(&row.bucket).is_none_or(|newest| newest.epoch < row.epoch) {
                 self.buckets.insert(row.bucket, row.clone());
             }
             // The root's setting may be older than the range's, and must still replace it.
             let replication = replication.map(|_| 0);
-            known.insert(row.bucket, KnownBucket { mode, replication, ..KnownBucket::new(row) });
+            known.insert(
+                row.bucket,
+                KnownBucket { mode, replication, history, ..KnownBucket::new(row) },
+            );
+        }
+        known.values_mut().for_each(|it| it.history = it.history.map(Recording::without_setting));
+        for (Bucket { row, .. }, setting) in self.root.histories() {
+            let entry = known.entry(row.bucket).or_insert_with(|| KnownBucket::new(row.clone()));
+            entry.history = Some(entry.history.unwrap_or_default().recovered(setting));
         }
         for row in self.root.buckets_with_quota() {
             let bytes = Some(usage.get(&row.bucket).map_or(0, UsageRow::used));
@@ -193,6 +202,8 @@ fn count_objects(view: &dyn View, interval: &Interval) -> Result<(Usage, u128), 
                 total.objects += found.objects;
                 total.bytes += found.bytes;
                 total.uploading += found.uploading;
+                total.hidden_objects += found.hidden_objects;
+                total.hidden_bytes += found.hidden_bytes;
             }
             (Ok(_), None) => failure = Some(CatalogError::Inconsistent("malformed row key")),
             (Err(error), _) => failure = Some(error),

@@ -89,7 +89,7 @@ impl Step<'_, '_> {
                 Some(_) | None => return Ok(None),
             },
             ExtentOwner::Version { at, generation, object } => {
-                match self.txn.object_at(at, *generation)? {
+                match self.txn.object_at(at, *generation, *object)? {
                     Some(ObjectRow {
                         object: found,
                         content: ObjectContent::Plain(content),
@@ -132,7 +132,7 @@ impl Step<'_, '_> {
                 }
             }
             ExtentOwner::Version { at, generation, object } => {
-                let before = self.txn.object_at(at, *generation)?.ok_or_else(lost)?;
+                let before = self.txn.object_at(at, *generation, *object)?.ok_or_else(lost)?;
                 let mut record = before.clone();
                 if record.object != *object {
                     return Err(lost());

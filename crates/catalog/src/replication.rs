@@ -143,7 +143,7 @@ impl Step<'_, '_> {
     }
 
     /// Cluster time can be far behind after an outage, so a change has the time of its request.
-    fn change_time_ms(&self) -> u64 {
+    pub(crate) fn change_time_ms(&self) -> u64 {
         self.source.as_ref().map_or(self.head.time_ms, Source::time_ms)
     }
 }

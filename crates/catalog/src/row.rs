@@ -4,7 +4,9 @@
 //! apart from records: their first extents in the row, more of them in extent rows, the inline tail in a row of its own.
 
 use crate::CatalogError;
+use crate::history::{HiddenRow, Recording};
 use crate::key::{self, VersionKey, family};
+use ashlar_types::history::Stamp;
 use ashlar_types::migration::{Mode, Phase};
 use ashlar_types::{
     Attribute, Attributes, BucketId, BucketRow, Checksum, DecodeError, Description, Etag, Extent,
@@ -42,7 +44,8 @@ pub(crate) enum ObjectContent {
 /// `c`: the current object of a key; in `v`, an older version. The fields of [`SummaryRow`] come first.
 ///
 /// Format 1 is the version `null`, format 2 one that has an id: their fields are the same, and end
-/// with `content`. Format 3 has all fields; it is used only if the object has or had attributes.
+/// with `content`. Format 3 ends with `attributes`; it is used only if the object has or had some.
+/// Formats 4 and 5 add the stamps. Format 4 omits `revision` and `attributes`, so that lists need not decode it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct ObjectRow {
     pub(crate) size: u64,
@@ -59,6 +62,10 @@ pub(crate) struct ObjectRow {
     /// Counts attribute changes. The generation cannot, because it is part of the version id.
     pub(crate) revision: u64,
     pub(crate) attributes: Attributes,
+    /// When it was committed, if the range recorded that.
+    pub(crate) since: Stamp,
+    /// When its content was committed, if a copy onto itself has changed `since`.
+    pub(crate) content_since: Option<Stamp>,
 }
 
 // postcard writes a struct and nested tuples alike: as the fields in order.
@@ -66,30 +73,36 @@ impl Serialize for ObjectRow {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let summary = (self.size, self.modified_ms, self.etag, &self.checksums);
         let rest = (self.object, self.generation, self.token, &self.description, &self.content);
-        if self.version() < 3 {
-            return (summary, rest).serialize(serializer);
+        let (attributes, stamps) =
+            ((self.revision, &self.attributes), (self.since, self.content_since));
+        match self.version() {
+            1 | 2 => (summary, rest).serialize(serializer),
+            3 => (summary, rest, self.has_id, attributes).serialize(serializer),
+            4 => (summary, rest, self.has_id, stamps).serialize(serializer),
+            _ => (summary, rest, self.has_id, attributes, stamps).serialize(serializer),
         }
-        (summary, rest, self.has_id, self.revision, &self.attributes).serialize(serializer)
     }
 }
 
 impl Versioned for ObjectRow {
     const NAME: &'static str = "object row";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 5;
 
     fn version(&self) -> u8 {
-        if self.revision > 0 || !self.attributes.is_empty() {
-            return 3;
+        let has_attributes = self.revision > 0 || !self.attributes.is_empty();
+        match (self.since != Stamp::default(), has_attributes) {
+            (true, true) => 5,
+            (true, false) => 4,
+            (false, true) => 3,
+            (false, false) => 1 + u8::from(self.has_id),
         }
-        if self.has_id { 2 } else { 1 }
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        matches!(version, 1 | 2).then(|| {
-            let (summary, rest) = whole(Self::NAME, version, body)?;
+        let plain = |(summary, rest), has_id| {
             let SummaryRow { size, modified_ms, etag, checksums } = summary;
             let (object, generation, token, description, content) = rest;
-            Ok(Self {
+            Self {
                 size,
                 modified_ms,
                 etag,
@@ -99,10 +112,22 @@ impl Versioned for ObjectRow {
                 token,
                 description,
                 content,
-                has_id: version == 2,
+                has_id,
                 revision: 0,
                 attributes: Attributes::default(),
-            })
+                since: Stamp::default(),
+                content_since: None,
+            }
+        };
+        Some(match version {
+            1 | 2 => whole(Self::NAME, version, body).map(|fields| plain(fields, version == 2)),
+            3 => whole(Self::NAME, version, body).map(|(fields, has_id, revision, attributes)| {
+                Self { revision, attributes, ..plain(fields, has_id) }
+            }),
+            4 => whole(Self::NAME, version, body).map(|(fields, has_id, since, content_since)| {
+                Self { since, content_since, ..plain(fields, has_id) }
+            }),
+            _ => return None,
         })
     }
 }
@@ -205,7 +230,7 @@ pub(crate) fn summary(row: &[u8]) -> Result<Summary, CatalogError> {
             detail,
         })
     };
-    let [1..=3, body @ ..] = row else {
+    let [1..=5, body @ ..] = row else {
         return Err(malformed("unsupported row format".to_owned()));
     };
     let (row, _rest) = postcard::take_from_bytes::<SummaryRow>(body)
@@ -224,7 +249,7 @@ pub(crate) enum VersionRow {
 
 /// A delete marker.
 ///
-/// Format 1: without a token. Format 2: with one. Format 3: with a foreign id.
+/// Format 1: without a token. Format 2: with one. Format 3: with a foreign id. Format 4: with a stamp.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct MarkerRow {
     pub(crate) generation: Generation,
@@ -233,6 +258,8 @@ pub(crate) struct MarkerRow {
     /// The request that made it.
     pub(crate) token: Option<RequestToken>,
     pub(crate) foreign_id: Option<ForeignId>,
+    /// When it was committed, if the range recorded that.
+    pub(crate) since: Stamp,
 }
 
 impl MarkerRow {
@@ -247,16 +274,20 @@ impl Serialize for MarkerRow {
         match self.version() {
             1 => first.serialize(serializer),
             2 => (first, self.token).serialize(serializer),
-            _ => (first, self.token, &self.foreign_id).serialize(serializer),
+            3 => (first, self.token, &self.foreign_id).serialize(serializer),
+            _ => (first, self.token, &self.foreign_id, self.since).serialize(serializer),
         }
     }
 }
 
 impl Versioned for MarkerRow {
     const NAME: &'static str = "delete marker row";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
 
     fn version(&self) -> u8 {
+        if self.since != Stamp::default() {
+            return 4;
+        }
         if self.foreign_id.is_some() {
             return 3;
         }
@@ -270,7 +301,12 @@ impl Versioned for MarkerRow {
             version,
             token,
             foreign_id: None,
+            since: Stamp::default(),
         };
+        if version == 3 {
+            let with_id = |(fields, foreign_id)| Self { foreign_id, ..row(fields) };
+            return Some(whole(Self::NAME, version, body).map(with_id));
+        }
         with_optional_field(Self::NAME, version, body).map(|fields| fields.map(row))
     }
 }
@@ -365,6 +401,13 @@ impl<'a> Version<'a> {
         }
     }
 
+    pub(crate) fn since(self) -> Stamp {
+        match self {
+            Self::Current(row) | Self::Noncurrent(row) => row.since,
+            Self::Marker(row) => row.since,
+        }
+    }
+
     pub(crate) fn size(self) -> u64 {
         match self {
             Self::Current(row) | Self::Noncurrent(row) => row.size,
@@ -376,12 +419,16 @@ impl<'a> Version<'a> {
 /// What usage counts for a row of an object family; nothing where it is no version of an object and no upload whose parts
 /// are counted.
 pub(crate) fn counted(row: &[u8], value: &[u8]) -> Result<UsageRow, CatalogError> {
-    let object = |bytes| UsageRow { objects: 1, bytes, uploading: 0 };
+    let object = |bytes| UsageRow { objects: 1, bytes, ..UsageRow::default() };
     match (row.first(), value) {
         (Some(&family::CURRENT), _) => Ok(object(summary(value)?.size)),
         (Some(&family::VERSION), _) if key::is_null_pointer(row) => Ok(UsageRow::default()),
         (Some(&family::VERSION), [OLDER_OBJECT, older @ ..]) => Ok(object(summary(older)?.size)),
         (Some(&family::VERSION), _) => Ok(object(0)),
+        (Some(&family::HIDDEN), _) => {
+            let bytes = HiddenRow::read(value)?.size();
+            Ok(UsageRow { hidden_objects: 1, hidden_bytes: bytes, ..object(bytes) })
+        }
         (Some(&family::UPLOAD_STATE), _) => {
             let uploading = match decode(value)? {
                 UploadStateRow::Counted { bytes, .. } => bytes,
@@ -525,7 +572,7 @@ pub(crate) struct MissingRow {
 /// `b`: a bucket as this range knows it.
 ///
 /// Format 1: without a slice. Format 2: with one. Format 3: with a mode. Format 4: with a change feed.
-/// Format 5: with replication.
+/// Format 5: with replication. Format 6: with history.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct KnownBucket {
     pub(crate) row: BucketRow,
@@ -537,11 +584,18 @@ pub(crate) struct KnownBucket {
     pub(crate) has_feed: bool,
     /// The revision of the replication setting. Once there is one, new versions get positions.
     pub(crate) replication: Option<u64>,
+    /// `None` if the bucket never kept its history.
+    pub(crate) history: Option<Recording>,
 }
 
 impl KnownBucket {
     pub(crate) fn new(row: BucketRow) -> Self {
-        Self { row, slice: None, mode: None, has_feed: false, replication: None }
+        Self { row, slice: None, mode: None, has_feed: false, replication: None, history: None }
+    }
+
+    /// The history state, if the range records changes.
+    pub(crate) fn recording(&self) -> Option<Recording> {
+        self.history.filter(|history| history.is_on())
     }
 
     pub(crate) fn is_migrating(&self) -> bool {
@@ -556,7 +610,9 @@ impl Serialize for KnownBucket {
             2 => (&self.row, self.slice).serialize(serializer),
             3 => (&self.row, self.slice, self.mode).serialize(serializer),
             4 => (&self.row, self.slice, self.mode, self.has_feed).serialize(serializer),
-            _ => (&self.row, self.slice, self.mode, self.has_feed, self.replication)
+            5 => (&self.row, self.slice, self.mode, self.has_feed, self.replication)
+                .serialize(serializer),
+            _ => (&self.row, self.slice, self.mode, self.has_feed, self.replication, self.history)
                 .serialize(serializer),
         }
     }
@@ -576,9 +632,12 @@ pub(crate) struct Slice {
 
 impl Versioned for KnownBucket {
     const NAME: &'static str = "bucket row of a range";
-    const VERSION: u8 = 5;
+    const VERSION: u8 = 6;
 
     fn version(&self) -> u8 {
+        if self.history.is_some() {
+            return 6;
+        }
         if self.replication.is_some() {
             return 5;
         }
@@ -593,6 +652,11 @@ impl Versioned for KnownBucket {
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
         let known = |(row, slice, mode)| Self { slice, mode, ..Self::new(row) };
+        if version == 5 {
+            let all =
+                |(fields, has_feed, replication)| Self { has_feed, replication, ..known(fields) };
+            return Some(whole(Self::NAME, version, body).map(all));
+        }
         if version == 4 {
             let with_feed = |(fields, has_feed)| Self { has_feed, ..known(fields) };
             return Some(whole(Self::NAME, version, body).map(with_feed));
@@ -607,22 +671,40 @@ impl Versioned for KnownBucket {
 
 /// `n`: what a bucket has in this range.
 ///
-/// Format 1: no part of an open upload is counted. Format 2: some are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// Format 1: no part of an open upload is counted. Format 2: some are. Format 3: with hidden versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 pub(crate) struct UsageRow {
     pub(crate) objects: u64,
     pub(crate) bytes: u64,
     /// Bytes of parts of open uploads.
-    #[serde(skip_serializing_if = "is_zero")]
     pub(crate) uploading: u64,
+    /// The part of `objects` and `bytes` that only the history keeps.
+    pub(crate) hidden_objects: u64,
+    pub(crate) hidden_bytes: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
-fn is_zero(bytes: &u64) -> bool {
-    *bytes == 0
+impl Serialize for UsageRow {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.version() {
+            1 => (self.objects, self.bytes).serialize(serializer),
+            2 => (self.objects, self.bytes, self.uploading).serialize(serializer),
+            _ => self.counts().serialize(serializer),
+        }
+    }
+}
+
+impl From<[u64; 5]> for UsageRow {
+    fn from([objects, bytes, uploading, hidden_objects, hidden_bytes]: [u64; 5]) -> Self {
+        Self { objects, bytes, uploading, hidden_objects, hidden_bytes }
+    }
 }
 
 impl UsageRow {
+    /// All fields, in order.
+    pub(crate) fn counts(&self) -> [u64; 5] {
+        [self.objects, self.bytes, self.uploading, self.hidden_objects, self.hidden_bytes]
+    }
+
     /// What a quota counts.
     pub(crate) fn used(&self) -> u64 {
         self.bytes.saturating_add(self.uploading)
@@ -631,15 +713,23 @@ impl UsageRow {
 
 impl Versioned for UsageRow {
     const NAME: &'static str = "usage row";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn version(&self) -> u8 {
+        if self.hidden_objects > 0 {
+            return 3;
+        }
         if self.uploading > 0 { 2 } else { 1 }
     }
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        let read = || whole(Self::NAME, version, body);
-        (version == 1).then(|| read().map(|(objects, bytes)| Self { objects, bytes, uploading: 0 }))
+        let row =
+            |(objects, bytes, uploading)| Self { objects, bytes, uploading, ..Self::default() };
+        Some(match version {
+            1 => whole(Self::NAME, version, body).map(|(objects, bytes)| row((objects, bytes, 0))),
+            2 => whole(Self::NAME, version, body).map(row),
+            _ => return None,
+        })
     }
 }
 

@@ -164,13 +164,13 @@ pub(crate) fn bucket_of(row: &[u8]) -> Result<BucketId, CatalogError> {
     bucket.map(BucketId).ok_or(CatalogError::Inconsistent("malformed key in a bucket row"))
 }
 
-/// What usage changes by: objects, their bytes, and those of parts of open uploads.
-type Change = [i128; 3];
+/// The change of each of [`UsageRow::counts`].
+type Change = [i128; 5];
 type Usages = BTreeMap<BucketId, Change>;
 
 /// All that usage counts, times a sign.
-fn change_by(usage: &UsageRow, sign: i128) -> Change {
-    [usage.objects, usage.bytes, usage.uploading].map(|count| sign * i128::from(count))
+pub(crate) fn change_by(usage: &UsageRow, sign: i128) -> Change {
+    usage.counts().map(|count| sign * i128::from(count))
 }
 
 fn count_object(
@@ -192,19 +192,17 @@ fn count_object(
     Ok(())
 }
 
-fn change_usage(txn: &mut Txn<'_>, row: Vec<u8>, by: Change) -> Result<(), CatalogError> {
-    let before: UsageRow = txn.get(&row)?.unwrap_or_default();
-    let sum = |total: u64, by: i128| {
-        u64::try_from(i128::from(total) + by)
-            .map_err(|_| CatalogError::Inconsistent("usage is not the sum of the objects"))
-    };
-    let [objects, bytes, uploading] = by;
-    let after = UsageRow {
-        objects: sum(before.objects, objects)?,
-        bytes: sum(before.bytes, bytes)?,
-        uploading: sum(before.uploading, uploading)?,
-    };
-    put_usage(txn, row, &after);
+pub(crate) fn change_usage(
+    txn: &mut Txn<'_>,
+    row: Vec<u8>,
+    by: Change,
+) -> Result<(), CatalogError> {
+    let mut counts = txn.get::<UsageRow>(&row)?.unwrap_or_default().counts();
+    for (total, by) in counts.iter_mut().zip(by) {
+        *total = u64::try_from(i128::from(*total) + by)
+            .map_err(|_| CatalogError::Inconsistent("usage is not the sum of the objects"))?;
+    }
+    put_usage(txn, row, &counts.into());
     Ok(())
 }
 

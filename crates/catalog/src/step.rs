@@ -1,5 +1,6 @@
 //! One command at work: the rows of its entry, the range's head, and what every operation needs of them.
 
+use crate::history::Recording;
 use crate::row::{ExtentRow, HeadRow, KnownBucket, Slice, UsageRow};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
@@ -46,6 +47,8 @@ pub(crate) struct Step<'s, 'v> {
     pub(crate) sender: Option<BucketId>,
     /// Whether a lifecycle rule has caused that change in the other cluster.
     pub(crate) is_remote_expiration: bool,
+    /// Set on admission if the bucket has or had history.
+    pub(crate) history: Option<Recording>,
 }
 
 impl Step<'_, '_> {
@@ -72,11 +75,16 @@ impl Step<'_, '_> {
             return Ok((known.row.versioning, known.slice));
         }
         let known = self.admit_bucket(at, epoch)?;
-        if (known.has_feed || self.is_replicated)
+        if (known.has_feed || self.is_replicated || self.is_recording())
             && self.source.is_none()
             && !bug!("change-without-event")
         {
             return Err(Refusal::RequesterRequired.into());
+        }
+        if let Some(number) = known.history.and_then(Recording::frozen)
+            && !bug!("write-during-snapshot")
+        {
+            return Err(Refusal::Frozen(number).into());
         }
         match self.txn.write_refusal(at, known.mode)? {
             Some(refusal) => Err(refusal.into()),
@@ -104,6 +112,7 @@ impl Step<'_, '_> {
             return Err(Refusal::BucketEpoch { known: Some(row.epoch) }.into());
         }
         self.is_replicated = known.replication.is_some();
+        self.history = known.history;
         Ok(known)
     }
 

@@ -1,8 +1,7 @@
 //! Finds the storage class of the object that an extent belongs to.
 
 use crate::CatalogError;
-use crate::key::{self, family};
-use crate::merged::Versions;
+use crate::history::Entries;
 use crate::row::{ObjectContent, ObjectRow, VersionRow};
 use crate::txn::Txn;
 use ashlar_types::{ExtentOwner, KeyPoint, STANDARD_CLASS, UploadId};
@@ -19,8 +18,8 @@ pub(crate) fn of_owners<'a>(
     for owner in owners {
         let class = match owner {
             ExtentOwner::Object { at, .. } => txn.current(at)?.as_ref().map(class_of),
-            ExtentOwner::Version { at, generation, .. } => {
-                txn.object_at(at, *generation)?.as_ref().map(class_of)
+            ExtentOwner::Version { at, generation, object } => {
+                txn.object_at(at, *generation, *object)?.as_ref().map(class_of)
             }
             ExtentOwner::Part { at, upload, .. } => {
                 if scanned.replace(at) != Some(at) {
@@ -36,12 +35,7 @@ pub(crate) fn of_owners<'a>(
 
 /// Scans the versions of a key, because the row that links a completed upload to its object expires.
 fn of_uploads(txn: &Txn<'_>, at: &KeyPoint) -> Result<BTreeMap<UploadId, String>, CatalogError> {
-    let span = |family| {
-        let start = key::of_key(family, at);
-        let end = key::successor(&start);
-        (start, end)
-    };
-    let mut versions = Versions::new(txn, span(family::CURRENT), span(family::VERSION));
+    let mut versions = Entries::of_key(txn, at);
     let mut classes = BTreeMap::new();
     while let Some(found) = versions.next()? {
         if let VersionRow::Object(row) = &found.row

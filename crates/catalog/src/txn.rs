@@ -4,8 +4,10 @@
 //! is taken out, what it writes is put in.
 
 use crate::change::Permit;
+use crate::history::PastRows;
 use crate::key::{VersionKey, family};
-use crate::{CatalogError, KeySpan, View, Writes};
+use crate::{CatalogError, KeySpan, View, Visit, Writes};
+use ashlar_types::history::Point;
 use ashlar_types::{Versioned, decode, encode};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -14,9 +16,51 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 /// Rows with their keys, in order.
 pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
+/// The rows of a view. With a point, its versions are replaced by those that existed then.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub(crate) view: &'a dyn View,
+    pub(crate) point: Option<Point>,
+}
+
+impl Source<'_> {
+    fn get(self, key: &[u8]) -> Result<Option<Vec<u8>>, CatalogError> {
+        match self.point.filter(|_| PastRows::has(key)) {
+            Some(point) => PastRows::new(self.view, point).get(key),
+            None => Ok(self.view.get(key)?),
+        }
+    }
+
+    /// See [`View::scan`]. The span must lie in one family.
+    pub(crate) fn scan(
+        self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: Visit<'_>,
+    ) -> Result<(), CatalogError> {
+        match self.point.filter(|_| PastRows::has(from)) {
+            Some(point) => PastRows::new(self.view, point).scan(from, to, visit),
+            None => Ok(self.view.scan(from, to, visit)?),
+        }
+    }
+
+    fn scan_batched(
+        self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        rows: usize,
+        visit: Visit<'_>,
+    ) -> Result<(), CatalogError> {
+        match self.point {
+            Some(_) => self.scan(from, to, visit),
+            None => Ok(self.view.scan_batched(from, to, rows, visit)?),
+        }
+    }
+}
+
 /// A view, and what has been written over it.
 pub(crate) struct Txn<'a> {
-    view: &'a dyn View,
+    view: Source<'a>,
     writes: Writes,
     /// Where the view may have rows that are gone.
     gone: Vec<KeySpan>,
@@ -24,6 +68,10 @@ pub(crate) struct Txn<'a> {
 
 impl<'a> Txn<'a> {
     pub(crate) fn new(view: &'a dyn View) -> Self {
+        Self::over(Source { view, point: None })
+    }
+
+    pub(crate) fn over(view: Source<'a>) -> Self {
         Self { view, writes: Writes::default(), gone: Vec::new() }
     }
 
@@ -110,7 +158,7 @@ impl<'a> Txn<'a> {
 
     /// A row as it was before anything was written.
     pub(crate) fn before(&self, key: &[u8]) -> Result<Option<Vec<u8>>, CatalogError> {
-        if self.is_gone(key) { Ok(None) } else { Ok(self.view.get(key)?) }
+        if self.is_gone(key) { Ok(None) } else { self.view.get(key) }
     }
 
     /// By how much what was written of a row changes the sum over the rows.

@@ -370,6 +370,8 @@ impl Step<'_, '_> {
             revision: 0,
             attributes: self
                 .start_retention(of_completed(upload.attributes.clone()), op.modified_ms),
+            since: self.history_stamp(),
+            content_since: None,
         })
     }
 

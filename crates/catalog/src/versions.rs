@@ -5,14 +5,15 @@
 //! pointer says at which generation.
 
 use crate::change::{Cause, Change, Edit, Move};
+use crate::history::HiddenRow;
 use crate::row::{MarkerRow, NullRow, ObjectRow, Version, VersionRow};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::lock::LockCheck;
 use ashlar_types::{
-    Applied, Delete, DeleteVersion, Generation, KeyPoint, Refusal, VersionId, VersionName,
-    Versioning,
+    Applied, Delete, DeleteVersion, Generation, KeyPoint, ObjectId, Refusal, VersionId,
+    VersionName, Versioning,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -124,15 +125,16 @@ impl Txn<'_> {
         first.first().map(|(_, value)| VersionRow::read(value)).transpose()
     }
 
-    /// The object that was committed at a generation, current or older, and the key of its row.
+    /// The object with this generation and content, whether it is current, noncurrent or hidden.
     pub(crate) fn object_at(
         &self,
         at: &KeyPoint,
         generation: Generation,
+        object: ObjectId,
     ) -> Result<Option<ObjectRow>, CatalogError> {
         match self.version_at(at, generation)? {
-            Some(VersionRow::Object(row)) => Ok(Some(row)),
-            Some(VersionRow::Marker(_)) | None => Ok(None),
+            Some(VersionRow::Object(row)) if row.object == object => Ok(Some(row)),
+            _ => Ok(self.hidden(at, generation, object.0)?.and_then(HiddenRow::into_owner)),
         }
     }
 
@@ -171,7 +173,7 @@ impl Step<'_, '_> {
         self.change(&Change { at, cause, before, after: Some(new), moved: kept.map(Move::Demoted) })
     }
 
-    /// Rewrites an object that may be current or noncurrent.
+    /// Rewrites an object that may be current, noncurrent or hidden.
     pub(crate) fn edit_version(
         &mut self,
         at: &KeyPoint,
@@ -179,6 +181,11 @@ impl Step<'_, '_> {
         before: &ObjectRow,
         after: &ObjectRow,
     ) -> Result<(), CatalogError> {
+        if matches!(edit, Edit::Repair | Edit::ShardLoss | Edit::Recode)
+            && self.edit_hidden(at, after)?
+        {
+            return Ok(());
+        }
         let is_current =
             self.txn.current(at)?.is_some_and(|row| row.generation == before.generation);
         let stored = if is_current { Version::Current } else { Version::Noncurrent };
@@ -212,6 +219,7 @@ impl Step<'_, '_> {
             version,
             token: self.kept_token(op),
             foreign_id: None,
+            since: self.history_stamp(),
         };
         self.add_version(at, cause, current, Version::Marker(&marker), versioning)?;
         Ok(Applied::Marked { version })

@@ -107,6 +107,8 @@ impl BucketSetting {
             Self::Replication(setting) => {
                 (setting.rules.len(), setting.rules.iter().map(|rule| rule.tags.len()).sum())
             }
+            // Its size is bounded, and a key that fills the quota must not prevent a restore.
+            Self::History(_) => return 0,
             Self::Policy(_) | Self::Acl(_) | Self::Encryption(_) => (0, 0),
             Self::Ownership(_)
             | Self::PublicAccessBlock(_)

@@ -18,6 +18,7 @@ pub mod cursor;
 pub mod encryption;
 pub mod feed;
 mod foreign_id;
+pub mod history;
 mod id;
 pub mod identity;
 mod inventory;

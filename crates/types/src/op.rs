@@ -168,6 +168,8 @@ pub enum RangeOp {
     Replication(BucketId, crate::replication::ReplicationOp),
     /// Merges a version or a removal from another bucket. Like a client's command, it needs [`RangeOp::Attributed`].
     Replicate(Box<crate::replication::Replicate>),
+    /// Configures, snapshots or prunes the history of a bucket.
+    History(BucketId, crate::history::HistoryOp),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).
@@ -606,6 +608,15 @@ pub enum Refusal {
     /// The bucket does not take a replica.
     #[error("{0}")]
     Replica(crate::replication::ReplicaRefusal),
+    /// The snapshot with this number is being taken: wait briefly, and send the command again.
+    #[error("a snapshot of the bucket is being taken: retry the request")]
+    Frozen(u64),
+    /// The range cannot end, because its neighbour would not record the bucket's history.
+    #[error("the range covers a bucket that keeps its history")]
+    HasHistory,
+    /// The bucket's history does not allow it.
+    #[error("{0}")]
+    History(crate::history::HistoryRefusal),
 }
 
 /// What keeps a range from ending.

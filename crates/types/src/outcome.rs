@@ -28,6 +28,7 @@ impl Refusal {
             Self::BucketEpoch { .. }
             | Self::OutsideRange
             | Self::NoRoom { .. }
+            | Self::Frozen(_)
             | Self::RequesterRequired => RefusalClass::Retryable,
             Self::SessionFenced | Self::Forgotten => RefusalClass::Indeterminate,
             Self::Abandoned => RefusalClass::Abandoned,
@@ -61,6 +62,8 @@ impl Refusal {
             | Self::FeedGap
             | Self::HasReplication
             | Self::Replica(_)
+            | Self::HasHistory
+            | Self::History(_)
             | Self::LockNeedsVersioning
             | Self::DeleteMarker { .. } => RefusalClass::Final,
         }

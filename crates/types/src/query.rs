@@ -159,6 +159,8 @@ pub enum RangeQuery {
     Feed(crate::feed::FeedQuery),
     /// A read of replication state.
     Replication(crate::replication::ReplicationQuery),
+    /// A read of a bucket's history.
+    History(crate::history::HistoryQuery),
 }
 
 /// Which bytes of an object a read wants.
@@ -342,6 +344,8 @@ pub enum RangeAnswer {
     Feed(crate::feed::FeedAnswer),
     /// The answer to [`RangeQuery::Replication`].
     Replication(crate::replication::ReplicationAnswer),
+    /// The answer to [`RangeQuery::History`].
+    History(crate::history::HistoryAnswer),
 }
 
 /// A page, and where the next one begins.
@@ -479,6 +483,12 @@ pub enum QueryRefusal {
         /// When it was committed, in milliseconds since 1970.
         modified_ms: u64,
     },
+    /// Snapshots were removed after the reader saw its own: check with the root that it still exists.
+    #[error("the bucket's snapshots changed concurrently: retry the request")]
+    SnapshotsChanged,
+    /// The past state cannot be read.
+    #[error("the snapshot was removed, or the time is outside the bucket's history")]
+    NoSuchPast,
 }
 
 impl Versioned for RangeQuery {

@@ -609,6 +609,8 @@ pub enum RootQuery {
     /// The changes of the topology since this state. Earlier releases would refuse it, so callers send `Map` with the state
     /// attached, and the server translates that.
     Topology(Option<u128>),
+    /// The buckets whose history needs work at this time.
+    HistoryWork(u64),
 }
 
 /// How the root answers.
@@ -669,6 +671,8 @@ pub enum RootAnswer {
     DailyUsage(crate::metering::UsageRows),
     /// The changes of the topology.
     Topology(Box<crate::topology::TopologyUpdate>),
+    /// The answer to [`RootQuery::HistoryWork`].
+    HistoryWork(Vec<crate::history::HistoryWork>),
 }
 
 /// A session that is open.

@@ -119,6 +119,8 @@ table! {
     Notifications(crate::notification::Notifications) since crate::NOTIFICATION_VERSIONS.root,
     /// The rules for replication, and the buckets that replicate to this one.
     Replication(Box<crate::replication::Replication>) since crate::REPLICATION_VERSIONS.root,
+    /// The time window, the snapshots and the latest restore.
+    History(Box<crate::history::History>) since crate::HISTORY_VERSIONS.root,
 }
 
 table! {

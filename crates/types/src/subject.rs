@@ -46,6 +46,7 @@ impl RangeOp {
             Self::Attributed(_, op) => return op.subject(),
             Self::SetBucket(_)
             | Self::Replication(..)
+            | Self::History(..)
             | Self::Feed(_)
             | Self::SetMode(_)
             | Self::FenceBucket { .. }
@@ -106,6 +107,7 @@ impl RangeOp {
             Self::Attributed(_, op) => return op.set_bucket_epoch(epoch),
             Self::Abandon(_)
             | Self::Replication(..)
+            | Self::History(..)
             | Self::Feed(_)
             | Self::SetMode(_)
             | Self::SetBucket(_)

@@ -15,13 +15,14 @@ pub struct ApplyVersions {
     /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves. 7: bucket settings.
     /// 8: account quotas; bucket quotas outlast their buckets. 9: migration records and more identity kinds.
     /// 10: the change feed setting. 11: notification rules and targets. 12: the replication setting, and sites.
+    /// 13: the history setting.
     pub root: u32,
     /// Of the ranges of data. 1: the first. 2: ranges split. 3: buckets keep versions. 4: buckets have quotas, empty
     /// ranges end. 5: no range ends with a slice of a quota, all others may; what a fence frees has a generation of its own.
     /// 6: a delete that its client sends again is answered as it was; all ranges refuse a bucket before any aborts its uploads;
     /// many parts are freed by several entries. 7: object attributes, paged part lists.
     /// 8: the parts of all open uploads are counted; worker cursors. 9: migration. 10: change feeds.
-    /// 11: consumers of change feeds. 12: bucket replication.
+    /// 11: consumers of change feeds. 12: bucket replication. 13: history and snapshots.
     pub ranges: u32,
 }
 
@@ -62,8 +63,10 @@ pub const FEED_VERSIONS: ApplyVersions = ApplyVersions { root: 10, ranges: 10 };
 pub const NOTIFICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 11, ranges: 11 };
 /// The first versions with bucket replication and sites.
 pub const REPLICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 12, ranges: 12 };
+/// The first versions with history and snapshots.
+pub const HISTORY_VERSIONS: ApplyVersions = ApplyVersions { root: 13, ranges: 13 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = REPLICATION_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
@@ -127,6 +130,7 @@ impl RangeOp {
             Self::Feed(crate::feed::FeedOp::Consumer(..)) => NOTIFICATION_VERSIONS.ranges,
             Self::Feed(_) => FEED_VERSIONS.ranges,
             Self::Replication(..) | Self::Replicate(_) => REPLICATION_VERSIONS.ranges,
+            Self::History(..) => HISTORY_VERSIONS.ranges,
             Self::Attributed(_, op) => op.apply_version().max(FEED_VERSIONS.ranges),
             Self::ChangeSlice(_) => QUOTAS.ranges,
             Self::DeleteVersion(_) => OBJECT_VERSIONS.ranges,
@@ -183,6 +187,8 @@ Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
             | Self::ResumeWork(crate::WorkKind::Lifecycle) => SETTINGS_VERSIONS.root,
             Self::PauseWork { kind: crate::WorkKind::Migration, .. }
             | Self::ResumeWork(crate::WorkKind::Migration) => MIGRATION_VERSIONS.root,
+            Self::PauseWork { kind: crate::WorkKind::Restore, .. }
+            | Self::ResumeWork(crate::WorkKind::Restore) => HISTORY_VERSIONS.root,
             Self::PauseWork { .. } | Self::ResumeWork(_) => PAUSE_APPLY_VERSION,
             Self::ScheduleRemoval(_) => SETTINGS_VERSIONS.root,
             Self::TurnMove { .. } => TURNED_MOVES_APPLY_VERSION,

@@ -31,6 +31,8 @@ pub enum WorkKind {
     Lifecycle,
     /// Buckets are copied from another store.
     Migration,
+    /// Objects are copied from a bucket's history.
+    Restore,
 }
 
 impl WorkKind {
@@ -48,7 +50,7 @@ impl WorkKind {
 
     /// Every kind.
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([Self::Lifecycle, Self::Migration])
+        Self::ALL.into_iter().chain([Self::Lifecycle, Self::Migration, Self::Restore])
     }
 
     /// Its word in commands, answers and metrics.
@@ -64,6 +66,7 @@ impl WorkKind {
             Self::Audit => "audit",
             Self::Lifecycle => "lifecycle",
             Self::Migration => "migration",
+            Self::Restore => "restore",
         }
     }
 
@@ -72,7 +75,7 @@ impl WorkKind {
         match self {
             Self::Rebuild | Self::Drain | Self::Rebalance => Some("slots"),
             Self::Repair | Self::Recode | Self::Garbage => Some("extents"),
-            Self::Lifecycle | Self::Migration => Some("objects"),
+            Self::Lifecycle | Self::Migration | Self::Restore => Some("objects"),
             Self::Scrub | Self::Audit => None,
         }
     }
@@ -87,7 +90,7 @@ impl fmt::Display for WorkKind {
 /// Text that is no kind of work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, garbage or audit"
+    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, garbage or audit"
 )]
 pub struct BadWorkKind(String);
 

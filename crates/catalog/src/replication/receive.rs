@@ -172,6 +172,7 @@ impl Step<'_, '_> {
             version: arrival.version.name(),
             token: None,
             foreign_id: arrival.version.attributes.foreign_id().cloned(),
+            since: self.history_stamp(),
         };
         Ok(self.insert_replica(arrival, Cause::Delete, Version::Marker(&marker))?)
     }
@@ -185,7 +186,7 @@ impl Step<'_, '_> {
         self.check_replaceable(arrival)?;
         let Arrival { at, version, slice, .. } = *arrival;
         let mut row = self.replica_row(version, object, content)?;
-        let freed = arrival.replaced.as_ref().map_or(0, |row| row.as_older().size());
+        let freed = arrival.replaced.as_ref().map_or(0, |row| self.freed_bytes(row.as_older()));
         match &content.location {
             Location::Plain(content) => {
                 require(row.attributes.plain_size(Self::measure(content)?) == Some(row.size))?;
@@ -245,6 +246,8 @@ impl Step<'_, '_> {
             has_id: version.tag.is_some(),
             revision: 0,
             attributes: self.start_retention(attributes, self.change_time_ms()),
+            since: self.history_stamp(),
+            content_since: None,
         })
     }
 

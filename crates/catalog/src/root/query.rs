@@ -66,6 +66,7 @@ impl Root {
             }
             RootQuery::DailyUsage { after } => RootAnswer::DailyUsage(self.metering.page(after)),
             RootQuery::Removals => RootAnswer::Removals(self.removals.iter().copied().collect()),
+            RootQuery::HistoryWork(now_ms) => RootAnswer::HistoryWork(self.history_work(*now_ms)),
             RootQuery::Pauses => RootAnswer::Pauses(self.pauses_now()),
         }
     }

@@ -6,9 +6,10 @@ use super::{Judged, Root, done};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::account_quota::Resource;
+use ashlar_types::history::{History, HistoryWork};
 use ashlar_types::{
-    BucketId, BucketName, BucketSetting, RootOutcome, RootRefusal, SettingChange, SettingKind,
-    Versioning, decode,
+    Bucket, BucketId, BucketName, BucketSetting, RootOutcome, RootRefusal, SettingChange,
+    SettingKind, Versioning, decode,
 };
 
 impl Root {
@@ -20,6 +21,30 @@ impl Root {
     ) -> Result<Option<BucketSetting>, RootRefusal> {
         self.open_bucket(name, bucket)?;
         Ok(self.settings.get(&bucket).and_then(|settings| settings.get(&kind)).cloned())
+    }
+
+    /// The open buckets that have or had history.
+    pub(crate) fn histories(&self) -> impl Iterator<Item = (&Bucket, &History)> {
+        self.buckets.values().filter(|bucket| bucket.is_open()).filter_map(|bucket| {
+            match self.settings.get(&bucket.row.bucket)?.get(&SettingKind::History)? {
+                BucketSetting::History(history) => Some((bucket, &**history)),
+                _ => None,
+            }
+        })
+    }
+
+    pub(super) fn history_work(&self, now_ms: u64) -> Vec<HistoryWork> {
+        let all = self.histories().map(|(bucket, history)| {
+            let restore = history.running_restore().map(|restore| restore.id);
+            (bucket, history.needs_maintenance(now_ms, self.head.time_ms), restore)
+        });
+        all.filter(|(_, needs_maintenance, restore)| *needs_maintenance || restore.is_some())
+            .map(|(bucket, needs_maintenance, restore)| HistoryWork {
+                bucket: bucket.clone(),
+                needs_maintenance,
+                restore,
+            })
+            .collect()
     }
 
     pub(super) fn change_setting(

@@ -46,12 +46,17 @@ fn rows_of_format_1() {
         has_id: false,
         revision: 0,
         attributes: Attributes::default(),
+        since: Default::default(),
+        content_since: None,
     };
     let bytes = unhex("01050a0102030405060708090a0b0c0d0e0f10000007030000000101");
     assert_eq!(hex(&encode(&row)), hex(&bytes));
     assert_eq!(decode::<ObjectRow>(&bytes), Ok(row));
     assert_eq!(summary(&bytes).unwrap().size, 5);
-    assert_eq!(hex(&encode(&UsageRow { objects: 2, bytes: 300, uploading: 0 })), "0102ac02");
+    assert_eq!(
+        hex(&encode(&UsageRow { objects: 2, bytes: 300, uploading: 0, ..UsageRow::default() })),
+        "0102ac02"
+    );
     let extent = ExtentRow { extent: extent(2, 9, &[5]), generation: Generation(4) };
     assert_eq!(hex(&encode(&extent)), "0164020104028080040920000204");
     let interval = Interval { start: KeyPoint::new(BucketId(2), *b"k"), end: None };
@@ -113,8 +118,14 @@ fn rows_of_quotas() {
     let changed = SliceChanged { was: 400, is: 300 };
     known.slice = Some(Slice { bytes: Some(300), asks: true, number: 5, changed });
     is_written_so(&known, "02070100000101ac0201059003ac02");
-    is_written_so(&UsageRow { objects: 2, bytes: 300, uploading: 0 }, "0102ac02");
-    is_written_so(&UsageRow { objects: 2, bytes: 300, uploading: 5 }, "0202ac0205");
+    is_written_so(
+        &UsageRow { objects: 2, bytes: 300, uploading: 0, ..UsageRow::default() },
+        "0102ac02",
+    );
+    is_written_so(
+        &UsageRow { objects: 2, bytes: 300, uploading: 5, ..UsageRow::default() },
+        "0202ac0205",
+    );
     let upload = UploadStateRow::Counted { generation: Generation(4), bytes: 300 };
     is_written_so(&upload, "010304ac02");
     let at = KeyPoint::new(BucketId(2), *b"k");

@@ -35,6 +35,8 @@ pub(super) fn object(has_id: bool) -> ObjectRow {
         has_id,
         revision: 0,
         attributes: Attributes::default(),
+        since: Default::default(),
+        content_since: None,
     }
 }
 
@@ -55,8 +57,14 @@ fn object_rows_of_format_2_and_rows_of_older_versions() {
         (ID, None, "0201040a010405"),
         (VersionName::Null, token(7), of_format_2.as_str()),
     ] {
-        let row =
-            MarkerRow { generation: GENERATION, modified_ms: 10, version, token, foreign_id: None };
+        let row = MarkerRow {
+            generation: GENERATION,
+            modified_ms: 10,
+            version,
+            token,
+            foreign_id: None,
+            since: Default::default(),
+        };
         let marker = VersionRow::Marker(row);
         assert_eq!(hex(&marker.as_older().encode()), bytes);
         assert_eq!(VersionRow::read(&unhex(bytes)).unwrap(), marker);

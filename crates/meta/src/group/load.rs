@@ -91,6 +91,7 @@ impl Load {
             | RangeQuery::Migration(_)
             | RangeQuery::Feed(_)
             | RangeQuery::Replication(_)
+            | RangeQuery::History(_)
             | RangeQuery::MergeState => return None,
         };
         Some(KeyPoint::new(bucket, prefix.max(after).clone()))

@@ -23,7 +23,9 @@ use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
 use ashlar_types::migration::ImportAction;
 use ashlar_types::replication::ReplicationOp;
-use ashlar_types::{BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery};
+use ashlar_types::{
+    BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery, SettingKind,
+};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -206,6 +208,7 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         RangeOp::Replication(_, op) => matches!(op, ReplicationOp::Scan { .. }),
         RangeOp::Delete(_)
         | RangeOp::Feed(_)
+        | RangeOp::History(..)
         | RangeOp::SetMode(_)
         | RangeOp::DeleteVersion(_)
         | RangeOp::DeleteVersionWith(..)
@@ -255,6 +258,10 @@ pub(crate) fn added_setting(op: &RootOp) -> Option<(RootQuery, RootAnswer)> {
     else {
         return None;
     };
+    // Shortening a history and removing a snapshot return space.
+    if change.kind() == SettingKind::History {
+        return None;
+    }
     let stored = RootAnswer::Setting(Ok(Some(change.value()?.clone())));
     Some((RootQuery::Setting { name: name.clone(), bucket: *bucket, kind: change.kind() }, stored))
 }

@@ -272,6 +272,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::Migration(_)
         | RangeQuery::Feed(_)
         | RangeQuery::Replication(_)
+        | RangeQuery::History(_)
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => true,
     }

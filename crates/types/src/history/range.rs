@@ -1,0 +1,282 @@
+//! The commands and queries by which a range records, reads and prunes the history of a bucket.
+
+use super::Point;
+use crate::{BucketId, BucketRow, Etag, Generation, RangeQuery, bug};
+use serde::{Deserialize, Serialize};
+
+/// Which removed versions a range keeps.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// None.
+    #[default]
+    Off,
+    /// Those that may be part of a snapshot.
+    Snapshots,
+    /// All.
+    All,
+}
+
+/// When a version was committed or removed. The default precedes every [`Point`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// The number of the range's latest snapshot.
+    pub snapshot: u64,
+    /// The gateway's time, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl Stamp {
+    /// Whether the change is part of the state at `point`.
+    pub fn precedes(self, point: Point) -> bool {
+        match point {
+            Point::Snapshot(number) => self.snapshot < number,
+            Point::Time(time_ms) => self.time_ms <= time_ms,
+        }
+    }
+}
+
+/// A point, and how recently its reader has seen that it exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Past {
+    /// The point.
+    pub point: Point,
+    /// [`super::History::removals`] at that time. A range that has pruned for a later removal refuses the read.
+    pub removals: u64,
+}
+
+/// The points that must stay readable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    /// Times from this one on.
+    pub from_ms: u64,
+    /// Versions that were removed from this cluster time on are also kept, so that no wrong clock shortens the window.
+    pub from_cluster_ms: u64,
+    /// The numbers of the snapshots, in ascending order.
+    pub snapshots: Vec<u64>,
+    /// Snapshots with higher numbers may have been taken since.
+    pub last_number: u64,
+    /// See [`super::History::removals`].
+    pub removals: u64,
+}
+
+impl Retention {
+    /// Whether a snapshot may contain a version that existed between these stamps.
+    pub fn is_in_snapshot(&self, since: Stamp, until: Stamp) -> bool {
+        let next = self.snapshots.partition_point(|&number| number <= since.snapshot);
+        (until.snapshot > self.last_number && !bug!("prune-misses-new-snapshot"))
+            || self.snapshots.get(next).is_some_and(|&number| number <= until.snapshot)
+    }
+
+    /// Whether a version that was removed at these times is inside the window.
+    pub fn is_in_window(&self, until: Stamp, cluster_ms: u64) -> bool {
+        until.time_ms >= self.from_ms || cluster_ms >= self.from_cluster_ms
+    }
+}
+
+/// Identifies a removed version in its bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HiddenId {
+    /// The object's key.
+    pub key: Vec<u8>,
+    /// The version's generation.
+    pub generation: Generation,
+    /// The content id, or for a delete marker the generation of its removal.
+    pub id: u128,
+}
+
+/// See [`crate::RangeOp::History`]. Every command can be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryOp {
+    /// Sets the mode, unless the range has this revision or a later one.
+    Configure {
+        /// The bucket, for a range that does not know it yet.
+        row: BucketRow,
+        /// See [`super::History::revision`].
+        revision: u64,
+        /// The mode.
+        mode: Mode,
+    },
+    /// Refuses writes to the bucket, and stamps later ones with this snapshot number.
+    Freeze(u64),
+    /// Accepts writes again. It is refused unless the range has been frozen for this snapshot until now.
+    Release(u64),
+    /// Accepts writes again, and makes this snapshot fail.
+    Interrupt(u64),
+    /// Frees those of the versions that the retention does not need, or all of them if there is none.
+    Prune(Option<Retention>, Vec<HiddenId>),
+}
+
+/// See [`RangeQuery::History`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryQuery {
+    /// A read or a listing of a past state. The answer is that of the inner query.
+    Read(BucketId, Past, Box<RangeQuery>),
+    /// The next keys that differ between two states.
+    Compare(Box<Compare>),
+    /// The next versions that a retention does not need, or without one all removed versions.
+    Prunable {
+        /// The bucket.
+        bucket: BucketId,
+        /// What must be kept.
+        retention: Option<Retention>,
+        /// The first version to examine.
+        from: HiddenId,
+        /// Whether to examine only the key of `from`.
+        is_one_key: bool,
+    },
+    /// The state of one bucket, or of all that the range records or has removed versions of.
+    Buckets(Option<BucketId>),
+}
+
+/// Some keys of a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Selection {
+    /// Those that start with this.
+    Prefix(String),
+    /// Only this one.
+    Key(String),
+}
+
+impl Selection {
+    /// No selected key is less.
+    pub fn start(&self) -> &[u8] {
+        let (Self::Prefix(text) | Self::Key(text)) = self;
+        text.as_bytes()
+    }
+
+    /// Whether `key` is selected.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Prefix(_) => key.starts_with(self.start()),
+            Self::Key(_) => key == self.start(),
+        }
+    }
+}
+
+/// One of two compared states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Side {
+    /// No objects.
+    Empty,
+    /// The current objects.
+    Present,
+    /// The objects that were current then.
+    Past(Past),
+}
+
+/// See [`HistoryQuery::Compare`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compare {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The old state and the new one.
+    pub sides: [Side; 2],
+    /// The keys to compare.
+    pub selection: Selection,
+    /// Skips lesser keys.
+    pub from: Vec<u8>,
+}
+
+/// The current object of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyState {
+    /// Its size.
+    pub size: u64,
+    /// Its modification time.
+    pub modified_ms: u64,
+    /// Its entity tag.
+    pub etag: Etag,
+    /// Covers what a restore copies: content, encryption, headers, metadata and tags.
+    pub fingerprint: u128,
+}
+
+/// A key whose object differs between two states.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// The key.
+    pub key: Vec<u8>,
+    /// Its object in the old state.
+    pub old: Option<KeyState>,
+    /// Its object in the new state.
+    pub new: Option<KeyState>,
+}
+
+/// The answer to [`HistoryQuery::Compare`]. It may be empty before the end.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DifferencePage {
+    /// In key order.
+    pub differences: Vec<Difference>,
+    /// Where to continue.
+    pub next: Option<Vec<u8>>,
+}
+
+/// The answer to [`HistoryQuery::Prunable`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrunablePage {
+    /// As many as one command should free.
+    pub versions: Vec<HiddenId>,
+    /// Whether an examined version is kept only by the window.
+    pub has_expiring: bool,
+    /// Where to continue, which may be in the next range.
+    pub next: Option<HiddenId>,
+}
+
+/// The history of a bucket in one range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeHistory {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The revision of the range's mode.
+    pub revision: u64,
+    /// The snapshot for which writes are refused.
+    pub frozen: Option<u64>,
+    /// Removed versions and delete markers.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// The answer to a [`HistoryQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HistoryAnswer {
+    /// To [`HistoryQuery::Compare`].
+    Differences(DifferencePage),
+    /// To [`HistoryQuery::Prunable`].
+    Prunable(PrunablePage),
+    /// To [`HistoryQuery::Buckets`].
+    Buckets(Vec<RangeHistory>),
+}
+
+impl HiddenId {
+    /// Precedes all versions of `key`.
+    pub fn start_of(key: Vec<u8>) -> Self {
+        Self { key, generation: Generation(u64::MAX), id: 0 }
+    }
+}
+
+impl HistoryQuery {
+    /// The past states that it reads.
+    pub fn pasts_mut(&mut self) -> Vec<&mut Past> {
+        match self {
+            Self::Read(_, past, _) => vec![past],
+            Self::Compare(compare) => {
+                let sides = compare.sides.iter_mut();
+                sides
+                    .filter_map(|side| if let Side::Past(past) = side { Some(past) } else { None })
+                    .collect()
+            }
+            Self::Prunable { .. } | Self::Buckets(_) => Vec::new(),
+        }
+    }
+}
+
+impl RangeQuery {
+    /// The same query of a past state of `bucket`, if one is given.
+    #[must_use]
+    pub fn at(self, bucket: BucketId, past: Option<Past>) -> Self {
+        match past {
+            Some(past) => Self::History(HistoryQuery::Read(bucket, past, Box::new(self))),
+            None => self,
+        }
+    }
+}

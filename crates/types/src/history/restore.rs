@@ -1,0 +1,97 @@
+//! The stored state of a restore job.
+
+use super::{Point, Selection, Snapshot};
+use crate::{BucketId, BucketName};
+use serde::{Deserialize, Serialize};
+
+/// A job that copies a past state forward.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// Random.
+    pub id: u64,
+    /// The state to restore.
+    pub source: Point,
+    /// Its name or time, for display.
+    pub source_name: String,
+    /// The keys to restore.
+    pub selection: Selection,
+    /// Where to put copies. `None` restores in place.
+    pub destination: Option<Destination>,
+    /// The state before a restore in place.
+    pub undo: Option<Snapshot>,
+    /// The ARN of the caller who started it.
+    pub principal: String,
+    /// When it was started.
+    pub started_ms: u64,
+    /// How far it is.
+    pub progress: RestoreProgress,
+}
+
+/// A bucket, and the text that is put before each key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    /// The bucket's name.
+    pub name: BucketName,
+    /// The bucket's id.
+    pub bucket: BucketId,
+    /// The prefix.
+    pub prefix: String,
+}
+
+/// The counts cover the keys before `next_key`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RestoreProgress {
+    /// The phase.
+    pub state: RestoreState,
+    /// Where the phase continues.
+    pub next_key: Vec<u8>,
+    /// The keys to change.
+    pub total_keys: u64,
+    /// The bytes to copy.
+    pub total_bytes: u64,
+    /// Objects that were written.
+    pub written: u64,
+    /// Their size.
+    pub written_bytes: u64,
+    /// Keys that were deleted.
+    pub deleted: u64,
+    /// Keys that were skipped because a client has changed them.
+    pub conflicts: u64,
+    /// Keys that could not be changed.
+    pub failed: u64,
+    /// The first of the skipped and failed keys, with the reason.
+    pub problems: Vec<(String, String)>,
+    /// What delays the job, or has ended it.
+    pub error: Option<String>,
+}
+
+/// The phases of a restore.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreState {
+    /// It computes the totals.
+    #[default]
+    Counting,
+    /// It changes keys.
+    Running,
+    /// It has visited every key.
+    Finished,
+    /// A command has stopped it.
+    Cancelled,
+    /// It cannot continue.
+    Failed,
+}
+
+impl Restore {
+    /// Whether it has not ended.
+    pub fn is_running(&self) -> bool {
+        matches!(self.progress.state, RestoreState::Counting | RestoreState::Running)
+    }
+}
+
+impl RestoreProgress {
+    /// The keys that it has visited.
+    pub fn done_keys(&self) -> u64 {
+        self.written + self.deleted + self.conflicts + self.failed
+    }
+}
