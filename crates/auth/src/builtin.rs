@@ -10,7 +10,7 @@ const POLICIES: &[(&str, &str)] = &[
     ("IAMFullAccess", r#""iam:*""#),
     ("IAMReadOnlyAccess", r#""iam:Get*","iam:List*","iam:Simulate*""#),
     // MinIO's policies of the same names.
-    ("consoleAdmin", r#""admin:*","iam:*","kms:*","s3:*","sqs:*""#),
+    ("consoleAdmin", r#""admin:*","history:*","iam:*","kms:*","s3:*","sqs:*""#),
     ("diagnostics", r#""admin:ViewCluster""#),
     ("readonly", r#""s3:GetBucketLocation","s3:GetObject""#),
     ("readwrite", r#""s3:*""#),

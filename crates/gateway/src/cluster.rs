@@ -6,6 +6,7 @@ use ashlar_client::{
     Ticket,
 };
 use ashlar_types::feed::{FeedPage, FeedRequest};
+use ashlar_types::history::Past;
 use ashlar_types::{
     Applied, AttributeKind, Bucket, BucketId, BucketName, BucketSetting, Content, KeyPoint,
     ListEntry, ListObjects, ListVersions, PageWith, Piece, RangeAnswer, RangeOp, RangeQuery,
@@ -66,11 +67,13 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         &self,
         list: ListObjects,
         kinds: &[AttributeKind],
+        past: Option<Past>,
     ) -> Result<PageWith<ListEntry>, Failure>;
     async fn list_versions(
         &self,
         list: ListVersions,
         kinds: &[AttributeKind],
+        past: Option<Past>,
     ) -> Result<PageWith<VersionEntry>, Failure>;
     async fn list_uploads(
         &self,
@@ -209,16 +212,24 @@ impl Cluster for Client {
         &self,
         list: ListObjects,
         kinds: &[AttributeKind],
+        past: Option<Past>,
     ) -> Result<PageWith<ListEntry>, Failure> {
-        self.list_with(list, kinds).await
+        match past {
+            Some(past) => self.list_past(list, kinds, past).await,
+            None => self.list_with(list, kinds).await,
+        }
     }
 
     async fn list_versions(
         &self,
         list: ListVersions,
         kinds: &[AttributeKind],
+        past: Option<Past>,
     ) -> Result<PageWith<VersionEntry>, Failure> {
-        self.list_versions_with(list, kinds).await
+        match past {
+            Some(past) => self.list_past_versions(list, kinds, past).await,
+            None => self.list_versions_with(list, kinds).await,
+        }
     }
 
     async fn list_uploads(

@@ -80,9 +80,10 @@ fn query(refusal: &QueryRefusal) -> Failure {
         QueryRefusal::SpanOutside { size } => Failure::SpanOutside { size: *size },
         QueryRefusal::NoSuchPart => Failure::NoSuchPart,
         QueryRefusal::BucketFenced => Failure::BucketBusy,
-        QueryRefusal::BucketEpoch { .. } | QueryRefusal::OutsideRange => {
-            Failure::Unavailable(refusal.to_string())
-        }
+        QueryRefusal::NoSuchPast => S3Error::new(Code::InvalidArgument, refusal.to_string()).into(),
+        QueryRefusal::BucketEpoch { .. }
+        | QueryRefusal::OutsideRange
+        | QueryRefusal::SnapshotsChanged => Failure::Unavailable(refusal.to_string()),
     }
 }
 

@@ -165,6 +165,7 @@ impl Gateway {
             cluster: Arc::new(cluster),
             grant: None,
             requester: None,
+            past: None,
             settler: Arc::default(),
             linker: Arc::default(),
             quotas: Arc::default(),

@@ -28,6 +28,7 @@ use crate::storage_quota::StorageQuotas;
 use ashlar_auth::Auth;
 use ashlar_host::Host;
 use ashlar_s3::access::{BucketSettings, Grant};
+use ashlar_s3::history::PastBucket;
 use ashlar_s3::storage::{
     AbortRequest, AttributeRequest, CompleteRequest, CreateBucketRequest, CreateUploadRequest,
     DeleteRequest, DeleteVersionRequest, GetRequest, ListRequest, LockOptions, PartsRequest,
@@ -63,6 +64,8 @@ pub(crate) struct Store<C> {
     pub(crate) grant: Option<Arc<Grant>>,
     /// In the copy that serves one write: who sent it.
     pub(crate) requester: Option<Arc<Requester>>,
+    /// In the copy that serves one request: the bucket name that stands for a past state.
+    pub(crate) past: Option<Arc<PastBucket>>,
 }
 
 impl<C> Clone for Store<C> {
@@ -77,6 +80,7 @@ impl<C> Clone for Store<C> {
             quotas: Arc::clone(&self.quotas),
             grant: self.grant.clone(),
             requester: self.requester.clone(),
+            past: self.past.clone(),
             settler: Arc::clone(&self.settler),
             linker: Arc::clone(&self.linker),
         }
@@ -115,7 +119,7 @@ impl<C: Cluster> Storage for Store<C> {
 
     fn restricted(&self, request: RestrictRequest<'_>) -> Result<Box<dyn Storage>, Failure> {
         let (grant, requester) = (Some(Arc::clone(request.grant)), request.requester.cloned());
-        Ok(Box::new(Self { grant, requester, ..self.clone() }))
+        Ok(Box::new(Self { grant, requester, past: request.past.cloned(), ..self.clone() }))
     }
 
     fn key_service(&self) -> Option<&dyn KeyService> {
@@ -140,10 +144,11 @@ impl<C: Cluster> Storage for Store<C> {
         if bug!("bucket-looked-up-in-memory") {
             return self.bucket_seen(name).await;
         }
-        usable(self.granted(self.cluster.existing_bucket(name).await).await?)
+        usable(self.granted(self.cluster.existing_bucket(self.real_name(name)).await).await?)
     }
 
     async fn find_bucket(&self, name: &BucketName, fresh: bool) -> Result<Bucket, Failure> {
+        let name = self.real_name(name);
         let found = if fresh { self.cluster.bucket_now(name) } else { self.cluster.bucket(name) };
         self.granted(found.await).await
     }

@@ -336,6 +336,7 @@ impl Cluster for Fake {
         &self,
         list: ListObjects,
         _: &[AttributeKind],
+        _: Option<ashlar_types::history::Past>,
     ) -> Result<PageWith<ListEntry>, Failure> {
         self.agree(list.bucket_epoch);
         let state = self.state();
@@ -351,6 +352,7 @@ impl Cluster for Fake {
         &self,
         _: ListVersions,
         _: &[AttributeKind],
+        _: Option<ashlar_types::history::Past>,
     ) -> Result<PageWith<VersionEntry>, Failure> {
         let mut state = self.state();
         state.of_versions += 1;

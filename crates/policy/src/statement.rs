@@ -127,7 +127,7 @@ impl Statement {
     /// Whether the statement applies to a request, whose action must be in lower case.
     pub(crate) fn applies(&self, request: &Request<'_>, scope: &Scope<'_>) -> Option<Named> {
         let Request { action, resource, .. } = *request;
-        let has_action = if self.allows && action.starts_with("admin:") {
+        let has_action = if self.allows && administrative_service(action).is_some() {
             self.grants_administration(action, scope)
         } else {
             self.actions.matches(action, scope)
@@ -142,12 +142,12 @@ impl Statement {
         })
     }
 
-    /// The author of "everything except" may not know that `admin:` actions exist, so these are
+    /// The author of "everything except" may not know that `admin:` and `history:` actions exist, so these are
     /// granted only by name or by a plain wildcard.
     pub(crate) fn grants_administration(&self, action: &str, scope: &Scope<'_>) -> bool {
         let grants = |pattern: &Pattern| {
             pattern.matches(action, scope)
-                && (pattern.prefix().starts_with("admin:")
+                && (administrative_service(pattern.prefix()).is_some()
                     || (!self.resources.is_negated && pattern.matches_all_under(":", scope)))
         };
         !self.actions.is_negated && self.actions.values.iter().any(grants)
@@ -260,6 +260,10 @@ fn resource(text: &str, has_variables: bool) -> Parsed<Pattern> {
         )));
     }
     Pattern::parse(text, has_variables)
+}
+
+fn administrative_service(action: &str) -> Option<&'static str> {
+    ["admin:", "history:"].into_iter().find(|service| action.starts_with(service))
 }
 
 /// MinIO omits `Resource` for these services.

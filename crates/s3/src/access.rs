@@ -15,6 +15,7 @@ pub(crate) mod keys;
 #[cfg(test)]
 mod manual;
 mod origin;
+mod past;
 pub(crate) mod replication;
 mod requester;
 mod signer;

@@ -15,6 +15,7 @@ mod event_names;
 pub mod feed;
 pub mod foreign;
 mod handler;
+pub mod history;
 pub mod import;
 pub mod notification;
 mod pipeline;

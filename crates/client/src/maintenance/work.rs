@@ -50,6 +50,9 @@ impl Client {
         if kind == WorkKind::Migration {
             self.await_versions(ashlar_types::MIGRATION_VERSIONS).await?;
         }
+        if kind == WorkKind::Restore {
+            self.await_versions(ashlar_types::HISTORY_VERSIONS).await?;
+        }
         self.root(op).await.map(drop)
     }
 

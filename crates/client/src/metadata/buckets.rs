@@ -87,7 +87,7 @@ impl Inner {
     }
 
     /// The bucket of an id, as the root knows it now.
-    async fn fetch_bucket_by_id(&self, id: BucketId) -> Result<Option<Bucket>, Failure> {
+    pub(super) async fn fetch_bucket_by_id(&self, id: BucketId) -> Result<Option<Bucket>, Failure> {
         if let Some(name) = self.buckets.name_of(id) {
             let bucket = self.fetch_bucket(&name).await?;
             if bucket.as_ref().is_some_and(|bucket| bucket.row.bucket == id) {

@@ -5,6 +5,7 @@
 //! named is abandoned under that very seq when it is given up: whichever the log orders first wins, so that neither an
 //! acknowledged object loses its extents nor a lost race leaves them for ever.
 
+use super::snapshots::FREEZE_MAX;
 use crate::cluster::call::{Answered, Attempt, Target, Unanswered, Verb};
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
@@ -276,7 +277,7 @@ impl Client {
     /// Executes a command exactly once, or says that its outcome is not known. `ticket` is the one under which the
     /// content that `op` names was written; without content none is needed.
     ///
-    /// The requester of [`RangeOp::Attributed`] is sent only to buckets that have a change feed.
+    /// The requester of [`RangeOp::Attributed`] is sent only to buckets that have a change feed or a history.
     pub async fn execute(
         &self,
         ticket: Option<Ticket>,
@@ -323,7 +324,7 @@ impl Client {
     /// Stands for a command that no request caused.
     fn own_requester(&self) -> Box<Requester> {
         let mut requester = Box::<Requester>::default();
-        requester.time_ms = self.0.host.clock.wall_ms().max(self.majority_clock_ms());
+        requester.time_ms = self.write_time_ms();
         requester
     }
 
@@ -338,7 +339,7 @@ impl Client {
         let inner = &*self.0;
         let mut attempt = Attempt::new(inner);
         let (mut agreements, mut had_no_room) = (0, false);
-        let mut cancelled_for = None;
+        let (mut cancelled_for, mut frozen_since) = (None, None);
         loop {
             let claim =
                 guard.0.as_mut().expect("the guard keeps its claim until the command has ended");
@@ -419,6 +420,17 @@ impl Client {
                     inner.feeds.attributed.insert(at.bucket, inner.host.clock.now());
                     let requester = requester.take().unwrap_or_else(|| self.own_requester());
                     op = RangeOp::Attributed(requester, Box::new(op));
+                }
+                Refusal::Frozen(number)
+                    if sent - *frozen_since.get_or_insert(sent) >= FREEZE_MAX =>
+                {
+                    let interrupted = Box::pin(self.interrupt_snapshot(at, number)).await;
+                    interrupted.map_err(|failure| attempt.give_up(failure.to_string()))?;
+                }
+                Refusal::Frozen(_) => {
+                    if !attempt.pause(inner, Duration::ZERO).await {
+                        return Err(attempt.give_up(refusal.to_string()));
+                    }
                 }
                 Refusal::Abandoned => {
                     let outcome = Outcome::Refused(cancelled_for.unwrap_or(refusal));

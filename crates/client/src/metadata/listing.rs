@@ -6,6 +6,7 @@
 
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
+use ashlar_types::history::Past;
 use ashlar_types::{
     ApplyVersions, AttributeKind, Attributes, BucketId, Epoch, KeyPoint, ListEntry, ListObjects,
     ListVersions, ListWith, ListedPage, ListedRows, Page, PageWith, RangeAnswer, RangeDescriptor,
@@ -187,17 +188,17 @@ impl Listing for ListUploads {
 impl Client {
     /// A page of keys in byte order, over as many ranges as it takes (C4).
     pub async fn list(&self, list: ListObjects) -> Result<Page<ListEntry>, Failure> {
-        self.0.gather(list, &[]).await.map(Page::without_attributes)
+        self.0.gather(list, &[], None).await.map(Page::without_attributes)
     }
 
     /// A page of versions by key, then from the newest on, over as many ranges as it takes (C9).
     pub async fn list_versions(&self, list: ListVersions) -> Result<Page<VersionEntry>, Failure> {
-        self.0.gather(list, &[]).await.map(Page::without_attributes)
+        self.0.gather(list, &[], None).await.map(Page::without_attributes)
     }
 
     /// A page of open uploads by key, then by age, over as many ranges as it takes.
     pub async fn list_uploads(&self, list: ListUploads) -> Result<Page<UploadEntry>, Failure> {
-        self.0.gather(list, &[]).await.map(Page::without_attributes)
+        self.0.gather(list, &[], None).await.map(Page::without_attributes)
     }
 
     /// [`Client::list`], with each entry's attributes of these kinds.
@@ -206,7 +207,7 @@ impl Client {
         list: ListObjects,
         kinds: &[AttributeKind],
     ) -> Result<PageWith<ListEntry>, Failure> {
-        self.0.gather(list, &self.0.kinds_in_use(kinds).await?).await
+        self.0.gather(list, &self.0.kinds_in_use(kinds).await?, None).await
     }
 
     /// [`Client::list_versions`], with each entry's attributes of these kinds.
@@ -215,7 +216,27 @@ impl Client {
         list: ListVersions,
         kinds: &[AttributeKind],
     ) -> Result<PageWith<VersionEntry>, Failure> {
-        self.0.gather(list, &self.0.kinds_in_use(kinds).await?).await
+        self.0.gather(list, &self.0.kinds_in_use(kinds).await?, None).await
+    }
+
+    /// A page of the objects that were current in a past state.
+    pub async fn list_past(
+        &self,
+        list: ListObjects,
+        kinds: &[AttributeKind],
+        past: Past,
+    ) -> Result<PageWith<ListEntry>, Failure> {
+        self.0.gather(list, kinds, Some(past)).await
+    }
+
+    /// A page of the versions that existed in a past state.
+    pub async fn list_past_versions(
+        &self,
+        list: ListVersions,
+        kinds: &[AttributeKind],
+        past: Past,
+    ) -> Result<PageWith<VersionEntry>, Failure> {
+        self.0.gather(list, kinds, Some(past)).await
     }
 
     /// [`Client::list_uploads`], with each entry's attributes of these kinds.
@@ -224,7 +245,7 @@ impl Client {
         list: ListUploads,
         kinds: &[AttributeKind],
     ) -> Result<PageWith<UploadEntry>, Failure> {
-        self.0.gather(list, &self.0.kinds_in_use(kinds).await?).await
+        self.0.gather(list, &self.0.kinds_in_use(kinds).await?, None).await
     }
 }
 
@@ -245,6 +266,7 @@ impl Inner {
         &self,
         mut list: L,
         kinds: &[AttributeKind],
+        past: Option<Past>,
     ) -> Result<PageWith<L::Entry>, Failure> {
         let mut at = least_left(&list);
         let mut entries: Vec<(L::Entry, Attributes)> = Vec::new();
@@ -252,7 +274,8 @@ impl Inner {
             let room =
                 list.limit().saturating_sub(u32::try_from(entries.len()).unwrap_or(u32::MAX));
             // when the page is full, one more tells whether it is the last one
-            let (answer, range) = match self.query(&at, query(&list, room.max(1), kinds)).await {
+            let query = query(&list, room.max(1), kinds).at(at.bucket, past);
+            let (answer, range) = match self.query(&at, query).await {
                 Err(_) if !entries.is_empty() && bug!("list-ends-at-a-silent-range") => {
                     return Ok(Page { entries, more: false });
                 }

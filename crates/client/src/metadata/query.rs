@@ -4,6 +4,7 @@ use crate::cluster::call::{Attempt, Target, Verb};
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
+use ashlar_types::history::HistoryQuery;
 use ashlar_types::migration::MigrationAnswer;
 use ashlar_types::{
     Epoch, KeyPoint, QueryRefusal, RangeAnswer, RangeDescriptor, RangeQuery, Refusal, bug, decode,
@@ -63,6 +64,10 @@ impl Inner {
                         None => return Err(Failure::Query(QueryRefusal::BucketFenced)),
                     }
                 }
+                QueryRefusal::SnapshotsChanged if agreements < BUCKET_AGREEMENTS_MAX => {
+                    agreements += 1;
+                    Box::pin(self.confirm_snapshots(at.bucket, &mut query)).await?;
+                }
                 QueryRefusal::OutsideRange => self.follow_range(sent, &mut attempt).await?,
                 other => return Err(Failure::Query(other)),
             }
@@ -86,7 +91,9 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         RangeQuery::List(list) => list.bucket_epoch = epoch,
         RangeQuery::ListWith(list) => list.keys.bucket_epoch = epoch,
         RangeQuery::ListVersions(list) => list.bucket_epoch = epoch,
+        RangeQuery::History(HistoryQuery::Read(_, _, query)) => set_bucket_epoch(query, epoch),
         RangeQuery::Pieces { .. }
+        | RangeQuery::History(_)
         | RangeQuery::VersionPieces { .. }
         | RangeQuery::Upload { .. }
         | RangeQuery::Collectable { .. }

@@ -38,8 +38,8 @@ impl Client {
             };
             return Box::pin(self.set_notification_rules(bucket, rules)).await;
         }
-        // It has a revision and a copy in each range: see `replace_replication`.
-        if change.kind() == SettingKind::Replication {
+        // These have a revision and a copy in each range: see `replace_replication` and `change_history`.
+        if matches!(change.kind(), SettingKind::Replication | SettingKind::History) {
             return Err(Failure::Refused(ashlar_types::Refusal::Unsupported));
         }
         // Before the upgrade there is nothing to remove.

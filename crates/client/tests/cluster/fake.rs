@@ -732,6 +732,7 @@ impl Metadata for FakeNode {
                     RootAnswer::Buckets(shared.bucket.clone().into_iter().collect())
                 }
                 RootQuery::Buckets { after: Some(_), .. } => RootAnswer::Buckets(vec![]),
+                RootQuery::HistoryWork(_) => RootAnswer::HistoryWork(Vec::new()),
                 RootQuery::BucketsBeingDeleted => {
                     let bucket = shared.bucket.iter().filter(|bucket| !bucket.is_open());
                     RootAnswer::Buckets(bucket.cloned().collect())

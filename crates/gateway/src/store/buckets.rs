@@ -6,6 +6,7 @@ use crate::failure::{is_stale_bucket, translate};
 use crate::fairness::ticket;
 use ashlar_s3::storage::{SettingCondition, SettingRequest};
 use ashlar_s3::{Failure, Place, S3Error};
+use ashlar_types::history::Past;
 use ashlar_types::{
     Applied, Bucket, BucketName, BucketSetting, KeyPoint, ObjectKey, RangeAnswer, RangeOp,
     RangeQuery, Refusal, SettingKind, Versioning,
@@ -17,11 +18,21 @@ pub(super) const TRIES_MAX: usize = 3;
 impl<C: Cluster> Store<C> {
     /// The bucket as it was seen lately. It is never trusted further than its id: ranges refuse one that was deleted.
     pub(super) async fn bucket_seen(&self, name: &BucketName) -> Result<Bucket, Failure> {
-        usable(self.granted(self.cluster.bucket(name).await).await?)
+        usable(self.granted(self.cluster.bucket(self.real_name(name)).await).await?)
     }
 
     pub(super) async fn bucket_now(&self, name: &BucketName) -> Result<Bucket, Failure> {
-        usable(self.granted(self.cluster.bucket_now(name).await).await?)
+        usable(self.granted(self.cluster.bucket_now(self.real_name(name)).await).await?)
+    }
+
+    /// The past state for which a name stands in this request.
+    pub(super) fn past_of(&self, name: &BucketName) -> Option<Past> {
+        self.past.as_ref().filter(|it| it.name == *name).map(|it| it.past)
+    }
+
+    /// The bucket that a name refers to in this request.
+    pub(super) fn real_name<'a>(&'a self, name: &'a BucketName) -> &'a BucketName {
+        self.past.as_ref().filter(|it| it.name == *name).map_or(name, |it| &it.bucket)
     }
 
     /// Every lookup by name passes here, so that a retry cannot reach another account's new bucket.
@@ -43,6 +54,8 @@ impl<C: Cluster> Store<C> {
         key: &[u8],
         query: impl Fn(&Bucket, KeyPoint) -> RangeQuery,
     ) -> Result<(Bucket, RangeAnswer), Failure> {
+        let query =
+            |bucket: &Bucket, at| query(bucket, at).at(bucket.row.bucket, self.past_of(name));
         let mut bucket = self.bucket_seen(name).await?;
         for _ in 1..TRIES_MAX {
             let at = KeyPoint::new(bucket.row.bucket, key);

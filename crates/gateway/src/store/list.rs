@@ -15,9 +15,10 @@ impl<C: Cluster> Store<C> {
         &self,
         request: ListRequest<'_>,
     ) -> Result<PageWith<ListEntry>, Failure> {
-        let mut bucket = self.bucket_seen(request.bucket).await?;
+        let (mut bucket, past) =
+            (self.bucket_seen(request.bucket).await?, self.past_of(request.bucket));
         for _ in 1..TRIES_MAX {
-            match self.cluster.list(list_query(&bucket, &request), request.kinds).await {
+            match self.cluster.list(list_query(&bucket, &request), request.kinds, past).await {
                 Err(failure) if is_stale_bucket(&failure) => {
                     bucket = self.bucket_now(request.bucket).await?;
                 }
@@ -76,9 +77,9 @@ impl<C: Cluster> Store<C> {
         bucket: &Bucket,
         list: &ListRequest<'_>,
     ) -> Result<PageWith<VersionEntry>, ashlar_client::Failure> {
-        let keys = list_query(bucket, list);
+        let (keys, past) = (list_query(bucket, list), self.past_of(list.bucket));
         if bucket.row.versioning == Versioning::Off {
-            let page = self.cluster.list(keys, list.kinds).await?;
+            let page = self.cluster.list(keys, list.kinds, past).await?;
             return Ok(page.map(|(entry, attributes)| (as_version(entry), attributes)));
         }
         let ListObjects { bucket, bucket_epoch, prefix, delimiter, after, limit } = keys;
@@ -91,7 +92,7 @@ impl<C: Cluster> Store<C> {
             after_version: list.after_version,
             limit,
         };
-        self.cluster.list_versions(query, list.kinds).await
+        self.cluster.list_versions(query, list.kinds, past).await
     }
 }
 

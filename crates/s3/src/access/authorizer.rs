@@ -147,11 +147,13 @@ impl Authorizer {
         let account = (!caller.is_anonymous()).then_some(caller.account.id.as_str());
         let requester = (!self.request.method.is_safe()).then(|| Arc::new(self.requester()));
         let (is_root, requester) = (caller.is_root(), requester.as_ref());
+        let past = self.past_bucket()?.map(Arc::new);
         done(self.storage.restricted(RestrictRequest {
             grant: &self.grant,
             account,
             is_root,
             requester,
+            past: past.as_ref(),
         }))
     }
 
@@ -197,9 +199,13 @@ impl Authorizer {
 
     async fn find_bucket(&self, name: &BucketName, fresh: bool) -> Result<BucketState, Failure> {
         let bucket = if self.operation == Operation::DeleteObjects {
-            self.storage.existing_bucket(name).await?
+            self.storage.existing_bucket(name).await
         } else {
-            self.storage.find_bucket(name, fresh).await?
+            self.storage.find_bucket(name, fresh).await
+        };
+        let bucket = match bucket {
+            Err(Failure::NoSuchBucket) => return Box::pin(self.find_recorded_bucket(name)).await,
+            found => found?,
         };
         if !bucket.is_open() && self.operation == Operation::DeleteBucket {
             // Its settings can no longer be read. The owning account may finish the deletion.
@@ -218,6 +224,7 @@ impl Authorizer {
         if self.is_site_transfer() {
             return Ok(());
         }
+        self.past_bucket()?;
         let check = self.on_target();
         if self.source.is_some() && self.caller().is_anonymous() {
             return Err(S3Error::new(Code::AccessDenied, "a copy requires a signed request"));

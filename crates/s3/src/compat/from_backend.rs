@@ -60,6 +60,9 @@ impl Storage for FromBackend {
     }
 
     fn restricted(&self, request: RestrictRequest<'_>) -> Result<Box<dyn Storage>, Failure> {
+        if request.past.is_some() {
+            return Err(S3Error::not_implemented("reading a past state from this backend").into());
+        }
         let backend = if let Some(restricted) = self.backend.restricted(request.grant) {
             restricted.into()
         } else {

@@ -12,8 +12,9 @@ use crate::storage::failure::done;
 use crate::storage::upload::Upload;
 use crate::storage::{CreateBucketRequest, Failure};
 use ashlar_types::access::Ownership;
+use ashlar_types::history::Mode;
 use ashlar_types::identity::account_of_owner;
-use ashlar_types::{Bucket, BucketSetting, SettingKind};
+use ashlar_types::{Bucket, BucketName, BucketSetting, SettingKind};
 use http::StatusCode;
 
 /// The region whose buckets say nothing of their location, and whose owner may create a bucket again.
@@ -78,6 +79,7 @@ impl Handler<'_> {
             self.check_location(&configuration)?;
         }
         let (name, settings) = (self.bucket()?, self.initial_settings(&configuration)?);
+        Box::pin(self.check_unreserved(name)).await?;
         // Earlier releases store the configured name for the first account.
         let is_legacy = account_of_owner(&self.config.owner) == self.caller.account.id;
         let owner = if is_legacy { &self.config.owner } else { &self.caller.account.id };
@@ -89,6 +91,26 @@ impl Handler<'_> {
         let mut answer = empty(StatusCode::OK);
         set(&mut answer, "location", format!("/{name}"));
         Ok(answer)
+    }
+
+    /// A new bucket must not hide a past state of another one.
+    async fn check_unreserved(&self, name: &BucketName) -> S3Result<()> {
+        let Some((base, _)) = crate::history::split_name(name) else { return Ok(()) };
+        let has_history = match self.storage.bucket_setting(&base, SettingKind::History).await {
+            Ok(Some(BucketSetting::History(history))) => history.mode() != Mode::Off,
+            Err(Failure::NoSuchBucket | Failure::BucketBusy) => false,
+            other => done(other).map(|_| false)?,
+        };
+        if !has_history {
+            return Ok(());
+        }
+        match self.storage.bucket(name).await {
+            Err(Failure::NoSuchBucket) => {
+                let message = format!("the name is reserved for the history of the bucket {base}");
+                Err(S3Error::new(Code::InvalidBucketName, message))
+            }
+            existing => done(existing).map(drop),
+        }
     }
 
     /// Authorises CreateBucket, and returns the settings that the bucket starts with.
@@ -186,6 +208,10 @@ impl Handler<'_> {
     }
 
     pub(crate) async fn delete_bucket(&self) -> S3Result<Answer> {
+        if self.state()?.settings.history().is_some() {
+            let message = "the bucket keeps its history or has snapshots; remove both first, see `ashlar bucket history`";
+            return Err(S3Error::new(Code::BucketNotEmpty, message));
+        }
         done(self.storage.delete_bucket(self.bucket()?).await)?;
         Ok(empty(StatusCode::NO_CONTENT))
     }

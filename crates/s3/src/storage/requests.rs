@@ -32,12 +32,14 @@ pub struct RestrictRequest<'a> {
     pub is_root: bool,
     /// Describes the request in the change feed, except for its time. `None` for a read.
     pub requester: Option<&'a Arc<ashlar_types::feed::Requester>>,
+    /// A name that stands for a past state. Reads under that name must return that state.
+    pub past: Option<&'a Arc<crate::history::PastBucket>>,
 }
 
 impl<'a> RestrictRequest<'a> {
     /// A request with no options set.
     pub fn new(grant: &'a Arc<Grant>) -> Self {
-        Self { grant, account: None, is_root: false, requester: None }
+        Self { grant, account: None, is_root: false, requester: None, past: None }
     }
 }
 

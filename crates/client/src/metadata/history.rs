@@ -1,0 +1,236 @@
+//! Stores the history setting of a bucket in the root and then in its ranges, and queries the history.
+
+use super::fan_out::keys_of;
+use crate::cluster::call::Attempt;
+use crate::cluster::inner::Inner;
+use crate::{Client, Failure};
+use ashlar_types::history::{
+    Compare, DifferencePage, HiddenId, History, HistoryAnswer, HistoryOp, HistoryQuery,
+    HistoryRefusal, HistoryWork, Mode, PrunablePage, Retention,
+};
+use ashlar_types::{
+    Bucket, BucketId, BucketSetting, HISTORY_VERSIONS, KeyPoint, QueryRefusal, RangeAnswer,
+    RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, RootRefusal, SettingChange,
+    SettingKind,
+};
+use std::time::Duration;
+
+impl Client {
+    /// The history setting of a bucket.
+    pub async fn history(&self, bucket: &Bucket) -> Result<History, Failure> {
+        if !self.0.uses_versions(HISTORY_VERSIONS).await? {
+            return Ok(History::default());
+        }
+        self.0.history(bucket).await
+    }
+
+    /// Applies `change` to the stored setting, again if another change came first. Returns its result and the new setting.
+    ///
+    /// Ranges and gateways may lack the change until [`Client::publish_history`] returns.
+    pub async fn change_history<T>(
+        &self,
+        bucket: &Bucket,
+        change: impl Fn(&mut History) -> Result<T, HistoryRefusal>,
+    ) -> Result<(T, History), Failure> {
+        self.0.await_versions(HISTORY_VERSIONS).await?;
+        let stored = |history: &History| BucketSetting::History(Box::new(history.clone()));
+        let mut attempt = Attempt::new(&self.0);
+        loop {
+            let old = self.0.history(bucket).await?;
+            let mut new = old.clone();
+            let result = change(&mut new).map_err(|it| Failure::Refused(Refusal::History(it)))?;
+            if new.mode() != old.mode() {
+                (new.revision, new.since_ms) = (old.revision + 1, None);
+            }
+            if new == old {
+                return Ok((result, new));
+            }
+            let op = RootOp::ReplaceSetting {
+                name: bucket.name.clone(),
+                bucket: bucket.row.bucket,
+                expected: (old != History::default()).then(|| Box::new(stored(&old))),
+                change: SettingChange::Put(stored(&new)),
+            };
+            match self.root(op).await {
+                Err(Failure::Root(RootRefusal::BucketBusy))
+                    if attempt.pause(&self.0, Duration::ZERO).await => {}
+                done => return done.map(|_| (result, new)),
+            }
+        }
+    }
+
+    /// Gives every range the mode of a stored setting, and waits until all gateways have the setting.
+    /// It follows a commit, so it fails with [`Failure::Unknown`], except in a bucket that is being migrated.
+    pub async fn publish_history(
+        &self,
+        bucket: &Bucket,
+        history: History,
+    ) -> Result<History, Failure> {
+        let history =
+            self.install_history(bucket, history).await.map_err(|failure| match failure {
+                Failure::Refused(Refusal::Migrating) => failure,
+                _ => Failure::unknown(format!(
+                    "the change is stored, and takes effect once every range has it: {failure}"
+                )),
+            })?;
+        self.await_gateways().await.map(|()| history)
+    }
+
+    /// Sends the mode to the ranges unless all have it. The window starts only afterwards.
+    pub(super) async fn install_history(
+        &self,
+        bucket: &Bucket,
+        history: History,
+    ) -> Result<History, Failure> {
+        if history.installed == history.revision {
+            return Ok(history);
+        }
+        self.configure_history(bucket, &history).await?;
+        let now_ms = self.write_time_ms();
+        let confirm = |stored: &mut History| {
+            if stored.revision == history.revision && stored.installed != stored.revision {
+                stored.installed = stored.revision;
+                stored.since_ms = (stored.mode() == Mode::All).then_some(now_ms);
+            }
+            Ok(())
+        };
+        Ok(self.change_history(bucket, confirm).await?.1)
+    }
+
+    /// Sends the mode of a stored setting to every range of the bucket. It can be repeated.
+    pub async fn configure_history(
+        &self,
+        bucket: &Bucket,
+        history: &History,
+    ) -> Result<(), Failure> {
+        let (row, revision, mode) = (bucket.row.clone(), history.revision, history.mode());
+        self.history_everywhere(row.bucket, HistoryOp::Configure { row, revision, mode }).await
+    }
+
+    pub(super) async fn history_everywhere(
+        &self,
+        bucket: BucketId,
+        op: HistoryOp,
+    ) -> Result<(), Failure> {
+        self.0.execute_everywhere(&keys_of(bucket), |_| RangeOp::History(bucket, op.clone())).await
+    }
+
+    /// The buckets with a running restore, or whose setting needs maintenance.
+    pub async fn history_work(&self) -> Result<Vec<HistoryWork>, Failure> {
+        if !self.0.uses_versions(HISTORY_VERSIONS).await? {
+            return Ok(Vec::new());
+        }
+        match self.root_query(RootQuery::HistoryWork(self.write_time_ms())).await? {
+            RootAnswer::HistoryWork(work) => Ok(work),
+            _ => Err(Failure::other_answer("the work on histories")),
+        }
+    }
+
+    /// The number and the size of the versions that only the bucket's history keeps.
+    pub async fn history_usage(&self, bucket: BucketId) -> Result<(u64, u64), Failure> {
+        if !self.0.uses_versions(HISTORY_VERSIONS).await? {
+            return Ok((0, 0));
+        }
+        let query = RangeQuery::History(HistoryQuery::Buckets(Some(bucket)));
+        let ranges = self.0.query_bucket(bucket, &query, |answer, _| match answer {
+            RangeAnswer::History(HistoryAnswer::Buckets(found)) => Ok(found),
+            _ => Err(Failure::other_answer("the usage of a history")),
+        });
+        let ranges = ranges.await?.into_iter().flatten();
+        Ok(ranges.fold((0, 0), |sum, one| (sum.0 + one.versions, sum.1 + one.bytes)))
+    }
+
+    /// The next keys that differ between two states, from one range.
+    pub async fn compare_history(&self, mut compare: Compare) -> Result<DifferencePage, Failure> {
+        compare.from = compare.selection.start().max(&compare.from).to_vec();
+        let at = KeyPoint::new(compare.bucket, &compare.from[..]);
+        match self.query(&at, RangeQuery::History(HistoryQuery::Compare(Box::new(compare)))).await?
+        {
+            RangeAnswer::History(HistoryAnswer::Differences(page)) => Ok(page),
+            _ => Err(Failure::other_answer("a comparison of two states")),
+        }
+    }
+
+    /// Frees the next versions that `retention` does not need, and returns them.
+    pub async fn prune_history(
+        &self,
+        bucket: BucketId,
+        retention: &Retention,
+        from: HiddenId,
+    ) -> Result<PrunablePage, Failure> {
+        self.prune_page(bucket, Some(retention), from).await
+    }
+
+    /// Frees every removed version of a key, even from snapshots. Returns their number.
+    pub async fn purge_history(&self, bucket: BucketId, key: &[u8]) -> Result<u64, Failure> {
+        self.0.await_versions(HISTORY_VERSIONS).await?;
+        let (mut next, mut count) = (Some(HiddenId::start_of(key.to_vec())), 0);
+        while let Some(from) = next {
+            let page =
+                self.prune_page(bucket, None, from).await.map_err(|failure| match count {
+                    0 => failure,
+                    _ => Failure::unknown(format!(
+                        "only some versions were erased; repeat the request: {failure}"
+                    )),
+                })?;
+            (next, count) = (page.next, count + page.versions.len() as u64);
+        }
+        Ok(count)
+    }
+
+    /// Without a retention it covers only the key of `from`.
+    async fn prune_page(
+        &self,
+        bucket: BucketId,
+        retention: Option<&Retention>,
+        from: HiddenId,
+    ) -> Result<PrunablePage, Failure> {
+        let (at, is_one_key) = (KeyPoint::new(bucket, &from.key[..]), retention.is_none());
+        let query =
+            HistoryQuery::Prunable { bucket, retention: retention.cloned(), from, is_one_key };
+        let RangeAnswer::History(HistoryAnswer::Prunable(page)) =
+            self.query(&at, RangeQuery::History(query)).await?
+        else {
+            return Err(Failure::other_answer("a list of removed versions"));
+        };
+        if let Some(first) = page.versions.first() {
+            let op = HistoryOp::Prune(retention.cloned(), page.versions.clone());
+            let at = KeyPoint::new(bucket, &first.key[..]);
+            self.0.execute_duty(&at, RangeOp::History(bucket, op)).await?;
+        }
+        Ok(page)
+    }
+
+    /// The time with which this node dates a change: its clock, unless that is behind most others.
+    pub fn write_time_ms(&self) -> u64 {
+        self.0.host.clock.wall_ms().max(self.majority_clock_ms())
+    }
+}
+
+impl Inner {
+    async fn history(&self, bucket: &Bucket) -> Result<History, Failure> {
+        let (name, bucket, kind) = (bucket.name.clone(), bucket.row.bucket, SettingKind::History);
+        match self.root_query(RootQuery::Setting { name, bucket, kind }).await? {
+            RootAnswer::Setting(Ok(Some(BucketSetting::History(history)))) => Ok(*history),
+            RootAnswer::Setting(Ok(None)) => Ok(History::default()),
+            RootAnswer::Setting(Err(refusal)) => Err(Failure::Root(refusal)),
+            _ => Err(Failure::other_answer("a bucket setting query")),
+        }
+    }
+
+    /// Checks that the snapshots of a query still exist, after a range has pruned for some removal.
+    pub(super) async fn confirm_snapshots(
+        &self,
+        bucket: BucketId,
+        query: &mut RangeQuery,
+    ) -> Result<(), Failure> {
+        let gone = || Failure::Query(QueryRefusal::NoSuchPast);
+        let RangeQuery::History(query) = query else { return Err(gone()) };
+        let history =
+            self.history(&self.fetch_bucket_by_id(bucket).await?.ok_or_else(gone)?).await?;
+        for past in query.pasts_mut() {
+            *past = history.past(past.point).ok_or_else(gone)?;
+        }
+        Ok(())
+    }
+}
