@@ -14,6 +14,7 @@ pub mod buckets;
 pub mod changes;
 pub mod encryption;
 pub mod groups;
+pub mod history;
 pub mod iam;
 pub mod jobs;
 pub mod key_protection;

@@ -4,6 +4,7 @@ use crate::archive::Archive;
 use crate::buckets::deletions::Deletions;
 use crate::buckets::feed_starts::FeedStarts;
 use crate::buckets::feeds::FeedTrimmer;
+use crate::buckets::history::Pruner;
 use crate::buckets::lifecycle::LifecycleJob;
 use crate::buckets::stale_uploads::StaleUploads;
 use crate::buckets::stored_bytes::StoredBytes;
@@ -161,6 +162,11 @@ impl ControlPlane {
         runner.start(FeedStarts { auth: auth.clone() });
         let trimmer = FeedTrimmer::new(self.host.clone(), self.client.clone(), bytes_max);
         runner.start(RangeScope(leading.clone(), trimmer));
+    }
+
+    /// Starts the worker of a metadata node that prunes the history of buckets.
+    pub fn start_history_pruner(&self, runner: &mut Runner, leading: &Leading, auth: &Auth) {
+        runner.start(RangeScope(leading.clone(), Pruner::new(auth.clone(), self.work.clone())));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Background jobs that exchange data and events with other systems.
 
 pub mod engine;
+pub mod history;
 pub mod identities;
 pub mod job;
 pub mod notify;

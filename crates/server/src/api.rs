@@ -8,6 +8,7 @@ mod changes;
 mod compat;
 mod encryption;
 pub(crate) mod gauges;
+mod history;
 mod iam;
 mod jobs;
 mod key_protection;
@@ -45,6 +46,7 @@ pub(crate) fn routes() -> Routes {
     jobs::add(&mut routes);
     buckets::add(&mut routes);
     changes::add(&mut routes);
+    history::add(&mut routes);
     targets::add(&mut routes);
     replication::add(&mut routes);
     sites::add(&mut routes);

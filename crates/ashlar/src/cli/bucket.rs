@@ -1,7 +1,12 @@
-//! `ashlar bucket ls | quota`.
+//! `ashlar bucket`, with its commands `ls` and `quota`.
 
+mod differences;
 mod feed;
+mod history;
 mod profile;
+mod restore;
+mod snapshot;
+mod when;
 
 use crate::cli::output::format::{as_json, bytes, table};
 use crate::cli::target::{AskArgs, member};
@@ -53,6 +58,17 @@ enum BucketVerb {
     },
     /// Show, enable or disable the change feed of a bucket, which `ashlar watch` reads.
     Feed(feed::FeedArgs),
+    /// Show or set how long a bucket keeps overwritten and deleted objects.
+    ///
+    /// Applications see no change. The history counts towards quotas.
+    History(history::HistoryArgs),
+    /// Take, list, compare, remove and schedule snapshots of a bucket.
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotVerb),
+    /// Return a bucket, or some of its keys, to a snapshot or a past time.
+    ///
+    /// The restore runs in the cluster and continues after Ctrl-C. It first takes a snapshot, with which it can be undone.
+    Restore(restore::RestoreArgs),
 }
 
 pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
@@ -61,6 +77,13 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
         BucketVerb::Ls => list(&member, args.ask.json).await,
         BucketVerb::Quota { bucket, size } => quota(&member, &bucket, &size, args.ask.json).await,
         BucketVerb::Feed(options) => feed::run(&member.api(), options, args.ask.json).await,
+        BucketVerb::History(options) => history::run(&member.api(), options, args.ask.json).await,
+        BucketVerb::Snapshot(verb) => {
+            snapshot::run(&host, &member.api(), verb, args.ask.json).await
+        }
+        BucketVerb::Restore(options) => {
+            restore::run(&host, &member.api(), options, args.ask.json).await
+        }
         BucketVerb::Profile { bucket, profile, dry_run, accept, wait } => {
             let how = profile::How { dry_run, accept, wait, json: args.ask.json };
             profile::run(&host, &member, &bucket, profile.as_deref(), how).await

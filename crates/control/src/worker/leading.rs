@@ -4,6 +4,7 @@
 use ashlar_client::{Client, Failure};
 use ashlar_meta::MetaNode;
 use ashlar_types::feed::FeedAnswer;
+use ashlar_types::history::HistoryAnswer;
 use ashlar_types::{Epoch, NodeId, RangeAnswer, RangeDescriptor, RangeId, RangeQuery, bug};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -50,6 +51,7 @@ impl Leading {
                 Ok(RangeAnswer::Garbage { extents, more, .. }) => extents.is_empty() && !more,
                 Ok(RangeAnswer::Missing { entries, more }) => entries.is_empty() && !more,
                 Ok(RangeAnswer::Feed(FeedAnswer::Feeds(feeds))) => feeds.is_empty(),
+                Ok(RangeAnswer::History(HistoryAnswer::Buckets(buckets))) => buckets.is_empty(),
                 _ => false,
             };
             if !is_idle {

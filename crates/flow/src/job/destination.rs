@@ -1,6 +1,7 @@
 //! Decides whether a bucket can be migrated into this cluster.
 
 use ashlar_client::{Client, Failure};
+use ashlar_types::history::Mode;
 use ashlar_types::identity::{FIRST_ACCOUNT, account_of_owner};
 use ashlar_types::{BucketName, SettingKind, Versioning};
 
@@ -33,6 +34,9 @@ pub(super) async fn objection(client: &Client, name: &str) -> Result<Option<Stri
         if client.bucket_setting(&bucket, kind).await?.is_some() {
             return has(what);
         }
+    }
+    if client.history(&bucket).await?.mode() != Mode::Off {
+        return has("a history or snapshots");
     }
     if bucket.row.versioning == Versioning::Off { Ok(None) } else { has("versioning") }
 }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const HEARTBEAT_MS: u64 = 60_000;
 const BUCKETS_AT_ONCE: usize = 8;
 
-const DELETED: &str = "the primary has deleted it, but it has objects at the secondary. If this lasts, either \
+const DELETED: &str = "the primary has deleted it, but it has objects or a history at the secondary. If this lasts, either \
     delete them there, or run `ashlar site merge BUCKET` there to keep them";
 const OTHER_OWNER: &str = "each site has a bucket of this name, in different accounts. Copy the objects of one \
     into another bucket, and then empty the secondary's or delete the primary's";

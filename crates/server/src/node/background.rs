@@ -69,6 +69,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
     start_roles(runner, &duty, &control, &parts.archive, parts.leading(), config);
     if let Some(leading) = parts.leading() {
         control.start_feed_workers(runner, &leading, auth, config.meta.feed_bytes_max);
+        control.start_history_pruner(runner, &leading, auth);
         runner.start(SiteWorker(services.sites.clone()));
         runner
             .spawn("deliver notifications", Notifier::new(services.targets.clone(), leading).run());

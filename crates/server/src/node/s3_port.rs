@@ -12,6 +12,7 @@ use anyhow::Result;
 use ashlar_admin::LocalGateway;
 use ashlar_control::worker::runner::Runner;
 use ashlar_flow::engine::Engine;
+use ashlar_flow::history::HistoryWorker;
 use ashlar_flow::job::MigrationWorker;
 use ashlar_flow::replicate::Sender;
 use ashlar_gateway::{Gateway, ReloadableTls};
@@ -81,7 +82,7 @@ fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Resul
         .with_signature_rules(config.s3.signature_rules()))
 }
 
-/// Migration and replication use a gateway, even on a metadata node that does not serve S3.
+/// Migration, replication and restores use a gateway, even on a metadata node that does not serve S3.
 fn start_transfers(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Engine {
     let Services { host, client, migrations, replicator, .. } = &*parts.services;
     let engine = Engine::new(host, client.clone(), gateway.importer(), migrations.sources());
@@ -90,6 +91,7 @@ fn start_transfers(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Eng
         runner.spawn("send replicas", sender.run());
         runner.spawn("share bandwidth limits", share_bandwidth(Arc::clone(&parts.services)));
         let work = parts.work.clone();
+        runner.start(HistoryWorker::new(host, client.clone(), gateway.importer(), work.clone()));
         runner.start(MigrationWorker::new(migrations.clone(), engine.clone(), leading, work));
     }
     engine

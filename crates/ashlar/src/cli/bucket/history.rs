@@ -1,0 +1,83 @@
+//! `ashlar bucket history`.
+
+use super::when;
+use crate::cli::output::format::{as_json, bytes, printable};
+use anyhow::Result;
+use ashlar_api::ApiClient;
+use ashlar_api::buckets::SelectBucket;
+use ashlar_api::history::{GET_HISTORY, HistoryInfo, PURGE, Purge, SET_WINDOW, SetWindow};
+use clap::Args;
+
+#[derive(Debug, Args)]
+pub(super) struct HistoryArgs {
+    /// Bucket name.
+    bucket: String,
+    /// Keep overwritten and deleted objects this long, such as 12h or 7d.
+    #[arg(long, value_parser = when::parse_seconds, value_name = "DURATION", group = "change")]
+    keep: Option<u64>,
+    /// Stop keeping them. Snapshots stay.
+    #[arg(long, group = "change")]
+    off: bool,
+    /// Erase the overwritten and deleted versions of one key, also from snapshots.
+    #[arg(long, value_name = "KEY", group = "change")]
+    purge: Option<String>,
+    /// Allow a shorter window, which erases the history outside it.
+    #[arg(long, requires = "change")]
+    accept: bool,
+}
+
+pub(super) async fn run(api: &ApiClient, args: HistoryArgs, json: bool) -> Result<()> {
+    let HistoryArgs { bucket, keep, off, purge, accept } = args;
+    if let Some(key) = purge {
+        let mut request = Purge::default();
+        (request.bucket, request.key) = (bucket, key);
+        let purged = api.call(&PURGE, &request).await?;
+        match json {
+            true => print!("{}", as_json(&purged)?),
+            false => println!(
+                "Erased {} removed versions of {}.",
+                purged.versions,
+                printable(&request.key)
+            ),
+        }
+        return Ok(());
+    }
+    let info = if keep.is_some() || off {
+        let mut request = SetWindow::default();
+        (request.bucket, request.keep_seconds, request.accept) =
+            (bucket, keep.unwrap_or(0), accept);
+        api.call(&SET_WINDOW, &request).await?
+    } else {
+        api.call(&GET_HISTORY, &SelectBucket { bucket }).await?
+    };
+    print!("{}", if json { as_json(&info)? } else { describe(&info) });
+    Ok(())
+}
+
+fn describe(info: &HistoryInfo) -> String {
+    let keep = when::duration(info.keep_seconds);
+    let window = match info.earliest_ms {
+        _ if info.keep_seconds == 0 => "off".to_owned(),
+        // Rounded up, so that the printed time can be read.
+        Some(earliest_ms) => {
+            format!("{keep}, from {}", when::show(earliest_ms.next_multiple_of(1000)))
+        }
+        None => format!("{keep}, not started yet"),
+    };
+    format!(
+        "Window:     {window}\nSnapshots:  {}\nSchedule:   {}\nHolds:      {} in {} overwritten or deleted versions\n",
+        info.snapshots.len(),
+        schedule(info),
+        bytes(info.bytes),
+        info.versions
+    )
+}
+
+pub(super) fn schedule(info: &HistoryInfo) -> String {
+    match &info.schedule {
+        Some(schedule) => {
+            format!("every {}, keeping {}", when::duration(schedule.every_seconds), schedule.keep)
+        }
+        None => "none".to_owned(),
+    }
+}

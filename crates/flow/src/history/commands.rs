@@ -1,0 +1,104 @@
+//! Starts and cancels a restore.
+
+use ashlar_client::{Client, Failure};
+use ashlar_host::Host;
+use ashlar_s3::history::compact_time;
+use ashlar_types::history::{
+    Destination, History, HistoryRefusal, Origin, Point, Restore, RestoreProgress, RestoreState,
+    Selection, Snapshot,
+};
+use ashlar_types::{Bucket, Refusal};
+
+/// A restore can be undone for this long, or for the length of the window if that is longer.
+const UNDO_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
+
+/// What to restore.
+#[derive(Debug, Clone)]
+pub struct RestorePlan {
+    /// The state.
+    pub source: Point,
+    /// Its name or time.
+    pub source_name: String,
+    /// The keys.
+    pub selection: Selection,
+    /// Where to put copies. `None` restores in place.
+    pub destination: Option<Destination>,
+    /// The caller's ARN.
+    pub principal: String,
+}
+
+/// Stores the job, which the root leader then runs. A restore in place first takes the snapshot that undoes it.
+pub async fn start_restore(
+    host: &Host,
+    client: &Client,
+    bucket: &Bucket,
+    plan: RestorePlan,
+) -> Result<Restore, Failure> {
+    let RestorePlan { source, source_name, selection, destination, principal } = plan;
+    let check = |history: &History| {
+        if history.running_restore().is_some() {
+            return Err(HistoryRefusal::RestoreRunning);
+        }
+        let exists = match source {
+            Point::Snapshot(_) => history.past(source).is_some(),
+            Point::Time(time_ms) => history.since_ms.is_some_and(|since_ms| since_ms <= time_ms),
+        };
+        if exists { Ok(()) } else { Err(HistoryRefusal::NoSuchSnapshot(source_name.clone())) }
+    };
+    let (history, started_ms) = (client.history(bucket).await?, client.write_time_ms());
+    check(&history).map_err(|refusal| Failure::Refused(Refusal::History(refusal)))?;
+    let undo = match destination {
+        None => Some(undo_snapshot(client, bucket, &history, started_ms).await?),
+        Some(_) => None,
+    };
+    let restore = Restore {
+        id: host.random.next_u64(),
+        source,
+        source_name: source_name.clone(),
+        selection,
+        destination,
+        undo,
+        principal,
+        started_ms,
+        progress: RestoreProgress::default(),
+    };
+    let undo_number = restore.undo.as_ref().map(|undo| undo.number);
+    let store = |history: &mut History| {
+        let checked = check(history);
+        match checked {
+            Ok(()) => history.restore = Some(Box::new(restore.clone())),
+            Err(_) => history.remove_snapshots(|snapshot| Some(snapshot.number) == undo_number),
+        }
+        Ok(checked)
+    };
+    let (checked, _) = client.change_history(bucket, store).await?;
+    checked.map_err(|refusal| Failure::Refused(Refusal::History(refusal)))?;
+    Ok(restore)
+}
+
+async fn undo_snapshot(
+    client: &Client,
+    bucket: &Bucket,
+    history: &History,
+    now_ms: u64,
+) -> Result<Snapshot, Failure> {
+    let base = format!("before-restore-{}", compact_time(now_ms));
+    let (mut name, mut count) = (base.clone(), 1);
+    while history.snapshots.iter().any(|snapshot| snapshot.name == name) {
+        count += 1;
+        name = format!("{base}-{count}");
+    }
+    let expires_ms = now_ms.saturating_add(history.keep_ms.max(UNDO_KEPT_MS));
+    Box::pin(client.create_snapshot(bucket, &name, Origin::Restore { expires_ms })).await
+}
+
+/// Stops the running restore, if there is one, and returns the latest. What it has changed stays.
+pub async fn cancel_restore(client: &Client, bucket: &Bucket) -> Result<Option<Restore>, Failure> {
+    let cancel = |history: &mut History| {
+        if let Some(restore) = history.restore.as_mut().filter(|restore| restore.is_running()) {
+            (restore.progress.state, restore.progress.error) = (RestoreState::Cancelled, None);
+        }
+        Ok(())
+    };
+    Ok(client.change_history(bucket, cancel).await?.1.restore.map(|restore| *restore))
+}

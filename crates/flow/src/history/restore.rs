@@ -1,0 +1,214 @@
+//! Runs one restore: it counts the keys that differ, changes them in order, and stores its progress in the root.
+//!
+//! Both compared states are in the past, so a worker that resumes finds the same differences.
+
+use super::copy::{Copier, KeyError};
+use anyhow::Result;
+use ashlar_client::{Client, Failure};
+use ashlar_gateway::migration::Importer;
+use ashlar_host::{Host, Shutdown};
+use ashlar_types::history::{
+    Compare, Difference, History, Past, Point, Restore, RestoreProgress, RestoreState, Side,
+};
+use ashlar_types::{Bucket, BucketSetting, QueryRefusal, SettingKind};
+use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEYS_AT_ONCE: usize = 64;
+const PROBLEMS_MAX: usize = 20;
+
+#[derive(Clone)]
+pub(super) struct Context {
+    pub(super) host: Host,
+    pub(super) client: Client,
+    pub(super) importer: Importer,
+}
+
+/// The progress of a task, which is ahead of the stored one.
+pub(super) type Progress = Arc<Mutex<RestoreProgress>>;
+
+/// An error after which the restore is not tried again.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Permanent(&'static str);
+
+struct Run<'a> {
+    context: &'a Context,
+    bucket: &'a Bucket,
+    restore: &'a Restore,
+    stop: Shutdown,
+    progress: Progress,
+}
+
+/// Continues the restore with this id until it ends, fails or is asked to stop.
+pub(super) async fn run_restore(
+    context: &Context,
+    bucket: &Bucket,
+    id: u64,
+    (stop, progress): (Shutdown, Progress),
+) -> Result<()> {
+    let history = context.client.history(bucket).await?;
+    let Some(restore) = history.running_restore().filter(|restore| restore.id == id) else {
+        return Ok(());
+    };
+    progress.lock().clone_from(&restore.progress);
+    let run = Run { context, bucket, restore, stop, progress };
+    let result = tokio::select! {
+        biased;
+        result = run.advance(&history).boxed() => result,
+        never = run.keep_saving().boxed() => match never {},
+    };
+    if let Err(error) = &result {
+        let is_gone =
+            matches!(error.downcast_ref(), Some(Failure::Query(QueryRefusal::NoSuchPast)));
+        let mut progress = run.progress.lock();
+        progress.error = Some(error.to_string());
+        if is_gone || error.is::<Permanent>() {
+            progress.state = RestoreState::Failed;
+        }
+    }
+    run.save().await?;
+    result
+}
+
+impl Run<'_> {
+    async fn advance(&self, history: &History) -> Result<()> {
+        let past = |point| -> Result<Past, Failure> {
+            history.past(point).ok_or(Failure::Query(QueryRefusal::NoSuchPast))
+        };
+        let source = past(self.restore.source)?;
+        let old = match &self.restore.undo {
+            Some(undo) => Side::Past(past(Point::Snapshot(undo.number))?),
+            None => Side::Empty,
+        };
+        let copier = self.copier(source).await?;
+        while !self.stop.is_requested() {
+            let RestoreProgress { state, next_key: from, .. } = self.progress.lock().clone();
+            let (bucket, selection) = (self.bucket.row.bucket, self.restore.selection.clone());
+            let compare = Compare { bucket, sides: [old, Side::Past(source)], selection, from };
+            let page = self.context.client.compare_history(compare).await?;
+            let is_counting = state == RestoreState::Counting;
+            if !is_counting && !self.apply(&copier, &page.differences).await? {
+                break;
+            }
+            let mut progress = self.progress.lock();
+            if is_counting {
+                let sizes = page.differences.iter().filter_map(|it| it.new).map(|new| new.size);
+                progress.total_bytes += sizes.sum::<u64>();
+                progress.total_keys += page.differences.len() as u64;
+            }
+            progress.error = None;
+            match page.next {
+                Some(next) => progress.next_key = next,
+                None if is_counting => {
+                    (progress.state, progress.next_key) = (RestoreState::Running, Vec::new());
+                }
+                None => {
+                    progress.state = RestoreState::Finished;
+                    let RestoreProgress { written, deleted, conflicts, failed, .. } = *progress;
+                    tracing::info!(bucket = %self.bucket.name, written, deleted, conflicts, failed, "finished a restore");
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn copier(&self, source: Past) -> Result<Copier<'_>> {
+        let (client, destination) = (&self.context.client, self.restore.destination.as_ref());
+        let target = match destination {
+            None => self.bucket.clone(),
+            Some(wanted) => {
+                let found = client.bucket_now(&wanted.name).await?;
+                let found = found.filter(|it| it.row.bucket == wanted.bucket);
+                found.ok_or(Permanent("the destination bucket was deleted"))?
+            }
+        };
+        let default_retention =
+            match client.bucket_setting(&target, SettingKind::ObjectLock).await? {
+                Some(BucketSetting::ObjectLock(default)) => default,
+                _ => None,
+            };
+        Ok(Copier {
+            context: self.context,
+            bucket: self.bucket,
+            source,
+            target,
+            prefix: destination.map_or("", |it| &it.prefix),
+            default_retention,
+            principal: &self.restore.principal,
+            stop: &self.stop,
+            slots: Copier::slots(),
+        })
+    }
+
+    /// Returns `false` if it was stopped. It waits for every copy, so that each can abort its upload.
+    async fn apply(&self, copier: &Copier<'_>, differences: &[Difference]) -> Result<bool> {
+        let keys: Vec<_> = differences.iter().map(|it| copier.restore_key(it).boxed()).collect();
+        let mut results = futures::stream::iter(keys)
+            .buffered(KEYS_AT_ONCE)
+            .zip(futures::stream::iter(differences));
+        let mut outcome = Ok(true);
+        while let Some((result, difference)) = results.next().await {
+            match result {
+                Err(KeyError::Transient(error)) if outcome.is_ok() => {
+                    outcome = Err(error);
+                    self.stop.request();
+                }
+                _ if !matches!(outcome, Ok(true)) => {}
+                Err(KeyError::Stopped | KeyError::Transient(_)) => outcome = Ok(false),
+                result => self.record(difference, result.err()),
+            }
+        }
+        outcome
+    }
+
+    fn record(&self, Difference { key, new, .. }: &Difference, error: Option<KeyError>) {
+        let mut progress = self.progress.lock();
+        match (&error, new) {
+            (None, Some(new)) => {
+                progress.written += 1;
+                progress.written_bytes += new.size;
+            }
+            (None, None) => progress.deleted += 1,
+            (Some(KeyError::Conflict), _) => progress.conflicts += 1,
+            (Some(_), _) => progress.failed += 1,
+        }
+        if let Some(error) = error.filter(|_| progress.problems.len() < PROBLEMS_MAX) {
+            progress.problems.push((String::from_utf8_lossy(key).into_owned(), error.to_string()));
+        }
+        (progress.next_key, progress.error) = ([key, &[0][..]].concat(), None);
+    }
+
+    async fn keep_saving(&self) -> Infallible {
+        loop {
+            self.context.host.clock.sleep(SAVE_INTERVAL).await;
+            if let Err(failure) = self.save().await {
+                tracing::debug!(bucket = %self.bucket.name, %failure, "cannot store the progress of a restore");
+            }
+        }
+    }
+
+    /// Stores the progress unless the restore has ended, or another worker is further. An ended restore stops this task.
+    async fn save(&self) -> Result<(), Failure> {
+        let own = self.progress.lock().clone();
+        let position = |it: &RestoreProgress| (it.state as u8, it.next_key.clone());
+        let store = |history: &mut History| {
+            let stored =
+                history.restore.as_mut().filter(|it| it.id == self.restore.id && it.is_running());
+            let Some(stored) = stored else { return Ok(false) };
+            if position(&own) >= position(&stored.progress) {
+                stored.progress.clone_from(&own);
+            }
+            Ok(true)
+        };
+        if !self.context.client.change_history(self.bucket, store).await?.0 {
+            self.stop.request();
+        }
+        Ok(())
+    }
+}

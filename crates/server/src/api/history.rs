@@ -1,0 +1,186 @@
+//! The window, snapshots and schedule of a bucket's history.
+
+mod access;
+mod restore;
+mod views;
+
+use crate::api::services::{Routes, Services};
+use access::{failed, history_bucket};
+use ashlar_admin::Call;
+use ashlar_api::history::{
+    self as api, HistoryInfo, Purge, Purged, ScheduleInfo, SelectSnapshot, SetSchedule, SetWindow,
+    SnapshotInfo,
+};
+use ashlar_api::{ApiError, Empty};
+use ashlar_client::Failure;
+use ashlar_s3::history::{MANAGE, READ, check_snapshot_name};
+use ashlar_types::history::{History, HistoryRefusal, Origin, Point, SNAPSHOTS_MAX, Schedule};
+use ashlar_types::{Bucket, ObjectKey, Refusal};
+use std::sync::Arc;
+
+const YEAR_SECONDS: u64 = 366 * 24 * 3600;
+const KEEP_SECONDS_MAX: u64 = 10 * YEAR_SECONDS;
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(&api::GET_HISTORY, |services, call, request| async move {
+        let bucket = history_bucket(&services, &call, &request.bucket, READ).await?.bucket;
+        let history = services.client.history(&bucket).await.map_err(failed)?;
+        describe(&services, &bucket, &history).await
+    });
+    routes.add(&api::SET_WINDOW, set_window);
+    routes.add(&api::PURGE, purge);
+    routes.add(&api::CREATE_SNAPSHOT, create_snapshot);
+    routes.add(&api::REMOVE_SNAPSHOT, remove_snapshot);
+    routes.add(&api::SET_SCHEDULE, set_schedule);
+    restore::add(routes);
+}
+
+async fn describe(
+    services: &Services,
+    bucket: &Bucket,
+    history: &History,
+) -> Result<HistoryInfo, ApiError> {
+    let mut info = views::history(bucket, history, services.client.write_time_ms());
+    (info.versions, info.bytes) =
+        services.client.history_usage(bucket.row.bucket).await.map_err(failed)?;
+    Ok(info)
+}
+
+/// Changes the setting unless `change` returns what it would discard, and waits until the change is in effect.
+async fn update(
+    services: &Services,
+    bucket: &Bucket,
+    change: impl Fn(&mut History) -> Result<Option<String>, HistoryRefusal>,
+) -> Result<History, ApiError> {
+    let (loss, history) = services.client.change_history(bucket, change).await.map_err(failed)?;
+    if let Some(loss) = loss {
+        return Err(ApiError::conflict(format!("{loss}; repeat with --accept to confirm")));
+    }
+    services.client.publish_history(bucket, history).await.map_err(|failure| match failure {
+        Failure::Refused(Refusal::Migrating) => ApiError::unknown(
+            "the setting is stored, and takes effect when the bucket's migration has finished",
+        ),
+        other => failed(other),
+    })
+}
+
+/// The description after a change, which must not be reported as not done.
+async fn describe_changed(
+    services: &Services,
+    bucket: &Bucket,
+    history: &History,
+) -> Result<HistoryInfo, ApiError> {
+    let described = describe(services, bucket, history).await;
+    described.map_err(|error| {
+        ApiError::unknown(format!(
+            "the change is in effect, but its result cannot be shown: {error}"
+        ))
+    })
+}
+
+async fn set_window(
+    services: Arc<Services>,
+    call: Call,
+    request: SetWindow,
+) -> Result<HistoryInfo, ApiError> {
+    let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
+    if request.keep_seconds > KEEP_SECONDS_MAX {
+        return Err(ApiError::invalid("a history can be kept for at most ten years"));
+    }
+    let keep_ms = request.keep_seconds * 1000;
+    let history = update(&services, &bucket, |history| {
+        if keep_ms < history.keep_ms {
+            if history.running_restore().is_some_and(|it| matches!(it.source, Point::Time(_))) {
+                return Err(HistoryRefusal::RestoreRunning);
+            }
+            if !request.accept {
+                return Ok(Some(
+                    "this erases the history outside the new window, except for snapshots"
+                        .to_owned(),
+                ));
+            }
+        }
+        history.set_keep(keep_ms, services.client.write_time_ms());
+        Ok(None)
+    });
+    describe_changed(&services, &bucket, &history.await?).await
+}
+
+async fn purge(services: Arc<Services>, call: Call, request: Purge) -> Result<Purged, ApiError> {
+    let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
+    let key = ObjectKey::parse(&request.key).map_err(ApiError::invalid)?;
+    call.set_resource(format!("{}/{}", bucket.name, key.as_str()));
+    let purging = services.client.purge_history(bucket.row.bucket, key.as_str().as_bytes());
+    let mut purged = Purged::default();
+    purged.versions = purging.await.map_err(failed)?;
+    Ok(purged)
+}
+
+async fn create_snapshot(
+    services: Arc<Services>,
+    call: Call,
+    request: SelectSnapshot,
+) -> Result<SnapshotInfo, ApiError> {
+    let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
+    check_snapshot_name(&request.name).map_err(ApiError::invalid)?;
+    call.set_resource(format!("{}@{}", bucket.name, request.name));
+    let snapshot = services.client.create_snapshot(&bucket, &request.name, Origin::Manual).await;
+    Ok(views::snapshot(&bucket, &snapshot.map_err(failed)?))
+}
+
+async fn remove_snapshot(
+    services: Arc<Services>,
+    call: Call,
+    request: SelectSnapshot,
+) -> Result<Empty, ApiError> {
+    let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
+    check_snapshot_name(&request.name).map_err(ApiError::invalid)?;
+    call.set_resource(format!("{}@{}", bucket.name, request.name));
+    let removing = update(&services, &bucket, |history| {
+        if history.is_in_use(history.snapshot(&request.name)?) {
+            return Err(HistoryRefusal::RestoreRunning);
+        }
+        history.remove_snapshots(|snapshot| snapshot.name == request.name);
+        Ok(None)
+    });
+    removing.await.map(|_| Empty {})
+}
+
+async fn set_schedule(
+    services: Arc<Services>,
+    call: Call,
+    request: SetSchedule,
+) -> Result<HistoryInfo, ApiError> {
+    let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
+    let schedule = request.schedule.as_ref().map(parse_schedule).transpose()?;
+    let history = update(&services, &bucket, |history| {
+        let taken = history.complete().filter(|it| it.origin == Origin::Schedule).count();
+        let surplus = schedule.map_or(0, |schedule| taken.saturating_sub(schedule.keep));
+        if surplus > 0 && !request.accept {
+            return Ok(Some(format!(
+                "this removes the oldest {surplus} of the scheduled snapshots"
+            )));
+        }
+        history.schedule = schedule;
+        schedule.map_or(Ok(()), |_| history.check_count()).map(|()| None)
+    });
+    describe_changed(&services, &bucket, &history.await?).await
+}
+
+fn parse_schedule(
+    &ScheduleInfo { every_seconds, keep, .. }: &ScheduleInfo,
+) -> Result<Schedule, ApiError> {
+    if !(60..=YEAR_SECONDS).contains(&every_seconds) {
+        return Err(ApiError::invalid(
+            "the interval of a schedule must be from one minute to one year",
+        ));
+    }
+    // The rest is left for restores, each of which takes a snapshot.
+    let keep_max = SNAPSHOTS_MAX - SNAPSHOTS_MAX / 10;
+    if !(1..=keep_max).contains(&keep) {
+        return Err(ApiError::invalid(format!(
+            "a schedule keeps from 1 to {keep_max} snapshots, not {keep}"
+        )));
+    }
+    Ok(Schedule { every_ms: every_seconds * 1000, keep })
+}
