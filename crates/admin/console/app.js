@@ -8,6 +8,7 @@ import { fill, h, icon } from "./dom.js";
 import { encryptionPage } from "./encryption.js";
 import { show } from "./forms.js";
 import { groupsPage } from "./groups.js";
+import { historyPage } from "./history.js";
 import { jobsPage } from "./jobs.js";
 import { migrationPage } from "./migration.js";
 import { nodesPage } from "./nodes.js";
@@ -27,6 +28,7 @@ const PAGES = [
   { path: "migration", group: "Cluster", title: "Migration", symbol: "move", render: migrationPage },
   { path: "buckets", group: "Storage", title: "Buckets", symbol: "bucket", render: bucketsPage },
   { path: "buckets/objects", render: objectsPage },
+  { path: "buckets/history", render: historyPage },
   { path: "buckets/settings", render: settingsPage },
   { path: "encryption", group: "Storage", title: "KMS keys", symbol: "lock", render: encryptionPage },
   { path: "targets", group: "Storage", title: "Targets", symbol: "bell", render: targetsPage },

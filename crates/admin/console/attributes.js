@@ -2,7 +2,7 @@
 
 import { allOf, except, textOf } from "./api.js";
 import { h } from "./dom.js";
-import { date, sentence } from "./format.js";
+import { date, localTime, sentence } from "./format.js";
 import { ask, checkbox, choice, confirm, field } from "./forms.js";
 import { s3Xml, xml } from "./s3.js";
 import { actions, badge, button, card, listCard, region, rowButton } from "./ui.js";
@@ -93,5 +93,3 @@ function legalHold(object, root) {
     );
   return actions(isOn ? badge("On", "accent") : badge("Off"), rowButton(verb, "legal hold", change));
 }
-
-const localTime = (time) => new Date(time - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);

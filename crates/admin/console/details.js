@@ -5,6 +5,7 @@ import { lockCard, tagCard } from "./attributes.js";
 import { h, icon } from "./dom.js";
 import { NONE, bytes, date } from "./format.js";
 import { ask, choice, copyable, field, show } from "./forms.js";
+import { confirmRestore, pastName } from "./restore.js";
 import { list, s3, s3Url, s3Xml } from "./s3.js";
 import { actions, badge, button, card, empty, facts, region, rowButton, table } from "./ui.js";
 
@@ -42,18 +43,15 @@ export function showObject(object) {
     const { headers } = await s3("HEAD", object);
     return [h(".preview", await preview(object, headers)), properties(object, headers)];
   };
-  const loadVersions = () =>
-    list({ bucket: object.bucket, prefix: object.key, "max-keys": VERSIONS_SHOWN }, true).catch(except(403));
+  const { bucket, key, at, versionId } = object;
+  const loadVersions = () => list({ bucket, prefix: key, "max-keys": VERSIONS_SHOWN }, true).catch(except(403));
+  const control = at
+    ? !versionId && button("Restore", () => confirmRestore(object))
+    : button("Share", () => share(object));
   const content = [
-    h(
-      ".row",
-      downloadLink(object, "primary"),
-      button("Share", () => share(object)),
-    ),
+    h(".row", downloadLink(object, "primary"), control),
     region(load, (parts) => parts),
-    tagCard(object),
-    lockCard(object),
-    region(loadVersions, (page) => page && versionList(object, page)),
+    !at && [tagCard(object), lockCard(object), region(loadVersions, (page) => page && versionList(object, page))],
   ];
   show(object.key.split("/").at(-1), content, "drawer");
 }
@@ -99,9 +97,10 @@ async function preview(object, headers) {
   return h("pre", { tabindex: 0 }, text, size > PREVIEW_BYTES && `\n… (first ${bytes(PREVIEW_BYTES)})`);
 }
 
-function properties({ bucket, key }, headers) {
+function properties({ bucket, key, at }, headers) {
   return facts([
     ["Location", `s3://${bucket}/${key}`],
+    ["As of", at && pastName(at)],
     ["Size", bytes(Number(headers.get("content-length")))],
     ["Type", headers.get("x-ashlar-content-type")],
     ["Modified", date(headers.get("last-modified"))],

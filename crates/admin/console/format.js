@@ -2,6 +2,7 @@
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const EXACT_DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 export const NONE = "–";
 
@@ -15,8 +16,13 @@ export function count(number, noun) {
   return `${number.toLocaleString()} ${noun}${number === 1 ? "" : "s"}`;
 }
 
-export function date(time) {
-  return time ? DATE.format(new Date(time)) : NONE;
+export function date(time, withSeconds = false) {
+  return time ? (withSeconds ? EXACT_DATE : DATE).format(new Date(time)) : NONE;
+}
+
+/** The value of a `datetime-local` field. */
+export function localTime(time, withSeconds = false) {
+  return new Date(time - time.getTimezoneOffset() * 60_000).toISOString().slice(0, withSeconds ? 19 : 16);
 }
 
 export function duration(seconds) {

@@ -17,6 +17,7 @@ const KINDS = [
   "garbage",
   "audit",
   "migration",
+  "restore",
 ];
 const PERIODS = [
   [3600, "1 hour"],

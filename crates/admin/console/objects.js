@@ -6,15 +6,17 @@ import { downloadLink, share, showObject, versionBadge } from "./details.js";
 import { fill, h, icon } from "./dom.js";
 import { NONE, bytes, count, date } from "./format.js";
 import { ask, checkbox, confirm, field } from "./forms.js";
+import { choosePast } from "./history.js";
 import { moveEntries } from "./move.js";
+import { confirmRestore, pastName } from "./restore.js";
 import { inParallel, list, pages, s3 } from "./s3.js";
-import { actions, button, empty, link, region, rowButton, table, toast } from "./ui.js";
+import { actions, button, empty, link, notice, region, rowButton, table, toast } from "./ui.js";
 import { acceptDrops, filePicker } from "./upload.js";
 
 const PAGE_ENTRIES = 100;
 const TYPING_MS = 200;
 
-export function objectsPage({ bucket, prefix = "", versions, start }) {
+export function objectsPage({ bucket, prefix = "", versions, start, at }) {
   // The listing parameters of the current page and those before it.
   let cursors = [{}];
   let typing;
@@ -33,21 +35,23 @@ export function objectsPage({ bucket, prefix = "", versions, start }) {
     "aria-label": "Filter by prefix",
     oninput,
   });
-  const place = { bucket, prefix, versions };
+  const place = { bucket, prefix, versions, at };
   const load = () =>
     list(
-      { bucket, prefix: prefix + filter.value, delimiter: "/", "max-keys": PAGE_ENTRIES, ...cursors.at(-1) },
+      { bucket, at, prefix: prefix + filter.value, delimiter: "/", "max-keys": PAGE_ENTRIES, ...cursors.at(-1) },
       versions,
     ).catch((error) => permittedPrefixes(bucket, prefix + filter.value, error));
   const listing = region(load, ({ entries, next, permitted }) => {
-    if (permitted) return prefixList(bucket, permitted);
+    if (permitted) return prefixList(place, permitted);
     const shown = entries.filter(({ key, size }) => key !== prefix || size > 0);
     if (!shown.length && !next && cursors.length === 1) {
-      return filter.value
-        ? empty("file", "No matches", "The filter matches the start of a name and is case-sensitive.")
+      if (filter.value)
+        return empty("file", "No matches", "The filter matches the start of a name and is case-sensitive.");
+      return at
+        ? empty("folder", "Nothing was here", "There were no objects here at that time.")
         : empty("upload", "Nothing here yet", "Drop files or folders here, or choose Upload.");
     }
-    return entryTable(place, shown, [
+    return (at ? pastTable : entryTable)(place, shown, [
       h("small", `Page ${cursors.length} · ${count(shown.length, "item")}`),
       button("Previous", () => turnTo(cursors.slice(0, -1)), { disabled: cursors.length === 1 }),
       button("Next", () => turnTo([...cursors, next]), { disabled: !next }),
@@ -55,15 +59,28 @@ export function objectsPage({ bucket, prefix = "", versions, start }) {
   });
   const onchange = () => (location.hash = link("buckets/objects", { ...place, versions: versions ? null : 1 }));
   const toggle = checkbox("Show versions", "versions", { checked: Boolean(versions), onchange });
+  const browser = h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter)), listing);
+  const browsePast = button("Browse the past", () => choosePast(place));
+  if (at) {
+    const restore = button(prefix ? "Restore folder" : "Restore bucket", () => confirmRestore(place));
+    const present = h(
+      "a.button.plain",
+      { href: link("buckets/objects", { ...place, at: null }) },
+      "Back to the present",
+    );
+    const banner = notice(`You are viewing the bucket as of ${pastName(at)}. It is read-only.`, "info", present);
+    return [bucketHeading(bucket, "Objects", browsePast, restore), banner, browser];
+  }
   return [
     bucketHeading(
       bucket,
       "Objects",
+      browsePast,
       button("Download folder", () => downloadFolder(bucket, prefix)),
       button("New folder", () => newFolder(place)),
       filePicker(place),
     ),
-    acceptDrops(h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter)), listing), place),
+    acceptDrops(browser, place),
   ];
 }
 
@@ -75,10 +92,10 @@ async function permittedPrefixes(bucket, prefix, error) {
   return { permitted: below.filter((one) => !below.includes(`${one}/`)) };
 }
 
-function prefixList(bucket, prefixes) {
+function prefixList({ bucket, at }, prefixes) {
   const row = (text) => {
     const prefix = text.slice(0, text.lastIndexOf("/") + 1);
-    const href = link("buckets/objects", { bucket, prefix, start: text.slice(prefix.length) || null });
+    const href = link("buckets/objects", { bucket, at, prefix, start: text.slice(prefix.length) || null });
     return h(".setting", h("a.name.folder", { href }, icon("folder"), h("bdi", text)));
   };
   return [h("p.setting.muted", "Your key can list only these folders."), prefixes.map(row)];
@@ -115,24 +132,33 @@ function entryTable(place, entries, pager) {
   return [table([all, "Name", "Size", "Modified", ""], rows), footer];
 }
 
+function pastTable(place, entries, pager) {
+  const rows = entries.map((entry) => entryCells(place, entry));
+  return [h(".past", table(["Name", "Size", "Modified", ""], rows)), h("footer", actions(pager))];
+}
+
 function entryCells(place, entry) {
+  const { bucket, at } = place;
   const name = entry.key.slice(place.prefix.length) || entry.key;
   if (entry.isFolder) {
     const href = link("buckets/objects", { ...place, prefix: entry.key });
-    const download = rowButton("Download", name, () => downloadFolder(place.bucket, entry.key));
-    return [h("a.name.folder", { href }, icon("folder"), h("bdi", name)), NONE, NONE, actions(download)];
+    const control = at
+      ? rowButton("Restore", name, () => confirmRestore({ bucket, at, prefix: entry.key }))
+      : rowButton("Download", name, () => downloadFolder(bucket, entry.key));
+    return [h("a.name.folder", { href }, icon("folder"), h("bdi", name)), NONE, NONE, actions(control)];
   }
   const label = [icon("file"), h("bdi", name)];
   if (entry.isMarker) return [[h("span.name", label), versionBadge(entry)], NONE, date(entry.modified), ""];
-  const object = { bucket: place.bucket, key: entry.key, versionId: entry.versionId };
+  const object = { bucket, key: entry.key, versionId: entry.versionId, at };
+  // A restore brings back the object that was current, and cannot select a version.
+  const control = at
+    ? !place.versions && rowButton("Restore", name, () => confirmRestore(object))
+    : rowButton("Share", name, () => share(object));
   return [
     [h("button.name", { onclick: () => showObject(object) }, label), place.versions && versionBadge(entry)],
     bytes(entry.size),
     date(entry.modified),
-    actions(
-      rowButton("Share", name, () => share(object)),
-      downloadLink(object, "quiet"),
-    ),
+    actions(control, downloadLink(object, "quiet")),
   ];
 }
 

@@ -5,7 +5,8 @@ import { allOf, parseXml, query, request, textOf } from "./api.js";
 
 const PARTS_MAX = 10_000;
 
-export const s3Url = (parameters) => `s3?${query(parameters)}`;
+/** `at` selects a past state of the bucket: a snapshot or a time. */
+export const s3Url = ({ at, ...parameters }) => `s3?${query({ ...parameters, "x-amz-ashlar-at": at })}`;
 export const s3 = (method, parameters, options) => request(s3Url(parameters), { method, ...options });
 
 /** Sends an optional document (XML element or text) and returns the XML response, if any. */
