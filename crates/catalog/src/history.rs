@@ -43,6 +43,10 @@ impl Step<'_, '_> {
             HistoryOp::Configure { revision, .. } if revision <= state.revision => {}
             HistoryOp::Configure { revision, mode, .. } => {
                 check_mode(&known, mode)?;
+                // Writes resume, so the snapshot must fail.
+                if mode == Mode::Off && state.phase == Phase::Frozen {
+                    state.phase = Phase::Open;
+                }
                 (state.revision, state.mode) = (revision, mode);
             }
             HistoryOp::Freeze(number) if number < state.snapshot || !state.is_on() => {
