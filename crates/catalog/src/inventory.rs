@@ -11,14 +11,15 @@ use crate::history::{Entries, Entry, Place};
 use crate::key::{self, family};
 use crate::manifest::Wanted;
 use crate::merged::Versions;
-use crate::row::{ExtentRow, ObjectContent, ObjectRow, PartRow, UploadStateRow};
+use crate::row::{ExtentRow, KnownBucket, ObjectContent, ObjectRow, PartRow, UploadStateRow};
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan};
 use ashlar_types::{
     ExtentId, ExtentOwner, Generation, HeldContent, InventoryEntry, InventoryPosition, KeyPoint,
-    OBJECT_VERSIONS, ObjectId, PAGE_ENTRIES_MAX, RangeAnswer, RangeDescriptor, UploadId, bug,
-    decode,
+    OBJECT_VERSIONS, ObjectId, PAGE_ENTRIES_MAX, RangeAnswer, RangeDescriptor, UploadId,
+    Versioning, bug, decode,
 };
+use std::cmp::Reverse;
 
 type Row = (Vec<u8>, Vec<u8>);
 
@@ -42,7 +43,11 @@ pub(crate) fn page(
             | InventoryPosition::ObjectPart { .. }
             | InventoryPosition::Version { .. }
             | InventoryPosition::VersionPart { .. },
-        ) => Some(page.objects(after)?.unwrap_or(InventoryPosition::Objects)),
+        ) => {
+            let next = page.objects(after)?.unwrap_or(InventoryPosition::Objects);
+            page.add_movable_object(&next)?;
+            Some(next)
+        }
         Some(InventoryPosition::Objects | InventoryPosition::Part { .. }) => {
             Some(page.parts(after)?.unwrap_or(InventoryPosition::Parts))
         }
@@ -172,6 +177,32 @@ impl<'a, 'v> Page<'a, 'v> {
             last = Some((at, generation, id));
         }
         Ok(None)
+    }
+
+    /// Adds the current object if the page ends at a hidden version that precedes it, which replication can cause. A copy
+    /// onto itself would move it before the position, and no later page would have it (D2). Otherwise it is met twice.
+    fn add_movable_object(&mut self, next: &InventoryPosition) -> Result<(), CatalogError> {
+        let (at, place) = match next {
+            InventoryPosition::Version { at, generation } => {
+                (at, (Reverse(*generation), u128::MAX))
+            }
+            InventoryPosition::VersionPart { at, generation, object, .. } => {
+                (at, (Reverse(*generation), object.0))
+            }
+            _ => return Ok(()),
+        };
+        let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.range.id, at.bucket))?;
+        if !known.is_some_and(|it| it.history.is_some() && it.row.versioning == Versioning::Off) {
+            return Ok(());
+        }
+        // The second stage meets all parts.
+        if let Some(row) = self.txn.current(at)?
+            && matches!(row.content, ObjectContent::Plain(_))
+            && (Reverse(row.generation), row.object.0) > place
+        {
+            self.object(at, row, true, None)?;
+        }
+        Ok(())
     }
 
     /// `Some`: there was no room for all of its parts.

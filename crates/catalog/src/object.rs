@@ -155,7 +155,7 @@ impl Step<'_, '_> {
         }
         self.check_new_version(&op.at, attributes.unwrap_or(&row.attributes), versioning)?;
         let before = row.clone();
-        self.restamp(&op.at, &mut row)?;
+        self.restamp(&mut row);
         row.generation = self.version_generation(&op.at)?;
         row.modified_ms = op.modified_ms;
         row.description = op.description.clone();

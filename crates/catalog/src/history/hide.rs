@@ -1,11 +1,10 @@
 //! The only writer of hidden versions: it adds, repairs and frees them.
 
 use super::rows::{HiddenRow, Recording, Removal, needed_since};
-use crate::CatalogError;
-use crate::key::{self, family};
 use crate::row::{ObjectContent, ObjectRow, StoredContent, UsageRow, Version};
 use crate::split::{change_by, change_usage};
 use crate::step::{Step, Stop};
+use crate::{CatalogError, key};
 use ashlar_types::history::{HiddenId, Retention, Stamp};
 use ashlar_types::{BucketId, KeyPoint, Refusal};
 
@@ -51,20 +50,11 @@ impl Step<'_, '_> {
     }
 
     /// Stamps a current object whose description is about to be replaced.
-    pub(crate) fn restamp(&self, at: &KeyPoint, row: &mut ObjectRow) -> Result<(), Stop> {
-        if self.history.is_none() {
-            return Ok(());
-        }
-        // The new generation would move the object past a later hidden version, where an audit may have stopped (D2).
-        let end = key::hidden(at, row.generation, 0);
-        if !self.txn.rows(&key::of_key(family::HIDDEN, at), Some(&end), 1)?.is_empty() {
-            return Err(Refusal::ObjectChanged.into());
-        }
+    pub(crate) fn restamp(&self, row: &mut ObjectRow) {
         if self.is_recording() {
             row.content_since = Some(needed_since(Version::Current(row)));
             row.since = self.history_stamp();
         }
-        Ok(())
     }
 
     /// Keeps the description that a copy onto itself replaces.
