@@ -30,14 +30,22 @@ impl Cursor {
     }
 
     fn fill(&mut self, txn: &Txn<'_>) -> Result<(), CatalogError> {
+        self.fill_before(txn, None)
+    }
+
+    /// Reads no rows from `bound` on, but a later call can.
+    fn fill_before(&mut self, txn: &Txn<'_>, bound: Option<Vec<u8>>) -> Result<(), CatalogError> {
         if !self.read.is_empty() {
             return Ok(());
         }
-        let Some(from) = self.next.take() else { return Ok(()) };
-        let rows: Rows = txn.rows(&from, self.end.as_deref(), self.ask_for)?;
-        if rows.len() == self.ask_for {
-            self.next = rows.last().map(|(row, _)| [&row[..], &[0]].concat());
-        }
+        let bound = bound.filter(|bound| self.end.as_ref().is_none_or(|end| bound < end));
+        let is_before = |next: &mut Vec<u8>| bound.as_ref().is_none_or(|bound| *next < *bound);
+        let Some(from) = self.next.take_if(is_before) else { return Ok(()) };
+        let rows: Rows = txn.rows(&from, bound.as_deref().or(self.end.as_deref()), self.ask_for)?;
+        self.next = match rows.len() == self.ask_for {
+            true => rows.last().map(|(row, _)| [&row[..], &[0]].concat()),
+            false => bound,
+        };
         self.ask_for = (self.ask_for * 2).min(ROWS_MAX);
         self.read = rows.into();
         Ok(())
@@ -138,7 +146,10 @@ impl<'a, 'v> Versions<'a, 'v> {
     pub(crate) fn next(&mut self) -> Result<Option<Found>, CatalogError> {
         loop {
             self.currents.fill(self.txn)?;
-            self.olders.fill(self.txn)?;
+            // A scan of a past `v` visits every key, so it must not run ahead of `c` in search of a row (C4).
+            let last = self.currents.read.back().filter(|_| self.txn.is_past());
+            let bound = last.map(|(row, _)| [&[key::family::VERSION], &row[1..]].concat());
+            self.olders.fill_before(self.txn, bound)?;
             let is_current = match (self.currents.place(), self.olders.place()) {
                 (None, None) => return Ok(None),
                 (Some(_), None) => true,

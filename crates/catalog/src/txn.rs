@@ -156,6 +156,11 @@ impl<'a> Txn<'a> {
         &self.writes
     }
 
+    /// Whether version rows are computed for a past point.
+    pub(crate) fn is_past(&self) -> bool {
+        self.view.point.is_some()
+    }
+
     /// A row as it was before anything was written.
     pub(crate) fn before(&self, key: &[u8]) -> Result<Option<Vec<u8>>, CatalogError> {
         if self.is_gone(key) { Ok(None) } else { self.view.get(key) }
