@@ -10,6 +10,7 @@ mod deleted;
 mod encryption;
 mod feed;
 mod format;
+mod history;
 mod identities;
 mod interval;
 mod lifecycle;

@@ -145,7 +145,21 @@ fn of_ranges(version: u32) -> Vec<String> {
     if version >= REPLICATION_VERSIONS.ranges {
         feed(&mut log, super::replication::recorded_commands());
     }
+    if version >= HISTORY_VERSIONS.ranges {
+        history(&mut log);
+    }
     log.lines
+}
+
+fn history(log: &mut Log) {
+    (log.range, log.epoch) = (Replicas::applying_by(log.version), EPOCH);
+    for op in super::history::recorded_commands() {
+        if let RangeOp::SetBucket(row) = &op {
+            log.epoch = row.epoch;
+        }
+        let caller = log.range.caller();
+        log.entry(LEFT, Some(caller), op);
+    }
 }
 
 fn feed(log: &mut Log, commands: Vec<RangeOp>) {
@@ -408,7 +422,19 @@ fn of_root(version: u32) -> Vec<String> {
     if version >= REPLICATION_VERSIONS.root {
         sites(&mut log);
     }
+    if version >= HISTORY_VERSIONS.root {
+        history_setting(&mut log);
+    }
     log.lines
+}
+
+fn history_setting(log: &mut RootLog) {
+    log.roots = Roots::bootstrapped();
+    log.entry(create_bucket(8));
+    let mut history = history::History::default();
+    history.set_keep(5, 1);
+    log.entry(super::history::set_history(BucketId(8), history));
+    log.entry(RootOp::PauseWork { kind: WorkKind::Restore, for_ms: None, all: false });
 }
 
 fn sites(log: &mut RootLog) {

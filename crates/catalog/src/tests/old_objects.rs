@@ -8,7 +8,7 @@ use std::cell::Cell;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Apply version, digest of the writes, digest of the replies. A changed line means that old logs replay differently.
-const DIGESTS: [&str; 12] = [
+const DIGESTS: [&str; 13] = [
     "1 ea9d77a018cdc9f0 e90556f52cfce239",
     "2 c16afd37334a2460 e90556f52cfce239",
     "3 daf848c15f7fd0d0 75fd45f714a3504b",
@@ -21,6 +21,7 @@ const DIGESTS: [&str; 12] = [
     "10 bf05b222e63ea01d 004e7ab2c2acb859",
     "11 963773d6c6a54c1d 004e7ab2c2acb859",
     "12 4f8b9cb205c30b96 004e7ab2c2acb859",
+    "13 8ae432dff6861a83 004e7ab2c2acb859",
 ];
 
 #[test]

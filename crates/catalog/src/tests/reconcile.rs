@@ -120,3 +120,55 @@ fn c14_a_recovery_keeps_the_backlogs_and_reports_a_loss_where_a_rule_was_missing
     let states = Vec::from_iter(consumers.iter().map(state));
     assert_eq!(states, ["kept [2, 3] false", "removed [2] false", "new [3] true"]);
 }
+
+#[test]
+fn a_recovery_keeps_hidden_versions_and_follows_the_history_setting_of_the_root() {
+    use super::history::{recording, set_history, snapshot, write};
+    use ashlar_types::history::*;
+    for has_setting in [true, false] {
+        let mut old = recording(Mode::Snapshots);
+        write(&mut old, "a", 1);
+        write(&mut old, "z", 2);
+        snapshot(&mut old, 4);
+        write(&mut old, "a", 3);
+        write(&mut old, "z", 4);
+        let (mut roots, mut history) = (Roots::bootstrapped(), History::default());
+        roots.send(create_bucket(BUCKET.0));
+        // The range has missed the second snapshot.
+        for number in [4, 6] {
+            history.begin_snapshot(&number.to_string(), Origin::Manual, number).unwrap();
+        }
+        history.revision = 9;
+        if has_setting {
+            assert_eq!(roots.send(set_history(BUCKET, history)), done());
+        }
+
+        let restoration = Restoration { holder: NodeId(1), root_index: LOST, lost: LOST };
+        let (rows, mut all) =
+            (Map(Mutex::new(old.rows)), Reconciliation::new(roots.root, restoration));
+        let right = Interval { start: at("m"), end: descriptor().interval.end };
+        let id = all.add_range(&rows, Some(RangeId(1)), &right).unwrap().id;
+        let mut range = Range::load(&*rows.view(), id).unwrap().unwrap();
+        let op = attributed(5, put_op("z", 5, inline("text")));
+        let commands = vec![Command { caller: None, op }];
+        let batch = Batch { epoch: range.descriptor().epoch, proposed_ms: 0, commands };
+        rows.write(range.apply(&*rows.view(), LOST, false, &batch).unwrap().writes).unwrap();
+
+        let view = rows.view();
+        assert!(recount(&*view, id).unwrap().unwrap().is_right());
+        let reader = RangeReader::open(&*view, id).unwrap().unwrap();
+        let past = [4, 6].map(|number| {
+            let past = Past { point: Point::Snapshot(number), removals: 0 };
+            let query = RangeQuery::Object { at: at("z"), bucket_epoch: EPOCH, span: Span::All };
+            let answer = reader.query(&query.at(BUCKET, Some(past))).unwrap();
+            answer.into_object().map(|answer| answer.record.object.0)
+        });
+        let (expected, revision, versions) =
+            if has_setting { ([Some(2), Some(4)], 9, 2) } else { ([None, None], 0, 1) };
+        assert_eq!(past, expected);
+        let state =
+            RangeHistory { bucket: BUCKET, revision, frozen: None, versions, bytes: 5 * versions };
+        let answer = reader.query(&RangeQuery::History(HistoryQuery::Buckets(None))).unwrap();
+        assert_eq!(answer, RangeAnswer::History(HistoryAnswer::Buckets(vec![state])));
+    }
+}

@@ -16,6 +16,7 @@ use ashlar_types::metering::DAY_MS;
 use ashlar_types::replication::*;
 use ashlar_types::*;
 use site::{LINK, START_MS, Site, config, configure, message};
+use std::collections::BTreeSet;
 
 const DONE: Outcome = Outcome::Applied(Applied::Done);
 
@@ -457,6 +458,91 @@ fn c15_an_empty_range_of_a_replicated_bucket_does_not_merge_even_after_its_rules
     from.range.duty(RangeOp::Replication(BUCKET, ReplicationOp::Purge(LINK)));
     assert_eq!(from.range.count(family::LINKS), 0);
     assert_eq!(entry(&mut from.range, RIGHT, RangeOp::End(RIGHT)), refusal);
+}
+
+/// A bucket with history in which a replica was removed and then received again. Both have the same position.
+fn with_readded_replica(first: u64, second: u64) -> (Site, Generation) {
+    let (mut from, mut to) = (Site::linked(1, Versioning::Off), destination(Versioning::Off));
+    to.range.duty(RangeOp::RaiseApplyVersion { version: HISTORY_VERSIONS.ranges });
+    assert_eq!(to.range.duty(super::history::configure(1, history::Mode::All)), DONE);
+    from.put("k");
+    let RangeOp::Replicate(mut op) = message(1, &from.queue(Lane::Waiting)[0]) else { panic!() };
+    for id in [first, second] {
+        to.send(delete("k", WriteCondition::Always));
+        to.clock_ms += 10;
+        let ReplicaChange::Version(_, content) = &mut op.change else { panic!() };
+        let location = Location::Plain(extents(id..id + 1, 4));
+        *content = Some(ReplicaContent { object: ObjectId(id.into()), location });
+        op.resync_ms = to.clock_ms;
+        assert_eq!(to.send(RangeOp::Replicate(op.clone())), DONE);
+        to.clock_ms += 10;
+    }
+    (to, from.versions()[0].1.position)
+}
+
+#[test]
+fn a_readded_replica_and_its_hidden_predecessor_keep_their_own_contents() {
+    for (first, second) in [(1, 2), (2, 1)] {
+        let (mut to, generation) = with_readded_replica(first, second);
+        let (object, seen) = (ObjectId(first.into()), extent(first, 4, &[]));
+        let (owner, copy) =
+            (ExtentOwner::Version { at: at("k"), generation, object }, recoded(&seen, 3, &[]));
+        assert_eq!(to.range.send(recode(owner, seen, copy)), DONE);
+        to.send(delete("k", WriteCondition::Always));
+        let extents = [10, 20, 30, 40].map(|later_ms| {
+            let past =
+                history::Past { point: history::Point::Time(START_MS + later_ms), removals: 0 };
+            let query =
+                RangeQuery::Object { at: at("k"), bucket_epoch: EPOCH.next(), span: Span::All };
+            match to.range.query(&query.at(BUCKET, Some(past))).into_object()?.pieces.remove(0) {
+                Piece::Extent { extent, .. } => Some(extent.id.counter),
+                Piece::Inline { .. } => None,
+            }
+        });
+        assert_eq!(extents, [Some(3), None, Some(second), None]);
+        assert_eq!((to.range.usage(), to.range.garbage()), ((2, 8), vec![first]));
+    }
+}
+
+#[test]
+fn d2_an_audit_meets_a_readded_replica_that_is_copied_onto_itself_between_two_pages() {
+    for (first, second) in [(1, 2), (2, 1)] {
+        let (mut to, generation) = with_readded_replica(first, second);
+        let (mut entries, next) = to.range.inventory(None, 1);
+        let copied = to.send(super::attributes::self_copy("k", generation, None));
+        assert!(matches!(copied, Outcome::Applied(_)), "{copied:?}");
+        entries.extend(to.range.inventory(next, 1000).0);
+        let met = entries.iter().flat_map(extents_in).map(|extent| extent.id.counter);
+        assert_eq!(BTreeSet::from_iter(met), BTreeSet::from([1, 2]));
+    }
+}
+
+#[test]
+fn d2_an_audit_meets_a_replica_that_is_copied_onto_itself_after_a_later_version_was_pruned() {
+    let (mut from, mut to) = (Site::linked(1, Versioning::Off), destination(Versioning::Off));
+    to.range.duty(RangeOp::RaiseApplyVersion { version: HISTORY_VERSIONS.ranges });
+    to.range.duty(super::history::configure(1, history::Mode::All));
+    from.put("k");
+    to.clock_ms += 10;
+    to.put("k");
+    to.send(delete("k", WriteCondition::Always));
+    let RangeOp::Replicate(mut op) = message(1, &from.queue(Lane::Waiting)[0]) else { panic!() };
+    let ReplicaChange::Version(version, content) = &mut op.change else { panic!() };
+    let (position, location) = (version.position, Location::Plain(extents(1..2, 4)));
+    *content = Some(ReplicaContent { object: ObjectId(1), location });
+    op.resync_ms = to.clock_ms + 1;
+    assert_eq!(to.send(RangeOp::Replicate(op)), DONE);
+
+    let (mut entries, next) = to.range.inventory(None, 1);
+    assert!(
+        matches!(next, Some(InventoryPosition::Version { generation, .. }) if generation > position)
+    );
+    super::history::prune(&mut to.range, None, None);
+    to.clock_ms += 10;
+    let copied = to.send(super::attributes::self_copy("k", position, None));
+    assert!(matches!(copied, Outcome::Applied(_)), "{copied:?}");
+    entries.extend(to.range.inventory(next, 1000).0);
+    assert_eq!(Vec::from_iter(entries.iter().flat_map(extents_in)), [extent(1, 4, &[])]);
 }
 
 #[test]

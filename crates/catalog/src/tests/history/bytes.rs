@@ -1,0 +1,125 @@
+//! The stored formats of apply version 13 (`docs/formats/catalog.md`).
+
+use super::{command, configure, hidden_id, keeping, prune, recording, snapshot, write};
+use crate::history::HiddenRow;
+use crate::key::family;
+use crate::row::{MarkerRow, ObjectRow, UsageRow, VersionRow, summary};
+use crate::tests::attributes::{self_copy, tagged};
+use crate::tests::feed::attributed;
+use crate::tests::format::{hex, is_kept, unhex};
+use crate::tests::version_bytes::object;
+use ashlar_types::history::*;
+use ashlar_types::*;
+
+const STAMP: Stamp = Stamp { snapshot: 2, time_ms: 3 };
+
+#[test]
+fn stamped_objects_and_markers() {
+    let fields = hex(&encode(&object(false))[1..]);
+    let plain = ObjectRow { since: STAMP, ..object(true) };
+    let content_since = Some(Stamp { snapshot: 1, time_ms: 2 });
+    let (revision, attributes) = (6, tagged("v"));
+    let full = ObjectRow { revision, attributes, content_since, has_id: false, ..plain.clone() };
+    for (row, bytes) in [
+        (plain, format!("04{fields}01020300")),
+        (full, format!("05{fields}0006010001016b01760203010102")),
+    ] {
+        is_kept(&row, &bytes);
+        assert_eq!(summary(&unhex(&bytes)).unwrap().size, 9);
+    }
+    let marker = MarkerRow {
+        generation: Generation(4),
+        modified_ms: 10,
+        version: VersionName::Null,
+        token: None,
+        foreign_id: None,
+        since: STAMP,
+    };
+    is_kept(&marker, "04040a0000000203");
+    let bytes = unhex("01050607000204040a0000000203");
+    let hidden = HiddenRow::read(&bytes).unwrap();
+    assert_eq!(HiddenRow::encode(hidden.removal, hidden.row.as_older()), bytes);
+    assert_eq!((hidden.removal.cluster_ms, hidden.row), (7, VersionRow::Marker(marker)));
+    is_kept(&UsageRow::from([5, 4, 3, 2, 1]), "030504030201");
+}
+
+#[test]
+fn bucket_row_and_hidden_rows() {
+    let mut range = recording(Mode::All);
+    write(&mut range, "k", 4);
+    write(&mut range, "k", 5);
+    prune(&mut range, Some(&keeping(&[], 0, 4)), None);
+    snapshot(&mut range, 3);
+    range.send(attributed(6, self_copy("k", Generation(2), None)));
+    write(&mut range, "k", 7);
+    let rows = [family::BUCKET, family::HIDDEN].into_iter().flat_map(|it| range.rows.of(it));
+    let rows = Vec::from_iter(rows.map(|(key, value)| format!("{} {}", hex(key), hex(value))));
+    let (key, id, etag) = ("6800000000000000076b0000", format!("{:032x}", 5), "05".repeat(16));
+    let extent = "640501040280800405000005";
+    let owner = format!("01040503{etag}000005040000000001{extent}0000000306010005");
+    let description = format!("01040505{etag}000005020000000000000000000500");
+    let expected = [
+        "6200000000000000010000000000000007 06070100000000000001010203020405".to_owned(),
+        format!("{key}fffffffffffffffb{id} 010307e80700{owner}"),
+        format!("{key}fffffffffffffffd{id} 010306e80701{description}"),
+    ];
+    assert_eq!(rows, expected);
+}
+
+#[test]
+fn commands_and_refusals() {
+    let retention = Retention { from_ms: 1, from_cluster_ms: 2, ..keeping(&[3], 4, 5) };
+    for (op, bytes) in [
+        (configure(5, Mode::Snapshots), "00070100000501"),
+        (command(HistoryOp::Freeze(5)), "0105"),
+        (command(HistoryOp::Release(5)), "0205"),
+        (command(HistoryOp::Interrupt(5)), "0305"),
+        (
+            command(HistoryOp::Prune(Some(retention), vec![hidden_id("k", 6, 7)])),
+            "040101020103040501016b0607",
+        ),
+    ] {
+        assert_eq!(op.apply_version(), 13);
+        is_kept(&Command { caller: None, op }, &format!("01002c07{bytes}"));
+    }
+    for (refusal, bytes) in [
+        (Refusal::Frozen(5), "2705"),
+        (Refusal::HasHistory, "28"),
+        (Refusal::History(HistoryRefusal::Interrupted), "2903"),
+    ] {
+        let reply = CommandReply { index: 9, outcome: Outcome::Refused(refusal) };
+        is_kept(&reply, &format!("010901{bytes}"));
+    }
+}
+
+#[test]
+fn setting() {
+    let mut history = History::default();
+    history.begin_snapshot("s", Origin::Restore { expires_ms: 9 }, 8).unwrap();
+    (history.revision, history.installed, history.removals) = (2, 1, 5);
+    (history.keep_ms, history.since_ms) = (3, Some(4));
+    (history.snapshots[0].number, history.snapshots[0].is_complete) = (7, true);
+    history.schedule = Some(Schedule { every_ms: 10, keep: 11 });
+    let mut progress = RestoreProgress::default();
+    (progress.state, progress.next_key) = (RestoreState::Running, b"n".to_vec());
+    (progress.total_keys, progress.total_bytes) = (1, 2);
+    (progress.written, progress.written_bytes, progress.deleted) = (3, 4, 5);
+    (progress.conflicts, progress.failed) = (6, 7);
+    (progress.problems, progress.error) = (vec![("k".into(), "r".into())], Some("e".into()));
+    let name = BucketName::parse("abc").unwrap();
+    history.restore = Some(Box::new(Restore {
+        id: 12,
+        source: Point::Time(13),
+        source_name: "t".into(),
+        selection: Selection::Key("k".into()),
+        destination: Some(Destination { name, bucket: BucketId(14), prefix: "p".into() }),
+        undo: Some(history.snapshots[0].clone()),
+        principal: "a".into(),
+        started_ms: 15,
+        progress,
+    }));
+    let (snapshot, progress) = ("01730708020901", "01016e0102030405060701016b0172010165");
+    let restore = format!("0c010d017401016b01036162630e017001{snapshot}01610f{progress}");
+    let bytes = format!("01110201030104080501{snapshot}010a0b01{restore}");
+    is_kept(&BucketSetting::History(Box::new(history)), &bytes);
+}
