@@ -172,3 +172,20 @@ fn a_recovery_keeps_hidden_versions_and_follows_the_history_setting_of_the_root(
         assert_eq!(answer, RangeAnswer::History(HistoryAnswer::Buckets(vec![state])));
     }
 }
+
+#[test]
+fn a_recovered_root_accounts_for_a_snapshot_that_only_a_range_knows() {
+    let mut old = super::history::recording(history::Mode::Snapshots);
+    super::history::snapshot(&mut old, 4);
+    let mut roots = Roots::bootstrapped();
+    roots.send(create_bucket(BUCKET.0));
+    let restoration = Restoration { holder: NodeId(1), root_index: LOST, lost: LOST };
+    let (rows, mut all) = (Map(Mutex::new(old.rows)), Reconciliation::new(roots.root, restoration));
+    all.add_range(&rows, Some(RangeId(1)), &descriptor().interval).unwrap();
+    let rest = Interval { start: descriptor().interval.end.unwrap(), end: None };
+    all.add_range(&Map(Mutex::default()), None, &rest).unwrap();
+    let root_rows = Map(Mutex::new(roots.rows));
+    all.finish(&root_rows, None, "owner", false).unwrap();
+    let root = Root::load(&*root_rows.view()).unwrap().unwrap();
+    assert_eq!(Vec::from_iter(root.histories().map(|(_, history)| history.last_number)), [4]);
+}

@@ -116,10 +116,11 @@ fn setting() {
         undo: Some(history.snapshots[0].clone()),
         principal: "a".into(),
         started_ms: 15,
+        is_cancelled: false,
         progress,
     }));
     let (snapshot, progress) = ("01730708020901", "01016e0102030405060701016b0172010165");
-    let restore = format!("0c010d017401016b01036162630e017001{snapshot}01610f{progress}");
+    let restore = format!("0c010d017401016b01036162630e017001{snapshot}01610f00{progress}");
     let bytes = format!("01110201030104080501{snapshot}010a0b01{restore}");
     is_kept(&BucketSetting::History(Box::new(history)), &bytes);
 }

@@ -27,6 +27,7 @@ fn restore_from(history: &mut History, source: Point) {
         undo: None,
         principal: String::new(),
         started_ms: 0,
+        is_cancelled: false,
         progress: RestoreProgress::default(),
     }));
 }
