@@ -278,7 +278,7 @@ pub struct PlanRestore {
 pub struct RestoreInfo {
     /// Identifies it.
     pub id: String,
-    /// `counting`, `running`, `finished`, `cancelled` or `failed`.
+    /// `counting`, `running`, `cancelling`, `finished`, `cancelled` or `failed`.
     pub state: String,
     /// The restored state.
     pub at: String,
@@ -327,7 +327,7 @@ pub struct RestoreProblem {
 impl RestoreInfo {
     /// Whether the job has not ended.
     pub fn is_running(&self) -> bool {
-        matches!(&*self.state, "counting" | "running")
+        matches!(&*self.state, "counting" | "running" | "cancelling")
     }
 
     /// The keys that it has visited.

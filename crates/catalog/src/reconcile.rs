@@ -34,6 +34,8 @@ pub struct Reconciliation {
     buckets: BTreeMap<BucketId, BucketRow>,
     /// The bytes of each bucket that is not empty.
     used: BTreeMap<BucketId, u64>,
+    /// The highest snapshot number that any range has for each bucket.
+    snapshots: BTreeMap<BucketId, u64>,
 }
 
 impl Reconciliation {
@@ -45,6 +47,7 @@ impl Reconciliation {
             ranges: Vec::new(),
             buckets: BTreeMap::new(),
             used: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
         }
     }
 
@@ -96,6 +99,8 @@ impl Reconciliation {
         self.buckets.retain(|id, _| self.used.contains_key(id));
         let (writes, created) =
             root.follow_ranges(&*rows.view(), self.ranges, &self.buckets, &self.used, owner)?;
+        rows.write(writes)?;
+        let writes = root.follow_snapshots(&*rows.view(), &self.snapshots)?;
         rows.write(writes)?;
         let writes = root.restore(&*rows.view(), self.restoration, newer)?;
         rows.write(writes)?;
@@ -154,6 +159,10 @@ impl Reconciliation {
             let KnownBucket { row, mode, replication, history, .. } = decode(&value)?;
             if self.buckets.get(&row.bucket).is_none_or(|newest| newest.epoch < row.epoch) {
                 self.buckets.insert(row.bucket, row.clone());
+            }
+            if let Some(history) = history {
+                let highest = self.snapshots.entry(row.bucket).or_default();
+                *highest = history.snapshot.max(*highest);
             }
             // The root's setting may be older than the range's, and must still replace it.
             let replication = replication.map(|_| 0);

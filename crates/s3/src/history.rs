@@ -3,8 +3,10 @@
 //! `BUCKET--at--WHEN` is a read-only bucket, where `WHEN` is a snapshot or a time. [`AT_HEADER`] selects the same on `BUCKET`.
 
 use crate::access::{BucketSettings, BucketState, Caller, Origin};
+use crate::protocol::error::{Code, S3Error, S3Result};
 use ashlar_types::history::{History, Mode, Past, Point};
 use ashlar_types::{BucketName, BucketSetting, SettingKind};
+use http::HeaderMap;
 use jiff::Timestamp;
 
 /// The action that reads the past.
@@ -48,6 +50,15 @@ pub fn allows(caller: &Caller, bucket: &BucketState, action: &str, origin: &Orig
     !caller.is_anonymous()
         && caller.account.id == bucket.account()
         && caller.allows(action, &format!("arn:aws:s3:::{}", bucket.bucket.name), origin)
+}
+
+/// Other empty options are ignored, which here would return the present.
+pub(crate) fn check_not_empty(headers: &HeaderMap) -> S3Result<()> {
+    if headers.get(AT_HEADER).is_some_and(|value| value.as_bytes().trim_ascii().is_empty()) {
+        let message = format!("{AT_HEADER} is empty; it must name a snapshot or a time");
+        return Err(S3Error::new(Code::InvalidArgument, message));
+    }
+    Ok(())
 }
 
 /// The bucket and the snapshot or time in a name of the form `BUCKET--at--WHEN`.

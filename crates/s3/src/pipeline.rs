@@ -363,6 +363,7 @@ impl S3Service {
             authority.identities.used(&signer.access_key, "s3");
             schedule(&request.extensions, &signer.caller.account.id, false).await?;
         }
+        crate::history::check_not_empty(&request.headers)?;
         remove_empty_options(&mut request.headers);
         let operation = Operation::of(&request)?;
         record.operation = operation.name();

@@ -273,4 +273,6 @@ pub struct HistoryWork {
     pub needs_maintenance: bool,
     /// The id of its running restore.
     pub restore: Option<u64>,
+    /// Whether that restore must stop.
+    pub is_cancelled: bool,
 }

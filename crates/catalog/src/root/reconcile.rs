@@ -7,7 +7,7 @@ use crate::{CatalogError, View, Writes};
 use ashlar_types::notification::Notifications;
 use ashlar_types::{
     Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketSetting, BucketState,
-    RangeDescriptor, RangeId, SessionId, SettingKind,
+    RangeDescriptor, RangeId, SessionId, SettingChange, SettingKind,
 };
 use std::collections::BTreeMap;
 
@@ -65,6 +65,32 @@ impl Root {
             self.put_quota(&mut txn, BucketQuota { granted, step: None, walks: false, ..quota });
         }
         Ok((self.finish(txn)?, created))
+    }
+
+    /// Makes each history account for the snapshots that only ranges know of. Pruning would otherwise wait for them.
+    pub(crate) fn follow_snapshots(
+        &mut self,
+        view: &dyn View,
+        numbers: &BTreeMap<BucketId, u64>,
+    ) -> Result<Writes, CatalogError> {
+        let mut txn = Txn::new(view);
+        let ids: Vec<_> = self.buckets.values().map(|bucket| bucket.row.bucket).collect();
+        for (id, &number) in ids.into_iter().filter_map(|id| Some((id, numbers.get(&id)?))) {
+            let mut history =
+                match self.settings.get(&id).and_then(|all| all.get(&SettingKind::History)) {
+                    Some(BucketSetting::History(history)) => history.clone(),
+                    _ => Box::default(),
+                };
+            if history.last_number < number {
+                history.last_number = number;
+                self.write_setting(
+                    &mut txn,
+                    id,
+                    &SettingChange::Put(BucketSetting::History(history)),
+                );
+            }
+        }
+        self.finish(txn)
     }
 
     pub(crate) fn precautions(&self) -> Precautions {

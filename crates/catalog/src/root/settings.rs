@@ -34,17 +34,17 @@ impl Root {
     }
 
     pub(super) fn history_work(&self, now_ms: u64) -> Vec<HistoryWork> {
-        let all = self.histories().map(|(bucket, history)| {
-            let restore = history.running_restore().map(|restore| restore.id);
-            (bucket, history.needs_maintenance(now_ms, self.head.time_ms), restore)
-        });
-        all.filter(|(_, needs_maintenance, restore)| *needs_maintenance || restore.is_some())
-            .map(|(bucket, needs_maintenance, restore)| HistoryWork {
+        let work = |(bucket, history): (&Bucket, &History)| {
+            let restore = history.running_restore();
+            let needs_maintenance = history.needs_maintenance(now_ms, self.head.time_ms);
+            (needs_maintenance || restore.is_some()).then(|| HistoryWork {
                 bucket: bucket.clone(),
                 needs_maintenance,
-                restore,
+                restore: restore.map(|restore| restore.id),
+                is_cancelled: restore.is_some_and(|restore| restore.is_cancelled),
             })
-            .collect()
+        };
+        self.histories().filter_map(work).collect()
     }
 
     pub(super) fn change_setting(

@@ -20,6 +20,8 @@ const SCANS_PER_WINDOW: u32 = 24;
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// A range rests for at least this many times the duration of its last scan.
 const REST_FACTOR: u32 = 10;
+/// A recovery can lose the root's last 10 s. A snapshot that it brings back must still be complete.
+const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 const SURVEY: RangeQuery = RangeQuery::History(HistoryQuery::Buckets(None));
 
 pub(crate) struct Pruner {
@@ -30,18 +32,40 @@ pub(crate) struct Pruner {
 }
 
 /// What earlier rounds have found for a bucket in a range.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct Seen {
     frozen: Option<u64>,
     /// [`rules`] at the last complete scan, and when the next one is due under the same.
     scan: Option<(Rules, Monotonic)>,
+    /// A setting that lacks snapshots which the last scan kept, and when it was seen.
+    delayed: Option<(History, Monotonic)>,
 }
 
-type Rules = (u64, u64, bool);
-
 /// What can make a version unnecessary, apart from time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Rules {
+    keep_ms: u64,
+    removals: u64,
+    is_restoring: bool,
+}
+
 fn rules(history: &History) -> Rules {
-    (history.keep_ms, history.removals, history.running_restore().is_some())
+    let is_restoring = history.running_restore().is_some();
+    Rules { keep_ms: history.keep_ms, removals: history.removals, is_restoring }
+}
+
+impl Seen {
+    /// The setting whose snapshots a scan must keep, if one is due.
+    fn due(&mut self, history: &History, now: Monotonic) -> Option<History> {
+        if self.scan.is_some_and(|(scanned, due)| scanned == rules(history) && now < due) {
+            return None;
+        }
+        if history.removals == self.scan.map_or(0, |(scanned, _)| scanned.removals) {
+            return Some(history.clone());
+        }
+        let (earlier, since) = self.delayed.get_or_insert_with(|| (history.clone(), now));
+        (now - *since >= REMOVAL_DELAY).then(|| earlier.clone())
+    }
 }
 
 impl RangeWorker for Pruner {
@@ -71,7 +95,7 @@ impl RangeWorker for Pruner {
         let (mut tasks, mut buckets, mut seen) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for (range, state) in found() {
             let id = (range.id, state.bucket);
-            seen.insert(id, self.seen.get(&id).copied().unwrap_or_default());
+            seen.insert(id, self.seen.remove(&id).unwrap_or_default());
             if let Some(bucket) = self.buckets.get(&state.bucket).filter(|bucket| bucket.is_open())
             {
                 buckets.insert(state.bucket, bucket.clone());
@@ -85,7 +109,7 @@ impl RangeWorker for Pruner {
     async fn run(&mut self, range: LedRange<'_>, (bucket, state): Self::Task) -> Result<()> {
         let (client, id) = (self.auth.client(), (range.descriptor.id, state.bucket));
         let start = KeyPoint::new(state.bucket, []).max(range.start().clone());
-        let Seen { frozen, mut scan } = self.seen.get(&id).copied().unwrap_or_default();
+        let frozen = std::mem::replace(&mut self.seen.entry(id).or_default().frozen, state.frozen);
         // A frozen range skips lifecycle actions, and only a client's write would interrupt an abandoned snapshot.
         if let Some(number) = state.frozen.filter(|_| state.frozen == frozen) {
             client.interrupt_snapshot(&start, number).await?;
@@ -100,11 +124,13 @@ impl RangeWorker for Pruner {
             client.configure_history(&bucket, history).await?;
         }
         let now = self.auth.host().clock.now();
-        let is_due = scan.is_none_or(|(scanned, due)| scanned != rules(history) || due <= now);
-        if is_due && state.versions > 0 && !self.work.is_paused(WorkKind::Lifecycle, None) {
-            scan = Some(self.scan(range, &bucket, start.key).await?);
+        if let Some(earlier) = self.seen.entry(id).or_default().due(history, now)
+            && state.versions > 0
+            && !self.work.is_paused(WorkKind::Lifecycle, None)
+        {
+            let scan = Some(self.scan(range, &bucket, start.key, earlier).await?);
+            self.seen.insert(id, Seen { frozen: state.frozen, scan, delayed: None });
         }
-        self.seen.insert(id, Seen { frozen: state.frozen, scan });
         Ok(())
     }
 
@@ -118,18 +144,21 @@ impl Pruner {
         Self { auth, work, buckets: BTreeMap::new(), seen: BTreeMap::new() }
     }
 
-    /// Returns the rules that it has applied, and when to scan again.
+    /// Keeps the present window and the snapshots of `earlier`. Returns the rules that it has applied, and when to scan again.
     async fn scan(
         &self,
         range: LedRange<'_>,
         bucket: &Bucket,
         start: Vec<u8>,
+        earlier: History,
     ) -> Result<(Rules, Monotonic)> {
         let (client, clock, id) = (self.auth.client(), &self.auth.host().clock, bucket.row.bucket);
         ensure!(!client.is_paused_after_restore().await?, "paused after a restore");
         let (started, mut has_expiring) = (clock.now(), false);
         let (now_ms, cluster_ms) = (current_date_ms(client).await?, client.cluster_time().await?);
-        let history = client.history(bucket).await?;
+        let mut history = client.history(bucket).await?;
+        (history.snapshots, history.removals) = (earlier.snapshots, earlier.removals);
+        history.last_number = earlier.last_number;
         let retention = history.retention(now_ms, cluster_ms);
         let is_inside =
             |from: &HiddenId| range.descriptor.interval.contains(&KeyPoint::new(id, &from.key[..]));

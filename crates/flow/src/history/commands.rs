@@ -4,13 +4,18 @@ use ashlar_client::{Client, Failure};
 use ashlar_host::Host;
 use ashlar_s3::history::compact_time;
 use ashlar_types::history::{
-    Destination, History, HistoryRefusal, Origin, Point, Restore, RestoreProgress, RestoreState,
-    Selection, Snapshot,
+    Destination, History, HistoryRefusal, Origin, Point, Restore, RestoreProgress, Selection,
+    Snapshot,
 };
 use ashlar_types::{Bucket, Refusal};
+use std::time::Duration;
 
 /// A restore can be undone for this long, or for the length of the window if that is longer.
 const UNDO_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
+/// Only this many restores can be undone, so that their snapshots leave places for others.
+const UNDO_SNAPSHOTS_MAX: usize = 100;
+const CANCEL_WAIT: Duration = Duration::from_secs(10);
+const CANCEL_POLL: Duration = Duration::from_millis(200);
 
 /// What to restore.
 #[derive(Debug, Clone)]
@@ -48,7 +53,7 @@ pub async fn start_restore(
     let (history, started_ms) = (client.history(bucket).await?, client.write_time_ms());
     check(&history).map_err(|refusal| Failure::Refused(Refusal::History(refusal)))?;
     let undo = match destination {
-        None => Some(undo_snapshot(client, bucket, &history, started_ms).await?),
+        None => Some(undo_snapshot(client, bucket, source, started_ms).await?),
         Some(_) => None,
     };
     let restore = Restore {
@@ -60,6 +65,7 @@ pub async fn start_restore(
         undo,
         principal,
         started_ms,
+        is_cancelled: false,
         progress: RestoreProgress::default(),
     };
     let undo_number = restore.undo.as_ref().map(|undo| undo.number);
@@ -79,9 +85,19 @@ pub async fn start_restore(
 async fn undo_snapshot(
     client: &Client,
     bucket: &Bucket,
-    history: &History,
+    source: Point,
     now_ms: u64,
 ) -> Result<Snapshot, Failure> {
+    let remove_oldest = |history: &mut History| {
+        let is_undo = |it: &&Snapshot| matches!(it.origin, Origin::Restore { .. });
+        let surplus = history.complete().rev().filter(is_undo).skip(UNDO_SNAPSHOTS_MAX - 1);
+        let unused =
+            surplus.filter(|it| !history.is_in_use(it) && source != Point::Snapshot(it.number));
+        let numbers: Vec<u64> = unused.map(|snapshot| snapshot.number).collect();
+        history.remove_snapshots(|snapshot| numbers.contains(&snapshot.number));
+        Ok(())
+    };
+    let ((), history) = client.change_history(bucket, remove_oldest).await?;
     let base = format!("before-restore-{}", compact_time(now_ms));
     let (mut name, mut count) = (base.clone(), 1);
     while history.snapshots.iter().any(|snapshot| snapshot.name == name) {
@@ -92,13 +108,25 @@ async fn undo_snapshot(
     Box::pin(client.create_snapshot(bucket, &name, Origin::Restore { expires_ms })).await
 }
 
-/// Stops the running restore, if there is one, and returns the latest. What it has changed stays.
-pub async fn cancel_restore(client: &Client, bucket: &Bucket) -> Result<Option<Restore>, Failure> {
+/// Asks the running restore to stop, waits briefly until it has, and returns the latest restore. What it has changed stays.
+pub async fn cancel_restore(
+    host: &Host,
+    client: &Client,
+    bucket: &Bucket,
+) -> Result<Option<Restore>, Failure> {
     let cancel = |history: &mut History| {
         if let Some(restore) = history.restore.as_mut().filter(|restore| restore.is_running()) {
-            (restore.progress.state, restore.progress.error) = (RestoreState::Cancelled, None);
+            restore.is_cancelled = true;
         }
         Ok(())
     };
-    Ok(client.change_history(bucket, cancel).await?.1.restore.map(|restore| *restore))
+    let (mut history, began) = (client.change_history(bucket, cancel).await?.1, host.clock.now());
+    while history.running_restore().is_some_and(|restore| restore.is_cancelled)
+        && host.clock.now() - began < CANCEL_WAIT
+    {
+        host.clock.sleep(CANCEL_POLL).await;
+        let Ok(now) = client.history(bucket).await else { break };
+        history = now;
+    }
+    Ok(history.restore.map(|restore| *restore))
 }

@@ -8,8 +8,9 @@ use ashlar_client::{ContentName, Failure, OpenRead};
 use ashlar_gateway::migration::Staged;
 use ashlar_host::Shutdown;
 use ashlar_s3::Upload;
+use ashlar_types::access::Grantee;
 use ashlar_types::feed::{Method, Requester};
-use ashlar_types::history::{Compare, Difference, KeyState, Past, Selection, Side};
+use ashlar_types::history::{Compare, Difference, KeyState, Past, Point, Selection, Side};
 use ashlar_types::lock::DefaultRetention;
 use ashlar_types::{
     AbortUpload, Attribute, AttributeChange, AttributeKind, Attributes, Bucket, CompleteUpload,
@@ -18,6 +19,7 @@ use ashlar_types::{
     UploadRecord, WriteCondition, bug,
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
 
 /// Bounds the memory of a restore: this many small objects are copied at once, or two large ones.
@@ -42,6 +44,7 @@ impl From<Failure> for KeyError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Refused(Refusal::ConditionFailed | Refusal::NoSuchKey) => Self::Conflict,
+            Failure::Refused(Refusal::NoRoom { .. }) => over_quota("bucket"),
             Failure::Refused(Refusal::BucketFenced) => Self::Transient(failure.into()),
             Failure::Refused(_) | Failure::Query(QueryRefusal::NoSuchKey) => {
                 Self::Failed(failure.to_string())
@@ -53,22 +56,33 @@ impl From<Failure> for KeyError {
 
 impl From<ashlar_s3::Failure> for KeyError {
     fn from(failure: ashlar_s3::Failure) -> Self {
-        use ashlar_s3::Failure::{NoSpace, Overloaded, Unavailable, Unknown};
+        use ashlar_s3::Failure::{Body, NoSpace, Overloaded, Unavailable, Unknown};
         match failure {
+            Body(error) if error.code == ashlar_s3::Code::QuotaExceeded => over_quota("account"),
             NoSpace | Overloaded | Unavailable(_) | Unknown(_) => Self::Transient(failure.into()),
             _ => Self::Failed(failure.to_string()),
         }
     }
 }
 
+/// The restore waits, because the objects that it replaces stay in the history and free nothing.
+fn over_quota(owner: &str) -> KeyError {
+    KeyError::Transient(anyhow::anyhow!(
+        "the {owner}'s quota is too small for the restored objects; the restore continues once it is raised"
+    ))
+}
+
 pub(super) struct Copier<'a> {
     pub(super) context: &'a Context,
     pub(super) bucket: &'a Bucket,
-    pub(super) source: Past,
+    pub(super) source: Point,
+    /// See [`Past::removals`].
+    pub(super) removals: &'a AtomicU64,
     pub(super) target: Bucket,
     /// Put before each key in the target.
     pub(super) prefix: &'a str,
     pub(super) default_retention: Option<DefaultRetention>,
+    pub(super) blocks_public_acls: bool,
     pub(super) principal: &'a str,
     pub(super) stop: &'a Shutdown,
     pub(super) slots: Semaphore,
@@ -100,13 +114,13 @@ impl Copier<'_> {
         let slots = self.slots.acquire_many(if is_large { SLOTS / 2 } else { 1 });
         let _slots =
             self.until_stopped(slots.map(|permit| permit.map_err(|_| KeyError::Stopped))).await?;
-        // A condition compares only ETags, and fails only after the content is copied.
-        if is_large || old.map(|old| old.etag) == new.map(|new| new.etag) {
-            match self.fingerprint(&at).await? {
-                now if now == fingerprint(*new) => return Ok(()),
-                now if now != fingerprint(*old) => return Err(KeyError::Conflict),
-                _ => {}
+        // The condition compares only ETags, and fails only after the content is copied.
+        match self.current(&at).await? {
+            now if fingerprint(now) == fingerprint(*new) => return Ok(()),
+            now if now != *old && !bug!("restore-overwrites-clients") => {
+                return Err(KeyError::Conflict);
             }
+            _ => {}
         }
         let condition = match old {
             _ if bug!("restore-overwrites-clients") => WriteCondition::Always,
@@ -118,9 +132,9 @@ impl Copier<'_> {
             None => self.delete(&at, condition).await,
         };
         match result {
-            // An earlier run may have made the change.
-            Err(KeyError::Conflict | KeyError::Failed(_))
-                if self.fingerprint(&at).await? == fingerprint(*new) =>
+            // The previous root leader may have made the change.
+            Err(KeyError::Conflict)
+                if fingerprint(self.current(&at).await?) == fingerprint(*new) =>
             {
                 Ok(())
             }
@@ -128,8 +142,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Of the current object.
-    async fn fingerprint(&self, at: &KeyPoint) -> Result<Option<u128>, Failure> {
+    async fn current(&self, at: &KeyPoint) -> Result<Option<KeyState>, Failure> {
         let selection = Selection::Key(String::from_utf8_lossy(&at.key).into_owned());
         let compare = Compare {
             bucket: at.bucket,
@@ -138,7 +151,7 @@ impl Copier<'_> {
             from: Vec::new(),
         };
         let page = self.context.client.compare_history(compare).await?;
-        Ok(fingerprint(page.differences.first().and_then(|it| it.new)))
+        Ok(page.differences.first().and_then(|it| it.new))
     }
 
     async fn delete(&self, at: &KeyPoint, condition: WriteCondition) -> Result<(), KeyError> {
@@ -278,7 +291,8 @@ impl Copier<'_> {
         at: KeyPoint,
         query: RangeQuery,
     ) -> Result<Original, KeyError> {
-        let answer = self.context.client.query(&at, query.at(at.bucket, Some(self.source))).await?;
+        let past = Past { point: self.source, removals: self.removals.load(Ordering::Relaxed) };
+        let answer = self.context.client.query(&at, query.at(at.bucket, Some(past))).await?;
         let unexpected = || KeyError::Failed("unexpected answer to a read".to_owned());
         let (object, stored) = answer.into_object_span().ok_or_else(unexpected)?;
         Ok(Original { read, at, object, stored })
@@ -307,6 +321,11 @@ impl Copier<'_> {
             original.attributes.clone().select(&[Tags, Acl, StorageClass, Encryption]);
         if self.target.row.bucket != self.bucket.row.bucket {
             attributes.change(AttributeChange::Delete(Acl));
+        }
+        if let Some(Attribute::Acl(acl)) = attributes.get(Acl).filter(|_| self.blocks_public_acls) {
+            let mut acl = acl.clone();
+            acl.grants.retain(|(grantee, _)| matches!(grantee, Grantee::Account(_)));
+            attributes.change(AttributeChange::Put(Attribute::Acl(acl)));
         }
         if let Some(default) = self.default_retention {
             attributes.change(AttributeChange::Put(Attribute::DefaultRetention(default)));

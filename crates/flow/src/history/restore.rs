@@ -15,6 +15,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,6 +43,8 @@ struct Run<'a> {
     restore: &'a Restore,
     stop: Shutdown,
     progress: Progress,
+    /// The latest count of removed snapshots. Those of a running restore cannot be removed.
+    removals: AtomicU64,
 }
 
 /// Continues the restore with this id until it ends, fails or is asked to stop.
@@ -56,7 +59,10 @@ pub(super) async fn run_restore(
         return Ok(());
     };
     progress.lock().clone_from(&restore.progress);
-    let run = Run { context, bucket, restore, stop, progress };
+    if restore.is_cancelled {
+        stop.request();
+    }
+    let run = Run { context, bucket, restore, stop, progress, removals: history.removals.into() };
     let result = tokio::select! {
         biased;
         result = run.advance(&history).boxed() => result,
@@ -71,7 +77,7 @@ pub(super) async fn run_restore(
             progress.state = RestoreState::Failed;
         }
     }
-    run.save().await?;
+    run.save(true).await?;
     result
 }
 
@@ -85,7 +91,7 @@ impl Run<'_> {
             Some(undo) => Side::Past(past(Point::Snapshot(undo.number))?),
             None => Side::Empty,
         };
-        let copier = self.copier(source).await?;
+        let copier = self.copier().await?;
         while !self.stop.is_requested() {
             let RestoreProgress { state, next_key: from, .. } = self.progress.lock().clone();
             let (bucket, selection) = (self.bucket.row.bucket, self.restore.selection.clone());
@@ -118,7 +124,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn copier(&self, source: Past) -> Result<Copier<'_>> {
+    async fn copier(&self) -> Result<Copier<'_>> {
         let (client, destination) = (&self.context.client, self.restore.destination.as_ref());
         let target = match destination {
             None => self.bucket.clone(),
@@ -133,10 +139,15 @@ impl Run<'_> {
                 Some(BucketSetting::ObjectLock(default)) => default,
                 _ => None,
             };
+        let block = client.bucket_setting(&target, SettingKind::PublicAccessBlock).await?;
+        let blocks_public_acls =
+            matches!(block, Some(BucketSetting::PublicAccessBlock(it)) if it.block_public_acls);
         Ok(Copier {
+            blocks_public_acls,
             context: self.context,
             bucket: self.bucket,
-            source,
+            source: self.restore.source,
+            removals: &self.removals,
             target,
             prefix: destination.map_or("", |it| &it.prefix),
             default_retention,
@@ -187,24 +198,28 @@ impl Run<'_> {
     async fn keep_saving(&self) -> Infallible {
         loop {
             self.context.host.clock.sleep(SAVE_INTERVAL).await;
-            if let Err(failure) = self.save().await {
+            if let Err(failure) = self.save(false).await {
                 tracing::debug!(bucket = %self.bucket.name, %failure, "cannot store the progress of a restore");
             }
         }
     }
 
     /// Stores the progress unless the restore has ended, or another worker is further. An ended restore stops this task.
-    async fn save(&self) -> Result<(), Failure> {
+    async fn save(&self, has_stopped: bool) -> Result<(), Failure> {
         let own = self.progress.lock().clone();
         let position = |it: &RestoreProgress| (it.state as u8, it.next_key.clone());
         let store = |history: &mut History| {
             let stored =
                 history.restore.as_mut().filter(|it| it.id == self.restore.id && it.is_running());
             let Some(stored) = stored else { return Ok(false) };
+            self.removals.fetch_max(history.removals, Ordering::Relaxed);
             if position(&own) >= position(&stored.progress) {
                 stored.progress.clone_from(&own);
             }
-            Ok(true)
+            if has_stopped && stored.is_cancelled && stored.is_running() {
+                (stored.progress.state, stored.progress.error) = (RestoreState::Cancelled, None);
+            }
+            Ok(!stored.is_cancelled)
         };
         if !self.context.client.change_history(self.bucket, store).await?.0 {
             self.stop.request();

@@ -90,15 +90,25 @@ impl Worker for HistoryWorker {
             work.clear();
         }
         let mut wanted = Vec::new();
-        for HistoryWork { bucket, needs_maintenance, restore } in &work {
+        for HistoryWork { bucket, needs_maintenance, restore, is_cancelled } in &work {
+            if let Some(id) = restore.filter(|_| *is_cancelled) {
+                // Its task stores the final counts, even while restores are paused or wait for their turn.
+                let task = tasks.0.entry((bucket.row.bucket, Some(id)));
+                task.or_insert_with(|| self.spawn(bucket.clone(), Some(id))).stop.request();
+            }
             wanted.extend(needs_maintenance.then_some((bucket, None)));
-            wanted.extend(restore.filter(|_| !step.is_paused).map(|id| (bucket, Some(id))));
+            wanted.extend(
+                restore.filter(|_| !step.is_paused || *is_cancelled).map(|id| (bucket, Some(id))),
+            );
         }
         let ids: BTreeSet<TaskId> =
             wanted.iter().map(|(bucket, id)| (bucket.row.bucket, *id)).collect();
-        tasks
-            .0
-            .retain(|id, task| !task.handle.is_finished() && (id.1.is_none() || ids.contains(id)));
+        tasks.0.retain(|id, task| {
+            if id.1.is_some() && !ids.contains(id) {
+                task.stop.request();
+            }
+            !task.handle.is_finished()
+        });
         // Tasks that keep failing must not always get the free places.
         let first = self.context.host.random.next_u64().checked_rem(wanted.len() as u64);
         wanted.rotate_left(first.and_then(|first| first.try_into().ok()).unwrap_or(0));

@@ -252,9 +252,7 @@ fn is_long(query: &RangeQuery) -> bool {
     match query {
         RangeQuery::Object { .. }
         | RangeQuery::ObjectSpan { .. }
-        | RangeQuery::Pieces { .. }
         | RangeQuery::Version { .. }
-        | RangeQuery::VersionPieces { .. }
         | RangeQuery::Usage { .. }
         | RangeQuery::Share { .. } => false,
         RangeQuery::List(_)
@@ -273,6 +271,8 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::Feed(_)
         | RangeQuery::Replication(_)
         | RangeQuery::History(_)
+        | RangeQuery::Pieces { .. }
+        | RangeQuery::VersionPieces { .. }
         | RangeQuery::MergeState
         | RangeQuery::Inventory { .. } => true,
     }

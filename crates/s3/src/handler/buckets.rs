@@ -12,7 +12,6 @@ use crate::storage::failure::done;
 use crate::storage::upload::Upload;
 use crate::storage::{CreateBucketRequest, Failure};
 use ashlar_types::access::Ownership;
-use ashlar_types::history::Mode;
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::{Bucket, BucketName, BucketSetting, SettingKind};
 use http::StatusCode;
@@ -93,13 +92,12 @@ impl Handler<'_> {
         Ok(answer)
     }
 
-    /// A new bucket must not hide a past state of another one.
+    /// A new bucket must not hide a past state of another one, not even between two snapshots.
     async fn check_unreserved(&self, name: &BucketName) -> S3Result<()> {
         let Some((base, _)) = crate::history::split_name(name) else { return Ok(()) };
         let has_history = match self.storage.bucket_setting(&base, SettingKind::History).await {
-            Ok(Some(BucketSetting::History(history))) => history.mode() != Mode::Off,
             Err(Failure::NoSuchBucket | Failure::BucketBusy) => false,
-            other => done(other).map(|_| false)?,
+            other => done(other)?.is_some(),
         };
         if !has_history {
             return Ok(());

@@ -13,7 +13,7 @@ use ashlar_api::history::{
 };
 use ashlar_api::{ApiError, Empty};
 use ashlar_client::Failure;
-use ashlar_s3::history::{MANAGE, READ, check_snapshot_name};
+use ashlar_s3::history::{MANAGE, READ, check_snapshot_name, past_name};
 use ashlar_types::history::{History, HistoryRefusal, Origin, Point, SNAPSHOTS_MAX, Schedule};
 use ashlar_types::{Bucket, ObjectKey, Refusal};
 use std::sync::Arc;
@@ -100,7 +100,12 @@ async fn set_window(
                 ));
             }
         }
-        history.set_keep(keep_ms, services.client.write_time_ms());
+        // A clock that is ahead would end the window for good. Ranges refuse times that were pruned in any case.
+        let now_ms = match services.client.majority_clock_ms() {
+            0 => services.host.clock.wall_ms(),
+            majority_ms => majority_ms,
+        };
+        history.set_keep(keep_ms, now_ms);
         Ok(None)
     });
     describe_changed(&services, &bucket, &history.await?).await
@@ -110,6 +115,10 @@ async fn purge(services: Arc<Services>, call: Call, request: Purge) -> Result<Pu
     let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
     let key = ObjectKey::parse(&request.key).map_err(ApiError::invalid)?;
     call.set_resource(format!("{}/{}", bucket.name, key.as_str()));
+    // The restore would take the key for absent, and delete it.
+    if services.client.history(&bucket).await.map_err(failed)?.running_restore().is_some() {
+        return Err(ApiError::conflict(HistoryRefusal::RestoreRunning));
+    }
     let purging = services.client.purge_history(bucket.row.bucket, key.as_str().as_bytes());
     let mut purged = Purged::default();
     purged.versions = purging.await.map_err(failed)?;
@@ -124,6 +133,13 @@ async fn create_snapshot(
     let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
     check_snapshot_name(&request.name).map_err(ApiError::invalid)?;
     call.set_resource(format!("{}@{}", bucket.name, request.name));
+    if let Some(name) = past_name(bucket.name.as_str(), &request.name)
+        && services.client.bucket_now(&name).await.map_err(failed)?.is_some()
+    {
+        return Err(ApiError::conflict(format!(
+            "the existing bucket {name} would hide this snapshot; choose another name"
+        )));
+    }
     let snapshot = services.client.create_snapshot(&bucket, &request.name, Origin::Manual).await;
     Ok(views::snapshot(&bucket, &snapshot.map_err(failed)?))
 }

@@ -23,6 +23,8 @@ pub struct Restore {
     pub principal: String,
     /// When it was started.
     pub started_ms: u64,
+    /// A command has asked it to stop. It counts as running until its worker has stopped writing.
+    pub is_cancelled: bool,
     /// How far it is.
     pub progress: RestoreProgress,
 }

@@ -83,7 +83,12 @@ async fn dry_run(api: &ApiClient, restore: StartRestore, json: bool) -> Result<(
     let first = if restore.to.is_some() { "copy" } else { "recreate" };
     let totals = differences::print(page, [first, "overwrite", "delete"], json).await?;
     let [added, changed, deleted] = totals.keys;
-    if !json {
+    if restore.to.is_some() && !json {
+        let size = bytes(totals.bytes);
+        println!(
+            "The restore would copy {added} objects ({size}), except where the destination has the key. Nothing was changed."
+        );
+    } else if !json {
         let (written, size) = (added + changed, bytes(totals.bytes));
         println!(
             "The restore would write {written} objects ({size}) and delete {deleted}. Nothing was changed."

@@ -6,6 +6,7 @@ use ashlar_s3::history::timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use std::time::Duration;
 
 /// Returns a snapshot's name unchanged, and a time in RFC 3339 after showing how it was read.
 #[allow(clippy::print_stderr, reason = "standard output may be JSON")]
@@ -42,12 +43,23 @@ fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
     }
     let duration = lower.strip_suffix("ago").unwrap_or(&lower).trim();
     // In the original text, `M` means months and `m` minutes.
-    if let Some(Ok(duration)) = text.get(..duration.len()).map(humantime::parse_duration) {
+    if let Some(duration) = text.get(..duration.len()).and_then(parse_duration) {
         return now.timestamp().checked_sub(duration).ok();
+    }
+    if text.contains('[') {
+        return text.parse().ok().map(|zoned: Zoned| zoned.timestamp());
     }
     let absolute =
         lower.strip_suffix(" utc").map_or_else(|| lower.clone(), |time| format!("{time}z"));
     absolute.parse().ok().or_else(|| zone.to_timestamp(lower.parse::<DateTime>().ok()?).ok())
+}
+
+/// `humantime` can panic if a sum overflows.
+fn parse_duration(text: &str) -> Option<Duration> {
+    let is_small = text
+        .split(|letter: char| !letter.is_ascii_digit() && letter != ' ')
+        .all(|number| number.len() <= 11);
+    (is_small && text.len() <= 64).then(|| humantime::parse_duration(text).ok())?
 }
 
 /// `14:05`, `9:05` or `14:05:30`.
@@ -81,7 +93,7 @@ pub(super) fn duration(seconds: u64) -> String {
 
 /// Reads a duration of at least a second.
 pub(super) fn parse_seconds(text: &str) -> Result<u64, &'static str> {
-    let seconds = humantime::parse_duration(text).ok().map(|duration| duration.as_secs());
+    let seconds = parse_duration(text).map(|duration| duration.as_secs());
     seconds.filter(|&seconds| seconds > 0).ok_or("use a duration such as 30m, 12h or 7d")
 }
 
@@ -122,6 +134,7 @@ mod tests {
             "01/02/2030",
             "14:00+05",
             "99999y ago",
+            "18446744073709551615s 1000000000ns",
         ] {
             assert_eq!(parse_time(text, &now), None, "{text}");
         }

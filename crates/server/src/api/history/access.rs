@@ -5,9 +5,10 @@ use crate::api::services::{self, Services};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_client::Failure;
-use ashlar_s3::access::BucketState;
-use ashlar_types::history::HistoryRefusal;
-use ashlar_types::{QueryRefusal, Refusal};
+use ashlar_s3::access::{BucketState, explain};
+use ashlar_s3::history::READ;
+use ashlar_types::history::{Destination, HistoryRefusal, Selection};
+use ashlar_types::{Attributes, QueryRefusal, Refusal};
 
 /// The bucket and its settings, if the caller is allowed `action`.
 pub(super) async fn history_bucket(
@@ -27,6 +28,30 @@ pub(super) async fn history_bucket(
         }
     };
     Err(ApiError::denied(format!("this key lacks {action} on the bucket {name}; {remedy}")))
+}
+
+/// Requires the S3 actions that a restore performs, for the selected key or prefix.
+///
+/// Only the read of a copy is also subject to the bucket policy. Its conditions on writes concern headers that a restore lacks.
+pub(super) fn authorize_restore(
+    call: &Call,
+    state: &BucketState,
+    selection: &Selection,
+    destination: Option<&Destination>,
+) -> Result<(), ApiError> {
+    let ((Selection::Prefix(key) | Selection::Key(key)), name) = (selection, &state.bucket.name);
+    let Some(Destination { name: target, prefix, .. }) = destination else {
+        let resource = format!("arn:aws:s3:::{name}/{key}");
+        return ["s3:PutObject", "s3:DeleteObject"]
+            .into_iter()
+            .try_for_each(|action| call.authorize(action, &resource));
+    };
+    call.authorize(READ, &format!("arn:aws:s3:::{name}"))?;
+    let (action, object) = ("s3:GetObject", Attributes::default());
+    if !explain(&call.caller, state, Some(key), &object, action, &call.origin, &()).is_allowed() {
+        return Err(ApiError::denied(format!("this key lacks {action} on the objects to copy")));
+    }
+    call.authorize("s3:PutObject", &format!("arn:aws:s3:::{target}/{prefix}{key}"))
 }
 
 pub(super) fn failed(failure: Failure) -> ApiError {

@@ -1,6 +1,6 @@
 //! Compares the states of a bucket, and restores one.
 
-use super::access::{failed, history_bucket};
+use super::access::{authorize_restore, failed, history_bucket};
 use super::views;
 use crate::api::bucket_access::authorized_bucket;
 use crate::api::services::{Routes, Services};
@@ -25,7 +25,8 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::GET_RESTORE, get);
     routes.add(&api::CANCEL_RESTORE, |services, call, request| async move {
         let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
-        let restore = cancel_restore(&services.client, &bucket).await.map_err(failed)?;
+        let restore =
+            cancel_restore(&services.host, &services.client, &bucket).await.map_err(failed)?;
         restore.as_ref().map(views::restore).ok_or_else(|| never_restored(&bucket))
     });
 }
@@ -61,9 +62,11 @@ async fn start(
     request: StartRestore,
 ) -> Result<RestoreInfo, ApiError> {
     let StartRestore { bucket, at, prefix, key, to, .. } = request;
-    let bucket = history_bucket(&services, &call, &bucket, MANAGE).await?.bucket;
+    let state = history_bucket(&services, &call, &bucket, MANAGE).await?;
     let selection = selection(prefix, key)?;
     let destination = destination(&services, &call, to.as_deref(), MANAGE).await?;
+    authorize_restore(&call, &state, &selection, destination.as_ref())?;
+    let bucket = state.bucket;
     let history = services.client.history(&bucket).await.map_err(failed)?;
     let source = past(&services, &history, &at)?.point;
     let source_name = views::point(source, at);
@@ -82,7 +85,7 @@ async fn get(
     let bucket = history_bucket(&services, &call, &request.bucket, READ).await?.bucket;
     let restore = services.client.history(&bucket).await.map_err(failed)?.restore;
     let mut info = views::restore(&*restore.ok_or_else(|| never_restored(&bucket))?);
-    if info.is_running()
+    if matches!(&*info.state, "counting" | "running")
         && services.client.pauses().await.map_err(failed)?.hold(WorkKind::Restore, None)
     {
         info.error = Some("an operator has paused all restores".to_owned());

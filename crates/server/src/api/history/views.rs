@@ -50,6 +50,7 @@ pub(super) fn point(point: Point, given: String) -> String {
 pub(super) fn restore(restore: &Restore) -> RestoreInfo {
     let (mut info, progress) = (RestoreInfo::default(), &restore.progress);
     let state = match progress.state {
+        _ if restore.is_cancelled && restore.is_running() => "cancelling",
         RestoreState::Counting => "counting",
         RestoreState::Running => "running",
         RestoreState::Finished => "finished",
