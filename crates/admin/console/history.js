@@ -43,7 +43,7 @@ export async function choosePast(place) {
     step: 1,
     required: true,
     value: localTime(new Date(Date.parse(place.at?.match(/^\d.*/)) || Date.now()), true),
-    hint: `In your time zone. The history starts at ${date(earliest_ms, true)}.`,
+    hint: `In your time zone. The history starts at ${date(Math.ceil(earliest_ms / 1000) * 1000, true)}.`,
   });
   const onchange = () => {
     time.hidden = time.querySelector("input").disabled = Boolean(state.querySelector("select").value);

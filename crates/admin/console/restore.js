@@ -15,9 +15,9 @@ const CHANGES = {
   overwrite: { tone: "warn", label: "To overwrite" },
   delete: { tone: "bad", label: "To delete" },
 };
-const TONES = { finished: "good", cancelled: "warn", failed: "bad" };
+const TONES = { finished: "good", cancelling: "warn", cancelled: "warn", failed: "bad" };
 
-export const isRunning = (restore) => ["counting", "running"].includes(restore?.state);
+export const isRunning = (restore) => ["counting", "running", "cancelling"].includes(restore?.state);
 
 /** Describes a past state. The name of a snapshot starts with a letter, and a time with a digit. */
 export const pastName = (at) => (/^\d/.test(at) && Date.parse(at) ? date(at, true) : `snapshot ${at}`);
@@ -60,7 +60,7 @@ export function restoreCard({ bucket, restore, snapshots }) {
       post("/buckets/restore/cancel", { bucket }),
     );
   const control = isRunning(restore)
-    ? button("Cancel restore", cancel)
+    ? state !== "cancelling" && button("Cancel restore", cancel)
     : snapshots.some(({ name }) => name === undo) &&
       button("Undo", () => confirmRestore({ bucket, at: undo, prefix, key }, "Undo"));
   const missed = conflicts + failed;
