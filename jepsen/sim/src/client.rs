@@ -11,6 +11,7 @@ mod uploads;
 mod versions;
 
 pub(crate) use halves::Halt;
+pub(crate) use uploads::completed;
 
 use crate::content::{LENGTH_MIN, claimed, content_of};
 use crate::machines::Door;
@@ -120,7 +121,7 @@ impl Client {
             Work::Buckets => self.race_for_buckets(options).await,
             Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
             Work::Large => self.stream_large_objects(options).await,
-            Work::Feed | Work::Notify | Work::Replicate | Work::Failover => {
+            Work::Feed | Work::Notify | Work::Replicate | Work::Failover | Work::History => {
                 unreachable!("this work has no clients in the history")
             }
         }
@@ -135,7 +136,8 @@ impl Client {
             | Work::Feed
             | Work::Notify
             | Work::Replicate
-            | Work::Failover => true,
+            | Work::Failover
+            | Work::History => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,

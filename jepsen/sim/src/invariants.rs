@@ -8,6 +8,7 @@ pub(crate) mod c13;
 pub(crate) mod c14;
 pub(crate) mod c15;
 pub(crate) mod c16;
+pub(crate) mod c17;
 pub(crate) mod d1;
 pub(crate) mod d2;
 pub(crate) mod d3;

@@ -178,7 +178,9 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
         s3: S3Config {
             listen: format!("{host}:9000"),
             identity_grace_seconds: if options.has_strict_revocation() { 0 } else { 300 },
-            lifecycle_day_seconds: if options.work.iter().any(Work::has_lifecycle) {
+            lifecycle_day_seconds: if options.work.iter().any(Work::has_lifecycle)
+                || options.work.contains(&Work::History)
+            {
                 1
             } else {
                 86_400

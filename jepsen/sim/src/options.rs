@@ -256,6 +256,8 @@ pub(crate) enum Work {
     Replicate,
     /// A second cluster is paired as a site, and both are promoted at random. It allows no other work, and no quota.
     Failover,
+    /// They write to a bucket whose snapshots are taken, read, restored and removed. No seed draws it.
+    History,
 }
 
 impl Work {

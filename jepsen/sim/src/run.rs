@@ -1,7 +1,9 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
-use crate::invariants::{Seen, arrived, c13, c14, c15, c16, d1, d3, d4, d7, l1, r4, watch, whole};
+use crate::invariants::{
+    Seen, arrived, c13, c14, c15, c16, c17, d1, d3, d4, d7, l1, r4, watch, whole,
+};
 use crate::losses;
 use crate::machines::Machines;
 use crate::nemesis::Nemesis;
@@ -81,6 +83,10 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         true => Some(c16::Failovers::start(&world, &recorder, &options).await?),
         false => None,
     };
+    let snapshots = match options.work.contains(&Work::History) {
+        true => Some(c17::Snapshots::start(&world, &recorder, &options).await?),
+        false => None,
+    };
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -88,7 +94,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     }
     let etags = Etags::default();
     let seen = safety(&world, &recorder, &etags, &options).await?;
-    let deeds = seen.deeds();
+    let mut deeds = Vec::from(seen.deeds());
     heal(&world, &options).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let supervisor = tokio::spawn(supervise(world.clone(), is_over.clone()));
@@ -118,6 +124,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         }
         if let Some(failovers) = failovers {
             failovers.check(&recorder).await?;
+        }
+        if let Some(snapshots) = snapshots {
+            deeds.extend(snapshots.check().await?);
         }
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
@@ -246,7 +255,7 @@ fn hands(work: Work) -> Range<u64> {
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
         Work::Large => 24..26,
-        Work::Feed | Work::Notify | Work::Replicate | Work::Failover => 0..0,
+        Work::Feed | Work::Notify | Work::Replicate | Work::Failover | Work::History => 0..0,
     }
 }
 

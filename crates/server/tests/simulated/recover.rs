@@ -1,10 +1,12 @@
 //! `ashlar recover` on separate machines.
 
 use crate::cluster::{Cluster, GATEWAY, put, sleep_ms, until};
+use ashlar_client::Failure;
 use ashlar_host::{CutStyle, Disk, Host};
 use ashlar_server::backup::save;
 use ashlar_server::operator::Member;
 use ashlar_server::recover::{Action, Plan, Request, plan};
+use ashlar_types::history::{Origin, Point};
 use ashlar_types::*;
 use ashlar_wire::Security;
 use std::collections::BTreeSet;
@@ -214,6 +216,51 @@ async fn the_archive_restores_a_split_bucket_and_its_quota_twice() {
     }
     store.write().await;
     assert!(!store.try_put("a").await && !store.try_put("n").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn c17_a_snapshot_is_unchanged_by_a_recovery_and_by_later_writes() {
+    let mut store = Store::start().await;
+    store.split("m").await;
+    let bucket = store.cluster.client().bucket_now(&name()).await.unwrap().unwrap();
+    let snapshot = store.cluster.client().create_snapshot(&bucket, "old", Origin::Manual);
+    let point = Point::Snapshot(Box::pin(snapshot).await.unwrap().number);
+    let read = async |store: &Store| {
+        let (client, mut objects) = (store.cluster.client(), Vec::new());
+        let past = client.history(&bucket).await.unwrap().past(point).unwrap();
+        for at in &store.keys {
+            let query =
+                RangeQuery::Object { at: at.clone(), bucket_epoch: Epoch(1), span: Span::All };
+            match client.query(at, query.at(store.bucket, Some(past))).await {
+                Err(Failure::Query(QueryRefusal::NoSuchKey)) => {}
+                answer => objects.push(answer.unwrap()),
+            }
+        }
+        objects
+    };
+    let delete = async |store: &Store, index: usize| {
+        let (at, condition) = (&store.keys[index], WriteCondition::Always);
+        let delete = Delete {
+            at: at.clone(),
+            bucket_epoch: Epoch(1),
+            condition,
+            deleted_ms: 2,
+            token: None,
+        };
+        store.cluster.client().execute(None, at, RangeOp::Delete(delete)).await.unwrap();
+    };
+    let before = read(&store).await;
+    assert_eq!(before.len(), 2);
+    delete(&store, 0).await;
+    store.write().await;
+    sleep_ms(ARCHIVE_LAG_MS).await;
+    store.lose(&[0, 1, 2]).await;
+    store.recover_in_turn().await;
+    store.boot(&[0, 1, 2, GATEWAY]).await;
+    assert_eq!(read(&store).await, before);
+    delete(&store, 1).await;
+    store.write().await;
+    assert_eq!(read(&store).await, before);
 }
 
 #[tokio::test(start_paused = true)]

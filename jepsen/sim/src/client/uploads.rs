@@ -190,7 +190,7 @@ impl Client {
 }
 
 /// Completes an upload, or finds that it was completed; gives the object's tag.
-async fn completed(
+pub(crate) async fn completed(
     backend: Arc<dyn Backend>,
     place: &Place,
     upload: UploadId,
