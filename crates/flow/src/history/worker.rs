@@ -89,6 +89,10 @@ impl Worker for HistoryWorker {
         if !work.is_empty() && client.is_paused_after_restore().await? {
             work.clear();
         }
+        // The node's own copy can be a second old, in which a small restore would finish.
+        let is_paused = step.is_paused
+            || (work.iter().any(|it| it.restore.is_some())
+                && client.pauses().await?.hold(WorkKind::Restore, None));
         let mut wanted = Vec::new();
         for HistoryWork { bucket, needs_maintenance, restore, is_cancelled } in &work {
             if let Some(id) = restore.filter(|_| *is_cancelled) {
@@ -98,7 +102,7 @@ impl Worker for HistoryWorker {
             }
             wanted.extend(needs_maintenance.then_some((bucket, None)));
             wanted.extend(
-                restore.filter(|_| !step.is_paused || *is_cancelled).map(|id| (bucket, Some(id))),
+                restore.filter(|_| !is_paused || *is_cancelled).map(|id| (bucket, Some(id))),
             );
         }
         let ids: BTreeSet<TaskId> =

@@ -39,7 +39,7 @@ pub(super) fn authorize_restore(
     selection: &Selection,
     destination: Option<&Destination>,
 ) -> Result<(), ApiError> {
-    let ((Selection::Prefix(key) | Selection::Key(key)), name) = (selection, &state.bucket.name);
+    let (Selection::Prefix(key) | Selection::Key(key), name) = (selection, &state.bucket.name);
     let Some(Destination { name: target, prefix, .. }) = destination else {
         let resource = format!("arn:aws:s3:::{name}/{key}");
         return ["s3:PutObject", "s3:DeleteObject"]
