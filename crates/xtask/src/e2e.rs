@@ -35,10 +35,13 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_console.py target/debug/ashlar"),
     (Tier::Deep, "test_console_pages.py target/debug/ashlar"),
     (Tier::Deep, "test_console_targets.py target/debug/ashlar"),
+    (Tier::Deep, "test_console_history.py target/debug/ashlar"),
     (Tier::Quick, "test_web_identity.py target/debug/ashlar"),
     (Tier::Cluster, "ashlar-kill --ashlar target/debug/ashlar"),
     (Tier::Cluster, "test_lifecycle.py target/debug/ashlar"),
     (Tier::Cluster, "test_changes.py target/debug/ashlar"),
+    (Tier::Cluster, "test_history.py target/debug/ashlar"),
+    (Tier::Deep, "test_history_scale.py target/debug/ashlar"),
     (Tier::Cluster, "test_notifications.py target/debug/ashlar"),
     (Tier::Cluster, "test_replication.py target/debug/ashlar"),
     (Tier::Cluster, "test_replication_faults.py target/debug/ashlar"),
@@ -113,6 +116,7 @@ fn run_suites(
         let mut command = match name {
             "test_sign_on.py" => program(name, &python::for_sign_on()?),
             "test_brokers.py" => program(name, &python::for_brokers()?),
+            "test_history_scale.py" => program(name, &python::for_delta_lake()?),
             _ => program(name, python),
         };
         counts.add(counts::of_suite(command.args(arguments.split_whitespace()).args(demo))?);

@@ -28,6 +28,8 @@ const BROKERS: [&str; 6] = [
     "redis==8.2.1",
     "scramp==1.5.0",
 ];
+/// What the large history suite needs in addition.
+const DELTA_LAKE: [&str; 2] = ["arro3-core==0.9.1", "deltalake==1.7.0"];
 const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
 const EXEMPT: [&str; 8] =
@@ -46,6 +48,11 @@ pub(crate) fn for_sign_on() -> Result<PathBuf> {
 /// An interpreter that also has the clients of the message brokers.
 pub(crate) fn for_brokers() -> Result<PathBuf> {
     environment(Path::new("target/e2e/venv-brokers"), &[&CLIENTS[..], &BROKERS[..]].concat())
+}
+
+/// An interpreter that also has the Delta Lake client.
+pub(crate) fn for_delta_lake() -> Result<PathBuf> {
+    environment(Path::new("target/e2e/venv-delta-lake"), &[&CLIENTS[..], &DELTA_LAKE[..]].concat())
 }
 
 /// Runs ruff on the Python files, and mypy on those outside the client tests.
