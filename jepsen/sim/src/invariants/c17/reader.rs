@@ -115,8 +115,8 @@ async fn get(remote: &Remote, bucket: &str, entry: &Entry) -> Result<u64, ReadEr
         return Ok(MARKER);
     }
     let mut read = Read::default();
-    (read.bucket, read.key, read.if_match) = (bucket, &entry.key, Some(&entry.etag));
-    read.version = (!entry.is_latest).then_some(entry.version.as_str());
+    (read.bucket, read.key, read.if_match) = (bucket, &entry.key, Some(&*entry.etag));
+    read.version = (!entry.is_latest).then_some(&entry.version);
     let (_, body) = remote.get(read).await.map_err(|error| match error {
         SourceError::NotFound | SourceError::DeleteMarker | SourceError::Changed => {
             ReadError::Wrong(format!("it lists {entry:?}, but {error}"))
