@@ -37,6 +37,17 @@ def store(tenant):
     return S3Store(tenant.bucket, **options(tenant), client_options={"allow_http": True, "timeout": "60s"}, retry_config={"max_retries": 0})
 
 
+def split(tenant, key):
+    """A range refuses a split until its previous one has been cleaned up."""
+
+    def attempt():
+        done = tenant.run("range", "split", "--bucket", tenant.bucket, "--key", key)
+        assert done.returncode == 0 or "is being split" in done.stderr, done
+        return done.returncode == 0
+
+    wait("the split", attempt)
+
+
 def key_of(number):
     return f"{number:08}"
 
@@ -89,7 +100,7 @@ def one_command_restores_every_object_across_a_crash(new_node):
     owner.s3.put_bucket_versioning(**owner.where, VersioningConfiguration={"Status": "Enabled"})
     objects = store(owner)
     for_each_object("wrote", lambda number: obstore.put(objects, key_of(number), body_of(number)))
-    owner.command("range", "split", "--bucket", owner.bucket, "--key", key_of(OBJECTS // 2))
+    split(owner, key_of(OBJECTS // 2))
     owner.command("bucket", "history", owner.bucket, "--keep=7d")
     moment = datetime.now(UTC).isoformat()
     destroy(owner)
@@ -155,8 +166,8 @@ def snapshots_during_delta_lake_commits_are_valid_tables(new_node):
     table, stop, acknowledged = Table(owner), threading.Event(), {}
     # The log sorts before the data files, so it and each shard get a range.
     splits = {f"table/shard={shard}" for shard in range(SHARDS)}
-    for key in splits:
-        owner.command("range", "split", "--bucket", owner.bucket, "--key", key)
+    for key in sorted(splits):
+        split(owner, key)
     with ThreadPoolExecutor(1) as pool:
         writer = pool.submit(table.write_until, stop)
         try:
