@@ -896,32 +896,18 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(2),
     },
     Bug {
-        id: "write-during-snapshot",
-        what: "a range accepts writes while it is frozen for a snapshot",
-        breaks: "C17",
-        faults: "storm,split --work history",
-        seed: Seed::Sought(&[1]),
-    },
-    Bug {
-        id: "prune-misses-new-snapshot",
-        what: "pruning frees versions of a snapshot that was taken after it read the setting",
-        breaks: "C17",
-        faults: "pause,storm --work history",
-        seed: Seed::Sought(&[1]),
-    },
-    Bug {
         id: "audit-skips-history",
         what: "an audit takes the extents of removed versions for orphans",
         breaks: "C17",
-        faults: "power-all --work history",
-        seed: Seed::Sought(&[1]),
+        faults: "power-all,kill,split,merge --work history",
+        seed: Seed::Known(78),
     },
     Bug {
         id: "restore-overwrites-clients",
         what: "a restore replaces what a client has written since it started",
         breaks: "C17",
-        faults: "split --work history",
-        seed: Seed::Sought(&[1]),
+        faults: "split,merge --work history",
+        seed: Seed::Known(26),
     },
 ];
 

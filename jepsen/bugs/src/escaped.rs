@@ -309,6 +309,20 @@ pub const TESTED: &[Tested] = &[
         target: "-p ashlar-sim --bin ashlar-sim",
         test: "settling_rereads_tags_and_applies_locks",
     },
+    // The simulation would need a whole chain of writes between the freezes of two ranges.
+    Tested {
+        id: "write-during-snapshot",
+        what: "a range accepts writes while it is frozen for a snapshot",
+        target: "-p ashlar-catalog --lib",
+        test: "a_frozen_write_keeps_its_extents_and_succeeds_when_it_is_resent",
+    },
+    // The simulation would need a snapshot and an overwrite between the pruner's read of the setting and its scan.
+    Tested {
+        id: "prune-misses-new-snapshot",
+        what: "pruning frees versions of a snapshot that was taken after it read the setting",
+        target: "-p ashlar-catalog --lib",
+        test: "a_late_prune_spares_a_snapshot_that_it_does_not_know",
+    },
 ];
 
 /// Bugs that were tried, and that no test is known to catch. They have no `bug!` site.

@@ -16,7 +16,7 @@ const SLOTS: u64 = 4;
 const NONCURRENT_KEPT: usize = 3;
 /// The low bits of a value are its length.
 const LENGTH_BITS: u32 = 20;
-/// No key lies between `c` and `k`, so those ranges can be merged again.
+/// Some of the resulting ranges are empty, so that the merge fault tries to end them.
 const SPLIT_KEYS: [&str; 6] = ["a1", "a2-2", "c", "e", "n", "z1-2"];
 
 pub(super) struct Writer {
