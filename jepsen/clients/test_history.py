@@ -433,7 +433,7 @@ def odd_keys_stay_text(site):
     for words in ["snapshot", "diff", owner.bucket, "good"], ["restore", owner.bucket, "--at=good", "--dry-run"]:
         lines = owner.command("bucket", *words).splitlines()
         assert len(lines) == len(objects) + 1 and all(map(str.isprintable, lines)), lines
-    report = owner.command("bucket", "restore", owner.bucket, "--at=good", f"--to={owner.bucket}/\x1b", fails="1 keys were not restored")
+    report = owner.command("bucket", "restore", owner.bucket, "--at=good", f"--to={owner.bucket}/\x1b", fails="1 key was not restored")
     report += owner.command("bucket", "restore", owner.bucket, "--status")
     assert "exceed 1024 bytes" in report and all(map(str.isprintable, report.splitlines())), report
     equal(owner.restore("good")["deleted"], len(objects) - 1)
@@ -562,7 +562,7 @@ def a_restore_to_another_bucket_overwrites_nothing(site):
     words = "--at=good", "--prefix=dir/", f"--to={target.bucket}/copy/"
     assert set(owner.changes("restore", *words, "--dry-run")) >= {"dir/a", "dir/secret"}
     equal(target.state(), present)
-    owner.ask("restore", *words, fails="1 keys were not restored")
+    owner.ask("restore", *words, fails="1 key was not restored")
     info = owner.ask("restore", "--status")
     equal((info["state"], info["written"], info["conflicts"], info["undo"]), ("finished", 2, 1, None))
     equal(target.state(), present | {"copy/dir/a": b"1", "copy/dir/secret": PART[:20_000]})

@@ -137,6 +137,8 @@ pub struct Purge {
 pub struct Purged {
     /// The versions and delete markers that were erased.
     pub versions: u64,
+    /// Whether the key still has versions or delete markers in the bucket. They were not erased.
+    pub has_versions: bool,
 }
 
 /// Names a snapshot.
@@ -298,7 +300,7 @@ pub struct RestoreInfo {
     pub total_keys: u64,
     /// The bytes to copy.
     pub total_bytes: u64,
-    /// Objects that were written.
+    /// Objects that were written, or that the target already had.
     pub written: u64,
     /// Their size.
     pub written_bytes: u64,

@@ -190,7 +190,13 @@ impl Run<'_> {
             (Some(_), _) => progress.failed += 1,
         }
         if let Some(error) = error.filter(|_| progress.problems.len() < PROBLEMS_MAX) {
-            progress.problems.push((String::from_utf8_lossy(key).into_owned(), error.to_string()));
+            let reason = match (&error, &self.restore.destination) {
+                (KeyError::Conflict, Some(_)) => {
+                    "the destination has another object with this key".to_owned()
+                }
+                _ => error.to_string(),
+            };
+            progress.problems.push((String::from_utf8_lossy(key).into_owned(), reason));
         }
         (progress.next_key, progress.error) = ([key, &[0][..]].concat(), None);
     }

@@ -210,7 +210,13 @@ impl Handler<'_> {
             let message = "the bucket keeps its history or has snapshots; remove both first, see `ashlar bucket history`";
             return Err(S3Error::new(Code::BucketNotEmpty, message));
         }
-        done(self.storage.delete_bucket(self.bucket()?).await)?;
+        match self.storage.delete_bucket(self.bucket()?).await {
+            Err(Failure::BucketNotEmpty) if self.setting(SettingKind::History).is_some() => {
+                let message = "the bucket is not empty; delete all objects and versions, and wait until its history is pruned";
+                return Err(S3Error::new(Code::BucketNotEmpty, message));
+            }
+            other => done(other)?,
+        }
         Ok(empty(StatusCode::NO_CONTENT))
     }
 

@@ -89,7 +89,7 @@ codes! {
     ObjectLockConfigurationNotFoundError = 404, "the bucket has no object lock configuration";
     OperationAborted = 409, "a conflicting operation on this resource is in progress: try again";
     PreconditionFailed = 412, "at least one precondition failed";
-    QuotaExceeded = 403, "this write would exceed the bucket quota; delete objects or raise the quota";
+    QuotaExceeded = 403, "this write would exceed the bucket quota; delete objects, and any history or snapshots that keep them, or raise the quota";
     ReplicationConfigurationNotFoundError = 404, "the bucket has no replication configuration";
     RequestHeaderSectionTooLarge = 400, "the headers are larger than 16 KiB";
     RequestTimeout = 400, "the body did not arrive in time";

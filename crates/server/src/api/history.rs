@@ -15,7 +15,7 @@ use ashlar_api::{ApiError, Empty};
 use ashlar_client::Failure;
 use ashlar_s3::history::{MANAGE, READ, check_snapshot_name, past_name};
 use ashlar_types::history::{History, HistoryRefusal, Origin, Point, SNAPSHOTS_MAX, Schedule};
-use ashlar_types::{Bucket, ObjectKey, Refusal};
+use ashlar_types::{Bucket, ListVersions, ObjectKey, Refusal, VersionEntry};
 use std::sync::Arc;
 
 const YEAR_SECONDS: u64 = 366 * 24 * 3600;
@@ -121,8 +121,25 @@ async fn purge(services: Arc<Services>, call: Call, request: Purge) -> Result<Pu
     }
     let purging = services.client.purge_history(bucket.row.bucket, key.as_str().as_bytes());
     let mut purged = Purged::default();
+    purged.has_versions = has_versions(&services, &bucket, key.as_str().as_bytes()).await?;
     purged.versions = purging.await.map_err(failed)?;
     Ok(purged)
+}
+
+async fn has_versions(services: &Services, bucket: &Bucket, key: &[u8]) -> Result<bool, ApiError> {
+    let list = ListVersions {
+        bucket: bucket.row.bucket,
+        bucket_epoch: bucket.row.epoch,
+        prefix: key.to_vec(),
+        delimiter: None,
+        after: Vec::new(),
+        after_version: None,
+        limit: 1,
+    };
+    let first = services.client.list_versions(list).await.map_err(failed)?.entries.pop();
+    Ok(
+        matches!(first, Some(VersionEntry::Object { key: found, .. } | VersionEntry::Marker { key: found, .. }) if found == key),
+    )
 }
 
 async fn create_snapshot(

@@ -5,12 +5,14 @@ use anyhow::Result;
 use ashlar_api::ApiError;
 use ashlar_api::history::Differences;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use std::io::Write as _;
 
 #[derive(Debug, Args)]
 pub(super) struct KeyArgs {
     /// Only keys that start with this.
-    #[arg(long)]
+    // An unset shell variable must not select the whole bucket.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(super) prefix: Option<String>,
     /// Only this key.
     #[arg(long, conflicts_with = "prefix")]

@@ -40,6 +40,11 @@ pub(super) async fn run(api: &ApiClient, args: HistoryArgs, json: bool) -> Resul
                 printable(&request.key)
             ),
         }
+        if purged.has_versions && !json {
+            println!(
+                "The key still has versions in the bucket. To erase those too, delete each by its version id, and purge again."
+            );
+        }
         return Ok(());
     }
     let info = if keep.is_some() || off {

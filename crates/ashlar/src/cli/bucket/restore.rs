@@ -50,7 +50,11 @@ pub(super) async fn run(host: &Host, api: &ApiClient, args: RestoreArgs, json: b
     let bucket = SelectBucket { bucket: args.bucket.clone() };
     let Some(at) = &args.at else {
         let operation = if args.cancel { &CANCEL_RESTORE } else { &GET_RESTORE };
-        return print(&bucket, &api.call(operation, &bucket).await?, json);
+        let info = api.call(operation, &bucket).await?;
+        if args.cancel && !json && !info.state.starts_with("cancel") {
+            println!("Nothing was cancelled, because the latest restore had already ended.");
+        }
+        return print(&bucket, &info, json);
     };
     let mut request = StartRestore::default();
     (request.bucket, request.at, request.to) = (args.bucket, when::parse(host, at)?, args.to);
@@ -70,6 +74,7 @@ pub(super) async fn run(host: &Host, api: &ApiClient, args: RestoreArgs, json: b
     ensure!(info.state == "finished", "the restore did not finish");
     match info.conflicts + info.failed {
         0 => Ok(()),
+        1 => bail!("1 key was not restored"),
         count => bail!("{count} keys were not restored"),
     }
 }
@@ -148,10 +153,7 @@ fn print(SelectBucket { bucket }: &SelectBucket, info: &RestoreInfo, json: bool)
         return Ok(());
     }
     let option = |name: &str, value: &Option<String>| {
-        value
-            .as_ref()
-            .map(|value| format!(" --{name}='{}'", printable(value).replace('\'', r"'\''")))
-            .unwrap_or_default()
+        value.as_ref().map(|value| format!(" --{name}={}", quoted(value))).unwrap_or_default()
     };
     let keys = option("prefix", &info.prefix) + &option("key", &info.key);
     println!("Restore:  {bucket} --at {}{keys}{}", info.at, option("to", &info.to));
@@ -171,4 +173,23 @@ fn print(SelectBucket { bucket }: &SelectBucket, info: &RestoreInfo, json: bool)
         println!("To undo:  ashlar bucket restore {bucket} --at {undo}{keys}");
     }
     Ok(())
+}
+
+/// A shell word for `text`, without characters that a terminal would interpret.
+fn quoted(text: &str) -> String {
+    if printable(text) == text {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    format!("$'{}'", text.as_bytes().escape_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_printed_key_means_the_same_to_a_shell() {
+        assert_eq!(quoted("it's $é"), r"'it'\''s $é'");
+        assert_eq!(quoted("a\t'\\\x1bé"), r"$'a\t\'\\\x1b\xc3\xa9'");
+    }
 }

@@ -49,9 +49,28 @@ fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
     if text.contains('[') {
         return text.parse().ok().map(|zoned: Zoned| zoned.timestamp());
     }
-    let absolute =
-        lower.strip_suffix(" utc").map_or_else(|| lower.clone(), |time| format!("{time}z"));
-    absolute.parse().ok().or_else(|| zone.to_timestamp(lower.parse::<DateTime>().ok()?).ok())
+    parse_date(&lower, zone)
+}
+
+/// A date with an optional time, and an optional offset or abbreviation of the zone.
+fn parse_date(text: &str, zone: &TimeZone) -> Option<Timestamp> {
+    let local = |text: &str| zone.to_zoned(text.parse::<DateTime>().ok()?).ok();
+    let with_offset = match text.rsplit_once(' ') {
+        Some((time, "utc")) => format!("{time}z"),
+        Some((time, offset)) if offset.starts_with(['+', '-']) => format!("{time}{offset}"),
+        Some((time, name)) if name.starts_with(char::is_alphabetic) => {
+            let is_local =
+                |time: &Zoned| time.strftime("%Z").to_string().eq_ignore_ascii_case(name);
+            return local(time).filter(is_local).map(|time| time.timestamp());
+        }
+        _ => match text.split_once('t') {
+            Some((date, time)) if time.ends_with('z') => {
+                format!("{date}t{}", time.replace('-', ":"))
+            }
+            _ => text.to_owned(),
+        },
+    };
+    with_offset.parse().ok().or_else(|| local(text).map(|time| time.timestamp()))
 }
 
 /// `humantime` can panic if a sum overflows.
@@ -116,6 +135,9 @@ mod tests {
             ("2030-01-30 14:00", "2030-01-30T12:00:00Z"),
             ("2030-01-30 14:00:00 UTC", "2030-01-30T14:00:00Z"),
             ("2030-01-30T14:00:00.5-01:00", "2030-01-30T15:00:00.5Z"),
+            ("2030-01-30 14:00:00 +02", "2030-01-30T12:00:00Z"),
+            ("2030-01-30 14:00 -0100", "2030-01-30T15:00:00Z"),
+            ("2030-01-30t14-00-00z", "2030-01-30T14:00:00Z"),
             ("20300130t140000z", "2030-01-30T14:00:00Z"),
         ] {
             assert_eq!(
@@ -133,6 +155,7 @@ mod tests {
             "2030-02-30",
             "01/02/2030",
             "14:00+05",
+            "2030-01-30 14:00 PST",
             "99999y ago",
             "18446744073709551615s 1000000000ns",
         ] {

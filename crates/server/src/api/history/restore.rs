@@ -53,6 +53,9 @@ async fn plan(
     };
     call.set_resource(&bucket.name);
     let sides = [old, Side::Past(past(&services, &history, &at)?)];
+    if request.cursor.is_none() {
+        check_matches(&services, &bucket, sides, &selection).await?;
+    }
     page(&services, &bucket, sides, selection, request.cursor.as_deref()).await
 }
 
@@ -68,7 +71,10 @@ async fn start(
     authorize_restore(&call, &state, &selection, destination.as_ref())?;
     let bucket = state.bucket;
     let history = services.client.history(&bucket).await.map_err(failed)?;
-    let source = past(&services, &history, &at)?.point;
+    let source = past(&services, &history, &at)?;
+    let old = if destination.is_some() { Side::Empty } else { Side::Present };
+    check_matches(&services, &bucket, [old, Side::Past(source)], &selection).await?;
+    let source = source.point;
     let source_name = views::point(source, at);
     call.set_resource(format!("{}@{source_name}", bucket.name));
     let principal = call.caller.arn().into_owned();
@@ -91,6 +97,31 @@ async fn get(
         info.error = Some("an operator has paused all restores".to_owned());
     }
     Ok(info)
+}
+
+/// A mistyped key or prefix must not look like one that needs no restore.
+async fn check_matches(
+    services: &Services,
+    bucket: &Bucket,
+    sides: [Side; 2],
+    selection: &Selection,
+) -> Result<(), ApiError> {
+    let message = match selection {
+        Selection::Prefix(prefix) if prefix.is_empty() => return Ok(()),
+        Selection::Prefix(prefix) => {
+            format!("there is nothing to restore: no key starts with {prefix:?}")
+        }
+        Selection::Key(key) => {
+            format!("there is nothing to restore: no object has the key {key:?}")
+        }
+    };
+    for side in sides.into_iter().rev().filter(|side| *side != Side::Empty) {
+        let found = page(services, bucket, [Side::Empty, side], selection.clone(), None).await?;
+        if !found.differences.is_empty() || found.cursor.is_some() {
+            return Ok(());
+        }
+    }
+    Err(ApiError::not_found(message))
 }
 
 fn never_restored(bucket: &Bucket) -> ApiError {
