@@ -385,6 +385,7 @@ def the_migration_page_follows_the_job(_, page):
 
 @as_root
 def the_bar_shows_used_space_and_pages_fit_a_phone(_, page):
+    expect(page.get_by_label("Space in use")).to_be_visible()
     with page.expect_response("**/status?") as response:
         page.reload()
     capacity = response.value.json()["capacity"]
