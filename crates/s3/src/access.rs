@@ -30,6 +30,7 @@ pub use decision::explain;
 pub use hooks::{PathApi, QueryApi, RequestRecord, Scheduler, Throttle};
 pub use identities::{AccountRef, Identities, StaticIdentities};
 pub use origin::{Origin, Region, TlsVersion};
+pub use past::allows_history;
 
 pub(crate) use authorizer::{Authority, Authorizer, Check};
 pub(crate) use hooks::schedule;

@@ -1,11 +1,10 @@
-//! The names of a bucket's past states, and the permission to use them.
+//! The names of a bucket's past states, and the actions that use them.
 //!
 //! `BUCKET--at--WHEN` is a read-only bucket, where `WHEN` is a snapshot or a time. [`AT_HEADER`] selects the same on `BUCKET`.
 
-use crate::access::{BucketSettings, BucketState, Caller, Origin};
 use crate::protocol::error::{Code, S3Error, S3Result};
-use ashlar_types::history::{History, Mode, Past, Point};
-use ashlar_types::{BucketName, BucketSetting, SettingKind};
+use ashlar_types::BucketName;
+use ashlar_types::history::{History, Past, Point};
 use http::HeaderMap;
 use jiff::Timestamp;
 
@@ -31,25 +30,6 @@ pub struct PastBucket {
     pub bucket: BucketName,
     /// Its state.
     pub past: Past,
-}
-
-impl BucketSettings {
-    /// The history setting, if the bucket records its changes.
-    pub fn history(&self) -> Option<&History> {
-        match self.get(SettingKind::History)? {
-            BucketSetting::History(history) if history.mode() != Mode::Off => Some(history),
-            _ => None,
-        }
-    }
-}
-
-/// Whether the caller may perform [`READ`] or [`MANAGE`] on a bucket.
-///
-/// The bucket policy has no part in it, because a key with `s3:*` can replace that.
-pub fn allows(caller: &Caller, bucket: &BucketState, action: &str, origin: &Origin) -> bool {
-    !caller.is_anonymous()
-        && caller.account.id == bucket.account()
-        && caller.allows(action, &format!("arn:aws:s3:::{}", bucket.bucket.name), origin)
 }
 
 /// Other empty options are ignored, which here would return the present.

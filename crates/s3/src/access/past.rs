@@ -1,6 +1,8 @@
 //! Finds and authorises the past state that a request reads.
 
 use super::authorizer::{Authorizer, Check};
+use super::caller::Caller;
+use super::origin::Origin;
 use crate::history::{self, AT_HEADER, PastBucket};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::routing::Operation;
@@ -8,6 +10,20 @@ use crate::storage::Failure;
 use crate::storage::bucket::BucketState;
 use ashlar_types::BucketName;
 use ashlar_types::history::History;
+
+/// Whether the caller may perform [`history::READ`] or [`history::MANAGE`] on a bucket.
+///
+/// The bucket policy has no part in it, because a key with `s3:*` can replace that.
+pub fn allows_history(
+    caller: &Caller,
+    bucket: &BucketState,
+    action: &str,
+    origin: &Origin,
+) -> bool {
+    !caller.is_anonymous()
+        && caller.account.id == bucket.account()
+        && caller.allows(action, &format!("arn:aws:s3:::{}", bucket.bucket.name), origin)
+}
 
 impl Authorizer {
     /// For a name that no bucket has: the caller's bucket whose past it names.
@@ -50,7 +66,7 @@ impl Authorizer {
                 (name, state, when)
             }
         };
-        if !history::allows(self.caller(), state, history::READ, &self.origin) {
+        if !allows_history(self.caller(), state, history::READ, &self.origin) {
             let (action, bucket) = (history::READ, Some(state));
             return Err(self.denial(&Check { action, bucket, key: None, ..self.on_target() }));
         }

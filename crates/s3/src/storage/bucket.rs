@@ -2,6 +2,7 @@
 
 use ashlar_policy::{Kind, Policy};
 use ashlar_types::access::{Acl, Ownership, PublicAccessBlock};
+use ashlar_types::history::{History, Mode};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::{Attribute, AttributeKind, Attributes, Bucket, BucketSetting, SettingKind};
 use std::collections::BTreeMap;
@@ -49,6 +50,14 @@ impl BucketSettings {
     /// Whether the bucket policy grants access to everyone.
     pub fn has_public_policy(&self) -> bool {
         self.has_public_policy
+    }
+
+    /// The history setting, if the bucket records its changes.
+    pub fn history(&self) -> Option<&History> {
+        match self.get(SettingKind::History)? {
+            BucketSetting::History(history) if history.mode() != Mode::Off => Some(history),
+            _ => None,
+        }
     }
 
     pub(crate) fn ownership(&self) -> Ownership {

@@ -5,7 +5,7 @@ use crate::api::services::{self, Services};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_client::Failure;
-use ashlar_s3::access::{BucketState, explain};
+use ashlar_s3::access::{BucketState, allows_history, explain};
 use ashlar_s3::history::READ;
 use ashlar_types::history::{Destination, HistoryRefusal, Selection};
 use ashlar_types::{Attributes, QueryRefusal, Refusal};
@@ -18,7 +18,7 @@ pub(super) async fn history_bucket(
     action: &str,
 ) -> Result<BucketState, ApiError> {
     let state = authorized_bucket(services, call, name, &[], &()).await?;
-    if ashlar_s3::history::allows(&call.caller, &state, action, &call.origin) {
+    if allows_history(&call.caller, &state, action, &call.origin) {
         return Ok(state);
     }
     let remedy = match call.source {
