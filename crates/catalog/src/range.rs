@@ -1,8 +1,8 @@
 //! A range: its head in memory, and how an entry is applied.
 //!
-//! Per command: is the session refused, is the result remembered, are the extents its own, then the operation; what it
-//! came to is remembered. Refusals that a caller mends and sends again under the same seq (`BucketEpoch`, `Frozen`, `NoRoom`,
-//! `OutsideRange`, `RequesterRequired`) are not remembered, and their extents are not freed: the resend names them again.
+//! Per command: is the session refused, is the result remembered, are the extents its own, then the operation; its
+//! result is stored. Errors that a caller retries under the same seq (`BucketEpoch`, `Frozen`, `NoRoom`, `OutsideRange`,
+//! `RequesterRequired`) are not stored, and their extents are not freed, because the retry refers to them again.
 
 use crate::key::{self, family};
 use crate::restored::Restoration;
