@@ -62,6 +62,16 @@ pub fn runs(pid: u32, config: &Path) -> bool {
     pid != 0 && command.split(|&byte| byte == 0).any(|word| word == config || word == b"demo")
 }
 
+/// [`runs`] cannot tell this of a new process, whose command line is empty until the kernel has loaded its program.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the process table of this machine, not a file of ours"
+)]
+fn has_exited(pid: u32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    status.rsplit_once(") ").is_none_or(|(_, fields)| fields.starts_with(['Z', 'X']))
+}
+
 /// Lets this process have as many files open as the system allows: each disk and each connection has some, and what a
 /// shell allows by default is spent by two disks.
 pub fn allow_open_files() {
@@ -120,12 +130,12 @@ pub async fn wait_ready(
     let deadline = host.clock.now() + patience;
     let mut last = "no response from its admin port".to_owned();
     while host.clock.now() < deadline {
-        if !runs(node.pid, &node.config) {
-            bail!(
-                "{} exited during startup: see {}",
-                node.name,
-                node.config.with_file_name("log.txt").display()
-            );
+        if has_exited(node.pid) {
+            let path = node.config.with_file_name("log.txt");
+            let log = host.disk.read(&path).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let last = log.lines().rfind(|line| line.starts_with("ashlar: ")).unwrap_or_default();
+            bail!("{} exited during startup: see {}\n{last}", node.name, path.display());
         }
         let Ok(answer) = host.clock.timeout(patience, ask_ready(host, address)).await else {
             break;
@@ -155,5 +165,14 @@ mod tests {
     #[test]
     fn streams_have_a_part_of_what_is_left_to_the_process() {
         assert_eq!([1, 4, 8, 512].map(|gib| stream_part(gib << 30) >> 20), [128, 256, 512, 32768]);
+    }
+
+    #[tokio::test]
+    async fn a_process_has_exited_only_after_its_end() {
+        let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let pid = child.id().unwrap();
+        assert!(!has_exited(pid));
+        child.wait().await.unwrap();
+        assert!(has_exited(pid));
     }
 }

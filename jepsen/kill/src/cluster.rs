@@ -304,8 +304,9 @@ async fn reached(pid: u32, wanted: Option<char>) -> Result<()> {
 
 /// A process's state as `/proc` shows it; none when it is dead.
 fn state_of(pid: u32) -> Option<char> {
-    let state = Process::new(pid.cast_signed()).ok()?.stat().ok()?.state;
-    (!matches!(state, 'Z' | 'X')).then_some(state)
+    let stat = Process::new(pid.cast_signed()).ok()?.stat().ok()?;
+    // The main thread can end while another still waits for the disk, and holds the locks and ports.
+    (!matches!(stat.state, 'Z' | 'X') || stat.num_threads > 1).then_some(stat.state)
 }
 
 fn signal(pid: u32, signal: Signal) -> Result<()> {
