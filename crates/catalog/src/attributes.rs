@@ -51,8 +51,8 @@ pub(crate) fn target(
 }
 
 pub(crate) fn is_mutable(kind: AttributeKind) -> bool {
-    use AttributeKind::{Encryption, ForeignId, ReplicationStatus, Stamps};
-    !matches!(kind, Encryption | ForeignId | Stamps | ReplicationStatus)
+    use AttributeKind::{Description, Encryption, ForeignId, ReplicationStatus, Stamps};
+    !matches!(kind, Encryption | ForeignId | Stamps | ReplicationStatus | Description)
 }
 
 /// Whether the row already has the requested value.

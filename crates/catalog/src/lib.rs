@@ -44,6 +44,7 @@ mod restored;
 mod retry;
 mod root;
 mod row;
+mod search;
 mod split;
 mod step;
 mod storage_class;

@@ -10,9 +10,13 @@ use crate::txn::{Source, Txn};
 use crate::{CatalogError, KeySpan};
 use ashlar_types::{
     AttributeKind, Attributes, BucketId, Interval, KeyPoint, ListEntry, ListVersions,
-    PAGE_ENTRIES_MAX, Page, PageWith, VersionEntry, VersionName, bug, common_prefix, decode,
+    PAGE_ENTRIES_MAX, Page, PageWith, RangeId, VersionEntry, VersionName, bug, common_prefix,
+    decode,
 };
 use std::ops::ControlFlow;
+
+/// A page with descriptions or tags ends after about this many bytes.
+pub(crate) const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// What is to be walked.
 pub(crate) struct Walk<'a> {
@@ -64,13 +68,13 @@ impl Walk<'_> {
         let limit = self.limit.min(PAGE_ENTRIES_MAX) as usize;
         let (least, end) = self.bounds();
         let mut next = start.filter(|_| limit > 0).map(|start| start.max(least));
-        let mut failed = None;
+        let (mut failed, mut bytes) = (None, 0);
         while let Some(from) = next.take() {
             if end.as_ref().is_some_and(|end| *end <= from) {
                 break;
             }
             self.view.scan(&from, end.as_deref(), &mut |row, value| {
-                if page.entries.len() == limit {
+                if page.entries.len() == limit || bytes >= PAGE_BYTES_MAX {
                     page.more = !bug!("page-without-more");
                     return ControlFlow::Break(());
                 }
@@ -84,7 +88,10 @@ impl Walk<'_> {
                     return ControlFlow::Break(());
                 }
                 match entry(Row { key, value }) {
-                    Ok(entry) => page.entries.push(entry),
+                    Ok(entry) => {
+                        bytes += detail_bytes(&entry.1);
+                        page.entries.push(entry);
+                    }
                     Err(error) => failed = Some(error),
                 }
                 if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -97,7 +104,7 @@ impl Walk<'_> {
     }
 
     /// What is walked from `start` on.
-    fn span(&self, start: Vec<u8>) -> KeySpan {
+    pub(crate) fn span(&self, start: Vec<u8>) -> KeySpan {
         let (least, end) = self.bounds();
         (start.max(least), end)
     }
@@ -127,27 +134,81 @@ pub(crate) const UPLOADS: u8 = family::UPLOAD;
 /// The family in which older versions are listed.
 pub(crate) const VERSIONS: u8 = family::VERSION;
 
-/// The entry of a current object. Rows of formats 1, 2 and 4 have no attributes, so only their summary
-/// is decoded.
-pub(crate) fn object_entry(
-    Row { key, value }: Row<'_>,
-    kinds: &[AttributeKind],
-) -> Result<(ListEntry, Attributes), CatalogError> {
-    let attributes = match value {
-        [3 | 5.., ..] if !kinds.is_empty() => decode::<ObjectRow>(value)?.attributes.select(kinds),
-        _ => Attributes::default(),
-    };
-    Ok((ListEntry::Key { key, summary: summary(value)? }, attributes))
+/// Selects the attributes of listed objects.
+pub(crate) struct Listed<'a> {
+    pub(crate) txn: &'a Txn<'a>,
+    pub(crate) bucket: BucketId,
+    pub(crate) kinds: &'a [AttributeKind],
+    /// The range, if the replication status is wanted and the bucket has one.
+    pub(crate) status_in: Option<RangeId>,
+}
+
+impl Listed<'_> {
+    /// The entry of a current object. Rows of formats 1, 2 and 4 have no stored attributes, so often only their summary is decoded.
+    pub(crate) fn object_entry(
+        &self,
+        Row { key, value }: Row<'_>,
+    ) -> Result<(ListEntry, Attributes), CatalogError> {
+        let has_stored = matches!(value, [3 | 5.., ..]) && !self.kinds.is_empty();
+        let attributes = match has_stored || self.has_description() || self.status_in.is_some() {
+            true => self.take_attributes(&key, &mut decode(value)?)?,
+            false => Attributes::default(),
+        };
+        Ok((ListEntry::Key { key, summary: summary(value)? }, attributes))
+    }
+
+    fn version_entry(
+        &self,
+        found: Found,
+        latest: bool,
+    ) -> Result<(VersionEntry, Attributes), CatalogError> {
+        let (key, version) = (found.at.key, found.row.name());
+        Ok(match found.row {
+            VersionRow::Marker(marker @ MarkerRow { modified_ms, .. }) => (
+                VersionEntry::Marker { key, version, latest, modified_ms },
+                marker.attributes().select(self.kinds),
+            ),
+            VersionRow::Object(mut row) => {
+                let attributes = self.take_attributes(&key, &mut row)?;
+                (VersionEntry::Object { key, version, latest, summary: row.summary() }, attributes)
+            }
+        })
+    }
+
+    fn has_description(&self) -> bool {
+        self.kinds.contains(&AttributeKind::Description)
+    }
+
+    fn take_attributes(&self, key: &[u8], row: &mut ObjectRow) -> Result<Attributes, CatalogError> {
+        if let Some(range) = self.status_in {
+            self.txn.add_replication_status(range, &KeyPoint::new(self.bucket, key), row)?;
+        }
+        let attributes = match self.has_description() {
+            true => row.take_with_description(),
+            false => std::mem::take(&mut row.attributes),
+        };
+        Ok(attributes.select(self.kinds))
+    }
+}
+
+fn detail_bytes(attributes: &Attributes) -> usize {
+    let pair = |name: &String, value: &String| name.len() + value.len();
+    let tags = attributes.tags().into_iter().flatten().map(|(name, value)| pair(name, value));
+    let description = attributes.description().into_iter().flat_map(|description| {
+        let headers = description.headers.iter().map(|(_, value)| value.len());
+        headers.chain(description.metadata.iter().map(|(name, value)| pair(name, value)))
+    });
+    tags.chain(description).sum()
 }
 
 /// A page of versions: what `currents` and `olders` walk over, merged.
 pub(crate) fn version_page(
-    txn: &Txn<'_>,
+    listed: &Listed<'_>,
     currents: &Walk<'_>,
     olders: &Walk<'_>,
     list: &ListVersions,
-    kinds: &[AttributeKind],
 ) -> Result<PageWith<VersionEntry>, CatalogError> {
+    let (txn, mut bytes) = (listed.txn, 0);
     let mut page = Page { entries: Vec::new(), more: false };
     let limit = list.limit.min(PAGE_ENTRIES_MAX) as usize;
     let Some(mut versions) = versions_behind(txn, currents, olders, list)?.filter(|_| limit > 0)
@@ -156,7 +217,7 @@ pub(crate) fn version_page(
     };
     let mut last_key: Option<KeyPoint> = None;
     while let Some(found) = versions.next()? {
-        if page.entries.len() == limit {
+        if page.entries.len() == limit || bytes >= PAGE_BYTES_MAX {
             page.more = true;
             break;
         }
@@ -168,7 +229,9 @@ pub(crate) fn version_page(
         let is_first = last_key.as_ref() != Some(&found.at);
         let latest = is_first && is_latest(txn, &found, list)?;
         last_key = Some(found.at.clone());
-        page.entries.push(version_entry(found, latest, kinds));
+        let entry = listed.version_entry(found, latest)?;
+        bytes += detail_bytes(&entry.1);
+        page.entries.push(entry);
     }
     Ok(page)
 }
@@ -210,22 +273,4 @@ fn is_latest(txn: &Txn<'_>, found: &Found, list: &ListVersions) -> Result<bool, 
     let newest = txn.newest_older(&found.at)?;
     let is_newest = newest.is_some_and(|row| row.generation() == found.generation());
     Ok(is_newest && txn.current(&found.at)?.is_none())
-}
-
-fn version_entry(
-    found: Found,
-    latest: bool,
-    kinds: &[AttributeKind],
-) -> (VersionEntry, Attributes) {
-    let (key, version) = (found.at.key, found.row.name());
-    match found.row {
-        VersionRow::Marker(marker @ MarkerRow { modified_ms, .. }) => (
-            VersionEntry::Marker { key, version, latest, modified_ms },
-            marker.attributes().select(kinds),
-        ),
-        VersionRow::Object(mut row) => {
-            let attributes = std::mem::take(&mut row.attributes).select(kinds);
-            (VersionEntry::Object { key, version, latest, summary: row.summary() }, attributes)
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use crate::content::Pieces;
 use crate::history::{Entries, Entry, HistoryReader};
 use crate::key::{self, family};
-use crate::list::{OBJECTS, Row, UPLOADS, VERSIONS, Walk, object_entry, version_page};
+use crate::list::{Listed, OBJECTS, Row, UPLOADS, VERSIONS, Walk, version_page};
 use crate::manifest::{PartWindow, Wanted};
 use crate::object::{is_own_success, written};
 use crate::range::{HEAD_FIELD, SPLIT_FIELD};
@@ -14,7 +14,8 @@ use crate::row::{
 use crate::txn::{Source, Txn};
 use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
 use ashlar_types::history::{HistoryAnswer, HistoryQuery};
-use ashlar_types::migration::{MigrationAnswer, MigrationQuery};
+use ashlar_types::migration::{MigrationAnswer, MigrationQuery, Phase};
+use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
     Applied, AttributeKind, Attributes, BucketId, BucketShare, BucketState, COLLECT_SHARDS_MAX,
     ChangeAttribute, Command, CommandReply, Epoch, ExtentId, Generation, KeyPoint, ListEntry,
@@ -264,6 +265,7 @@ impl<'a> RangeReader<'a> {
                 Ok(crate::replication::answer(&self.txn, &self.descriptor, query)?)
             }
             RangeQuery::History(query) => self.history(query),
+            RangeQuery::Search(query) => self.search(query).map(RangeAnswer::Search),
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
                 Ok(RangeAnswer::MergeState(Box::new(state)))
@@ -520,12 +522,11 @@ impl<'a> RangeReader<'a> {
         list: &ListObjects,
         kinds: &[AttributeKind],
     ) -> Result<PageWith<ListEntry>, Stop> {
-        self.overlapping(list.bucket)?;
-        self.admit(list.bucket, list.bucket_epoch)?;
+        let listed = self.listed(list.bucket, list.bucket_epoch, kinds)?;
         let delimiter = list.delimiter.as_deref();
         let walk = self.walk(OBJECTS, list.bucket, &list.prefix, delimiter, list.limit);
         let start = walk.start_behind(&list.after);
-        Ok(walk.page(start, |row| object_entry(row, kinds), ListEntry::CommonPrefix)?)
+        Ok(walk.page(start, |row| listed.object_entry(row), ListEntry::CommonPrefix)?)
     }
 
     fn list_versions(
@@ -533,12 +534,35 @@ impl<'a> RangeReader<'a> {
         list: &ListVersions,
         kinds: &[AttributeKind],
     ) -> Result<PageWith<VersionEntry>, Stop> {
-        self.overlapping(list.bucket)?;
-        self.admit(list.bucket, list.bucket_epoch)?;
+        let listed = self.listed(list.bucket, list.bucket_epoch, kinds)?;
         let delimiter = list.delimiter.as_deref();
         let walk = |family| self.walk(family, list.bucket, &list.prefix, delimiter, list.limit);
         let (currents, olders) = (walk(OBJECTS), walk(VERSIONS));
-        Ok(version_page(&self.txn, &currents, &olders, list, kinds)?)
+        Ok(version_page(&listed, &currents, &olders, list)?)
+    }
+
+    /// Admits a listing.
+    fn listed<'l>(
+        &'l self,
+        bucket: BucketId,
+        epoch: Epoch,
+        kinds: &'l [AttributeKind],
+    ) -> Result<Listed<'l>, Stop> {
+        self.overlapping(bucket)?;
+        let has_status = self.admit(bucket, epoch)?.replication.is_some()
+            && kinds.contains(&AttributeKind::ReplicationStatus);
+        Ok(Listed { txn: &self.txn, bucket, kinds, status_in: has_status.then(|| self.id()) })
+    }
+
+    fn search(&self, query: &SearchQuery) -> Result<SearchPage, Stop> {
+        self.inside(&KeyPoint::new(query.bucket, &query.from[..]))?;
+        let mode = self.admit(query.bucket, query.bucket_epoch)?.mode;
+        // Some of the bucket's objects may exist only in the source of its migration.
+        if mode.is_some_and(|mode| mode.phase == Phase::Switched) {
+            return Err(Stop::Unsettled);
+        }
+        let walk = self.walk(OBJECTS, query.bucket, &query.prefix, None, query.matches_max);
+        Ok(crate::search::page(&walk, query)?)
     }
 
     /// An upload that has ended since cannot tell how old it was: then the uploads of its key are given again from the

@@ -6,14 +6,15 @@
 use crate::CatalogError;
 use crate::history::{HiddenRow, Recording};
 use crate::key::{self, VersionKey, family};
+use ashlar_types::encryption::Scheme;
 use ashlar_types::history::Stamp;
 use ashlar_types::migration::{Mode, Phase};
 use ashlar_types::{
-    Attribute, Attributes, BucketId, BucketRow, Checksum, DecodeError, Description, Etag, Extent,
-    ExtentOwner, ForeignId, Generation, KeyPoint, MergeDone, ObjectGuard, ObjectId, ObjectRecord,
-    Outcome, PartRecord, PartSummary, RangeDescriptor, RequestToken, SessionId, SliceChanged,
-    SplitAt, SplitDone, Summary, UploadId, UploadRecord, VersionId, VersionName, Versioned, decode,
-    encode,
+    Attribute, AttributeChange, AttributeKind, Attributes, BucketId, BucketRow, Checksum,
+    DecodeError, Description, Etag, Extent, ExtentOwner, ForeignId, Generation, KeyPoint,
+    MergeDone, ObjectGuard, ObjectId, ObjectRecord, Outcome, PartRecord, PartSummary,
+    RangeDescriptor, RequestToken, SessionId, SliceChanged, SplitAt, SplitDone, Summary, UploadId,
+    UploadRecord, VersionId, VersionName, Versioned, decode, encode,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
@@ -180,6 +181,26 @@ impl ObjectRow {
         SummaryRow { size, modified_ms, etag, checksums }.shown()
     }
 
+    /// The description, unless reading it needs the customer's key.
+    pub(crate) fn listed_description(&self) -> Option<&Description> {
+        let needs_key =
+            self.attributes.encryption().is_some_and(|it| it.scheme == Scheme::Customer);
+        (!needs_key).then_some(&self.description)
+    }
+
+    /// Removes the attributes, and adds the listed description to them.
+    pub(crate) fn take_with_description(&mut self) -> Attributes {
+        let change = match self.listed_description() {
+            Some(_) => {
+                let description = std::mem::take(&mut self.description);
+                AttributeChange::Put(Attribute::Description(Box::new(description)))
+            }
+            None => AttributeChange::Delete(AttributeKind::Description),
+        };
+        self.attributes.change(change);
+        std::mem::take(&mut self.attributes)
+    }
+
     /// Which version of its key it is.
     pub(crate) fn name(&self) -> VersionName {
         let native = || name_of(self.has_id, self.generation, self.object);
@@ -223,6 +244,15 @@ impl SummaryRow {
 
 /// What a list shows, from the start of a current row.
 pub(crate) fn summary(row: &[u8]) -> Result<Summary, CatalogError> {
+    leading_fields(row).map(SummaryRow::shown)
+}
+
+/// The size and the modification time, from the start of a current row.
+pub(crate) fn size_and_time(row: &[u8]) -> Result<(u64, u64), CatalogError> {
+    leading_fields(row)
+}
+
+fn leading_fields<T: DeserializeOwned>(row: &[u8]) -> Result<T, CatalogError> {
     let malformed = |detail: String| {
         CatalogError::Row(DecodeError::Malformed {
             name: ObjectRow::NAME,
@@ -233,9 +263,9 @@ pub(crate) fn summary(row: &[u8]) -> Result<Summary, CatalogError> {
     let [1..=5, body @ ..] = row else {
         return Err(malformed("unsupported row format".to_owned()));
     };
-    let (row, _rest) = postcard::take_from_bytes::<SummaryRow>(body)
-        .map_err(|error| malformed(error.to_string()))?;
-    Ok(row.shown())
+    let (fields, _rest) =
+        postcard::take_from_bytes(body).map_err(|error| malformed(error.to_string()))?;
+    Ok(fields)
 }
 
 /// `v`: an older version of a key, or a delete marker.

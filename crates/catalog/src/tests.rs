@@ -34,6 +34,7 @@ mod restored;
 mod root;
 mod root_model;
 mod scripts;
+mod search;
 mod settings;
 mod site;
 mod split;

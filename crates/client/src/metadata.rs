@@ -1,6 +1,7 @@
 //! Commands and queries to the root and the ranges.
 
 mod account_usage;
+mod bucket_inventory;
 mod buckets;
 pub(crate) mod execute;
 pub(crate) mod fan_out;
@@ -17,6 +18,7 @@ mod quotas;
 mod replicas;
 mod replication;
 pub(crate) mod root_outage;
+mod search;
 mod settings;
 mod site;
 mod snapshots;

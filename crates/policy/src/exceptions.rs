@@ -27,6 +27,18 @@ impl Policy {
         });
         found || scope.is_spent()
     }
+
+    /// Whether an `Allow` of the action excludes objects by `NotResource` or by their tags.
+    pub fn allows_with_exceptions(&self, action: &str) -> bool {
+        let (scope, action) = (Scope::new(&()), action.to_ascii_lowercase());
+        let mut grants =
+            self.statements.iter().filter(|it| it.allows && it.actions.matches(&action, &scope));
+        let found = grants.any(|statement| {
+            statement.resources.is_negated
+                || statement.keys().any(|key| key.starts_with("s3:existingobjecttag/"))
+        });
+        found || scope.is_spent()
+    }
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ pub(crate) enum Grantee {
     /// A session, bound to its role.
     Session(String, Binding),
     Federated(String),
-    /// An AWS service, which no request comes from.
-    Service,
+    /// An AWS service. Only the writers of access logs and inventories have such a name in place of an ARN.
+    Service(String),
 }
 
 /// Ties an ARN to the user or role that had it when the policy was stored.
@@ -50,7 +50,7 @@ impl Grantee {
                 "AWS" => Self::aws(name),
                 "CanonicalUser" => Ok(Self::CanonicalUser(name.to_owned())),
                 "Federated" => Ok(Self::Federated(name.to_owned())),
-                _ => Ok(Self::Service),
+                _ => Ok(Self::Service(name.to_owned())),
             })?);
         }
         Ok(grantees)
@@ -101,6 +101,9 @@ impl Grantee {
                 Some(Named::Caller)
             }
             Self::Entity(_, Binding::Id(id) | Binding::IdOrName(id)) if id == caller.id => {
+                Some(Named::Caller)
+            }
+            Self::Service(name) if name == caller.arn && !name.starts_with("arn:") => {
                 Some(Named::Caller)
             }
             Self::Session(_, Binding::Id(role)) if role != caller.id => None,

@@ -109,7 +109,11 @@ impl BucketSetting {
             }
             // Its size is bounded, and a key that fills the quota must not prevent a restore.
             Self::History(_) => return 0,
-            Self::Policy(_) | Self::Acl(_) | Self::Encryption(_) => (0, 0),
+            // Each configuration also pays for the state of its runs.
+            Self::Inventory(all) => (all.len() * 8, all.values().map(|it| it.fields.len()).sum()),
+            Self::InventoryRuns(_) => return 0,
+            Self::Transforms(transforms) => (0, transforms.len()),
+            Self::Policy(_) | Self::Acl(_) | Self::Encryption(_) | Self::Logging(_) => (0, 0),
             Self::Ownership(_)
             | Self::PublicAccessBlock(_)
             | Self::ObjectLock(_)

@@ -32,6 +32,22 @@ impl Attributes {
         }
     }
 
+    /// The tags.
+    pub fn tags(&self) -> Option<&crate::Tags> {
+        match self.get(AttributeKind::Tags)? {
+            Attribute::Tags(tags) => Some(tags),
+            _ => None,
+        }
+    }
+
+    /// The description, in an entry of a listing that asked for it.
+    pub fn description(&self) -> Option<&crate::Description> {
+        match self.get(AttributeKind::Description)? {
+            Attribute::Description(description) => Some(description),
+            _ => None,
+        }
+    }
+
     /// Keeps only the attributes of these kinds.
     #[must_use]
     pub fn select(mut self, kinds: &[AttributeKind]) -> Self {

@@ -8,8 +8,10 @@
 //! things (`s3`).
 
 pub mod access;
+pub mod access_log;
 pub mod account_quota;
 mod attributes;
+pub mod bucket_inventory;
 mod cluster;
 mod codec;
 mod collect;
@@ -45,6 +47,7 @@ mod removal;
 mod replicas;
 pub mod replication;
 mod root;
+pub mod search;
 pub mod seeded;
 mod settings;
 pub mod site;

@@ -161,6 +161,8 @@ pub enum RangeQuery {
     Replication(crate::replication::ReplicationQuery),
     /// A read of a bucket's history.
     History(crate::history::HistoryQuery),
+    /// A filtered listing.
+    Search(Box<crate::search::SearchQuery>),
 }
 
 /// Which bytes of an object a read wants.
@@ -346,6 +348,8 @@ pub enum RangeAnswer {
     Replication(crate::replication::ReplicationAnswer),
     /// The answer to [`RangeQuery::History`].
     History(crate::history::HistoryAnswer),
+    /// The answer to [`RangeQuery::Search`].
+    Search(crate::search::SearchPage),
 }
 
 /// A page, and where the next one begins.

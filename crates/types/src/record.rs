@@ -112,6 +112,14 @@ pub struct Description {
     pub metadata: Vec<(String, String)>,
 }
 
+impl Description {
+    /// The content type with which the object is served.
+    pub fn content_type(&self) -> &str {
+        let stored = self.headers.iter().find(|(header, _)| *header == ContentHeader::Type);
+        stored.map_or("binary/octet-stream", |(_, value)| value)
+    }
+}
+
 /// The record of an object, without its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRecord {

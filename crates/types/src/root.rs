@@ -611,6 +611,8 @@ pub enum RootQuery {
     Topology(Option<u128>),
     /// The buckets whose history needs work at this time.
     HistoryWork(u64),
+    /// The buckets whose inventories need work. Without a calendar, schedules are ignored.
+    InventoryWork(Option<crate::bucket_inventory::Calendar>),
 }
 
 /// How the root answers.
@@ -673,6 +675,8 @@ pub enum RootAnswer {
     Topology(Box<crate::topology::TopologyUpdate>),
     /// The answer to [`RootQuery::HistoryWork`].
     HistoryWork(Vec<crate::history::HistoryWork>),
+    /// The answer to [`RootQuery::InventoryWork`].
+    InventoryWork(Vec<crate::bucket_inventory::InventoryWork>),
 }
 
 /// A session that is open.

@@ -121,6 +121,14 @@ table! {
     Replication(Box<crate::replication::Replication>) since crate::REPLICATION_VERSIONS.root,
     /// The time window, the snapshots and the latest restore.
     History(Box<crate::history::History>) since crate::HISTORY_VERSIONS.root,
+    /// The destination of access logs.
+    Logging(Box<crate::access_log::Logging>) since crate::SEARCH_VERSIONS.root,
+    /// The inventory configurations.
+    Inventory(crate::bucket_inventory::Inventories) since crate::SEARCH_VERSIONS.root,
+    /// The state of their runs at this site.
+    InventoryRuns(crate::bucket_inventory::Runs) since crate::SEARCH_VERSIONS.root,
+    /// The name of the webhook target of each transform.
+    Transforms(BTreeMap<String, String>) since crate::SEARCH_VERSIONS.root,
 }
 
 table! {
@@ -148,6 +156,8 @@ table! {
     Stamps(crate::replication::Stamps) since crate::REPLICATION_VERSIONS.ranges,
     /// Added to the answer of a read. It is never stored.
     ReplicationStatus(crate::replication::Status) since crate::REPLICATION_VERSIONS.ranges,
+    /// Added to the entries of a listing or search, except for objects with SSE-C. It is never stored as an attribute.
+    Description(Box<crate::Description>) since crate::SEARCH_VERSIONS.ranges,
 }
 
 impl Versioned for BucketSetting {

@@ -92,7 +92,13 @@ pub fn is_shared_entity((kind, id): &EntityKey) -> bool {
 
 /// Whether both sites have this setting. Part of apply: changing it needs a new apply version.
 pub fn is_shared_setting(kind: SettingKind) -> bool {
-    !matches!(kind, SettingKind::Replication | SettingKind::QuotaPending | SettingKind::History)
+    !matches!(
+        kind,
+        SettingKind::Replication
+            | SettingKind::QuotaPending
+            | SettingKind::History
+            | SettingKind::InventoryRuns
+    )
 }
 
 impl IdentityChange {

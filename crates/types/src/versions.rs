@@ -15,14 +15,14 @@ pub struct ApplyVersions {
     /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves. 7: bucket settings.
     /// 8: account quotas; bucket quotas outlast their buckets. 9: migration records and more identity kinds.
     /// 10: the change feed setting. 11: notification rules and targets. 12: the replication setting, and sites.
-    /// 13: the history setting.
+    /// 13: the settings for history, inventories, access logs and transforms.
     pub root: u32,
     /// Of the ranges of data. 1: the first. 2: ranges split. 3: buckets keep versions. 4: buckets have quotas, empty
     /// ranges end. 5: no range ends with a slice of a quota, all others may; what a fence frees has a generation of its own.
     /// 6: a delete that its client sends again is answered as it was; all ranges refuse a bucket before any aborts its uploads;
     /// many parts are freed by several entries. 7: object attributes, paged part lists.
     /// 8: the parts of all open uploads are counted; worker cursors. 9: migration. 10: change feeds.
-    /// 11: consumers of change feeds. 12: bucket replication. 13: history and snapshots.
+    /// 11: consumers of change feeds. 12: bucket replication. 13: history, snapshots and search.
     pub ranges: u32,
 }
 
@@ -65,6 +65,8 @@ pub const NOTIFICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 11, range
 pub const REPLICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 12, ranges: 12 };
 /// The first versions with history and snapshots.
 pub const HISTORY_VERSIONS: ApplyVersions = ApplyVersions { root: 13, ranges: 13 };
+/// The first versions with search, inventories, access logs and transforms.
+pub const SEARCH_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
 /// The newest apply versions that this binary supports.
 pub const KNOWN_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
 
@@ -189,6 +191,8 @@ Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
             | Self::ResumeWork(crate::WorkKind::Migration) => MIGRATION_VERSIONS.root,
             Self::PauseWork { kind: crate::WorkKind::Restore, .. }
             | Self::ResumeWork(crate::WorkKind::Restore) => HISTORY_VERSIONS.root,
+            Self::PauseWork { kind: crate::WorkKind::Inventory, .. }
+            | Self::ResumeWork(crate::WorkKind::Inventory) => SEARCH_VERSIONS.root,
             Self::PauseWork { .. } | Self::ResumeWork(_) => PAUSE_APPLY_VERSION,
             Self::ScheduleRemoval(_) => SETTINGS_VERSIONS.root,
             Self::TurnMove { .. } => TURNED_MOVES_APPLY_VERSION,

@@ -33,6 +33,8 @@ pub enum WorkKind {
     Migration,
     /// Objects are copied from a bucket's history.
     Restore,
+    /// Inventory reports are written.
+    Inventory,
 }
 
 impl WorkKind {
@@ -50,7 +52,12 @@ impl WorkKind {
 
     /// Every kind.
     pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().chain([Self::Lifecycle, Self::Migration, Self::Restore])
+        Self::ALL.into_iter().chain([
+            Self::Lifecycle,
+            Self::Migration,
+            Self::Restore,
+            Self::Inventory,
+        ])
     }
 
     /// Its word in commands, answers and metrics.
@@ -67,6 +74,7 @@ impl WorkKind {
             Self::Lifecycle => "lifecycle",
             Self::Migration => "migration",
             Self::Restore => "restore",
+            Self::Inventory => "inventory",
         }
     }
 
@@ -75,7 +83,7 @@ impl WorkKind {
         match self {
             Self::Rebuild | Self::Drain | Self::Rebalance => Some("slots"),
             Self::Repair | Self::Recode | Self::Garbage => Some("extents"),
-            Self::Lifecycle | Self::Migration | Self::Restore => Some("objects"),
+            Self::Lifecycle | Self::Migration | Self::Restore | Self::Inventory => Some("objects"),
             Self::Scrub | Self::Audit => None,
         }
     }
@@ -90,7 +98,7 @@ impl fmt::Display for WorkKind {
 /// Text that is no kind of work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, garbage or audit"
+    "unknown job type '{0}': expected rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, inventory, garbage or audit"
 )]
 pub struct BadWorkKind(String);
 

@@ -6,6 +6,7 @@ use super::{Judged, Root, done};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::account_quota::Resource;
+use ashlar_types::bucket_inventory::{Calendar, Inventories, InventoryWork, Runs};
 use ashlar_types::history::{History, HistoryWork};
 use ashlar_types::{
     Bucket, BucketId, BucketName, BucketSetting, RootOutcome, RootRefusal, SettingChange,
@@ -45,6 +46,23 @@ impl Root {
             })
         };
         self.histories().filter_map(work).collect()
+    }
+
+    pub(super) fn inventory_work(&self, calendar: Option<Calendar>) -> Vec<InventoryWork> {
+        let none = (Inventories::new(), Runs::new());
+        let work = |bucket: &Bucket| {
+            let settings = self.settings.get(&bucket.row.bucket)?;
+            let inventories = match settings.get(&SettingKind::Inventory) {
+                Some(BucketSetting::Inventory(inventories)) => inventories,
+                _ => &none.0,
+            };
+            let runs = match settings.get(&SettingKind::InventoryRuns) {
+                Some(BucketSetting::InventoryRuns(runs)) => runs,
+                _ => &none.1,
+            };
+            InventoryWork::of(bucket, inventories, runs, calendar)
+        };
+        self.buckets.values().filter(|bucket| bucket.is_open()).filter_map(work).collect()
     }
 
     pub(super) fn change_setting(

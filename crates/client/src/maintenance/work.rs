@@ -53,6 +53,9 @@ impl Client {
         if kind == WorkKind::Restore {
             self.await_versions(ashlar_types::HISTORY_VERSIONS).await?;
         }
+        if kind == WorkKind::Inventory {
+            self.await_versions(ashlar_types::SEARCH_VERSIONS).await?;
+        }
         self.root(op).await.map(drop)
     }
 

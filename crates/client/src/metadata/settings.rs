@@ -6,6 +6,9 @@ use ashlar_types::{
     SettingChange, SettingKind, TENANT_VERSIONS,
 };
 
+/// An attempt fails only if another change succeeded.
+const EDIT_ATTEMPTS_MAX: usize = 64;
+
 impl Client {
     /// One setting of a bucket; `None` if it is not set.
     pub async fn bucket_setting(
@@ -74,6 +77,7 @@ impl Client {
             return Ok(true);
         }
         self.0.await_versions(TENANT_VERSIONS).await?;
+        self.0.await_versions(versions_for(change.kind())).await?;
         let (name, bucket, expected) =
             (bucket.name.clone(), bucket.row.bucket, expected.map(Box::new));
         match self.root(RootOp::ReplaceSetting { name, bucket, expected, change }).await {
@@ -83,6 +87,27 @@ impl Client {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Replaces a setting with the first result of `edit`, and returns the second. It starts again if another change came first.
+    pub async fn edit_bucket_setting<T>(
+        &self,
+        bucket: &Bucket,
+        kind: SettingKind,
+        edit: impl Fn(Option<BucketSetting>) -> (Option<BucketSetting>, T),
+    ) -> Result<T, Failure> {
+        for _ in 0..EDIT_ATTEMPTS_MAX {
+            let old = self.bucket_setting(bucket, kind).await?;
+            let (new, result) = edit(old.clone());
+            if new == old {
+                return Ok(result);
+            }
+            let change = new.map_or(SettingChange::Delete(kind), SettingChange::Put);
+            if self.replace_bucket_setting(bucket, old, change).await? {
+                return Ok(result);
+            }
+        }
+        Err(Failure::Root(RootRefusal::BucketBusy))
     }
 }
 

@@ -188,6 +188,7 @@ fn reason(map: &ClusterMap, cause: Cause) -> String {
         (WorkKind::Garbage, _) => "data is no longer referenced".to_owned(),
         (WorkKind::Migration, _) => "a migration was started".to_owned(),
         (WorkKind::Restore, _) => "a bucket is being restored".to_owned(),
+        (WorkKind::Inventory, _) => "an inventory report is due".to_owned(),
         (WorkKind::Lifecycle, _) => "lifecycle rules are due".to_owned(),
         (WorkKind::Audit, _) => "check for missing and orphaned shards".to_owned(),
     }

@@ -77,6 +77,7 @@ impl Load {
                 (*bucket, prefix, after)
             }
             RangeQuery::ListWith(list) => (list.keys.bucket, &list.keys.prefix, &list.keys.after),
+            RangeQuery::Search(search) => (search.bucket, &search.prefix, &search.from),
             // the cluster's own questions: they are for the range, and not for a key
             RangeQuery::Collectable { .. }
             | RangeQuery::AreCollectable { .. }
@@ -103,6 +104,7 @@ impl Load {
             RangeAnswer::Page(page) => page.entries.len(),
             RangeAnswer::Versions(page) => page.entries.len(),
             RangeAnswer::Listed(page) => page.entry_count(),
+            RangeAnswer::Search(page) => page.examined as usize,
             RangeAnswer::Uploads(page) => page.entries.len(),
             _ => 0,
         };

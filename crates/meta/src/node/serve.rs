@@ -271,6 +271,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::Feed(_)
         | RangeQuery::Replication(_)
         | RangeQuery::History(_)
+        | RangeQuery::Search(_)
         | RangeQuery::Pieces { .. }
         | RangeQuery::VersionPieces { .. }
         | RangeQuery::MergeState

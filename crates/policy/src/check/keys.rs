@@ -31,7 +31,7 @@ const KEYS: [(Presence, &str); 7] = [
          jwt:preferred_username jwt:sub jwt:upn ldap:user ldap:username",
     ),
     (Presence::Listing, "s3:delimiter s3:max-keys s3:prefix"),
-    (Presence::StoredObject, "s3:ExistingObjectTag/"),
+    (Presence::StoredObject, "s3:ExistingObjectTag/ s3:transform"),
     (Presence::Version, "s3:versionid"),
     (
         Presence::Write,
