@@ -15,6 +15,7 @@ import { nodesPage } from "./nodes.js";
 import { objectsPage } from "./objects.js";
 import { overviewPage } from "./overview.js";
 import { requestsPage } from "./requests.js";
+import { searchPage } from "./search.js";
 import { settingsPage } from "./settings.js";
 import { returnFromProvider, showSignIn } from "./sign-in.js";
 import { targetsPage } from "./targets.js";
@@ -28,6 +29,7 @@ const PAGES = [
   { path: "migration", group: "Cluster", title: "Migration", symbol: "move", render: migrationPage },
   { path: "buckets", group: "Storage", title: "Buckets", symbol: "bucket", render: bucketsPage },
   { path: "buckets/objects", render: objectsPage },
+  { path: "buckets/search", render: searchPage },
   { path: "buckets/history", render: historyPage },
   { path: "buckets/settings", render: settingsPage },
   { path: "encryption", group: "Storage", title: "KMS keys", symbol: "lock", render: encryptionPage },

@@ -18,6 +18,7 @@ const KINDS = [
   "audit",
   "migration",
   "restore",
+  "inventory",
 ];
 const PERIODS = [
   [3600, "1 hour"],

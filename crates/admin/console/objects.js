@@ -10,6 +10,7 @@ import { choosePast } from "./history.js";
 import { moveEntries } from "./move.js";
 import { confirmRestore, pastName } from "./restore.js";
 import { inParallel, list, pages, s3 } from "./s3.js";
+import { searchBox } from "./search.js";
 import { actions, button, empty, link, notice, region, rowButton, table, toast } from "./ui.js";
 import { acceptDrops, filePicker } from "./upload.js";
 
@@ -59,7 +60,7 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
   });
   const onchange = () => (location.hash = link("buckets/objects", { ...place, versions: versions ? null : 1 }));
   const toggle = checkbox("Show versions", "versions", { checked: Boolean(versions), onchange });
-  const browser = h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter)), listing);
+  const browser = h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter, searchBox(place))), listing);
   const browsePast = button("Browse the past", () => choosePast(place));
   if (at) {
     const restore = button(prefix ? "Restore folder" : "Restore bucket", () => confirmRestore(place));

@@ -1,6 +1,6 @@
 //! Bounds the memory and the work that callers of the admin API can cause.
 
-use ashlar_api::{ApiError, Scope, Spec, history, lifecycle, quotas, session, usage};
+use ashlar_api::{ApiError, Scope, Spec, history, lifecycle, quotas, search, session, usage};
 use ashlar_host::KeyedSemaphore;
 use ashlar_s3::access::Caller;
 use axum::body::Body;
@@ -14,7 +14,8 @@ const SMALL_BODY_BYTES: usize = 64 << 10;
 const LARGE_BODIES_MAX: usize = 32;
 const CALLS_PER_ACCOUNT: usize = 64;
 /// These read a whole bucket, all of an account's buckets or many policies. An account runs one at a time.
-const SCANS: [&str; 6] = [
+const SCANS: [&str; 7] = [
+    search::SEARCH.spec.path,
     history::DIFF.spec.path,
     history::PLAN_RESTORE.spec.path,
     lifecycle::DRY_RUN.spec.path,

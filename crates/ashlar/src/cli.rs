@@ -7,7 +7,9 @@ mod demo;
 mod disk;
 mod drain;
 mod external_key;
+mod find;
 mod iam;
+mod inventory;
 mod job;
 mod key;
 mod kms;
@@ -35,6 +37,7 @@ mod trace;
 mod usage;
 mod user;
 mod watch;
+mod when;
 
 use crate::logging::LogFormat;
 use anyhow::Result;
@@ -65,6 +68,10 @@ pub(crate) enum Command {
     Trace(trace::TraceArgs),
     /// Print the changes to a bucket's objects as they happen.
     Watch(watch::WatchArgs),
+    /// Find objects by name, size, time, content type, metadata and tags.
+    Find(Box<find::FindArgs>),
+    /// List a bucket's inventories, and write a report now.
+    Inventory(inventory::InventoryArgs),
     /// Print a one-time token that lets a new node join the cluster.
     Token(token::TokenArgs),
     /// List, join, drain and remove nodes.
@@ -77,7 +84,7 @@ pub(crate) enum Command {
     Bucket(bucket::BucketArgs),
     /// Map S3 storage classes to erasure-coding profiles.
     StorageClass(storage_class::StorageClassArgs),
-    /// Add, test, list and remove the targets of notifications and replication.
+    /// Add, test, list and remove the targets of notifications, transforms and replication.
     Target(notification_target::TargetArgs),
     /// Replicate buckets to another cluster or S3 store, and compare both sides.
     Replication(replication::ReplicationArgs),
@@ -134,6 +141,8 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Completions { shell } => completions(shell),
         Command::Trace(args) => trace::run(host, args).await,
         Command::Watch(args) => watch::run(host, args).await,
+        Command::Find(args) => find::run(host, *args).await,
+        Command::Inventory(args) => inventory::run(host, args).await,
         Command::Token(args) => token::run(host, args).await,
         Command::Node(args) => node::run(host, args).await,
         Command::Disk(args) => disk::run(host, args).await,

@@ -1,11 +1,14 @@
 //! Background jobs that exchange data and events with other systems.
 
+pub mod access_logs;
 pub mod engine;
 pub mod history;
 pub mod identities;
+pub mod inventory;
 pub mod job;
 pub mod notify;
 pub mod remote;
 pub mod replicate;
 pub mod site;
 pub mod source;
+pub mod transforms;

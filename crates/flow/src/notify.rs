@@ -17,3 +17,4 @@ pub(crate) use ranges::LocalRanges;
 pub(crate) use sink::Secrets;
 pub(crate) use targets::{CA_BYTES_MAX, LastError, TEXT_BYTES_MAX, binding, printable};
 pub use targets::{NewOutbound, Targets};
+pub(crate) use webhook::Webhook;

@@ -7,6 +7,7 @@ use ashlar_client::{
 };
 use ashlar_types::feed::{FeedPage, FeedRequest};
 use ashlar_types::history::Past;
+use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
     Applied, AttributeKind, Bucket, BucketId, BucketName, BucketSetting, Content, KeyPoint,
     ListEntry, ListObjects, ListVersions, PageWith, Piece, RangeAnswer, RangeOp, RangeQuery,
@@ -59,6 +60,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     ) -> Result<bool, Failure>;
     async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure>;
     async fn read_feed(&self, bucket: &Bucket, request: &FeedRequest) -> Result<FeedPage, Failure>;
+    async fn search(&self, query: SearchQuery, past: Option<Past>) -> Result<SearchPage, Failure>;
     /// Whether every node is known to answer [`RangeQuery::ObjectSpan`].
     fn reads_spans(&self) -> bool;
     /// A recent time that most clocks of the cluster have reached, or 0.
@@ -198,6 +200,10 @@ impl Cluster for Client {
 
     async fn read_feed(&self, bucket: &Bucket, request: &FeedRequest) -> Result<FeedPage, Failure> {
         Self::read_feed(self, bucket, request).await
+    }
+
+    async fn search(&self, query: SearchQuery, past: Option<Past>) -> Result<SearchPage, Failure> {
+        Self::search(self, query, past).await
     }
 
     fn reads_spans(&self) -> bool {

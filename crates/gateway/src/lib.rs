@@ -29,6 +29,7 @@ mod storage_quota;
 mod store;
 #[cfg(test)]
 mod tests;
+pub mod transform;
 mod upload;
 
 pub use md5_lanes::{BodyMd5, Md5Lanes};
@@ -106,6 +107,7 @@ pub struct Gateway {
     auth: Arc<OnceLock<Auth>>,
     settler: Arc<OnceLock<Arc<dyn migration::Settler>>>,
     linker: Arc<OnceLock<Arc<dyn replication::Linker>>>,
+    transformer: Arc<OnceLock<Arc<dyn transform::Transformer>>>,
     importer: migration::Importer,
     slow: SlowClients,
     admission: Arc<admission::Admission>,
@@ -168,12 +170,14 @@ impl Gateway {
             past: None,
             settler: Arc::default(),
             linker: Arc::default(),
+            transformer: Arc::default(),
             quotas: Arc::default(),
             md5: Md5Lanes::new(host),
             admission: Arc::clone(&admission),
             spool: spool_dir.map(|dir| spool::Spool::new(host.clone(), dir.to_owned())),
         };
         let (settler, linker) = (Arc::clone(&store.settler), Arc::clone(&store.linker));
+        let transformer = Arc::clone(&store.transformer);
         let importer = migration::Importer(Arc::new(store::Store {
             settler: Arc::default(),
             ..store.clone()
@@ -192,6 +196,7 @@ impl Gateway {
             auth,
             settler,
             linker,
+            transformer,
             importer,
             slow,
             admission,
@@ -283,6 +288,24 @@ impl Gateway {
     pub fn with_linker(self, linker: Arc<dyn replication::Linker>) -> Self {
         self.linker.get_or_init(|| linker);
         self
+    }
+
+    /// Serves transforms. Only the first call has an effect.
+    #[must_use]
+    pub fn with_transformer(self, transformer: Arc<dyn transform::Transformer>) -> Self {
+        self.transformer.get_or_init(|| transformer);
+        self
+    }
+
+    /// See [`S3Service::with_access_log`].
+    #[must_use]
+    pub fn with_access_log(self, log: Arc<dyn ashlar_s3::access_log::AccessLog>) -> Self {
+        Self { service: self.service.with_access_log(log), ..self }
+    }
+
+    /// The service, for [`S3Service::deliver`].
+    pub fn deliverer(&self) -> S3Service {
+        self.service.clone()
     }
 
     /// The write path for a migration.

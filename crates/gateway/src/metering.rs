@@ -109,6 +109,12 @@ impl Throttle for Meters {
         request.account.get_or_init(|| meter);
         Ok(())
     }
+
+    fn charge_requests(&self, count: u64, extensions: &Extensions) {
+        if let Some(meter) = extensions.get::<Arc<RequestMeter>>().and_then(|it| it.account.get()) {
+            meter.lock().limiters[Rate::Requests as usize].charge(count);
+        }
+    }
 }
 
 /// Connects a request and its bodies to the account that pays for them, once that is known.

@@ -63,6 +63,10 @@ impl Throttle for Observer {
         self.meters.admit(record, extensions)
     }
 
+    fn charge_requests(&self, count: u64, extensions: &Extensions) {
+        self.meters.charge_requests(count, extensions);
+    }
+
     fn note(&self, record: &RequestRecord, extensions: &Extensions) {
         if let Some(audit) = extensions.get::<Arc<PendingEvent>>() {
             *audit.admitted.lock() = Some(record.clone());

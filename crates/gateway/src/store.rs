@@ -25,6 +25,7 @@ use crate::migration::Settler;
 use crate::replication::Linker;
 use crate::spool::Spool;
 use crate::storage_quota::StorageQuotas;
+use crate::transform::Transformer;
 use ashlar_auth::Auth;
 use ashlar_host::Host;
 use ashlar_s3::access::{BucketSettings, Grant};
@@ -33,12 +34,15 @@ use ashlar_s3::storage::{
     AbortRequest, AttributeRequest, CompleteRequest, CreateBucketRequest, CreateUploadRequest,
     DeleteRequest, DeleteVersionRequest, GetRequest, ListRequest, LockOptions, PartsRequest,
     PutPartRequest, PutRequest, RedescribeRequest, ReplicaRequest, RestrictRequest, SettingRequest,
-    Storage,
+    Storage, TransformRequest,
 };
-use ashlar_s3::{Deleted, Failure, Found, KeyService, Parts, Place, Share, Upload, Written};
+use ashlar_s3::{
+    Content, Deleted, Failure, Found, KeyService, Parts, Place, S3Error, Share, Upload, Written,
+};
 use ashlar_types::feed::{FeedPage, FeedRequest, Requester};
 use ashlar_types::lock::LockCheck;
 use ashlar_types::replication::{Bookmark, ReplicaVersion, SourceBucket};
+use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
     AbortUpload, Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard,
     ObjectId, PageWith, RangeOp, SettingKind, UploadEntry, UploadId, VersionEntry, VersionId,
@@ -56,6 +60,7 @@ pub(crate) struct Store<C> {
     pub(crate) auth: Arc<OnceLock<Auth>>,
     pub(crate) settler: Arc<OnceLock<Arc<dyn Settler>>>,
     pub(crate) linker: Arc<OnceLock<Arc<dyn Linker>>>,
+    pub(crate) transformer: Arc<OnceLock<Arc<dyn Transformer>>>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) spool: Option<Arc<Spool>>,
     pub(crate) md5: Md5Lanes,
@@ -83,6 +88,7 @@ impl<C> Clone for Store<C> {
             past: self.past.clone(),
             settler: Arc::clone(&self.settler),
             linker: Arc::clone(&self.linker),
+            transformer: Arc::clone(&self.transformer),
         }
     }
 }
@@ -253,6 +259,20 @@ impl<C: Cluster> Storage for Store<C> {
         request: ListRequest<'_>,
     ) -> Result<PageWith<UploadEntry>, Failure> {
         self.scan_uploads(request).await
+    }
+
+    async fn search(&self, name: &BucketName, query: SearchQuery) -> Result<SearchPage, Failure> {
+        self.search_page(name, query).await
+    }
+
+    async fn transform(
+        &self,
+        request: TransformRequest<'_>,
+    ) -> Result<http::Response<Content>, Failure> {
+        let missing = || S3Error::not_implemented("transforming an object at this gateway");
+        // A slow webhook must not delay the account's other requests.
+        ticket::end_turn();
+        self.transformer.get().ok_or_else(missing)?.transform(request).await
     }
 
     async fn read_feed(

@@ -291,6 +291,14 @@ impl Cluster for Fake {
         Err(Failure::Refused(Refusal::Unsupported))
     }
 
+    async fn search(
+        &self,
+        _: ashlar_types::search::SearchQuery,
+        _: Option<ashlar_types::history::Past>,
+    ) -> Result<ashlar_types::search::SearchPage, Failure> {
+        Err(Failure::Refused(Refusal::Unsupported))
+    }
+
     fn reads_spans(&self) -> bool {
         false
     }

@@ -16,6 +16,7 @@ pub(crate) mod keys;
 mod manual;
 mod origin;
 mod past;
+pub(crate) mod prefixes;
 pub(crate) mod replication;
 mod requester;
 mod signer;
@@ -31,6 +32,7 @@ pub use hooks::{PathApi, QueryApi, RequestRecord, Scheduler, Throttle};
 pub use identities::{AccountRef, Identities, StaticIdentities};
 pub use origin::{Origin, Region, TlsVersion};
 pub use past::allows_history;
+pub use prefixes::authorize_transform;
 
 pub(crate) use authorizer::{Authority, Authorizer, Check};
 pub(crate) use hooks::schedule;

@@ -5,6 +5,7 @@ mod buckets;
 mod changes;
 mod control;
 mod copy;
+mod destinations;
 mod encryption;
 mod enforce;
 pub(crate) mod keep_alive;
@@ -19,11 +20,13 @@ mod permissions;
 mod precondition;
 mod replicas;
 mod replication;
+mod search;
 mod stored;
+mod transform;
 mod versions;
 
 use crate::access::token::token_of;
-use crate::access::{Authorizer, Caller, Origin, RequestRecord};
+use crate::access::{Authorizer, Caller, Origin, RequestRecord, Throttle};
 use crate::config::{AccessRules, S3Config, WallClock};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{Request, RequestBody};
@@ -53,6 +56,7 @@ pub(crate) struct Handler<'a> {
     pub(crate) lifecycle_day_ms: u64,
     pub(crate) clock: &'a WallClock,
     pub(crate) timer: Option<&'a keep_alive::Timer>,
+    pub(crate) throttle: Option<&'a dyn Throttle>,
 }
 
 impl Handler<'_> {
@@ -76,6 +80,9 @@ impl Handler<'_> {
             Operation::ListObjectsV2 => self.list_objects_v2().await,
             Operation::ListObjectVersions => self.list_versions().await,
             Operation::ListMultipartUploads => self.list_uploads().await,
+            Operation::SearchObjects => Box::pin(self.search()).await,
+            Operation::Inventory(_) => Box::pin(self.inventory(upload)).await,
+            Operation::GetTransformedObject => Box::pin(self.get_transformed()).await,
             Operation::ListBucketChanges => Box::pin(self.list_changes(upload)).await,
             Operation::ListenBucketNotification => Box::pin(self.listen()).await,
             Operation::ListReplicas => Box::pin(self.list_replicas()).await,

@@ -108,7 +108,7 @@ fn time_in_window(history: &History, text: &str, now_ms: u64) -> Result<u64, Str
 }
 
 /// Reads RFC 3339, a date in UTC, and the forms that fit into a bucket name.
-fn parse_time(text: &str) -> Option<Timestamp> {
+pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     let text = text.to_ascii_uppercase();
     match text.split_once('T') {
         None => text.parse().or_else(|_| format!("{text}T00:00Z").parse()).ok(),

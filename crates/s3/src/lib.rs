@@ -8,6 +8,7 @@
 //! What it leaves out: clusters, and everything else that it answers 501.
 
 pub mod access;
+pub mod access_log;
 pub mod audit;
 pub mod compat;
 mod config;
@@ -23,6 +24,7 @@ mod protocol;
 pub mod replica;
 mod resources;
 mod routing;
+pub mod search;
 mod signature;
 pub mod storage;
 
@@ -35,7 +37,7 @@ pub use config::{
     WallClock,
 };
 pub use handler::keep_alive::Timer;
-pub use pipeline::{S3Service, Summary};
+pub use pipeline::{Delivery, S3Service, Summary};
 pub use protocol::domain::normalize_domain;
 pub use protocol::error::{Code, S3Error, S3Result};
 pub use protocol::request::{BodyError, RequestBody};
@@ -44,6 +46,13 @@ pub use resources::lifecycle::parse_lifecycle;
 pub use storage::keys::{KeyService, ObjectKeys};
 pub use storage::upload::Upload;
 pub use storage::{Content, Deleted, Failure, Found, Parts, Place, Share, Written};
+
+/// The layout of inventory reports.
+pub mod inventory {
+    pub use crate::resources::inventory::{
+        Column, Row, Value, ValueType, columns, folder, listed_kinds,
+    };
+}
 
 /// A bounded reader for the XML documents of S3.
 pub mod xml {

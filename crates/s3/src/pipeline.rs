@@ -4,14 +4,18 @@
 //! whatever happened.
 
 mod browser;
+mod delivery;
 mod form;
 mod query_api;
 mod website;
+
+pub use delivery::Delivery;
 
 use crate::access::{
     Authority, Authorizer, Identities, Origin, PathApi, QueryApi, Region, RequestRecord, Signer,
     StaticIdentities, Throttle, schedule,
 };
+use crate::access_log::{AccessLog, Recorder};
 use crate::config::{AccessRules, DEFAULT_REGION, S3Config, SignatureRules, WallClock};
 use crate::handler::Handler;
 use crate::handler::keep_alive::{self, Started, Timer};
@@ -20,7 +24,7 @@ use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{
     BodyError, Request, RequestBody, check_head, query_of, remove_empty_options,
 };
-use crate::protocol::response::{self, Answer, ResponseBody};
+use crate::protocol::response::{self, Answer, ResponseBody, ids};
 use crate::protocol::version::VERSION_ID;
 use crate::routing::Operation;
 use crate::signature::payload::Framing;
@@ -50,6 +54,7 @@ struct Inner {
     timer: Option<Timer>,
     access_rules: AccessRules,
     throttle: Option<Arc<dyn Throttle>>,
+    access_log: Option<Arc<dyn AccessLog>>,
     query_api: Option<Arc<dyn QueryApi>>,
     path_api: Option<Arc<dyn PathApi>>,
     website_domains: Vec<String>,
@@ -100,6 +105,7 @@ impl S3Service {
             website_domains: Vec::new(),
             access_rules: AccessRules::default(),
             throttle: None,
+            access_log: None,
             lifecycle_day_ms: ashlar_types::metering::DAY_MS,
             query_api: None,
             path_api: None,
@@ -124,6 +130,13 @@ impl S3Service {
     #[must_use]
     pub fn with_throttle(mut self, throttle: Arc<dyn Throttle>) -> Self {
         Arc::make_mut(&mut self.0).throttle = Some(throttle);
+        self
+    }
+
+    /// Passes the records of buckets with access logging to `log`.
+    #[must_use]
+    pub fn with_access_log(mut self, log: Arc<dyn AccessLog>) -> Self {
+        Arc::make_mut(&mut self.0).access_log = Some(log);
         self
     }
 
@@ -211,8 +224,13 @@ impl S3Service {
         }
     }
 
-    async fn respond(&self, parts: Parts, body: RequestBody, random: u128) -> Answer {
+    async fn respond(&self, mut parts: Parts, body: RequestBody, random: u128) -> Answer {
         let (request_id, host_id) = ids(random);
+        let recorder =
+            self.0.access_log.as_ref().map(|log| Recorder::new(log, &self.0.clock, random));
+        if let Some(recorder) = &recorder {
+            parts.extensions.insert(recorder.clone());
+        }
         let span = tracing::info_span!(
             "request",
             request_id,
@@ -256,7 +274,8 @@ impl S3Service {
                 .unwrap_or_else(refuse);
         }
         identify(&mut answer, record, request_id, &host_id);
-        answer.map(|body| Spanned { body, span }.boxed_unsync())
+        let recorder = recorder.and_then(|recorder| recorder.answered(&answer));
+        answer.map(|body| Spanned { body, span, recorder }.boxed_unsync())
     }
 
     async fn answer(
@@ -385,6 +404,7 @@ impl S3Service {
         let mut authorizer =
             Authorizer::new(authority, Arc::new(request), operation, signer, origin)?;
         let admitted = authorizer.begin().await;
+        Recorder::begin(&authorizer);
         let bucket = authorizer.grant.target.as_ref();
         record.bucket_account = bucket.map(|bucket| bucket.account().to_owned());
         admitted?;
@@ -418,6 +438,7 @@ impl S3Service {
             lifecycle_day_ms: self.0.lifecycle_day_ms,
             clock: &self.0.clock,
             timer: self.0.timer.as_ref(),
+            throttle: self.0.throttle.as_deref(),
             access_rules: &self.0.access_rules,
             request: Arc::clone(&authorizer.request),
             caller: &authorizer.signer.caller,
@@ -453,11 +474,6 @@ impl Drop for NoteOnDrop<'_> {
     }
 }
 
-/// The request id and the host id.
-fn ids(random: u128) -> (String, String) {
-    (format!("{:016X}", random >> 64), format!("{random:032x}"))
-}
-
 /// Adds the headers and the summary that every response carries.
 fn identify(answer: &mut Answer, record: RequestRecord, request_id: String, host_id: &str) {
     // A handler may have left a more detailed record.
@@ -476,6 +492,8 @@ fn identify(answer: &mut Answer, record: RequestRecord, request_id: String, host
 struct Spanned {
     body: ResponseBody,
     span: Span,
+    /// Set if the request has an access log.
+    recorder: Option<Recorder>,
 }
 
 impl http_body::Body for Spanned {
@@ -488,7 +506,11 @@ impl http_body::Body for Spanned {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
         let _entered = this.span.enter();
-        Pin::new(&mut this.body).poll_frame(cx)
+        let polled = Pin::new(&mut this.body).poll_frame(cx);
+        if let (Some(recorder), Poll::Ready(Some(Ok(frame)))) = (&this.recorder, &polled) {
+            recorder.sent(frame.data_ref().map_or(0, Bytes::len));
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

@@ -6,7 +6,9 @@
 mod change_feed;
 pub(crate) mod cors;
 pub(crate) mod encryption;
+pub(crate) mod inventory;
 pub(crate) mod lifecycle;
+mod logging;
 pub(crate) mod notification;
 pub(crate) mod object_lock;
 pub(crate) mod permissions;
@@ -36,6 +38,7 @@ pub(crate) static SETTINGS: &[SettingResource] = &[
     change_feed::BUCKET,
     notification::BUCKET,
     replication::BUCKET,
+    logging::BUCKET,
 ];
 pub(crate) static ATTRIBUTES: &[AttributeResource] =
     &[tagging::OBJECT, object_lock::RETENTION, object_lock::LEGAL_HOLD];

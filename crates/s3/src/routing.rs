@@ -30,6 +30,9 @@ pub(crate) enum Operation {
     ListObjectsV2,
     ListObjectVersions,
     ListMultipartUploads,
+    SearchObjects,
+    /// Gets, lists, puts or deletes inventory configurations. Holds the name of the operation.
+    Inventory(&'static str),
     ListBucketChanges,
     ListenBucketNotification,
     ListReplicas,
@@ -41,6 +44,7 @@ pub(crate) enum Operation {
     GetObject,
     HeadObject,
     GetObjectAttributes,
+    GetTransformedObject,
     DeleteObject,
     /// Gets, puts or deletes an object attribute. Holds the name of the operation.
     StoredAttribute(&'static str, &'static AttributeResource),
@@ -72,7 +76,11 @@ impl Operation {
             Self::GetBucketPolicyStatus => "GetBucketPolicyStatus",
             Self::PutBucketAcl => "PutBucketAcl",
             Self::GetBucketSetting(setting) => setting.operation,
-            Self::StoredSetting(name, _) | Self::StoredAttribute(name, _) => name,
+            Self::StoredSetting(name, _)
+            | Self::StoredAttribute(name, _)
+            | Self::Inventory(name) => name,
+            Self::SearchObjects => "SearchObjects",
+            Self::GetTransformedObject => "GetTransformedObject",
             Self::ListObjects => "ListObjects",
             Self::ListObjectsV2 => "ListObjectsV2",
             Self::ListObjectVersions => "ListObjectVersions",
@@ -177,6 +185,11 @@ fn of_bucket_subresource(request: &Request, subresource: &Subresource) -> Option
         ("PUT", "replica") => Operation::LinkReplicationSource,
         ("POST", "replica") => Operation::PutReplicas,
         ("POST", "delete") => Operation::DeleteObjects,
+        ("GET", "search") => Operation::SearchObjects,
+        ("GET", "inventory") if !request.query.has("id") => {
+            Operation::Inventory("ListBucketInventoryConfigurations")
+        }
+        (_, "inventory") => Operation::Inventory(subresource.operation(&request.method)?),
         ("GET", "policyStatus") => Operation::GetBucketPolicyStatus,
         ("GET", "location") => Operation::GetBucketLocation,
         ("GET", "uploads") => Operation::ListMultipartUploads,
@@ -196,6 +209,7 @@ fn of_object_subresource(request: &Request, subresource: &Subresource) -> Option
         ("GET", "acl") => Operation::GetObjectAcl,
         ("PUT", "acl") => Operation::PutObjectAcl,
         ("GET", "attributes") => Operation::GetObjectAttributes,
+        ("GET", "transform") => Operation::GetTransformedObject,
         ("POST", "uploads") => Operation::CreateMultipartUpload,
         ("GET", "uploadId") => Operation::ListParts,
         ("PUT", "uploadId") if copies(request) => Operation::UploadPartCopy,

@@ -18,12 +18,13 @@ pub use requests::{
     AbortRequest, AttributeRequest, CompleteRequest, CreateBucketRequest, CreateUploadRequest,
     DeleteRequest, DeleteVersionRequest, GetRequest, ListRequest, LockOptions, PartsRequest, Place,
     PutPartRequest, PutRequest, RedescribeRequest, ReplicaData, ReplicaRequest, RestrictRequest,
-    SettingCondition, SettingRequest,
+    SettingCondition, SettingRequest, TransformRequest,
 };
 pub use results::{Content, Deleted, Found, Parts, Share, Written};
 
 use ashlar_types::feed::{FeedPage, FeedRequest};
 use ashlar_types::replication::{Bookmark, ReplicaVersion, SourceBucket};
+use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
     Attributes, Bucket, BucketName, BucketSetting, ForeignId, ListEntry, ObjectGuard, PageWith,
     SettingKind, UploadEntry, UploadId, VersionEntry, VersionId, VersionName, Versioning,
@@ -123,6 +124,19 @@ pub trait Storage: Send + Sync + 'static {
         &self,
         request: ListRequest<'_>,
     ) -> Result<PageWith<UploadEntry>, Failure>;
+
+    /// The next matches of a search in the bucket `name`.
+    async fn search(&self, _name: &BucketName, _query: SearchQuery) -> Result<SearchPage, Failure> {
+        Err(crate::S3Error::not_implemented("search").into())
+    }
+
+    /// Sends an object to a webhook, and returns its response if that has the status 200.
+    async fn transform(
+        &self,
+        _request: TransformRequest<'_>,
+    ) -> Result<http::Response<Content>, Failure> {
+        Err(crate::S3Error::not_implemented("transforming an object").into())
+    }
 
     /// The next events of a bucket's change feed.
     async fn read_feed(

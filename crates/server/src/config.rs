@@ -148,9 +148,15 @@ pub struct S3Config {
         deserialize_with = "units::seconds"
     )]
     pub identity_grace_seconds: u64,
-    /// Length of a day in lifecycle rules that are stored from now on. Shorten it only for tests. Object lock always uses real days.
+    /// Length of a day in inventory schedules, and in lifecycle rules that are stored from now on. Shorten it only for tests. Object lock always uses real days.
     #[serde(skip_serializing_if = "defaults::is_one_day", deserialize_with = "units::seconds")]
     pub lifecycle_day_seconds: u64,
+    /// How long a gateway collects the records of bucket access logs before it writes them, up to a day.
+    #[serde(
+        skip_serializing_if = "defaults::is_access_log_interval",
+        deserialize_with = "units::seconds"
+    )]
+    pub access_log_interval_seconds: u64,
     /// For tests: overrides how long a write waits for a stalled disk.
     #[serde(skip)]
     #[doc(hidden)]
@@ -405,6 +411,10 @@ mod defaults {
         *seconds == 86_400
     }
 
+    pub(super) fn is_access_log_interval(seconds: &u64) -> bool {
+        *seconds == super::S3Config::default().access_log_interval_seconds
+    }
+
     pub(super) fn is_identity_grace(seconds: &u64) -> bool {
         *seconds == super::S3Config::default().identity_grace_seconds
     }
@@ -465,6 +475,7 @@ impl Default for S3Config {
             cors_origins: Vec::new(),
             identity_grace_seconds: 300,
             lifecycle_day_seconds: 86_400,
+            access_log_interval_seconds: 60,
             stall_after_min: None,
             domains: Vec::new(),
             website_domains: Vec::new(),
@@ -815,6 +826,7 @@ impl NodeConfig {
             ("meta.disk_dead_after_seconds", self.meta.disk_dead_after_seconds),
             ("meta.node_lost_after_seconds", self.meta.node_lost_after_seconds),
             ("s3.lifecycle_day_seconds", self.s3.lifecycle_day_seconds),
+            ("s3.access_log_interval_seconds", self.s3.access_log_interval_seconds),
             ("audit.cycle_seconds", self.audit.cycle_seconds),
             ("audit.session_silent_seconds", self.audit.session_silent_seconds),
         ];

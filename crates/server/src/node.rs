@@ -66,6 +66,7 @@ pub struct RunningNode {
     auth: Auth,
     backend: Option<Arc<dyn Backend>>,
     s3_tls: Option<ReloadableTls>,
+    access_logs: Option<ashlar_flow::access_logs::AccessLogs>,
     archive: Archive,
     auditor: Arc<Auditor>,
     runner: Runner,
@@ -146,6 +147,7 @@ impl RunningNode {
             auth: services.auth.clone(),
             backend: s3.backend,
             s3_tls: s3.tls,
+            access_logs: s3.access_logs,
             archive,
             auditor: services.auditor.clone(),
             runner,
@@ -291,6 +293,9 @@ impl RunningNode {
     /// Stops: leaders are handed over while the ports still answer, then the ports close, then all is flushed.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            if let Some(logs) = &self.access_logs {
+                logs.flush_before_stop().await;
+            }
             self.usage.report_before_stop().await;
             self.auth.release().await;
             if let Some(meta) = self.meta {

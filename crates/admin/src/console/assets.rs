@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = embed![
     "restore.js",
     "rules.js",
     "s3.js",
+    "search.js",
     "settings.js",
     "sign-in.js",
     "style.css",

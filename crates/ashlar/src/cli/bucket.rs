@@ -6,7 +6,7 @@ mod history;
 mod profile;
 mod restore;
 mod snapshot;
-mod when;
+mod transform;
 
 use crate::cli::output::format::{as_json, bytes, table};
 use crate::cli::target::{AskArgs, member};
@@ -69,6 +69,8 @@ enum BucketVerb {
     ///
     /// The restore runs in the cluster and continues after Ctrl-C. It first takes a snapshot, with which it can be undone.
     Restore(restore::RestoreArgs),
+    /// List, set or remove the transforms of a bucket, which `GET ?transform=NAME` applies.
+    Transform(transform::TransformArgs),
 }
 
 pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
@@ -78,6 +80,9 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
         BucketVerb::Quota { bucket, size } => quota(&member, &bucket, &size, args.ask.json).await,
         BucketVerb::Feed(options) => feed::run(&member.api(), options, args.ask.json).await,
         BucketVerb::History(options) => history::run(&member.api(), options, args.ask.json).await,
+        BucketVerb::Transform(options) => {
+            transform::run(&member.api(), options, args.ask.json).await
+        }
         BucketVerb::Snapshot(verb) => {
             snapshot::run(&host, &member.api(), verb, args.ask.json).await
         }

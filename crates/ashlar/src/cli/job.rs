@@ -30,7 +30,7 @@ enum JobVerb {
     Ls,
     /// Pause one type of job on all nodes. The pause persists across restarts.
     Pause {
-        /// Job type: rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, garbage or audit.
+        /// Job type: rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, inventory, garbage or audit.
         kind: WorkKind,
         /// Resume automatically after this time, such as 90s, 1h30m or 7d.
         #[arg(long = "for", value_name = "TIME")]
@@ -41,7 +41,7 @@ enum JobVerb {
     },
     /// Resume a paused type of job.
     Resume {
-        /// Job type: rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, garbage or audit.
+        /// Job type: rebuild, repair, drain, rebalance, recode, scrub, lifecycle, migration, restore, inventory, garbage or audit.
         kind: WorkKind,
     },
 }

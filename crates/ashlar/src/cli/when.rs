@@ -8,23 +8,30 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use std::time::Duration;
 
+const EXAMPLES: &str =
+    r#"use a time such as "2h ago", "yesterday 18:00", "2030-01-31 14:00" or 2030-01-31T14:00:00Z"#;
+
 /// Returns a snapshot's name unchanged, and a time in RFC 3339 after showing how it was read.
-#[allow(clippy::print_stderr, reason = "standard output may be JSON")]
 pub(super) fn parse(host: &Host, text: &str) -> Result<String> {
-    let now = timestamp(host.clock.wall_ms()).to_zoned(TimeZone::system());
     let text = text.trim();
-    let Some(time) = parse_time(text, &now) else {
-        let is_name =
-            text.starts_with(|first: char| first.is_ascii_alphabetic()) && !text.contains(' ');
-        return is_name.then(|| text.to_owned()).with_context(|| {
-            format!(
-                "{text:?} is neither a snapshot name nor a time; use a time such as \"2h ago\", \"yesterday 18:00\", \
-                 \"2030-01-31 14:00\" or 2030-01-31T14:00:00Z"
-            )
-        });
-    };
+    let is_name =
+        text.starts_with(|first: char| first.is_ascii_alphabetic()) && !text.contains(' ');
+    announce(host, text)
+        .or_else(|| is_name.then(|| text.to_owned()))
+        .with_context(|| format!("{text:?} is neither a snapshot name nor a time; {EXAMPLES}"))
+}
+
+/// Returns a time in RFC 3339 after showing how it was read.
+pub(super) fn parse_only_time(host: &Host, text: &str) -> Result<String> {
+    announce(host, text.trim()).with_context(|| format!("{text:?} is not a time; {EXAMPLES}"))
+}
+
+#[allow(clippy::print_stderr, reason = "standard output may be JSON")]
+fn announce(host: &Host, text: &str) -> Option<String> {
+    let now = timestamp(host.clock.wall_ms()).to_zoned(TimeZone::system());
+    let time = parse_time(text, &now)?;
     eprintln!("Reading {text:?} as {} ({time}).", local(time));
-    Ok(time.to_string())
+    Some(time.to_string())
 }
 
 /// A time without an offset is in the zone of `now`.

@@ -92,6 +92,13 @@ impl Sink {
         Ok(Self { target, host: host.clone(), client })
     }
 
+    pub(super) fn into_webhook(self) -> Option<Webhook> {
+        match self.client {
+            Client::Webhook(webhook) => Some(*webhook),
+            Client::Broker(_) => None,
+        }
+    }
+
     /// Fails if the address guard would refuse the target now.
     pub(super) async fn check_address(&self) -> Result<()> {
         match &self.client {

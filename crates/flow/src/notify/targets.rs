@@ -1,7 +1,7 @@
 //! Adds, tests and removes targets, which are entities of the root with sealed secrets.
 
 use super::sink::{Secrets, Sink};
-use super::webhook::new_signing_secret;
+use super::webhook::{Webhook, new_signing_secret};
 use crate::job::api_error;
 use crate::replicate::Store;
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -162,6 +162,11 @@ impl Targets {
 
     pub(crate) async fn open_store(&self, target: &Target) -> Result<Store> {
         self.new_store(target.clone(), &self.open(target).await?)
+    }
+
+    pub(crate) async fn open_webhook(&self, target: &Target) -> Result<Webhook> {
+        let sink = self.sink(target.clone(), &self.open(target).await?)?;
+        sink.into_webhook().context("the target is not a webhook")
     }
 
     pub(crate) fn new_store(&self, target: Target, secrets: &Secrets) -> Result<Store> {

@@ -25,7 +25,7 @@ const FAILURES_MAX: usize = 4;
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(250);
 
-pub(super) struct Webhook {
+pub(crate) struct Webhook {
     host: Host,
     outbound: Outbound,
     url: Url,
@@ -78,20 +78,25 @@ impl Webhook {
         }
     }
 
-    async fn post(&self, message: &Message) -> Result<()> {
+    pub(crate) fn outbound(&self) -> &Outbound {
+        &self.outbound
+    }
+
+    /// The head of a request whose signature covers `payload`.
+    pub(crate) fn signed_post(&self, id: &str, payload: &[u8]) -> http::request::Builder {
         let seconds = self.host.clock.wall_ms() / 1000;
-        let mut request = Request::post(self.uri.clone())
-            .header(CONTENT_TYPE, "application/json")
-            .header("webhook-id", &message.id)
+        let head = Request::post(self.uri.clone())
+            .header("webhook-id", id)
             .header("webhook-timestamp", seconds)
-            .header(
-                "webhook-signature",
-                signature(self.signer.clone(), &message.id, seconds, &message.body),
-            )
+            .header("webhook-signature", signature(self.signer.clone(), id, seconds, payload));
+        self.authorization.iter().fold(head, |head, value| head.header(AUTHORIZATION, value))
+    }
+
+    async fn post(&self, message: &Message) -> Result<()> {
+        let request = self
+            .signed_post(&message.id, &message.body)
+            .header(CONTENT_TYPE, "application/json")
             .body(message.body.clone().into())?;
-        request
-            .headers_mut()
-            .extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
         let (clock, options) = (&self.host.clock, Options::new(RESPONSE_BYTES_MAX).repeatable());
         let response =
             clock.timeout(REQUEST_TIMEOUT, Box::pin(self.outbound.send(request, options))).await;

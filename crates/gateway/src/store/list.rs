@@ -4,10 +4,13 @@ use super::Store;
 use super::buckets::TRIES_MAX;
 use crate::cluster::Cluster;
 use crate::failure::{is_stale_bucket, translate};
-use ashlar_s3::Failure;
+use ashlar_s3::search::MIGRATING;
 use ashlar_s3::storage::ListRequest;
+use ashlar_s3::{Code, Failure, S3Error};
+use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
-    Bucket, ListEntry, ListObjects, PageWith, UploadEntry, VersionEntry, VersionName, Versioning,
+    Bucket, BucketName, ListEntry, ListObjects, PageWith, Refusal, UploadEntry, VersionEntry,
+    VersionName, Versioning,
 };
 
 impl<C: Cluster> Store<C> {
@@ -64,6 +67,26 @@ impl<C: Cluster> Store<C> {
             match self.cluster.list_uploads(query, request.kinds).await {
                 Err(failure) if is_stale_bucket(&failure) => {
                     bucket = self.bucket_now(request.bucket).await?;
+                }
+                other => return other.map_err(translate),
+            }
+        }
+        Err(Failure::BucketBusy)
+    }
+
+    pub(super) async fn search_page(
+        &self,
+        name: &BucketName,
+        mut query: SearchQuery,
+    ) -> Result<SearchPage, Failure> {
+        let _turn = crate::fairness::ticket::take_turn().await;
+        let mut bucket = self.bucket_seen(name).await?;
+        for _ in 1..TRIES_MAX {
+            (query.bucket, query.bucket_epoch) = (bucket.row.bucket, bucket.row.epoch);
+            match self.cluster.search(query.clone(), self.past_of(name)).await {
+                Err(failure) if is_stale_bucket(&failure) => bucket = self.bucket_now(name).await?,
+                Err(ashlar_client::Failure::Refused(Refusal::Unsettled)) => {
+                    return Err(S3Error::new(Code::InvalidBucketState, MIGRATING).into());
                 }
                 other => return other.map_err(translate),
             }

@@ -34,7 +34,9 @@ pub(crate) fn required(operation: Operation, method: &Method) -> (&'static str, 
         Op::ListBuckets => ("s3:ListAllMyBuckets", Account),
         Op::CreateBucket => ("s3:CreateBucket", Account),
         Op::DeleteBucket => ("s3:DeleteBucket", Path),
-        Op::HeadBucket | Op::ListObjects | Op::ListObjectsV2 => ("s3:ListBucket", Path),
+        Op::HeadBucket | Op::ListObjects | Op::ListObjectsV2 | Op::SearchObjects => {
+            ("s3:ListBucket", Path)
+        }
         Op::ListObjectVersions | Op::ListReplicas => ("s3:ListBucketVersions", Path),
         Op::ListMultipartUploads => ("s3:ListBucketMultipartUploads", Path),
         Op::ListBucketChanges => (crate::feed::LIST_CHANGES, Path),
@@ -46,13 +48,16 @@ pub(crate) fn required(operation: Operation, method: &Method) -> (&'static str, 
         Op::PutBucketAcl => ("s3:PutBucketAcl", Path),
         Op::GetBucketPolicyStatus => ("s3:GetBucketPolicyStatus", Path),
         Op::GetBucketSetting(setting) => (by_method(of_setting(setting.parameter)), Path),
+        Op::Inventory(_) => (by_method(of_setting("inventory")), Path),
         Op::LinkReplicationSource => ("s3:PutReplicationConfiguration", Path),
         Op::PutReplicas => ("s3:ReplicateObject", EachKey),
         Op::StoredSetting(_, resource) => (by_method(of_setting(resource.parameter)), Path),
         Op::PutObject | Op::CopyObject | Op::CreateMultipartUpload => ("s3:PutObject", Path),
         Op::DeleteObject => ("s3:DeleteObject", Path),
         Op::DeleteObjects => ("s3:DeleteObject", EachKey),
-        Op::GetObject | Op::HeadObject | Op::GetObjectAttributes => ("s3:GetObject", Object),
+        Op::GetObject | Op::HeadObject | Op::GetObjectAttributes | Op::GetTransformedObject => {
+            ("s3:GetObject", Object)
+        }
         Op::GetObjectAcl => ("s3:GetObjectAcl", Object),
         Op::PutObjectAcl => ("s3:PutObjectAcl", Object),
         Op::StoredAttribute(_, resource) => (by_method(of_attribute(resource.parameter)), Object),
@@ -98,6 +103,7 @@ const fn of_setting(parameter: &str) -> [&'static str; 3] {
         b"changeFeed" => actions!("BucketChangeFeed"),
         b"cors" => actions!("BucketCORS"),
         b"encryption" => actions!("EncryptionConfiguration"),
+        b"inventory" => actions!("InventoryConfiguration"),
         b"lifecycle" => actions!("LifecycleConfiguration"),
         b"logging" => actions!("BucketLogging"),
         b"notification" => actions!("BucketNotification"),

@@ -214,6 +214,11 @@ impl Authorizer {
         BucketState::load(&*self.storage, bucket).await
     }
 
+    /// A bucket that a setting names. The request has no other access to it.
+    pub(crate) async fn other_bucket(&self, name: &BucketName) -> Result<BucketState, Failure> {
+        BucketState::load(&*self.storage, self.storage.bucket(name).await?).await
+    }
+
     /// The other site has authorised its writes under the same policies, and must be able to pass all of them on.
     pub(crate) fn is_site_transfer(&self) -> bool {
         matches!(self.operation, Operation::PutReplicas | Operation::ListReplicas)

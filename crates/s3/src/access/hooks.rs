@@ -48,6 +48,9 @@ pub trait Throttle: Send + Sync {
     /// Called when an IAM or STS request ends, also if its client has disconnected, and for an S3
     /// request whose call of `admit` is postponed.
     fn note(&self, _record: &RequestRecord, _extensions: &Extensions) {}
+
+    /// Counts a request as `count` further ones, because it was that expensive.
+    fn charge_requests(&self, _count: u64, _extensions: &Extensions) {}
 }
 
 /// Shares a server between accounts. A request takes part if it has the extension `Arc<dyn Scheduler>`.

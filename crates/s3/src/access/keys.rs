@@ -139,6 +139,12 @@ impl<'a> RequestKeys<'a> {
             }
             "s3:versionid" => Some(self.authorizer.foreign_ids.text(self.check.version?).into()),
             "s3:prefix" if operation.reads_feed() => request.query.get("prefix").map(Cow::from),
+            "s3:prefix" | "s3:max-keys" if *operation == Op::SearchObjects => {
+                request.query.get(&key[3..]).map(Cow::from)
+            }
+            "s3:transform" if *operation == Op::GetTransformedObject => {
+                request.query.get("transform").map(Cow::from)
+            }
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
                 request.query.get(&key[3..]).map(Cow::from)
             }

@@ -38,7 +38,7 @@ fn row(method: &str, target: &str, header: &str) -> Option<String> {
 #[test]
 fn the_table_of_operations_is_current() {
     let mut rows = BTreeSet::new();
-    for parameter in subresource::parameters().chain(["", "list-type=2"]) {
+    for parameter in subresource::parameters().chain(["", "list-type=2", "inventory&id=a"]) {
         for target in ["/", "/abc", "/abc/k"].map(|path| format!("{path}?{parameter}")) {
             for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
                 rows.extend(row(method, &target, "user-agent"));

@@ -93,6 +93,8 @@ impl Authorizer {
                 | Op::ListObjects
                 | Op::ListObjectsV2
                 | Op::ListObjectVersions
+                | Op::SearchObjects
+                | Op::GetTransformedObject
                 | Op::GetObject
                 | Op::HeadObject
                 | Op::GetObjectAttributes

@@ -12,7 +12,7 @@ use subtle::ConstantTimeEq as _;
 #[derive(Clone, Default)]
 pub(crate) struct Signer {
     pub(crate) caller: Arc<Caller>,
-    /// Empty for an anonymous caller.
+    /// Empty for an anonymous or internal caller.
     pub(crate) access_key: String,
     pub(crate) signing: Option<Signing>,
     secret: Option<SecretKey>,
@@ -22,6 +22,11 @@ pub(crate) struct Signer {
 impl Signer {
     pub(crate) fn anonymous() -> Self {
         Self::default()
+    }
+
+    /// For a request that this process makes.
+    pub(crate) fn internal(caller: Caller) -> Self {
+        Self { caller: Arc::new(caller), ..Self::default() }
     }
 
     /// Looks up a key. The signer may be used only after a signature was verified with the secret.

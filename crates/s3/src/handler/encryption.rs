@@ -134,7 +134,9 @@ impl Handler<'_> {
             return Ok(found);
         }
         headers::reject_on_read(&self.request)?;
-        let keys = self.target_keys(attributes, self.operation == Operation::GetObject).await?;
+        let is_read =
+            matches!(self.operation, Operation::GetObject | Operation::GetTransformedObject);
+        let keys = self.target_keys(attributes, is_read).await?;
         Ok(keys::decrypt(found, keys))
     }
 
@@ -275,13 +277,16 @@ impl Handler<'_> {
         ))
     }
 
-    async fn new_server_keys(&self, scheme: Scheme) -> S3Result<(Encryption, ObjectKeys)> {
+    pub(super) async fn new_server_keys(
+        &self,
+        scheme: Scheme,
+    ) -> S3Result<(Encryption, ObjectKeys)> {
         let (sealed_key, keys) = self.key_service()?.generate_keys(self.own_key(&scheme)?).await?;
         Ok((Encryption { scheme, sealed_key }, keys))
     }
 
     /// The scheme's named key, if the caller may perform `action` on it.
-    fn permitted_key<'s>(
+    pub(super) fn permitted_key<'s>(
         &self,
         action: &str,
         scheme: &'s Scheme,

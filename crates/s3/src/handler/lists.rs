@@ -27,6 +27,14 @@ const TOKEN_FORMAT: u8 = 1;
 /// The attributes that listings show.
 const LISTED: &[AttributeKind] =
     &[AttributeKind::Acl, AttributeKind::Initiator, AttributeKind::StorageClass];
+/// The same with `metadata=true`.
+const DETAILED: &[AttributeKind] = &[
+    AttributeKind::Acl,
+    AttributeKind::Initiator,
+    AttributeKind::StorageClass,
+    AttributeKind::Tags,
+    AttributeKind::Description,
+];
 
 /// How a list prints keys.
 #[derive(Clone, Copy)]
@@ -100,7 +108,14 @@ impl Handler<'_> {
             done(self.storage.existing_bucket(self.bucket()?).await)?;
             return Ok(Page { entries: Vec::new(), more: false });
         }
-        done(self.storage.list(self.list_behind(asked, after)?).await)
+        let mut page = done(self.storage.list(self.list_behind(asked, after)?).await)?;
+        let has_details = self.lists_details();
+        for (entry, attributes) in page.entries.iter_mut().filter(|_| has_details) {
+            if let ListEntry::Key { key, .. } = entry {
+                self.authorize_details(key, None, attributes).await?;
+            }
+        }
+        Ok(page)
     }
 
     /// What a backend is asked for.
@@ -113,7 +128,7 @@ impl Handler<'_> {
             prefix: &asked.prefix,
             delimiter: asked.delimiter.as_deref(),
             after,
-            kinds: LISTED,
+            kinds: if self.lists_details() { DETAILED } else { LISTED },
             ..ListRequest::new(self.bucket()?, asked.limit)
         })
     }
@@ -215,6 +230,7 @@ impl Handler<'_> {
             self.owner(xml, attributes);
         }
         xml.text("StorageClass", attributes.storage_class());
+        super::search::print_details(xml, attributes);
     }
 }
 

@@ -107,10 +107,7 @@ impl Handler<'_> {
     pub(crate) async fn get_object(&self) -> S3Result<Answer> {
         let version = self.version()?;
         let place = self.place()?;
-        if self.caller.is_anonymous() && self.overrides().next().is_some() {
-            let message = "response-* parameters require a signed request";
-            return Err(S3Error::new(Code::InvalidRequest, message));
-        }
+        self.check_overrides()?;
         let is_head = self.operation == Operation::HeadObject;
         let wanted = self.span()?;
         let span = match wanted {
@@ -161,8 +158,16 @@ impl Handler<'_> {
             .header("last-modified", http_date(found.record.modified_ms)))
     }
 
+    pub(super) fn check_overrides(&self) -> S3Result<()> {
+        if self.caller.is_anonymous() && self.overrides().next().is_some() {
+            let message = "response-* parameters require a signed request";
+            return Err(S3Error::new(Code::InvalidRequest, message));
+        }
+        Ok(())
+    }
+
     /// The response headers that the query sets.
-    fn overrides(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(super) fn overrides(&self) -> impl Iterator<Item = (&str, &str)> {
         self.request.query.0.iter().filter_map(|(name, value)| {
             let header = name.strip_prefix("response-")?;
             (OVERRIDABLE.contains(&header) && !value.is_empty()).then_some((header, value.as_str()))
@@ -365,7 +370,7 @@ impl Handler<'_> {
 }
 
 /// Lets other requests run between two decisions.
-async fn yield_now() {
+pub(super) async fn yield_now() {
     let mut has_yielded = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_yielded, true) {
@@ -510,7 +515,7 @@ pub(crate) fn parse_range(text: &str) -> Option<Span> {
 }
 
 /// Waits for the first bytes, while a failure can still become an error response. They are then sent together with the head.
-async fn started(mut content: Content) -> Result<Content, Failure> {
+pub(super) async fn started(mut content: Content) -> Result<Content, Failure> {
     Ok(match content.next().await.transpose()? {
         Some(first) => futures::stream::iter([Ok(first)]).chain(content).boxed(),
         None => futures::stream::empty().boxed(),
@@ -518,7 +523,7 @@ async fn started(mut content: Content) -> Result<Content, Failure> {
 }
 
 /// An object's bytes.
-fn content(status: StatusCode, content: Content) -> Answer {
+pub(super) fn content(status: StatusCode, content: Content) -> Answer {
     let frames = content.map(|bytes| {
         // the status has gone out: all that is left is to cut the connection
         bytes.map(Frame::data).map_err(|failure| Box::new(failure) as BodyError)

@@ -43,6 +43,7 @@ impl Handler<'_> {
         };
         let (value, status) = self.new_value(parse, resource.put_status, body).await?;
         self.check_default_encryption(value.as_ref()).await?;
+        self.check_logging(value.as_ref()).await?;
         let change = value.map_or(SettingChange::Delete(resource.kind), SettingChange::Put);
         let change = self.checked_change(change)?;
         let unsorted = change.value().filter(|_| !tag_order.is_empty()).cloned();

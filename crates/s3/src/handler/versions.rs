@@ -135,7 +135,15 @@ impl Handler<'_> {
         }
         let list = self.list_behind(asked, marker.as_bytes())?;
         let kinds = &[list.kinds, &[AttributeKind::ForeignId]].concat();
-        done(self.storage.list_versions(ListRequest { after_version, kinds, ..list }).await)
+        let list = ListRequest { after_version, kinds, ..list };
+        let mut page = done(self.storage.list_versions(list).await)?;
+        let has_details = self.lists_details();
+        for (entry, attributes) in page.entries.iter_mut().filter(|_| has_details) {
+            if let VersionEntry::Object { key, version, .. } = entry {
+                self.authorize_details(key, Some(*version), attributes).await?;
+            }
+        }
+        Ok(page)
     }
 
     fn version_element(

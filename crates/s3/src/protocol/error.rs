@@ -117,6 +117,11 @@ codes! {
     TooManyBuckets = 400, "the account has reached its limit on buckets";
     ExpiredCursor = 410, "the cursor has expired";
     NoSuchChangeFeed = 404, "the bucket has no change feed; enable it with `ashlar bucket feed` or PUT ?changeFeed";
+    InvalidTargetBucketForLogging = 400, "the target bucket must exist and belong to the same account";
+    NoSuchConfiguration = 404, "the bucket has no inventory configuration with this id";
+    TooManyConfigurations = 400, "the bucket has reached its limit on inventory configurations";
+    NoSuchTransform = 404, "the bucket has no transform with this name";
+    TransformFailed = 502, "the transform's webhook failed";
 }
 
 /// A refusal as the client sees it.

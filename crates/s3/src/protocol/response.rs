@@ -88,3 +88,8 @@ pub(crate) fn refused(
     }
     answer
 }
+
+/// The request id and the host id.
+pub(crate) fn ids(random: u128) -> (String, String) {
+    (format!("{:016X}", random >> 64), format!("{random:032x}"))
+}

@@ -89,6 +89,7 @@ static OF_BUCKET: &[Subresource] = &[
         ["", "UpdateBucketMetadataJournalTableConfiguration", "", ""],
     ),
     Subresource("replica", ["ListReplicas", "LinkReplicationSource", "", "PutReplicas"]),
+    Subresource("search", ["SearchObjects", "", "", ""]),
     Subresource("session", ["CreateSession", "", "", ""]),
     Subresource("uploads", ["ListMultipartUploads", "", "", ""]),
     Subresource("versions", ["ListObjectVersions", "", "", ""]),
@@ -106,6 +107,7 @@ static OF_OBJECT: &[Subresource] = &[
     Subresource("renameObject", ["", "RenameObject", "", ""]),
     Subresource("restore", ["", "", "", "RestoreObject"]),
     Subresource("select", ["", "", "", "SelectObjectContent"]),
+    Subresource("transform", ["GetTransformedObject", "", "", ""]),
     Subresource(
         "uploadId",
         ["ListParts", "UploadPart", "AbortMultipartUpload", "CompleteMultipartUpload"],
@@ -152,9 +154,7 @@ impl Subresource {
             return S3Error::method_not_allowed(&request.method, &allowed.join(", "));
         };
         let lists = match self.0 {
-            "analytics" | "intelligent-tiering" | "inventory" | "metrics" => {
-                !request.query.has("id")
-            }
+            "analytics" | "intelligent-tiering" | "metrics" => !request.query.has("id"),
             "annotation" => !request.query.has("annotationName"),
             _ => false,
         };

@@ -49,15 +49,18 @@ pub(crate) const HEADERS: AttributeHeaders = AttributeHeaders {
     is_copied: |_| Ok(false),
     render: |answer, attribute| {
         let Attribute::ReplicationStatus(status) = attribute else { return };
-        let text = match status {
-            Status::Completed => "COMPLETED",
-            Status::Pending => "PENDING",
-            Status::Failed => "FAILED",
-            Status::Replica => "REPLICA",
-        };
-        set(answer, "x-amz-replication-status", text);
+        set(answer, "x-amz-replication-status", status_name(*status));
     },
 };
+
+pub(crate) fn status_name(status: Status) -> &'static str {
+    match status {
+        Status::Completed => "COMPLETED",
+        Status::Pending => "PENDING",
+        Status::Failed => "FAILED",
+        Status::Replica => "REPLICA",
+    }
+}
 
 /// Validates rules and names those without an id. The destinations of the result have not been contacted.
 pub fn setting_of(role: String, mut rules: Vec<Rule>) -> S3Result<Replication> {

@@ -18,7 +18,6 @@ pub(crate) struct Setting {
 }
 
 pub(crate) static SETTINGS: &[Setting] = &[
-    holds("logging", "GetBucketLogging", "BucketLoggingStatus", ""),
     holds("accelerate", "GetBucketAccelerateConfiguration", "AccelerateConfiguration", ""),
     holds(
         "requestPayment",

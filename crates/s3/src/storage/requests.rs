@@ -435,3 +435,24 @@ pub enum ReplicaData {
     /// All parts of a staged upload.
     Parts(UploadId, Vec<(PartSummary, ObjectId)>),
 }
+
+/// Streams an object through a webhook.
+#[non_exhaustive]
+pub struct TransformRequest<'a> {
+    /// The name of the transform.
+    pub name: &'a str,
+    /// The id of the bucket's account.
+    pub account: &'a str,
+    /// The name of a target of that account.
+    pub target: &'a str,
+    /// The bucket.
+    pub bucket: &'a BucketName,
+    /// The key.
+    pub key: &'a ObjectKey,
+    /// The object's content type.
+    pub content_type: &'a str,
+    /// The object's size.
+    pub length: u64,
+    /// The object's plaintext.
+    pub content: super::Content,
+}

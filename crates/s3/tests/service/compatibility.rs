@@ -96,10 +96,9 @@ async fn unknown_empty_and_inapplicable_headers_are_ignored() {
 async fn a_missing_operation_is_named_and_changes_nothing() {
     let client = with_object().await;
     for (method, target, name) in [
-        ("PUT", "/bkt?logging", "PutBucketLogging"),
         ("PUT", "/bkt?accelerate&v=1", "PutBucketAccelerateConfiguration"),
-        ("GET", "/bkt?inventory", "ListBucketInventoryConfigurations"),
-        ("GET", "/bkt?inventory&id=1", "GetBucketInventoryConfiguration"),
+        ("GET", "/bkt?metrics", "ListBucketMetricsConfigurations"),
+        ("GET", "/bkt?metrics&id=1", "GetBucketMetricsConfiguration"),
         ("PUT", "/bkt/k?annotation", "PutObjectAnnotation"),
         ("PUT", "/bkt/k?renameObject", "RenameObject"),
         ("DELETE", "/bkt/k?annotation", "DeleteObjectAnnotation"),

@@ -1,6 +1,6 @@
 //! The window, snapshots and schedule of a bucket's history.
 
-mod access;
+pub(super) mod access;
 mod restore;
 mod views;
 
@@ -14,7 +14,9 @@ use ashlar_api::history::{
 use ashlar_api::{ApiError, Empty};
 use ashlar_client::Failure;
 use ashlar_s3::history::{MANAGE, READ, check_snapshot_name, past_name};
-use ashlar_types::history::{History, HistoryRefusal, Origin, Point, SNAPSHOTS_MAX, Schedule};
+use ashlar_types::history::{
+    History, HistoryRefusal, Origin, Past, Point, SNAPSHOTS_MAX, Schedule,
+};
 use ashlar_types::{Bucket, ListVersions, ObjectKey, Refusal, VersionEntry};
 use std::sync::Arc;
 
@@ -216,4 +218,16 @@ fn parse_schedule(
         )));
     }
     Ok(Schedule { every_ms: every_seconds * 1000, keep })
+}
+
+/// A past state of a bucket, if the caller may read its history.
+pub(super) async fn past_of(
+    services: &Services,
+    call: &Call,
+    bucket: &str,
+    when: &str,
+) -> Result<Past, ApiError> {
+    let state = history_bucket(services, call, bucket, READ).await?;
+    let history = services.client.history(&state.bucket).await.map_err(failed)?;
+    restore::past(services, &history, when)
 }

@@ -11,10 +11,13 @@ use crate::identity::RootKey;
 use anyhow::Result;
 use ashlar_admin::LocalGateway;
 use ashlar_control::worker::runner::Runner;
+use ashlar_flow::access_logs::AccessLogs;
 use ashlar_flow::engine::Engine;
 use ashlar_flow::history::HistoryWorker;
+use ashlar_flow::inventory::{InventoryWorker, Reporter};
 use ashlar_flow::job::MigrationWorker;
 use ashlar_flow::replicate::Sender;
+use ashlar_flow::transforms::Transforms;
 use ashlar_gateway::{Gateway, ReloadableTls};
 use ashlar_host::Listener;
 use ashlar_iam::QueryService;
@@ -25,12 +28,16 @@ use axum::body::Body;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The longest interval between writes of access logs.
+const LOG_SECONDS_MAX: u64 = 86_400;
+
 /// Empty on a node that is not a gateway.
 #[derive(Default)]
 pub(super) struct S3Port {
     pub(super) backend: Option<Arc<dyn Backend>>,
     pub(super) tls: Option<ReloadableTls>,
     pub(super) local: Option<LocalGateway>,
+    pub(super) access_logs: Option<AccessLogs>,
 }
 
 pub(super) async fn start(
@@ -49,7 +56,13 @@ pub(super) async fn start(
     let listener = listen(host, "S3", &config.s3.listen).await?;
     let gateway = gateway(parts, sign_on)?;
     let engine = start_transfers(runner, parts, &gateway);
-    let mut gateway = gateway.with_settler(Arc::new(engine));
+    let logs = AccessLogs::new(host, gateway.deliverer(), &config.s3.region);
+    let interval = Duration::from_secs(config.s3.access_log_interval_seconds.min(LOG_SECONDS_MAX));
+    runner.spawn("write access logs", logs.clone().run(interval));
+    let mut gateway = gateway
+        .with_settler(Arc::new(engine))
+        .with_access_log(Arc::new(logs.clone()))
+        .with_transformer(Arc::new(Transforms::new(parts.services.targets.clone())));
     if config.s3.minio_api {
         gateway = gateway.with_path_api(Arc::new(crate::api::minio::service(&parts.services)));
     }
@@ -59,7 +72,7 @@ pub(super) async fn start(
     let backend = Some(Arc::clone(gateway.backend()));
     let serving = ashlar_gateway::serve_reloadable(host.clone(), listener, tls.clone(), gateway);
     runner.spawn_graceful("S3 port", serving);
-    Ok(S3Port { backend, tls, local })
+    Ok(S3Port { backend, tls, local, access_logs: Some(logs) })
 }
 
 fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Result<Gateway> {
@@ -82,9 +95,9 @@ fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Resul
         .with_signature_rules(config.s3.signature_rules()))
 }
 
-/// Migration, replication and restores use a gateway, even on a metadata node that does not serve S3.
+/// Migration, replication, restores and inventories use a gateway, even on a metadata node that does not serve S3.
 fn start_transfers(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Engine {
-    let Services { host, client, migrations, replicator, .. } = &*parts.services;
+    let Services { host, config, client, migrations, replicator, .. } = &*parts.services;
     let engine = Engine::new(host, client.clone(), gateway.importer(), migrations.sources());
     if let Some(leading) = parts.leading() {
         let sender = Sender::new(replicator.clone(), gateway.importer(), leading.clone());
@@ -92,6 +105,10 @@ fn start_transfers(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Eng
         runner.spawn("share bandwidth limits", share_bandwidth(Arc::clone(&parts.services)));
         let work = parts.work.clone();
         runner.start(HistoryWorker::new(host, client.clone(), gateway.importer(), work.clone()));
+        let (service, settler) = (gateway.deliverer(), Arc::new(engine.clone()));
+        let reporter = Reporter::new(host, client.clone(), service, settler, work.clone());
+        let day_ms = config.s3.lifecycle_day_seconds.saturating_mul(1000);
+        runner.start(InventoryWorker::new(reporter, day_ms));
         runner.start(MigrationWorker::new(migrations.clone(), engine.clone(), leading, work));
     }
     engine

@@ -1,7 +1,7 @@
 //! `ashlar bucket history`.
 
-use super::when;
 use crate::cli::output::format::{as_json, bytes, printable};
+use crate::cli::when;
 use anyhow::Result;
 use ashlar_api::ApiClient;
 use ashlar_api::buckets::SelectBucket;

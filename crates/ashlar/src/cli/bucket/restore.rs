@@ -1,9 +1,9 @@
 //! `ashlar bucket restore`.
 
 use super::differences::{self, KeyArgs};
-use super::when;
 use crate::cli::output::format::{as_json, bytes, printable};
 use crate::cli::output::progress::Progress;
+use crate::cli::when;
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_api::ApiClient;
 use ashlar_api::buckets::SelectBucket;

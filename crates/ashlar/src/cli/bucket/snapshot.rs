@@ -1,8 +1,9 @@
 //! `ashlar bucket snapshot`.
 
 use super::differences::{self, KeyArgs};
-use super::{history, when};
+use super::history;
 use crate::cli::output::format::{as_json, table};
+use crate::cli::when;
 use anyhow::Result;
 use ashlar_api::ApiClient;
 use ashlar_api::buckets::SelectBucket;

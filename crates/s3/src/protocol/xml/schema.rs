@@ -28,6 +28,18 @@ impl Element {
         Ok(())
     }
 
+    /// A child that must exist.
+    pub(crate) fn required(&self, name: &str) -> S3Result<&Self> {
+        self.child(name).map_or_else(|| mismatch(format!("<{}> needs <{name}>", self.name)), Ok)
+    }
+
+    /// The position in `choices` of the text of a child that must exist.
+    pub(crate) fn choice(&self, name: &str, choices: &[&str]) -> S3Result<usize> {
+        let text = self.required(name)?.content.trim();
+        let found = choices.iter().position(|choice| *choice == text);
+        found.map_or_else(|| mismatch(format!("<{name}> must be {}", choices.join(" or "))), Ok)
+    }
+
     /// The text of every child with this name.
     pub(crate) fn texts(&self, name: &str) -> Vec<String> {
         let named = self.children.iter().filter(|child| child.name == name);

@@ -54,7 +54,7 @@ pub(super) fn authorize_restore(
     call.authorize("s3:PutObject", &format!("arn:aws:s3:::{target}/{prefix}{key}"))
 }
 
-pub(super) fn failed(failure: Failure) -> ApiError {
+pub(crate) fn failed(failure: Failure) -> ApiError {
     match failure {
         Failure::Refused(Refusal::History(HistoryRefusal::NoSuchSnapshot(_))) => {
             ApiError::not_found(failure)

@@ -128,7 +128,7 @@ fn never_restored(bucket: &Bucket) -> ApiError {
     ApiError::not_found(format!("no restore of the bucket {} was started", bucket.name))
 }
 
-fn past(services: &Services, history: &History, when: &str) -> Result<Past, ApiError> {
+pub(super) fn past(services: &Services, history: &History, when: &str) -> Result<Past, ApiError> {
     resolve(history, when, services.client.write_time_ms()).map_err(ApiError::invalid)
 }
 
