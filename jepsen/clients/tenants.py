@@ -10,9 +10,11 @@ import threading
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import boto3
 import nodes
+import raw
 import urllib3
 from botocore.client import Config
 from deployment import KEYS, TIMEOUT_SECONDS
@@ -61,6 +63,20 @@ class Tenant:
         for key in keys:
             self.s3.put_object(**self.where, Key=key)
 
+    def send(self, method, path, headers=None, **options):
+        site = SimpleNamespace(endpoints=[f"http://{self.node.public}"], region="us-east-1")
+        return raw.send(site, method, path, headers, keys=self.keys, **options)
+
+    def user(self, *statements):
+        """A key of a new user with this policy, for the same bucket."""
+        iam, name = self.client("iam"), f"user-{secrets.token_hex(4)}"
+        iam.create_user(UserName=name)
+        iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
+        key = iam.create_access_key(UserName=name)["AccessKey"]
+        user = type(self)(self.node, (key["AccessKeyId"], key["SecretAccessKey"]))
+        user.bucket = self.bucket
+        return user
+
 
 class SharedSite:
     """What one check gets: the shared nodes, and nodes of its own that end with it."""
@@ -86,6 +102,26 @@ def started(node, settings="", **environment):
     (node.dir / "node.toml").write_text(f"dir = 'd1/node'\ndata.disks = ['d1/disk']\n{settings}")
     node.start("--config", "node.toml", **environment).ready()
     return node
+
+
+def allow(action, resource="*", **more):
+    return {"Effect": "Allow", "Action": action, "Resource": resource} | more
+
+
+def deny(action, resource="*", **more):
+    return allow(action, resource, **more) | {"Effect": "Deny"}
+
+
+def policy(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def wait(what, probe, interval=0.3):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not (found := probe()):
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(interval)
+    return found
 
 
 def metrics(node):

@@ -4,16 +4,13 @@ import base64
 import hashlib
 import itertools
 import json
-import secrets
 import time
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from types import SimpleNamespace
 from urllib.parse import urlsplit
 
-import raw
 from suite import check, content, equal, refused
-from tenants import SharedSite, Tenant, main, started
+from tenants import SharedSite, Tenant, allow, main, policy, started, wait
 
 AT_HEADER = "x-amz-ashlar-at"
 PART = content("part", 5 << 20)
@@ -26,7 +23,6 @@ ENCODED_CUSTOMER = CUSTOMER | {
 ODD_KEYS = ["--help", "../up", "<a>&'\"\\", "a b+%2F?#", "folder/", "line\nbreak\x1b[31m", "z" * 1024, "\u00e9\u202e"]
 # SSE-C needs HTTPS or a trusted proxy.
 SETTINGS = "s3.trusted_proxies = ['127.0.0.0/8']\ns3.lifecycle_day_seconds = 1"
-TIMEOUT_SECONDS = 60
 denied = partial(refused, 403, "AccessDenied")
 invalid = partial(refused, 400, "InvalidArgument")
 read_only = partial(refused, 405, "MethodNotAllowed")
@@ -97,23 +93,9 @@ class Owner(Tenant):
     def snapshots(self):
         return [one["name"] for one in self.ask("snapshot ls")]
 
-    def send(self, method, path, headers=None, **options):
-        site = SimpleNamespace(endpoints=[f"http://{self.node.public}"], region="us-east-1")
-        return raw.send(site, method, path, headers, keys=self.keys, **options)
-
     def presigned(self, key, at):
         url = urlsplit(self.s3.generate_presigned_url("get_object", self.at(at) | {"Key": key}))
         return self.send("GET", f"{url.path}?{url.query}", sign=False)
-
-    def user(self, *statements):
-        """A key of a new user with this policy, for the same bucket."""
-        iam, name = self.client("iam"), f"user-{secrets.token_hex(4)}"
-        iam.create_user(UserName=name)
-        iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
-        key = iam.create_access_key(UserName=name)["AccessKey"]
-        user = Owner(self.node, (key["AccessKeyId"], key["SecretAccessKey"]))
-        user.bucket = self.bucket
-        return user
 
 
 class Site(SharedSite):
@@ -131,22 +113,6 @@ class Site(SharedSite):
 def start(node):
     started(node, SETTINGS).ask("master-key", "export", "master.key")
     return node
-
-
-def allow(action, resource="*", **more):
-    return {"Effect": "Allow", "Action": action, "Resource": resource} | more
-
-
-def policy(*statements):
-    return json.dumps({"Version": "2012-10-17", "Statement": statements})
-
-
-def wait(what, probe, interval=0.3):
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (found := probe()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(interval)
-    return found
 
 
 def instant():

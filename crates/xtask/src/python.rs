@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Pinned, so that a new release of a package cannot fail an old commit.
-const CLIENTS: [&str; 10] = [
+const CLIENTS: [&str; 12] = [
     "minio==7.2.20",
     "boto3==1.44.3",
     "awscli==1.46.3",
@@ -16,6 +16,8 @@ const CLIENTS: [&str; 10] = [
     "standardwebhooks==1.4.2",
     "aws-lambda-powertools==3.42.2",
     "pydantic==2.14.4",
+    "duckdb==2.0.1",
+    "pillow==13.0.0",
 ];
 /// What the sign-on suite needs in addition.
 const SIGN_ON: [&str; 2] = ["django==5.2.20", "django-oidc-provider==0.9.0"];
