@@ -61,7 +61,7 @@ def requests_are_recorded_in_the_format_of_s3(site):
     written = owner.s3.put_object(**place, Body=b"0123456789")
     owner.s3.get_object(**place, Range="bytes=0-3")["Body"].read()
     url = urlsplit(owner.s3.generate_presigned_url("get_object", place))
-    equal(owner.send("GET", f"{url.path}?{url.query}", sign=False).status, 200)
+    equal(owner.send("GET", f"{url.path}?{url.query}", {"Referer": url.geturl()}, sign=False).status, 200)
     equal(owner.send("GET", f"/{owner.bucket}/x", {"User-Agent": 'a" "b\\\xe9', "Referer": "r s"}, sign=False).status, 403)
     owner.s3.copy_object(Bucket=target, Key="copy", CopySource=place)
     owner.s3.delete_objects(**owner.where, Delete={"Objects": [{"Key": key}]})
@@ -82,7 +82,7 @@ def requests_are_recorded_in_the_format_of_s3(site):
     put, ranged, presigned, unsigned = (records[seen.index(one)] for one in wanted[1:5])
     equal((put["id"], put["bucket"], put["requester"].endswith(":root")), (written["ResponseMetadata"]["RequestId"], owner.bucket, True))
     equal((ranged["sent"], ranged["authentication"], presigned["sent"], presigned["authentication"]), ("4", "AuthHeader", "10", "QueryString"))
-    assert parse_qs(url.query)["X-Amz-Signature"][0] not in presigned["uri"] and url.path in presigned["uri"]
+    assert parse_qs(url.query)["X-Amz-Signature"][0] not in str(presigned) and url.path in presigned["uri"]
     equal((unsigned["requester"], unsigned["agent"], unsigned["referer"]), ("-", '"a%22 %22b%5C%E9"', '"r s"'))
 
 

@@ -20,6 +20,7 @@ def search(page, s3):
     expect(rows).to_have_count(100)
     click(page, "Next")
     expect(rows).to_have_count(2)
+    page.get_by_text("More conditions").click()
     page.get_by_label("Tags").fill("team = r*")
     page.get_by_label("At least (MiB)").fill("1.5")
     click(page, "Search")

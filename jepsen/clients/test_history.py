@@ -10,7 +10,7 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from suite import check, content, equal, refused
-from tenants import SharedSite, Tenant, allow, main, policy, started, wait
+from tenants import SharedSite, Tenant, allow, deny, main, policy, started, wait
 
 AT_HEADER = "x-amz-ashlar-at"
 PART = content("part", 5 << 20)
@@ -534,6 +534,17 @@ def a_restore_to_another_bucket_overwrites_nothing(site):
     equal(target.state(), present | {"copy/dir/a": b"1", "copy/dir/secret": PART[:20_000]})
     equal(description(target, "copy/dir/secret"), description(owner, "dir/secret", "good"))
     equal(owner.keys_at(), ["dir/taken", "other"])
+
+
+@check
+def a_restore_of_a_prefix_is_refused_if_the_caller_is_denied_a_part_of_it(site):
+    owner = site.owner({"open/k": b"old", "kept/k": b"old"})
+    owner.ask("snapshot create", "good")
+    owner.put({"open/k": b"new", "kept/k": b"new"})
+    user = owner.user(allow(["s3:*", "history:*"]), deny("s3:PutObject", f"arn:aws:s3:::{owner.bucket}/kept/*"))
+    user.ask("restore", "--at", "good", fails="a narrower prefix")
+    user.restore("good", "--prefix", "open/")
+    equal(owner.state(), {"open/k": b"old", "kept/k": b"new"})
 
 
 @check

@@ -152,6 +152,30 @@ def the_author_needs_the_rights_that_the_report_uses(site):
 
 
 @check
+def policies_can_test_the_fields_the_source_and_the_encryption(site):
+    owner = site.owner()
+    only_size = {"ForAnyValue:StringNotEquals": {"s3:InventoryAccessibleOptionalFields": "Size"}}
+    user = owner.user(allow("s3:*"), deny("s3:PutInventoryConfiguration", Condition=only_size))
+    denied(user.configure, OptionalFields=["Size", "ETag"])
+    guards = [{"StringNotEquals": {"s3:x-amz-server-side-encryption": "AES256"}}, {"ArnNotEquals": {"aws:SourceArn": f"arn:aws:s3:::{owner.bucket}"}}]
+    denials = [deny("s3:PutObject", f"arn:aws:s3:::{owner.reports}/*", Principal="*", Condition=guard) for guard in guards]
+    owner.s3.put_bucket_policy(Bucket=owner.reports, Policy=policy(*denials))
+    denied(user.configure)
+    user.configure({"Encryption": {"SSES3": {}}}, OptionalFields=["Size"])
+    owner.report()
+
+
+@check
+def the_metadata_of_another_accounts_object_is_left_out(site):
+    owner, other = site.owner(ObjectOwnership="ObjectWriter"), site.new_account(0)
+    owner.s3.put_bucket_policy(**owner.where, Policy=policy(allow("s3:PutObject", f"arn:aws:s3:::{owner.bucket}/*", Principal="*")))
+    for key, writer in [("foreign", other), ("own", owner)]:
+        writer.s3.put_object(**owner.where, Key=key, Metadata={"a": "b"})
+    owner.configure(OptionalFields=["UserMetadata"])
+    equal(owner.query("SELECT key, user_metadata FROM {}"), [("foreign", None), ("own", '{"a":"b"}')])
+
+
+@check
 def the_destination_is_authorised_for_each_report(site):
     owner, other = site.owner(), site.owner()
     owner.configure()

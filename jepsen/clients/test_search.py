@@ -102,7 +102,7 @@ def pages_cross_ranges_and_keep_odd_keys(site):
 def bad_conditions_are_errors(site):
     owner = site.library()
     many = {f"tag:{number}": "*" for number in range(11)}
-    for bad in [{"nmae": "x"}, {"search": "x"}, {"name": "a/b"}, {"name": "x\\"}, {"path": "*" + "a?" * 70 + "*"}, {"size-min": "-1"}, {"tag": "x"}, {"max-keys": "0"}, {"modified-from": "soon"}, {"ignore-case": "yes"}, many]:
+    for bad in [{"nmae": "x"}, {"x-amz-meta-a": "x"}, {"search": "x"}, {"name": "a/b"}, {"name": "x\\"}, {"path": "*" + "a?" * 70 + "*"}, {"size-min": "-1"}, {"tag": "x"}, {"max-keys": "0"}, {"modified-from": "soon"}, {"ignore-case": "yes"}, many]:
         answer = owner.get({"search": ""} | bad)
         equal((answer.status, answer.code), (400, "InvalidArgument"), bad)
     equal(owner.get([("search", ""), ("name", "a"), ("name", "b")]).code, "InvalidArgument")
@@ -125,8 +125,7 @@ def a_caller_learns_nothing_about_objects_that_it_cannot_read(site):
     ]:
         user = owner.user(*statements)
         equal((user.search({"tag:team": "red"}), user.find()), (["a/cat.jpg"], ["a/cat.jpg", "a/dog.JPG", "z.bin"]))
-        right, wrong = (user.page({"tag:code": guess, "max-keys": "1"}) for guess in ["sword*", "cod*"])
-        equal(right, wrong)
+        equal(user.page({"tag:code": "sword*", "max-keys": "1"}), {"objects": [], "examined": 4, "nextStartAfter": None})
         for kind in [{}, {"list-type": "2"}]:
             shown = user.details(kind)
             equal((shown["a/cat.jpg"], shown["secret/plan.txt"]), (("Ana", "kind=pet&team=red"), (None, None)))
@@ -136,6 +135,8 @@ def a_caller_learns_nothing_about_objects_that_it_cannot_read(site):
     user = owner.user(allow("s3:GetObject"), allow("s3:ListBucket", Condition={"StringLike": {"s3:prefix": "a/*"}}))
     equal((user.get({"search": ""}).status, user.search({"prefix": "a/c"}), user.find(place="/a/c")), (403, ["a/cat.jpg"], ["a/cat.jpg"]))
     user.command("find", owner.bucket, fails="s3:ListBucket")
+    user = owner.user(allow("s3:*", Condition={"StringLike": {"s3:prefix": "a/*"}}))
+    equal((user.search({"prefix": "a/"}), user.details({"prefix": "a/"})["a/cat.jpg"]), ([], (None, None)))
     equal(owner.get({"search": ""}, sign=False).status, 403)
 
 

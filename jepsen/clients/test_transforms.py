@@ -83,6 +83,7 @@ def the_thumbnail_example_of_the_manual_works(site):
     owner.s3.put_object(**owner.where, Key="cat.png", Body=picture.getvalue())
     owner.write("empty.png")
     owner.command("target", "add", "thumbnailer", f"http://{ADDRESS}:{port}/")
+    owner.command("target", "test", "thumbnailer")
     owner.transform("thumb", "--target", "thumbnailer")
     small = Image.open(io.BytesIO(owner.get("cat.png", "thumb").body))
     equal((small.format, small.size), ("JPEG", (128, 64)))
@@ -93,12 +94,13 @@ def the_thumbnail_example_of_the_manual_works(site):
 def the_webhook_gets_the_plaintext_and_a_signature_but_no_credentials(site):
     owner, hook, added = site.owner()
     large = content("large", 12 << 20)
-    owner.s3.put_object(**owner.where, Key="a b/\u00e9", Body=large, ServerSideEncryption="AES256", ContentType="x/y")
+    owner.s3.put_object(**owner.where, Key="a b/\u00e9", Body=large, ServerSideEncryption="AES256", ContentType="x/y", ContentEncoding="br")
     answer = owner.get("a%20b/%C3%A9", headers={"Cookie": "c=d"})
     assert answer.body == large[::-1]
     equal([answer.headers.get(name) for name in ["content-type", "set-cookie", "etag"]], ["text/x-reversed", None, None])
     [seen] = hook.requests
     equal([seen[name] for name in ["x-ashlar-object", "content-type", "authorization", "cookie"]], [f"/{owner.bucket}/a%20b/%C3%A9", "x/y", None, None])
+    equal(seen["content-encoding"], "br")
     signed = ".".join(seen[name] for name in ["webhook-id", "webhook-timestamp", "x-ashlar-transform", "x-ashlar-object"])
     digest = hmac.digest(base64.b64decode(re.search(r"whsec_([\w+/=]+)", added)[1]), signed.encode(), "sha256")
     equal(seen["webhook-signature"], f"v1,{base64.b64encode(digest).decode()}")
@@ -127,6 +129,7 @@ def a_failure_is_an_error_and_never_the_object(site):
     ]:
         equal(outcome(answer), wanted)
     equal((len(hook.requests), owner.get("k").body), (calls, b"lanigiro"))
+    owner.command("target", "rm", "hook", fails=owner.bucket)
     owner.command("target", "rm", "hook", "--force")
     equal(outcome(owner.get("k")), (502, "TransformFailed"))
     owner.transform("reverse", "--off")

@@ -27,18 +27,26 @@ export function searchBox({ bucket, prefix, at }) {
 export function searchPage({ bucket, at, ...conditions }) {
   const input = (label, name, attributes) => field(label, name, { value: conditions[name] ?? "", ...attributes });
   const size = { type: "number", min: 0, step: "any" };
-  const fields = h(
+  const hint = "Commas separate conditions. In a value, write ? for a comma.";
+  const more = h(
     ".conditions",
-    input("Name", "name", { type: "search", placeholder: "report, or *.pdf" }),
-    input("In folder", "prefix"),
-    input("Content type", "type", { placeholder: "image/*" }),
-    input("Tags", "tags", { placeholder: "team=red, reviewed" }),
-    input("Metadata", "metadata", { placeholder: "author=ana*" }),
+    input("Content type", "type", { placeholder: "image" }),
+    input("Tags", "tags", { placeholder: "team=red, reviewed", hint }),
+    input("Metadata", "metadata", { placeholder: "author=ana*", hint }),
     input("At least (MiB)", "min", size),
     input("At most (MiB)", "max", size),
     input("Modified since", "since", { type: "datetime-local" }),
     input("Modified before", "before", { type: "datetime-local" }),
   );
+  const open = Object.keys(conditions).some((name) => name !== "name" && name !== "prefix");
+  const fields = [
+    h(
+      ".conditions",
+      input("Name", "name", { type: "search", placeholder: "report, or *.pdf" }),
+      input("In folder", "prefix"),
+    ),
+    h("details", { open }, h("summary", "More conditions"), more),
+  ];
   const submit = (values) => {
     const given = Object.entries(values).filter(([, value]) => value);
     location.hash = link("buckets/search", { bucket, at, ...Object.fromEntries(given) });
@@ -47,7 +55,7 @@ export function searchPage({ bucket, at, ...conditions }) {
     bucketHeading(bucket, "Objects"),
     at && notice(`You are searching the bucket as of ${pastName(at)}.`, "info"),
     h(".card.search", form(fields, h("button.primary", "Search"), submit)),
-    h(".card", results({ bucket, at }, conditions)),
+    h(".card.results", results({ bucket, at }, conditions)),
   ];
 }
 
@@ -86,9 +94,11 @@ async function findPage(request, start) {
   return page;
 }
 
-/** Text without a wildcard matches any name that contains it. With a slash, it is matched against the whole key. */
+/** Text without a wildcard matches any value that contains it. */
+const pattern = (text) => text && (/[*?]/.test(text) ? text : `*${text.replaceAll("\\", "\\\\")}*`);
+
+/** A name with a slash is matched against the whole key. */
 function parameters({ name, prefix, type, tags, metadata, min, max, since, before }) {
-  const pattern = name && (/[*?]/.test(name) ? name : `*${name.replaceAll("\\", "\\\\")}*`);
   const pairs = (kind, text) =>
     items(text ?? "").map((item) => {
       const [key, ...value] = item.split("=");
@@ -97,16 +107,18 @@ function parameters({ name, prefix, type, tags, metadata, min, max, since, befor
   const time = (text) => text && new Date(text).toISOString();
   const all = {
     prefix,
-    [name?.includes("/") ? "path" : "name"]: pattern,
+    [name?.includes("/") ? "path" : "name"]: pattern(name),
     "ignore-case": "true",
-    "content-type": type,
+    "content-type": pattern(type),
     "size-min": min && String(Math.ceil(min * MIB)),
     "size-max": max && String(Math.floor(max * MIB)),
     "modified-from": time(since),
     "modified-before": time(before),
   };
-  const given = Object.entries(all).filter(([, value]) => value);
-  return Object.fromEntries([...given, ...pairs("tag", tags), ...pairs("meta", metadata)]);
+  const named = [...pairs("tag", tags), ...pairs("meta", metadata)];
+  if (new Set(named.map(([key]) => key)).size < named.length)
+    throw new Error("A tag or a metadata name is given twice, but an object has only one value for it.");
+  return Object.fromEntries([...Object.entries(all).filter(([, value]) => value), ...named]);
 }
 
 function cells(place, { key, size, lastModified, tags }) {

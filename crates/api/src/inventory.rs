@@ -43,6 +43,8 @@ pub struct InventoryInfo {
     pub destination: String,
     /// Whether a report is requested or being written.
     pub is_running: bool,
+    /// Whether the operator has paused all inventories.
+    pub is_paused: bool,
     /// The number of reports that were requested.
     pub requested: u64,
     /// The number of those requests that have been served, or have failed.

@@ -29,7 +29,7 @@ const BATCH_BYTES: usize = 2048;
 const WRITES_AT_ONCE: usize = 8;
 /// A batch that cannot be written for a temporary reason is kept this long.
 const RETRY_FOR: Duration = Duration::from_secs(15 * 60);
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The access logs of one gateway. Clones share them.
 #[derive(Clone)]
@@ -60,11 +60,10 @@ struct Batch {
     account: String,
     logging: Logging,
     day: u64,
-    began: Monotonic,
     lines: String,
     records: u64,
-    /// Set by the first attempt, so that a retry cannot duplicate the records under another key.
-    key: Option<String>,
+    /// The key and the time of the first attempt. A retry must not duplicate the records under another key.
+    first_attempt: Option<(String, Monotonic)>,
 }
 
 impl AccessLog for AccessLogs {
@@ -88,10 +87,9 @@ impl AccessLog for AccessLogs {
             account: account.to_owned(),
             logging: logging.clone(),
             day,
-            began: self.0.host.clock.now(),
             lines: String::new(),
             records: 0,
-            key: None,
+            first_attempt: None,
         });
         batch.lines.push_str(line);
         batch.records += 1;
@@ -131,11 +129,18 @@ impl AccessLogs {
         }
     }
 
-    /// Writes the buffered records while the node can still reach its cluster.
+    /// Writes the buffered records, if that takes less than the timeout.
     pub async fn flush_before_stop(&self) {
-        let is_empty = self.0.buffer.lock().bytes == 0;
-        if !is_empty && self.0.host.clock.timeout(STOP_TIMEOUT, self.flush(true)).await.is_err() {
-            tracing::warn!("some access log records were not written before the stop");
+        if self.0.buffer.lock().bytes > 0 {
+            let _reported_later = self.0.host.clock.timeout(STOP_TIMEOUT, self.flush(true)).await;
+        }
+    }
+
+    /// Reports the records that a stopped node has not written.
+    pub fn report_unwritten(&self) {
+        let bytes = self.0.buffer.lock().bytes;
+        if bytes > 0 {
+            tracing::warn!(bytes, "the last access log records were not written before the stop");
         }
     }
 
@@ -148,16 +153,20 @@ impl AccessLogs {
     }
 
     async fn write(&self, mut batch: Batch) {
-        let key = batch.key.take().unwrap_or_else(|| self.new_key(&batch));
-        let delivery = Delivery::new(SERVICE, &batch.account, batch.logging.bucket.clone());
+        let now = self.0.host.clock.now();
+        let (key, began) =
+            batch.first_attempt.take().unwrap_or_else(|| (self.new_key(&batch), now));
+        let delivery = Delivery::new(SERVICE, &batch.account, &batch.source, &batch.logging.bucket);
         let content = Bytes::copy_from_slice(batch.lines.as_bytes());
         match self.0.service.deliver(&delivery, &key, "text/plain", content).await {
             Ok(()) => count("written", batch.records),
-            Err(error)
-                if error.code.status().is_server_error()
-                    && self.0.host.clock.now() - batch.began < RETRY_FOR =>
-            {
-                return self.0.buffer.lock().closed.push(Batch { key: Some(key), ..batch });
+            Err(error) if error.code.status().is_server_error() && now - began < RETRY_FOR => {
+                return self
+                    .0
+                    .buffer
+                    .lock()
+                    .closed
+                    .push(Batch { first_attempt: Some((key, began)), ..batch });
             }
             Err(error) => {
                 let (bucket, records, error) = (&batch.source, batch.records, error.to_string());

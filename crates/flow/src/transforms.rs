@@ -2,6 +2,7 @@
 
 use crate::notify::{Targets, Webhook};
 use anyhow::Context as _;
+use ashlar_api::ApiError;
 use ashlar_gateway::transform::Transformer;
 use ashlar_host::{Clock, KeyedSemaphore, Monotonic};
 use ashlar_outbound::{Body, Options, ResponseBody};
@@ -10,7 +11,7 @@ use ashlar_s3::{Code, Content, Failure, S3Error};
 use ashlar_types::notification::TargetName;
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _};
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -48,9 +49,13 @@ impl Transformer for Transforms {
         let response = sent.context("it took too long").flatten().map_err(|error| {
             // The cause may name addresses, which are not for the bucket's readers.
             tracing::info!(%bucket, transform = name, error = format!("{error:#}"), "a transform failed");
-            failed("the transform's webhook cannot be reached, or did not answer in time")
+            match error.downcast_ref::<ApiError>() {
+                Some(_) => failed("the transform's target was removed"),
+                None => failed("the transform's webhook cannot be reached, closed the connection, or did not answer in time"),
+            }
         })?;
         if response.status() != StatusCode::OK {
+            tracing::info!(%bucket, transform = name, status = %response.status(), "a transform failed");
             return Err(failed(&format!("the transform's webhook answered {}", response.status())));
         }
         Ok(response.map(|body| relay(body, Arc::clone(clock), deadline, permits)))
@@ -85,6 +90,10 @@ impl Transforms {
             .header(CONTENT_TYPE, content_type)
             .header("x-ashlar-transform", request.name)
             .header("x-ashlar-object", path);
+        let head = request
+            .content_encoding
+            .iter()
+            .fold(head, |head, it| head.header(CONTENT_ENCODING, *it));
         let body = Body::stream(request.length, request.content.map_err(std::io::Error::other));
         Ok(webhook.outbound().send(head.body(body)?, Options::new(RESULT_BYTES_MAX)).await?)
     }

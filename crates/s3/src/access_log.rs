@@ -77,7 +77,10 @@ impl Recorder {
     /// Begins the records if a bucket of the request has logging. A website's further reads add none.
     pub(crate) fn begin(authorizer: &Authorizer) {
         let (request, grant) = (&*authorizer.request, &authorizer.grant);
-        if !grant.target.iter().chain(&grant.source).any(|state| logging_of(state).is_some()) {
+        // Two sites would log each other's replicas of log objects without end.
+        if matches!(authorizer.operation, Operation::PutReplicas | Operation::ListReplicas)
+            || !grant.target.iter().chain(&grant.source).any(|state| logging_of(state).is_some())
+        {
             return;
         }
         if let Some(Self(records)) = request.extensions.get() {
@@ -136,7 +139,11 @@ impl Begun {
             source: origin.source.map_or_else(|| "-".to_owned(), |address| address.to_string()),
             requester: word(caller.map(|caller| caller.arn()).as_deref().map(str::as_bytes)),
             uri: request_line(request),
-            referer_and_agent: [quoted(header("referer")), quoted(header("user-agent"))].join(" "),
+            referer_and_agent: [
+                quoted(header("referer").map(without_signature)),
+                quoted(header("user-agent")),
+            ]
+            .join(" "),
             connection: connection_fields(authorizer),
             status: CLIENT_CLOSED,
             error: None,
@@ -238,6 +245,14 @@ fn request_line(request: &Request) -> String {
         [request.resource.as_str(), if query.is_empty() { "" } else { "?" }, &query].concat();
     let target = percent_encode(&target.as_bytes()[..target.len().min(URI_BYTES_MAX)], IN_WORD);
     format!(r#""{} {target} HTTP/1.1""#, method_of(request))
+}
+
+/// A page that was opened with a presigned URL is the referer of its images.
+fn without_signature(url: &[u8]) -> &[u8] {
+    let has =
+        |name: &&str| url.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+    let before_query = url.split(|&byte| byte == b'?').next().unwrap_or(url);
+    if SECRET_PARAMETERS.iter().any(has) { before_query } else { url }
 }
 
 /// The signature version, cipher suite, authentication type, host and TLS version.

@@ -8,6 +8,8 @@ use ashlar_types::history::{History, Past, Point};
 use http::HeaderMap;
 use jiff::Timestamp;
 
+pub use crate::protocol::time::timestamp;
+
 /// The action that reads the past.
 pub const READ: &str = "history:Read";
 /// The action that changes the window or the snapshots, or restores.
@@ -119,14 +121,6 @@ pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
         Some((_, time)) if !time.contains(':') => None,
         Some(_) => text.parse().ok(),
     }
-}
-
-/// A time that displays as RFC 3339.
-pub fn timestamp(time_ms: u64) -> Timestamp {
-    i64::try_from(time_ms)
-        .ok()
-        .and_then(|ms| Timestamp::from_millisecond(ms).ok())
-        .unwrap_or(Timestamp::MAX)
 }
 
 /// A time in the form that fits into a name, to the second.

@@ -191,3 +191,78 @@ impl Match {
             + pairs.map(|(name, value)| name.len() + value.len()).sum::<usize>()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::{Account, CallerKind, Origin, explain};
+    use ashlar_policy::{Kind, Policy};
+    use ashlar_types::{
+        Bucket, BucketId, BucketName, BucketRow, BucketState as State, Epoch, Versioning,
+    };
+    use serde_json::{Value, json};
+    use std::sync::Arc;
+
+    /// Whether the ranges get a condition on tags, for a user with these statements.
+    fn sends_tags(prefix: &str, statements: &Value) -> bool {
+        let policy =
+            Policy::parse_or_deny(&json!({"Statement": statements}).to_string(), Kind::Identity);
+        let kind = CallerKind::User { id: "id".into(), name: "u".into(), arn: "arn:u".into() };
+        let caller = Caller {
+            kind,
+            policies: vec![Arc::new(policy)],
+            ..Caller::root(Account::first("ashlar"))
+        };
+        let row = BucketRow {
+            bucket: BucketId(1),
+            epoch: Epoch(1),
+            state: State::Open,
+            versioning: Versioning::Off,
+        };
+        let bucket = Bucket {
+            name: BucketName::parse("abc").unwrap(),
+            owner: "ashlar".into(),
+            created_ms: 0,
+            row,
+        };
+        let state = BucketState { bucket, settings: Arc::default() };
+        let decide = |action: &str, key: &ObjectKey, object: &Attributes| {
+            Some(
+                explain(
+                    &caller,
+                    &state,
+                    Some(key.as_str()),
+                    object,
+                    action,
+                    &Origin::default(),
+                    &(),
+                )
+                .is_allowed(),
+            )
+        };
+        let parameters = [("prefix", prefix), ("tag:code", "a*")]
+            .map(|(name, value)| (name.into(), value.into()));
+        let scan = Scan::new(Search::parse(&parameters).unwrap(), &caller, &state, &decide);
+        !scan.query().unwrap().filter.tags.is_empty()
+    }
+
+    #[test]
+    fn ranges_test_tags_only_for_a_caller_who_may_read_every_object() {
+        let statement = |effect: &str, action: &str, keys: &str| json!({"Effect": effect, "Action": action, "Resource": format!("arn:aws:s3:::abc/{keys}")});
+        let all = statement("Allow", "s3:*", "*");
+        let except_secrets = json!([all, statement("Deny", GET_OBJECT, "d/secret/*")]);
+        assert!(sends_tags("d/", &json!([all])) && sends_tags("d/public/", &except_secrets));
+        let mut by_tag = all.clone();
+        by_tag["Condition"] = json!({"Null": {"s3:ExistingObjectTag/code": "true"}});
+        for statements in [
+            except_secrets,
+            json!([by_tag]),
+            json!([statement("Allow", GET_OBJECT, "*")]),
+            json!([statement("Allow", "s3:*", "d/a*")]),
+            json!([statement("Allow", "s3:*", "d/?"), statement("Allow", "s3:*", "d/??")]),
+            json!([{"Effect": "Allow", "Action": "s3:*", "NotResource": "arn:aws:s3:::abc/d/secret/*"}]),
+        ] {
+            assert!(!sends_tags("d/", &statements), "{statements}");
+        }
+    }
+}

@@ -32,6 +32,7 @@ use ashlar_client::Client;
 use ashlar_control::archive::Archive;
 use ashlar_control::data::audit::Auditor;
 use ashlar_control::worker::runner::Runner;
+use ashlar_flow::access_logs::AccessLogs;
 use ashlar_gateway::ReloadableTls;
 use ashlar_host::{Clock, Host};
 use ashlar_meta::{Herald, MetaNode};
@@ -66,7 +67,7 @@ pub struct RunningNode {
     auth: Auth,
     backend: Option<Arc<dyn Backend>>,
     s3_tls: Option<ReloadableTls>,
-    access_logs: Option<ashlar_flow::access_logs::AccessLogs>,
+    access_logs: Option<AccessLogs>,
     archive: Archive,
     auditor: Arc<Auditor>,
     runner: Runner,
@@ -302,8 +303,13 @@ impl RunningNode {
                 self.archive.flush_before_stop(&meta).await;
                 meta.stop().await;
             }
+            // The handover takes a while. Only a cluster with other metadata nodes can store the requests of that time.
+            if let Some(logs) = &self.access_logs {
+                logs.flush_before_stop().await;
+            }
             self.host.shutdown.request();
             self.runner.join().await;
+            self.access_logs.iter().for_each(AccessLogs::report_unwritten);
             if let Some(writer) = self.audit_writer {
                 writer.close().await;
             }

@@ -37,6 +37,8 @@ pub struct Inventory {
     pub is_parquet: bool,
     /// Overrides the destination's default encryption.
     pub encryption: Option<DefaultEncryption>,
+    /// Random, and replaced by each change.
+    pub revision: u64,
 }
 
 impl Inventory {
@@ -53,18 +55,19 @@ impl Inventory {
             destination_prefix: None,
             is_parquet: false,
             encryption: None,
+            revision: 0,
         }
     }
 
-    /// Whether the schedule has produced no report in the current day or week.
+    /// Whether the schedule has produced no report of this configuration in the current day or week.
     pub fn is_due(&self, run: &Run, Calendar { now_ms, day_ms }: Calendar) -> bool {
         let period_ms = day_ms.saturating_mul(if self.is_weekly { 7 } else { 1 });
         let period = |time_ms: u64| time_ms.checked_div(period_ms);
         let must_wait =
             run.error.is_some() && now_ms.abs_diff(run.ended_ms) < day_ms / RETRIES_PER_DAY;
-        self.is_enabled
-            && !must_wait
-            && run.report.as_ref().is_none_or(|last| period(last.started_ms) != period(now_ms))
+        let is_old =
+            run.report.as_ref().is_none_or(|last| period(last.started_ms) != period(now_ms));
+        self.is_enabled && (run.revision != self.revision || (is_old && !must_wait))
     }
 }
 
@@ -103,6 +106,8 @@ pub struct Run {
     pub error: Option<String>,
     /// The latest complete report.
     pub report: Option<Report>,
+    /// The revision of the configuration in the latest attempt that has ended.
+    pub revision: u64,
 }
 
 impl Run {
@@ -173,5 +178,7 @@ mod tests {
         assert_eq!([489, 490].map(|now| inventory.is_due(&run, at(now))), [false, true]);
         inventory.is_weekly = true;
         assert_eq!([1679, 1680].map(|now| inventory.is_due(&run, at(now))), [false, true]);
+        inventory.revision = 1;
+        assert!(inventory.is_due(&run, at(481)));
     }
 }

@@ -613,6 +613,8 @@ pub enum RootQuery {
     HistoryWork(u64),
     /// The buckets whose inventories need work. Without a calendar, schedules are ignored.
     InventoryWork(Option<crate::bucket_inventory::Calendar>),
+    /// The targets that transforms use, in the account with this id or in all.
+    TransformTargets(Option<String>),
 }
 
 /// How the root answers.
@@ -677,6 +679,8 @@ pub enum RootAnswer {
     HistoryWork(Vec<crate::history::HistoryWork>),
     /// The answer to [`RootQuery::InventoryWork`].
     InventoryWork(Vec<crate::bucket_inventory::InventoryWork>),
+    /// Each bucket with transforms, and the names of their targets.
+    TransformTargets(Vec<(Bucket, Vec<String>)>),
 }
 
 /// A session that is open.

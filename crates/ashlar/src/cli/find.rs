@@ -63,6 +63,9 @@ pub(crate) struct FindArgs {
 pub(crate) async fn run(host: Host, args: FindArgs) -> Result<()> {
     let place = args.place.strip_prefix("s3://").unwrap_or(&args.place);
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    if prefix.contains('*') {
+        drop(writeln!(io::stderr(), "note: the prefix is not a pattern; use --name or --path"));
+    }
     let mut request = SearchObjects::default();
     (request.bucket, request.parameters) = (bucket.to_owned(), parameters(&host, &args, prefix)?);
     request.at = args.at.as_deref().map(|text| when::parse(&host, text)).transpose()?;

@@ -9,6 +9,7 @@ use ashlar_api::inventory::{InventoryInfo, LIST_INVENTORIES, RUN_INVENTORY, RunI
 use ashlar_api::{ApiClient, WAIT_MAX};
 use ashlar_host::Host;
 use clap::{Args, Subcommand};
+use std::io::{self, Write as _};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -75,6 +76,7 @@ async fn wait(
     requested: &InventoryInfo,
 ) -> Result<InventoryInfo> {
     let (request, mut answered) = (SelectBucket { bucket }, host.clock.now());
+    let mut has_warned = false;
     loop {
         host.clock.sleep(POLL_INTERVAL).await;
         let all = match api.call(&LIST_INVENTORIES, &request).await {
@@ -88,6 +90,9 @@ async fn wait(
         if info.served >= requested.requested {
             return Ok(info);
         }
+        if info.is_paused && !std::mem::replace(&mut has_warned, true) {
+            drop(writeln!(io::stderr(), "note: waiting for `ashlar job resume inventory`"));
+        }
     }
 }
 
@@ -97,6 +102,7 @@ fn row(info: &InventoryInfo) -> Vec<String> {
         None => ("-".to_owned(), "-".to_owned()),
     };
     let state = match &info.error {
+        _ if info.is_paused => "paused".to_owned(),
         _ if info.is_running => "running".to_owned(),
         Some(error) => format!("failed: {}", printable(error)),
         None => "idle".to_owned(),

@@ -70,6 +70,9 @@ impl Root {
             RootQuery::InventoryWork(calendar) => {
                 RootAnswer::InventoryWork(self.inventory_work(*calendar))
             }
+            RootQuery::TransformTargets(account) => {
+                RootAnswer::TransformTargets(self.transform_targets(account.as_deref()))
+            }
             RootQuery::Pauses => RootAnswer::Pauses(self.pauses_now()),
         }
     }

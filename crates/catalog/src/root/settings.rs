@@ -8,6 +8,7 @@ use crate::{CatalogError, key};
 use ashlar_types::account_quota::Resource;
 use ashlar_types::bucket_inventory::{Calendar, Inventories, InventoryWork, Runs};
 use ashlar_types::history::{History, HistoryWork};
+use ashlar_types::identity::account_of_owner;
 use ashlar_types::{
     Bucket, BucketId, BucketName, BucketSetting, RootOutcome, RootRefusal, SettingChange,
     SettingKind, Versioning, decode,
@@ -63,6 +64,21 @@ impl Root {
             InventoryWork::of(bucket, inventories, runs, calendar)
         };
         self.buckets.values().filter(|bucket| bucket.is_open()).filter_map(work).collect()
+    }
+
+    pub(super) fn transform_targets(&self, account: Option<&str>) -> Vec<(Bucket, Vec<String>)> {
+        let is_selected = |it: &&Bucket| account.is_none_or(|id| id == account_of_owner(&it.owner));
+        let targets = |bucket: &Bucket| match self
+            .settings
+            .get(&bucket.row.bucket)?
+            .get(&SettingKind::Transforms)?
+        {
+            BucketSetting::Transforms(all) => {
+                Some((bucket.clone(), all.values().cloned().collect()))
+            }
+            _ => None,
+        };
+        self.buckets.values().filter(is_selected).filter_map(targets).collect()
     }
 
     pub(super) fn change_setting(

@@ -137,14 +137,14 @@ fn stored_settings() {
     (inventory.prefix, inventory.fields) = (Some("p".to_owned()), vec!["Size".to_owned()]);
     inventory.encryption = Some(DefaultEncryption::Named(Some("k".to_owned())));
     let setting = BucketSetting::Inventory([("i".to_owned(), inventory)].into());
-    is_kept(&setting, "0113010169010001017000010453697a6503616263000001010101016b");
+    is_kept(&setting, "0113010169010001017000010453697a6503616263000001010101016b00");
     let (mut run, mut report) = (Run::default(), Report::default());
     (report.started_ms, report.rows, report.manifest, report.files) =
         (6, 7, "m".into(), "f".into());
     (run.requested, run.served, run.attempt, run.minute, run.ended_ms) = (2, 1, Some(3), 4, 5);
     (run.error, run.report) = (Some("e".to_owned()), Some(report));
     let setting = BucketSetting::InventoryRuns([("i".to_owned(), run)].into());
-    is_kept(&setting, "0114010169020101030405010165010607016d0166");
+    is_kept(&setting, "0114010169020101030405010165010607016d016600");
     let setting = BucketSetting::Transforms([("n".to_owned(), "t".to_owned())].into());
     is_kept(&setting, "011501016e0174");
 }

@@ -89,6 +89,20 @@ impl Client {
         }
     }
 
+    /// The buckets that have transforms, of one account or of all, each with the names of its targets.
+    pub async fn transform_targets(
+        &self,
+        account: Option<&str>,
+    ) -> Result<Vec<(Bucket, Vec<String>)>, Failure> {
+        if !self.0.uses_versions(versions_for(SettingKind::Transforms)).await? {
+            return Ok(Vec::new());
+        }
+        match self.root_query(RootQuery::TransformTargets(account.map(str::to_owned))).await? {
+            RootAnswer::TransformTargets(found) => Ok(found),
+            _ => Err(Failure::other_answer("the targets of transforms")),
+        }
+    }
+
     /// Replaces a setting with the first result of `edit`, and returns the second. It starts again if another change came first.
     pub async fn edit_bucket_setting<T>(
         &self,

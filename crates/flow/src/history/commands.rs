@@ -52,10 +52,17 @@ pub async fn start_restore(
     };
     let (history, started_ms) = (client.history(bucket).await?, client.write_time_ms());
     check(&history).map_err(|refusal| Failure::Refused(Refusal::History(refusal)))?;
-    let undo = match destination {
-        None => Some(undo_snapshot(client, bucket, source, started_ms).await?),
-        Some(_) => None,
-    };
+    let undo =
+        match destination {
+            // Whatever became of the snapshot, no restore has started.
+            None => Some(undo_snapshot(client, bucket, source, started_ms).await.map_err(
+                |failure| match failure {
+                    Failure::Unknown { reason } => Failure::Unavailable { reason },
+                    other => other,
+                },
+            )?),
+            Some(_) => None,
+        };
     let restore = Restore {
         id: host.random.next_u64(),
         source,

@@ -10,10 +10,12 @@ use ashlar_host::Host;
 use ashlar_s3::history::timestamp;
 use ashlar_s3::inventory::{Column, Row, Value, columns, folder, listed_kinds};
 use ashlar_s3::{Delivery, S3Error, S3Service};
+use ashlar_types::access::Ownership;
 use ashlar_types::bucket_inventory::{Calendar, Inventory, Report, Run, Runs};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::{
-    Bucket, ListObjects, ListVersions, PAGE_ENTRIES_MAX, Page, VersionName, Versioning, WorkKind,
+    Bucket, BucketSetting, ListObjects, ListVersions, PAGE_ENTRIES_MAX, Page, SettingKind,
+    VersionName, Versioning, WorkKind,
 };
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
@@ -111,7 +113,7 @@ impl Reporter {
         let (columns, folder) = (columns(inventory), folder(&bucket.name, id, inventory));
         let attempt = Attempt { reporter: self, bucket, id, inventory, run, columns, folder };
         match Box::pin(attempt.write(started_ms, progress)).await {
-            Err(error) if error.is::<Superseded>() => Ok(()),
+            Err(error) if error.is::<Superseded>() => attempt.release().await,
             result => attempt.record(result).await,
         }
     }
@@ -185,15 +187,20 @@ impl Attempt<'_> {
         progress: &Progress,
     ) -> Result<Vec<Cells>> {
         let (name, account) = (self.bucket.name.as_str(), account_of_owner(&self.bucket.owner));
+        let ownership = self.reporter.client.bucket_setting(self.bucket, SettingKind::Ownership);
+        let has_acls = matches!(ownership.await?, Some(BucketSetting::Ownership(it)) if it != Ownership::BucketOwnerEnforced);
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while let Some((key, version)) = next.take_if(|_| bytes < CHUNK_BYTES) {
             while self.reporter.work.is_paused(WorkKind::Inventory, None) {
                 self.reporter.host.clock.sleep(RETRY_DELAY).await;
             }
-            let page = self.retrying(|| self.page(&key, version)).await?;
+            let mut page = self.retrying(|| self.page(&key, version)).await?;
             let last = page.entries.iter().flatten().last().filter(|_| page.more);
             *next = last.map(Row::position).map(|(key, version)| (key.to_vec(), version));
-            for row in page.entries.iter().flatten() {
+            for row in page.entries.iter_mut().flatten() {
+                if has_acls {
+                    row.conceal_unless_owned_by(account);
+                }
                 let cells: Cells =
                     self.columns.iter().map(|it| it.value(row, name, account)).collect();
                 bytes += cells.iter().map(cell_bytes).sum::<usize>();
@@ -238,7 +245,8 @@ impl Attempt<'_> {
     async fn put(&self, key: &str, content_type: &str, content: Bytes) -> Result<()> {
         let Reporter { client, service, .. } = self.reporter;
         let account = account_of_owner(&self.bucket.owner);
-        let mut delivery = Delivery::new(SERVICE, account, self.inventory.destination.clone());
+        let mut delivery =
+            Delivery::new(SERVICE, account, &self.bucket.name, &self.inventory.destination);
         delivery.encryption.clone_from(&self.inventory.encryption);
         self.retrying(|| async {
             let runs = client.inventory_runs(self.bucket).await?;
@@ -264,6 +272,16 @@ impl Attempt<'_> {
         step().await
     }
 
+    /// The run starts again only if it is still requested or due.
+    async fn release(&self) -> Result<()> {
+        let release = |runs: &mut Runs| {
+            if let Some(run) = runs.get_mut(self.id) {
+                run.attempt.take_if(|id| Some(*id) == self.run.attempt);
+            }
+        };
+        Ok(self.reporter.client.change_inventory_runs(self.bucket, release).await?)
+    }
+
     async fn record(&self, result: Result<Report>) -> Result<()> {
         let error = result.as_ref().err().map(|error| printable(&format!("{error:#}")));
         let (report, ended_ms) = (result.ok(), self.reporter.client.write_time_ms());
@@ -275,6 +293,7 @@ impl Attempt<'_> {
         let end = |runs: &mut Runs| {
             if let Some(run) = runs.get_mut(self.id).filter(|run| run.attempt == self.run.attempt) {
                 (run.attempt, run.served, run.ended_ms) = (None, self.run.requested, ended_ms);
+                run.revision = self.inventory.revision;
                 (run.error, run.report) =
                     (error.clone(), report.clone().or_else(|| run.report.take()));
             }

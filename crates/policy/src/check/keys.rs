@@ -28,7 +28,9 @@ const KEYS: [(Presence, &str); 7] = [
          s3:signatureAge s3:signatureversion s3:TlsVersion s3:x-amz-content-sha256 iam:PolicyARN
          iam:ResourceTag/ kms:CallerAccount kms:EncryptionContextKeys kms:RequestAlias
          kms:ResourceAliases kms:ViaService sts:ExternalId sts:RoleSessionName jwt:email jwt:iss
-         jwt:preferred_username jwt:sub jwt:upn ldap:user ldap:username",
+         jwt:preferred_username jwt:sub jwt:upn ldap:user ldap:username
+         aws:PrincipalServiceName aws:SourceAccount aws:SourceArn
+         s3:InventoryAccessibleOptionalFields",
     ),
     (Presence::Listing, "s3:delimiter s3:max-keys s3:prefix"),
     (Presence::StoredObject, "s3:ExistingObjectTag/ s3:transform"),
@@ -51,15 +53,15 @@ const KEYS: [(Presence, &str); 7] = [
         "aws:AssumedRoot aws:CalledVia aws:CalledViaFirst aws:CalledViaLast
          aws:CalledViaAWSMCP aws:ChatbotSourceArn aws:Ec2InstanceSourcePrivateIPv4
          aws:Ec2InstanceSourceVpc aws:groups aws:IsMcpServiceAction aws:MultiFactorAuthAge
-         aws:PrincipalOrgID aws:PrincipalOrgPaths aws:PrincipalServiceName
-         aws:PrincipalServiceNamesList aws:ResourceOrgID aws:ResourceOrgPaths aws:SourceAccount
-         aws:SourceArn aws:SourceIdentity aws:SourceOrgID aws:SourceOrgPaths aws:SourceOwner
+         aws:PrincipalOrgID aws:PrincipalOrgPaths
+         aws:PrincipalServiceNamesList aws:ResourceOrgID aws:ResourceOrgPaths
+         aws:SourceIdentity aws:SourceOrgID aws:SourceOrgPaths aws:SourceOwner
          aws:SourceVpc aws:SourceVpcArn aws:SourceVpce aws:ViaAWSMCPService aws:VpceAccount
          aws:VpceOrgID aws:VpceOrgPaths aws:VpcSourceIp s3:AccessGrantScope
          s3:AccessGrantsInstanceArn s3:AccessGrantsLocationScope s3:AccessPointNetworkOrigin
          s3:AccessPointTag/ s3:annotation-prefix s3:DataAccessPointAccount s3:DataAccessPointArn
          s3:deliverySourceArn s3:destinationRegion s3:ExistingJobOperation s3:ExistingJobPriority
-         s3:InventoryAccessibleOptionalFields s3:isReplicationPauseRequest s3:JobSuspendedCause
+         s3:isReplicationPauseRequest s3:JobSuspendedCause
          s3:logType s3:max-annotation-results s3:object-lock-event-hold
          s3:object-lock-event-hold-duration-days s3:RequestJobOperation s3:RequestJobPriority
          s3:resourceArnBeingAuthorized s3:x-amz-bucket-namespace

@@ -47,6 +47,18 @@ impl Authorizer {
         }
     }
 
+    /// The condition keys of a write that asks for this encryption.
+    pub(crate) fn encryption_keys(&self, scheme: Option<&Scheme>) -> BodyKeys {
+        let values = match scheme {
+            Some(Scheme::Managed) => vec!["AES256".to_owned()],
+            Some(Scheme::Named(key)) => vec!["aws:kms".to_owned(), self.key_arn(key)],
+            Some(Scheme::Customer) | None => Vec::new(),
+        };
+        let names =
+            ["server-side-encryption", super::keys::KEY_ID].map(|it| format!("s3:x-amz-{it}"));
+        names.into_iter().zip(values).map(|(name, value)| (name, vec![value])).collect()
+    }
+
     pub(super) fn key_arn(&self, key: &KeyName) -> String {
         format!("arn:aws:kms:{}:{}:key/{}", self.region, key.account, key.name)
     }

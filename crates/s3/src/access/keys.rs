@@ -138,6 +138,8 @@ impl<'a> RequestKeys<'a> {
                 header(&key[3..]).or(Some(Cow::Borrowed("UNSIGNED-PAYLOAD")))
             }
             "s3:versionid" => Some(self.authorizer.foreign_ids.text(self.check.version?).into()),
+            // A listing also decides actions on the objects that it shows.
+            "s3:prefix" | "s3:delimiter" | "s3:max-keys" if self.check.key.is_some() => None,
             "s3:prefix" if operation.reads_feed() => request.query.get("prefix").map(Cow::from),
             "s3:prefix" | "s3:max-keys" if *operation == Op::SearchObjects => {
                 request.query.get(&key[3..]).map(Cow::from)

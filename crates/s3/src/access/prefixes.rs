@@ -5,16 +5,16 @@ use super::decision::{ARN_PREFIX, explain};
 use super::origin::Origin;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::storage::bucket::BucketState;
-use ashlar_policy::Policy;
+use ashlar_policy::{Context, Policy};
 use ashlar_types::Attributes;
 use ashlar_types::notification::TargetName;
 
-/// No pattern matches both of these unless it ends with `*`.
-const SAMPLE_SUFFIXES: [&str; 2] = ["\u{10fffd}", "\u{10fffc}\u{10fffb}"];
+/// The lengths of the suffixes of sample keys. Patterns that end with `?` instead of `*` would each have to match one.
+const SAMPLE_LENGTHS: [usize; 3] = [1, 2, 97];
 
 /// Whether `allows` holds for keys under the prefix that no policy singles out.
 pub(crate) fn allows_samples(prefix: &str, allows: impl Fn(&str) -> bool) -> bool {
-    SAMPLE_SUFFIXES.iter().all(|suffix| allows(&[prefix, suffix].concat()))
+    SAMPLE_LENGTHS.iter().all(|&length| allows(&[prefix, &"\u{1}".repeat(length)].concat()))
 }
 
 /// Whether a policy may refuse the action for some objects under the prefix, and allow it for others.
@@ -40,10 +40,11 @@ pub(crate) fn require_under(
     action: &str,
     prefix: &str,
     origin: &Origin,
+    keys: &dyn Context,
 ) -> S3Result<()> {
     let (name, object) = (&bucket.bucket.name, Attributes::default());
     let allows =
-        |key: &str| explain(caller, bucket, Some(key), &object, action, origin, &()).is_allowed();
+        |key: &str| explain(caller, bucket, Some(key), &object, action, origin, keys).is_allowed();
     if caller.account.id != bucket.account() {
         return denied(&format!("a key of the account that owns the bucket {name}"));
     }
@@ -66,7 +67,7 @@ pub fn authorize_transform(
     region: &str,
 ) -> S3Result<()> {
     for action in ["s3:GetObject", "s3:GetObjectVersion"] {
-        require_under(caller, bucket, action, "", origin)?;
+        require_under(caller, bucket, action, "", origin, &())?;
     }
     let target = TargetName::new(bucket.account(), target).arn(region);
     match caller.allows("sqs:SendMessage", &target, origin) {

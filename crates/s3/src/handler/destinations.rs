@@ -25,7 +25,7 @@ impl Handler<'_> {
     pub(crate) async fn check_logging(&self, setting: Option<&BucketSetting>) -> S3Result<()> {
         let Some(BucketSetting::Logging(logging)) = setting else { return Ok(()) };
         let code = Code::InvalidTargetBucketForLogging;
-        self.check_destination(&logging.bucket, &logging.prefix, code).await
+        self.check_destination(&logging.bucket, &logging.prefix, BodyKeys::new(), code).await
     }
 
     pub(crate) async fn inventory(
@@ -66,6 +66,8 @@ impl Handler<'_> {
             let message = format!("<AccountId> must be the bucket's account, {}", state.account());
             return Err(S3Error::new(Code::InvalidArgument, message));
         }
+        let fields = [("s3:inventoryaccessibleoptionalfields".to_owned(), new.fields.clone())];
+        self.require_with("s3:PutInventoryConfiguration", &fields.into())?;
         let action = if new.has_versions { "s3:ListBucketVersions" } else { "s3:ListBucket" };
         let body = BodyKeys::from([("s3:prefix".to_owned(), vec![prefix.to_owned()])]);
         self.authorizer.require(&Check {
@@ -74,24 +76,37 @@ impl Handler<'_> {
             ..self.authorizer.on_target()
         })?;
         for action in inventory::required_actions(new) {
-            require_under(self.caller, state, action, prefix, &self.origin)?;
+            require_under(self.caller, state, action, prefix, &self.origin, &())?;
         }
         let folder = inventory::folder(&state.bucket.name, id, new);
-        self.check_destination(&new.destination, &folder, Code::InvalidArgument).await?;
-        let Some(encryption) = &new.encryption else { return Ok(()) };
-        let scheme = resolve(encryption, state.account())?;
+        let scheme = new.encryption.as_ref().map(|it| resolve(it, state.account())).transpose()?;
+        let keys = self.authorizer.encryption_keys(scheme.as_ref());
+        self.check_destination(&new.destination, &folder, keys, Code::InvalidArgument).await?;
+        let Some(scheme) = scheme else { return Ok(()) };
         self.permitted_key(GENERATE, &scheme, false)?;
         self.new_server_keys(scheme).await.map(drop)
     }
 
-    async fn check_destination(&self, name: &BucketName, prefix: &str, code: Code) -> S3Result<()> {
+    async fn check_destination(
+        &self,
+        name: &BucketName,
+        prefix: &str,
+        mut keys: BodyKeys,
+        code: Code,
+    ) -> S3Result<()> {
         let source = self.state()?;
+        // A policy that admits only this source must not stop its author either.
+        keys.insert("aws:sourceaccount".to_owned(), vec![source.account().to_owned()]);
+        keys.insert(
+            "aws:sourcearn".to_owned(),
+            vec![format!("arn:aws:s3:::{}", source.bucket.name)],
+        );
         if !self.authorizer.is_member() {
             return Err(self.authorizer.denial(&self.authorizer.on_target()));
         }
         match self.authorizer.other_bucket(name).await {
             Ok(found) if found.account() == source.account() => {
-                require_under(self.caller, &found, "s3:PutObject", prefix, &self.origin)
+                require_under(self.caller, &found, "s3:PutObject", prefix, &self.origin, &keys)
             }
             Ok(_) | Err(Failure::NoSuchBucket) => {
                 let message = format!("the account has no bucket {name} to write to");
@@ -108,7 +123,13 @@ impl Handler<'_> {
             let condition =
                 stored(all.clone()).map_or(SettingCondition::Absent, SettingCondition::Matches);
             match new.clone() {
-                Some(new) => drop(all.insert(id.to_owned(), new)),
+                Some(mut new) => {
+                    new.revision = all.get(id).map_or(0, |old| old.revision);
+                    if all.get(id) != Some(&new) {
+                        new.revision = self.request.id;
+                    }
+                    all.insert(id.to_owned(), new);
+                }
                 None => drop(all.remove(id).ok_or(Code::NoSuchConfiguration)?),
             }
             if all.len() > INVENTORIES_MAX {

@@ -15,15 +15,23 @@ use ashlar_types::{
 
 impl Handler<'_> {
     pub(crate) async fn search(&self) -> S3Result<Answer> {
+        // Authentication has moved such parameters to the headers.
+        if self.request.headers.keys().any(|name| name.as_str().starts_with("x-amz-meta-")) {
+            let message = "a condition on metadata has the form meta:NAME";
+            return Err(S3Error::new(Code::InvalidArgument, message));
+        }
         let search = Search::parse(&self.request.query.0)?;
         let decide = |action: &str, key: &ObjectKey, object: &Attributes| {
             self.decide_on(action, key, None, object)
         };
         let mut scan = Scan::new(search, self.caller, self.state()?, &decide);
+        let mut uncharged = 0;
         while let Some(query) = scan.query() {
             let page = done(self.storage.search(self.bucket()?, query).await)?;
             // A listing would have needed as many requests.
-            self.charge_requests(page.examined / PAGE_ENTRIES_MAX);
+            uncharged += page.examined;
+            self.charge_requests(uncharged / PAGE_ENTRIES_MAX);
+            uncharged %= PAGE_ENTRIES_MAX;
             scan.accept(page)?;
         }
         json(&scan.finish())

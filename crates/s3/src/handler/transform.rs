@@ -9,7 +9,7 @@ use crate::protocol::version::set_version;
 use crate::storage::TransformRequest;
 use crate::storage::failure::done;
 use ashlar_types::encryption::Scheme;
-use ashlar_types::{BucketSetting, SettingKind, Span};
+use ashlar_types::{BucketSetting, ContentHeader, SettingKind, Span};
 use http::StatusCode;
 
 /// The headers of the webhook's response that reach the client.
@@ -40,6 +40,8 @@ impl Handler<'_> {
             return Err(S3Error::new(Code::InvalidRequest, message));
         }
         let found = self.decrypt(found, &attributes).await?;
+        let mut headers = found.record.description.headers.iter();
+        let encoding = headers.find(|(header, _)| *header == ContentHeader::Encoding);
         let request = TransformRequest {
             name,
             account: state.account(),
@@ -47,6 +49,7 @@ impl Handler<'_> {
             bucket: &state.bucket.name,
             key: &place.key,
             content_type: found.record.description.content_type(),
+            content_encoding: encoding.map(|(_, value)| value.as_str()),
             length: found.record.size,
             content: done(started(found.content).await)?,
         };

@@ -27,6 +27,8 @@ pub struct Delivery {
     pub service: &'static str,
     /// The id of the account, which must own the bucket.
     pub account: String,
+    /// The bucket that the objects describe.
+    pub source: BucketName,
     /// The bucket.
     pub bucket: BucketName,
     /// Overrides the bucket's default encryption.
@@ -35,8 +37,14 @@ pub struct Delivery {
 
 impl Delivery {
     /// A delivery with the bucket's default encryption.
-    pub fn new(service: &'static str, account: &str, bucket: BucketName) -> Self {
-        Self { service, account: account.to_owned(), bucket, encryption: None }
+    pub fn new(
+        service: &'static str,
+        account: &str,
+        source: &BucketName,
+        bucket: &BucketName,
+    ) -> Self {
+        let (account, source, bucket) = (account.to_owned(), source.clone(), bucket.clone());
+        Self { service, account, source, bucket, encryption: None }
     }
 
     fn headers(&self, content_type: &str, length: usize) -> S3Result<HeaderMap> {
@@ -94,12 +102,30 @@ impl S3Service {
             origin: Origin { source: None, is_secure: true, now_ms: self.now_ms() },
         };
         let body = Full::new(content).map_err(|never| match never {}).boxed_unsync();
-        Box::pin(self.run(call, body, &mut RequestRecord::default())).await.map(drop)
+        let mut record = RequestRecord::default();
+        let Err(error) = Box::pin(self.run(call, body, &mut record)).await else { return Ok(()) };
+        let cause = match record.bucket_account {
+            Some(account) if account != delivery.account => "it now belongs to another account",
+            _ => &error.message,
+        };
+        Err(S3Error::new(
+            error.code,
+            format!("cannot write to the bucket {}: {cause}", delivery.bucket),
+        ))
     }
 
-    async fn writer(&self, Delivery { service, account, .. }: &Delivery) -> S3Result<Caller> {
+    async fn writer(
+        &self,
+        Delivery { service, account, source, .. }: &Delivery,
+    ) -> S3Result<Caller> {
         let identities = &self.0.authority.identities;
         identities.admit_anonymous().await?;
+        let keys = [
+            ("aws:principalisawsservice", "true".to_owned()),
+            ("aws:principalservicename", service.to_string()),
+            ("aws:sourceaccount", account.clone()),
+            ("aws:sourcearn", format!("arn:aws:s3:::{source}")),
+        ];
         let account = identities.account(AccountRef::Id(account));
         let (id, name, arn) = (service.to_string(), service.to_string(), service.to_string());
         Ok(Caller {
@@ -107,7 +133,7 @@ impl S3Service {
                 .ok_or_else(|| S3Error::new(Code::AccessDenied, "the account was deleted"))?,
             kind: CallerKind::User { id, name, arn },
             policies: vec![Arc::clone(&WRITER)],
-            keys: [("aws:principalisawsservice".to_owned(), vec!["true".to_owned()])].into(),
+            keys: keys.map(|(key, value)| (key.to_owned(), vec![value])).into(),
             ..Caller::default()
         })
     }

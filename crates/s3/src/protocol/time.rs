@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
 
-fn timestamp(ms: u64) -> Timestamp {
+/// The time at so many milliseconds since 1970, or the latest one that can be represented.
+pub fn timestamp(ms: u64) -> Timestamp {
     let ms = i64::try_from(ms).unwrap_or(i64::MAX);
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
 }

@@ -30,7 +30,9 @@ pub(crate) fn check_id(id: &str) -> S3Result<()> {
     if id.len() <= ID_BYTES_MAX && id.bytes().all(is_allowed) && id.contains(|one| one != '.') {
         return Ok(());
     }
-    invalid(format!("an id has 1 to {ID_BYTES_MAX} letters, digits, hyphens, underscores and dots"))
+    invalid(format!(
+        "an id has 1 to {ID_BYTES_MAX} letters, digits, hyphens, underscores and dots, and not only dots"
+    ))
 }
 
 /// The start of the keys of an inventory's reports.

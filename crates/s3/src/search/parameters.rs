@@ -7,6 +7,14 @@ use std::collections::BTreeSet;
 
 /// For tags, and for metadata.
 const CONDITIONS_MAX: usize = 10;
+/// Headers that can also be in the query.
+const OPTIONS: [&str; 5] = [
+    crate::history::AT_HEADER,
+    "x-amz-content-sha256",
+    "x-amz-expected-bucket-owner",
+    "x-amz-request-payer",
+    "x-amz-security-token",
+];
 const KNOWN: &str = "prefix, name, path, ignore-case, size-min, size-max, modified-from, modified-before, \
     content-type, meta:NAME, tag:NAME, start-after and max-keys";
 
@@ -87,8 +95,8 @@ impl Search {
                 "search" if !value.is_empty() => {
                     return Err("takes no value; use 'name'".to_owned());
                 }
-                "search" | "ignore-case" | "x-id" | "AWSAccessKeyId" | "Expires" | "Signature" => {}
-                _ if name.to_ascii_lowercase().starts_with("x-amz-") => {}
+                "search" | "ignore-case" | "x-id" => {}
+                _ if OPTIONS.iter().any(|option| name.eq_ignore_ascii_case(option)) => {}
                 _ => return Err(format!("is unknown; a search takes {KNOWN}")),
             },
         }

@@ -451,6 +451,8 @@ pub struct TransformRequest<'a> {
     pub key: &'a ObjectKey,
     /// The object's content type.
     pub content_type: &'a str,
+    /// The object's content encoding.
+    pub content_encoding: Option<&'a str>,
     /// The object's size.
     pub length: u64,
     /// The object's plaintext.

@@ -99,7 +99,7 @@ async fn a_setting_that_no_bucket_has_is_said_to_be_absent_and_is_not_taken() {
         client.send(anonymous).await.is_error(403, "AccessDenied");
         let status = match parameter {
             "policyStatus" => 405,
-            "lifecycle" | "notification" | "object-lock" | "replication" => 400,
+            "lifecycle" | "logging" | "notification" | "object-lock" | "replication" => 400,
             "policy" | "publicAccessBlock" | "ownershipControls" => 400,
             _ => 501,
         };

@@ -7,8 +7,8 @@ use ashlar_api::ApiError;
 use ashlar_api::buckets::SelectBucket;
 use ashlar_api::inventory::{self as api, InventoryInfo, ReportInfo, RunInventory};
 use ashlar_s3::inventory::folder;
-use ashlar_types::Bucket;
 use ashlar_types::bucket_inventory::{Inventory, Run, Runs};
+use ashlar_types::{Bucket, WorkKind};
 use std::sync::Arc;
 
 pub(super) fn add(routes: &mut Routes) {
@@ -28,7 +28,10 @@ async fn list(
     let info = |(id, inventory): (&String, _)| {
         view(&bucket, id, inventory, runs.remove(id).unwrap_or_default())
     };
-    Ok(inventories.iter().map(info).collect())
+    let mut all: Vec<_> = inventories.iter().map(info).collect();
+    let is_paused = services.client.pauses().await.map_err(failed)?.hold(WorkKind::Inventory, None);
+    all.iter_mut().for_each(|info| info.is_paused = is_paused);
+    Ok(all)
 }
 
 async fn run(

@@ -12,7 +12,7 @@ use ashlar_api::targets::{
 use ashlar_api::{ApiError, Empty};
 use ashlar_auth::Directory;
 use ashlar_flow::notify::merge;
-use ashlar_types::identity::Account;
+use ashlar_types::identity::{Account, account_of_owner};
 use ashlar_types::notification::{Target, TargetName};
 use ashlar_types::site::Site;
 use ashlar_types::{BucketId, ClusterMap, RangeDescriptor};
@@ -93,7 +93,7 @@ fn check_unused(all: &Targets, name: &str) -> Reply<()> {
         .find(|target| target.name == name && !target.backlog.buckets.is_empty())
     {
         Some(TargetInfo { backlog, .. }) => Err(ApiError::conflict(format!(
-            "the target is in use by the buckets {} and has {} undelivered events; remove their rules and wait for the delivery, or pass --force",
+            "the target is in use by the buckets {} and has {} undelivered events; remove their rules and transforms and wait for the delivery, or pass --force",
             backlog.buckets.join(", "),
             backlog.events
         ))),
@@ -104,7 +104,19 @@ fn check_unused(all: &Targets, name: &str) -> Reply<()> {
 async fn current(services: &Services, account: Option<&str>) -> Reply<Targets> {
     let directory = services.auth.directory().await.map_err(failed)?;
     let map = services.client.map_now().await.map_err(failed)?;
-    Ok(gather(services, &map, &directory, account).await)
+    let mut all = gather(services, &map, &directory, account).await;
+    for (bucket, targets) in services.client.transform_targets(account).await.map_err(failed)? {
+        let arn = |name: &String| {
+            TargetName::new(account_of_owner(&bucket.owner), name).arn(&services.config.s3.region)
+        };
+        let arns: BTreeSet<String> = targets.iter().map(arn).collect();
+        for target in all.targets.iter_mut().filter(|target| arns.contains(&target.arn)) {
+            let mut used = Backlog::default();
+            used.buckets = vec![bucket.name.to_string()];
+            merge(&mut target.backlog, used);
+        }
+    }
+    Ok(all)
 }
 
 /// The targets of the account with this id, or of all accounts.

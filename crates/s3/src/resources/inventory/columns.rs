@@ -9,12 +9,13 @@ use ashlar_types::bucket_inventory::Inventory;
 use ashlar_types::encryption::Scheme;
 use ashlar_types::lock::Retention;
 use ashlar_types::{
-    Attribute, AttributeKind as Kind, Attributes, ListEntry, Summary, VersionEntry, VersionName,
+    Attribute, AttributeChange, AttributeKind as Kind, Attributes, ListEntry, Summary,
+    VersionEntry, VersionName,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The type of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +108,14 @@ impl Row {
     ) -> Self {
         let key = String::from_utf8_lossy(key).into_owned();
         Self { key, version, modified_ms, summary, attributes }
+    }
+
+    /// Removes the description if another account owns the object. For a bucket in which ACLs are enabled.
+    pub fn conceal_unless_owned_by(&mut self, account: &str) {
+        if matches!(self.attributes.get(Kind::Acl), Some(Attribute::Acl(acl)) if acl.owner != account)
+        {
+            self.attributes.change(AttributeChange::Delete(Kind::Description));
+        }
     }
 
     /// The key and version after which a listing continues.
@@ -218,13 +227,15 @@ pub fn columns(inventory: &Inventory) -> Vec<&'static Column> {
 /// The attributes that a listing must return for these columns.
 pub fn listed_kinds(columns: &[&Column]) -> Vec<Kind> {
     let mut kinds: Vec<_> = columns.iter().filter_map(|column| column.needs).collect();
+    kinds.extend(kinds.contains(&Kind::Description).then_some(Kind::Acl));
+    kinds.sort();
     kinds.dedup();
     kinds
 }
 
 /// The actions on objects with which the columns could be read otherwise.
-pub(crate) fn required_actions(inventory: &Inventory) -> Vec<&'static str> {
-    let actions = listed_kinds(&columns(inventory)).into_iter().filter_map(|kind| match kind {
+pub(crate) fn required_actions(inventory: &Inventory) -> BTreeSet<&'static str> {
+    let actions = columns(inventory).into_iter().filter_map(|column| match column.needs? {
         Kind::Description | Kind::Encryption | Kind::ReplicationStatus => {
             Some(["s3:GetObject", "s3:GetObjectVersion"])
         }

@@ -40,18 +40,42 @@ pub(super) fn authorize_restore(
     destination: Option<&Destination>,
 ) -> Result<(), ApiError> {
     let (Selection::Prefix(key) | Selection::Key(key), name) = (selection, &state.bucket.name);
+    let authorize = |action: &str, resource: &str| {
+        call.authorize(action, resource)?;
+        check_no_exceptions(call, selection, action, resource)
+    };
     let Some(Destination { name: target, prefix, .. }) = destination else {
         let resource = format!("arn:aws:s3:::{name}/{key}");
         return ["s3:PutObject", "s3:DeleteObject"]
             .into_iter()
-            .try_for_each(|action| call.authorize(action, &resource));
+            .try_for_each(|action| authorize(action, &resource));
     };
     call.authorize(READ, &format!("arn:aws:s3:::{name}"))?;
     let (action, object) = ("s3:GetObject", Attributes::default());
     if !explain(&call.caller, state, Some(key), &object, action, &call.origin, &()).is_allowed() {
         return Err(ApiError::denied(format!("this key lacks {action} on the objects to copy")));
     }
-    call.authorize("s3:PutObject", &format!("arn:aws:s3:::{target}/{prefix}{key}"))
+    check_no_exceptions(call, selection, action, &format!("arn:aws:s3:::{name}/{key}"))?;
+    authorize("s3:PutObject", &format!("arn:aws:s3:::{target}/{prefix}{key}"))
+}
+
+/// A restore is not authorised key by key, so the caller's own policies must treat all keys under a prefix alike.
+fn check_no_exceptions(
+    call: &Call,
+    selection: &Selection,
+    action: &str,
+    resource: &str,
+) -> Result<(), ApiError> {
+    let mut policies = call.caller.policies.iter().chain(&call.caller.session_policies);
+    if matches!(selection, Selection::Prefix(_))
+        && policies
+            .any(|it| it.denies_some_under(action, resource) || it.allows_with_exceptions(action))
+    {
+        return Err(ApiError::denied(format!(
+            "this key may lack {action} on a part of {resource}*; restore a narrower prefix or single keys"
+        )));
+    }
+    Ok(())
 }
 
 pub(crate) fn failed(failure: Failure) -> ApiError {
