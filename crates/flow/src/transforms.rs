@@ -32,9 +32,11 @@ pub struct Transforms {
     targets: Targets,
     running: Arc<Semaphore>,
     running_per_account: KeyedSemaphore,
-    /// Each with the sealed secrets that it was made from. They keep their connections.
-    webhooks: Mutex<BTreeMap<TargetName, (Vec<u8>, Arc<Webhook>)>>,
+    webhooks: Mutex<BTreeMap<TargetName, CachedWebhook>>,
 }
+
+/// A webhook, which keeps its connections, and the sealed secrets that it was made from.
+type CachedWebhook = (Vec<u8>, Arc<Webhook>);
 
 type Permits = [OwnedSemaphorePermit; 2];
 

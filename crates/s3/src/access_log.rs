@@ -100,7 +100,8 @@ impl Recorder {
         }
         let header = |name| answer.headers().get(name)?.to_str().ok();
         let of_range = header("content-range").and_then(|range| range.rsplit('/').next());
-        let size = header("accept-ranges").and(of_range.or_else(|| header("content-length")));
+        let size =
+            header("accept-ranges").and_then(|_| of_range.or_else(|| header("content-length")));
         begun.object_size = size.map(str::to_owned).or_else(|| begun.object_size.take());
         drop(records);
         Some(self)

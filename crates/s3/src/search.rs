@@ -252,7 +252,7 @@ mod tests {
         let all = statement("Allow", "s3:*", "*");
         let except_secrets = json!([all, statement("Deny", GET_OBJECT, "d/secret/*")]);
         assert!(sends_tags("d/", &json!([all])) && sends_tags("d/public/", &except_secrets));
-        let mut by_tag = all.clone();
+        let mut by_tag = all;
         by_tag["Condition"] = json!({"Null": {"s3:ExistingObjectTag/code": "true"}});
         for statements in [
             except_secrets,

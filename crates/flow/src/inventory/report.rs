@@ -264,7 +264,7 @@ impl Attempt<'_> {
         for _ in 1..ATTEMPTS_MAX {
             match step().await {
                 Err(error) if is_temporary(&error) => {
-                    self.reporter.host.clock.sleep(RETRY_DELAY).await
+                    self.reporter.host.clock.sleep(RETRY_DELAY).await;
                 }
                 result => return result,
             }

@@ -80,7 +80,7 @@ impl Search {
                 "start-after" => self.start_after = key()?,
                 "max-keys" if number()? == 0 => return Err("must be at least 1".to_owned()),
                 "max-keys" => {
-                    self.limit = self.limit.min(number()?.try_into().unwrap_or(usize::MAX))
+                    self.limit = self.limit.min(number()?.try_into().unwrap_or(usize::MAX));
                 }
                 "name" if value.contains('/') => {
                     return Err("matches only the part after the last slash; use 'path'".to_owned());
