@@ -37,6 +37,14 @@ EXTENSIONS = {
     "ListReplicas": ("GET", "replica"),
     "LinkReplicationSource": ("PUT", "replica"),
     "PutReplicas": ("POST", "replica&source=7"),
+    "SearchObjects": ("GET", "search"),
+    "GetTransformedObject": ("GET", "transform=unset"),
+}
+# What an operation needs besides its own action.
+FURTHER_ACTIONS = {
+    "CopyObject": ["s3:GetObject"],
+    "UploadPartCopy": ["s3:GetObject"],
+    "PutBucketInventoryConfiguration": ["s3:ListBucket", "s3:PutObject"],
 }
 # As in docs/formats/replication.md. Bucket 7, named "far", has the site number 1, and neither versioning nor object lock.
 OFFER = b"\x01\x07\x03far\x01\x00\x00"
@@ -59,6 +67,8 @@ VALUES = {
     "WebsiteConfiguration": {"IndexDocument": {"Suffix": "index.html"}},
     "LifecycleConfiguration": {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 9}}]},
     "NotificationConfiguration": {},
+    "BucketLoggingStatus": {},
+    "Id": "report",
     "ServerSideEncryptionConfiguration": {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]},
     "ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"},
     "LegalHold": {"Status": "OFF"},
@@ -100,7 +110,7 @@ def version_2(kind, request, credentials, _region):
     signer = kind(credentials)
     # botocore's list of signed parameters lacks the newer subresources.
     bare = [part for part in urlsplit(request.url).query.split("&") if part and "=" not in part]
-    signer.QSAOfInterest = [*signer.QSAOfInterest, *bare]
+    signer.QSAOfInterest = [*signer.QSAOfInterest, *bare, "transform"]
     signer.add_auth(request)
 
 
@@ -168,7 +178,8 @@ class Matrix:
         """Creates what one successful call uses up, and returns its request."""
         if operation in EXTENSIONS:
             method, query = EXTENSIONS[operation]
-            return method, f"{self.cluster.endpoints[0]}/{bucket}?{query}", {}, BODIES.get(operation, b"")
+            path = f"{bucket}/k" if operation.endswith("Object") else bucket
+            return method, f"{self.cluster.endpoints[0]}/{path}?{query}", {}, BODIES.get(operation, b"")
         if operation in ("CreateBucket", "DeleteBucket"):
             bucket = self.owner.bucket() if operation == "DeleteBucket" else uuid.uuid4().hex
         values = VALUES | {"Bucket": bucket, "CopySource": f"{bucket}/k", "MetadataDirective": "REPLACE"}
@@ -178,6 +189,10 @@ class Matrix:
             values["Tagging"] = {"TagSet": [{"Key": "a", "Value": "b"}]}
         if "ReplicationConfiguration" in members:
             values["ReplicationConfiguration"] = self.s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]
+        if "InventoryConfiguration" in members:
+            destination = {"S3BucketDestination": {"Bucket": f"arn:aws:s3:::{bucket}", "Format": "CSV"}}
+            settings = {"IsEnabled": False, "IncludedObjectVersions": "Current", "Schedule": {"Frequency": "Daily"}}
+            values["InventoryConfiguration"] = settings | {"Id": values["Id"], "Destination": destination}
         if "UploadId" in members:
             values |= {"PartNumber": 1, "UploadId": self.s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]}
         if "MultipartUpload" in members:
@@ -232,7 +247,7 @@ class Matrix:
         if operation == "PutBucketReplication":
             self.replicate(bucket)
         self.s3.put_object(Bucket=bucket, Key="k", Body=b"content")
-        accepted, refused = self.callers(ACTIONS[operation], *["s3:GetObject"] * ("Copy" in operation))
+        accepted, refused = self.callers(ACTIONS[operation], *FURTHER_ACTIONS.get(operation, []))
         if operation in ("ListBuckets", "CreateBucket"):
             accepted["other account"] = refused.pop("other account")[0]
         for kind, signer in SIGNERS.items():
@@ -245,7 +260,7 @@ class Matrix:
                     yield operation, kind, caller, answer.status, answer.code
             for caller, keys in accepted.items():
                 answer = self.send(built if caller == "owner" else self.prepare(operation, bucket), signer, keys)
-                is_unset = answer.status == 404 and re.search("ChangeFeed|Configuration|Policy|TagSet", answer.code or "")
+                is_unset = answer.status == 404 and re.search("ChangeFeed|Configuration|Policy|TagSet|Transform", answer.code or "")
                 if not is_unset and (answer.status >= 300 or code_of(operation, answer)):
                     yield operation, kind, caller, answer.status, code_of(operation, answer)
 
