@@ -84,7 +84,7 @@ pub fn resolve(history: &History, when: &str, now_ms: u64) -> Result<Past, Strin
     } else {
         Point::Time(time_in_window(history, when, now_ms)?)
     };
-    Ok(Past { point, removals: history.removals })
+    Ok(Past::new(point, history.removals))
 }
 
 fn time_in_window(history: &History, text: &str, now_ms: u64) -> Result<u64, String> {

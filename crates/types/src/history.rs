@@ -1,6 +1,6 @@
 //! The history setting of a bucket: its time window, snapshots, schedule and latest restore.
 //!
-//! `docs/internals/history.md` describes the protocol.
+//! `docs/internals/history.md` describes the protocol. The enums are part of it, and can gain variants.
 
 mod range;
 mod restore;
@@ -84,11 +84,19 @@ pub enum Origin {
 
 /// Takes snapshots at an interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Schedule {
     /// The interval.
     pub every_ms: u64,
     /// How many of its snapshots are kept.
     pub keep: usize,
+}
+
+impl Schedule {
+    /// Takes a snapshot every `every_ms`, and keeps the latest `keep`.
+    pub fn new(every_ms: u64, keep: usize) -> Self {
+        Self { every_ms, keep }
+    }
 }
 
 /// Why a bucket's history does not allow a request. Nothing was changed.
@@ -266,6 +274,7 @@ impl History {
 
 /// A bucket for which the root leader has work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct HistoryWork {
     /// The bucket.
     pub bucket: crate::Bucket,
@@ -275,4 +284,23 @@ pub struct HistoryWork {
     pub restore: Option<u64>,
     /// Whether that restore must stop.
     pub is_cancelled: bool,
+}
+
+impl HistoryWork {
+    /// The work that `history` needs at these times, if any.
+    pub fn of(
+        bucket: &crate::Bucket,
+        history: &History,
+        now_ms: u64,
+        cluster_ms: u64,
+    ) -> Option<Self> {
+        let restore = history.running_restore();
+        let needs_maintenance = history.needs_maintenance(now_ms, cluster_ms);
+        (needs_maintenance || restore.is_some()).then(|| Self {
+            bucket: bucket.clone(),
+            needs_maintenance,
+            restore: restore.map(|restore| restore.id),
+            is_cancelled: restore.is_some_and(|restore| restore.is_cancelled),
+        })
+    }
 }

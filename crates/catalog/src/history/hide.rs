@@ -15,8 +15,7 @@ impl Step<'_, '_> {
 
     /// The stamp of the change that is being applied.
     pub(crate) fn history_stamp(&self) -> Stamp {
-        let stamp =
-            |state: Recording| Stamp { snapshot: state.snapshot, time_ms: self.change_time_ms() };
+        let stamp = |state: Recording| Stamp::new(state.snapshot, self.change_time_ms());
         self.history.filter(|state| state.is_on()).map(stamp).unwrap_or_default()
     }
 

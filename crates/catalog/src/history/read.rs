@@ -53,7 +53,7 @@ impl HistoryReader<'_, '_> {
         &self,
         query: &Compare,
     ) -> Result<Result<DifferencePage, QueryRefusal>, CatalogError> {
-        let Compare { bucket, sides, selection, from } = query;
+        let Compare { bucket, sides, selection, from, .. } = query;
         for side in sides {
             if let Side::Past(past) = side
                 && let Err(refusal) = self.check(*bucket, *past)?
@@ -82,9 +82,7 @@ impl HistoryReader<'_, '_> {
                 next = entries.next()?;
             }
             let [old, new] = states.map(Option::flatten);
-            if old.map(|old| old.fingerprint) != new.map(|new| new.fingerprint) {
-                page.differences.push(Difference { key: at.key.to_vec(), old, new });
-            }
+            page.differences.extend(Difference::between(&at.key, old, new));
         }
         page.next = self.next_range(*bucket).filter(|key| key > from && selection.contains(key));
         Ok(Ok(page))
@@ -127,8 +125,7 @@ impl HistoryReader<'_, '_> {
         let (mut page, mut examined, mut weight) = (PrunablePage::default(), 0, 0);
         while let Some((row, value)) = rows.pop(self.txn)? {
             let ((at, id), hidden) = (parse_key(&row)?, HiddenRow::read(&value)?);
-            let version =
-                HiddenId { key: at.key.to_vec(), generation: hidden.row.generation(), id };
+            let version = HiddenId::new(at.key.to_vec(), hidden.row.generation(), id);
             if examined >= EXAMINED_MAX || weight >= PRUNED_WEIGHT_MAX {
                 page.next = Some(version);
                 return Ok(page);
@@ -169,7 +166,7 @@ impl HistoryReader<'_, '_> {
             let (versions, bytes) = (usage.hidden_objects, usage.hidden_bytes);
             if state.is_on() || versions > 0 {
                 let (revision, frozen) = (state.revision, state.frozen());
-                found.push(RangeHistory { bucket, revision, frozen, versions, bytes });
+                found.push(RangeHistory::new(bucket, revision, frozen, versions, bytes));
             }
         }
         Ok(found)
@@ -194,12 +191,7 @@ fn key_state(row: &ObjectRow) -> KeyState {
         [AttributeKind::Encryption, AttributeKind::Tags].map(|kind| row.attributes.get(kind));
     let copied = (row.size, row.etag, &row.checksums, &row.description, attributes);
     let bytes = postcard::to_extend(&copied, Vec::new()).expect("writing to a vector cannot fail");
-    KeyState {
-        size: row.size,
-        modified_ms: row.modified_ms,
-        etag: row.etag,
-        fingerprint: xxh3_128(&bytes),
-    }
+    KeyState::new(row.size, row.modified_ms, row.etag, xxh3_128(&bytes))
 }
 
 /// An estimate of the rows and extents that freeing the object's content touches.

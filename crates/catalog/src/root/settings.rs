@@ -36,16 +36,7 @@ impl Root {
     }
 
     pub(super) fn history_work(&self, now_ms: u64) -> Vec<HistoryWork> {
-        let work = |(bucket, history): (&Bucket, &History)| {
-            let restore = history.running_restore();
-            let needs_maintenance = history.needs_maintenance(now_ms, self.head.time_ms);
-            (needs_maintenance || restore.is_some()).then(|| HistoryWork {
-                bucket: bucket.clone(),
-                needs_maintenance,
-                restore: restore.map(|restore| restore.id),
-                is_cancelled: restore.is_some_and(|restore| restore.is_cancelled),
-            })
-        };
+        let work = |(bucket, history)| HistoryWork::of(bucket, history, now_ms, self.head.time_ms);
         self.histories().filter_map(work).collect()
     }
 

@@ -64,7 +64,7 @@ fn remove(range: &mut Replicas, key: &str, time_ms: u64) {
 /// The content id of the key's object at a point.
 fn read(range: &Replicas, key: &str, point: Point, removals: u64) -> Result<u128, QueryRefusal> {
     let query = RangeQuery::Object { at: at(key), bucket_epoch: EPOCH, span: Span::All };
-    let query = query.at(BUCKET, Some(Past { point, removals }));
+    let query = query.at(BUCKET, Some(Past::new(point, removals)));
     match range.query_of(range.range_at(&at(key)).id, &query) {
         RangeAnswer::Refused(refusal) => Err(refusal),
         answer => Ok(answer.into_object().unwrap().record.object.0),
@@ -89,8 +89,10 @@ fn state(range: &Replicas, key: &[u8]) -> Option<RangeHistory> {
 
 /// Keeps these snapshots and no window.
 fn keeping(snapshots: &[u64], last_number: u64, removals: u64) -> Retention {
-    let (from_ms, from_cluster_ms, snapshots) = (u64::MAX, u64::MAX, snapshots.to_vec());
-    Retention { from_ms, from_cluster_ms, snapshots, last_number, removals }
+    let mut retention = History::default().retention(u64::MAX, u64::MAX);
+    (retention.snapshots, retention.last_number, retention.removals) =
+        (snapshots.to_vec(), last_number, removals);
+    retention
 }
 
 /// Finds and frees what a retention does not need, in one key or in all.
@@ -114,7 +116,7 @@ pub(super) fn prune(range: &mut Replicas, retention: Option<&Retention>, only: O
 }
 
 fn hidden_id(key: &str, generation: u64, id: u128) -> HiddenId {
-    HiddenId { key: key.into(), generation: Generation(generation), id }
+    HiddenId::new(key.into(), Generation(generation), id)
 }
 
 /// The commands that `old_entries.txt` pins.
@@ -295,7 +297,11 @@ fn a_reader_that_has_missed_the_removal_of_a_snapshot_is_refused() {
 fn a_time_is_pruned_only_when_both_clocks_have_left_it_and_is_then_refused() {
     let mut range = recording(Mode::All);
     [10, 20, 30].into_iter().for_each(|mark| write(&mut range, "k", mark));
-    let window = |from_cluster_ms| Retention { from_ms: 25, from_cluster_ms, ..keeping(&[], 0, 0) };
+    let window = |from_cluster_ms| {
+        let mut retention = keeping(&[], 0, 0);
+        (retention.from_ms, retention.from_cluster_ms) = (25, from_cluster_ms);
+        retention
+    };
     let (cluster_ms, times) = (range.now_ms, [19, 20].map(Point::Time));
     prune(&mut range, Some(&window(cluster_ms)), None);
     assert_eq!(times.map(|time| read(&range, "k", time, 0)), [Ok(10), Ok(20)]);
@@ -368,7 +374,7 @@ fn c4_a_page_of_past_versions_does_not_read_the_whole_bucket() {
         after_version: None,
         limit: 1,
     };
-    let past = Past { point: Point::Time(1), removals: 0 };
+    let past = Past::new(Point::Time(1), 0);
     let view = Noted::new(&range.rows, family::CURRENT);
     let reader = RangeReader::open(&view, LEFT).unwrap().unwrap();
     let answer = reader.query(&RangeQuery::ListVersions(list).at(BUCKET, Some(past))).unwrap();

@@ -158,7 +158,7 @@ fn a_recovery_keeps_hidden_versions_and_follows_the_history_setting_of_the_root(
         assert!(recount(&*view, id).unwrap().unwrap().is_right());
         let reader = RangeReader::open(&*view, id).unwrap().unwrap();
         let past = [4, 6].map(|number| {
-            let past = Past { point: Point::Snapshot(number), removals: 0 };
+            let past = Past::new(Point::Snapshot(number), 0);
             let query = RangeQuery::Object { at: at("z"), bucket_epoch: EPOCH, span: Span::All };
             let answer = reader.query(&query.at(BUCKET, Some(past))).unwrap();
             answer.into_object().map(|answer| answer.record.object.0)
@@ -166,8 +166,7 @@ fn a_recovery_keeps_hidden_versions_and_follows_the_history_setting_of_the_root(
         let (expected, revision, versions) =
             if has_setting { ([Some(2), Some(4)], 9, 2) } else { ([None, None], 0, 1) };
         assert_eq!(past, expected);
-        let state =
-            RangeHistory { bucket: BUCKET, revision, frozen: None, versions, bytes: 5 * versions };
+        let state = RangeHistory::new(BUCKET, revision, None, versions, 5 * versions);
         let answer = reader.query(&RangeQuery::History(HistoryQuery::Buckets(None))).unwrap();
         assert_eq!(answer, RangeAnswer::History(HistoryAnswer::Buckets(vec![state])));
     }

@@ -490,8 +490,7 @@ fn a_readded_replica_and_its_hidden_predecessor_keep_their_own_contents() {
         assert_eq!(to.range.send(recode(owner, seen, copy)), DONE);
         to.send(delete("k", WriteCondition::Always));
         let extents = [10, 20, 30, 40].map(|later_ms| {
-            let past =
-                history::Past { point: history::Point::Time(START_MS + later_ms), removals: 0 };
+            let past = history::Past::new(history::Point::Time(START_MS + later_ms), 0);
             let query =
                 RangeQuery::Object { at: at("k"), bucket_epoch: EPOCH.next(), span: Span::All };
             match to.range.query(&query.at(BUCKET, Some(past))).into_object()?.pieces.remove(0) {

@@ -4,8 +4,7 @@ use ashlar_client::{Client, Failure};
 use ashlar_host::Host;
 use ashlar_s3::history::compact_time;
 use ashlar_types::history::{
-    Destination, History, HistoryRefusal, Origin, Point, Restore, RestoreProgress, Selection,
-    Snapshot,
+    Destination, History, HistoryRefusal, Origin, Point, Restore, Selection, Snapshot,
 };
 use ashlar_types::{Bucket, Refusal};
 use std::time::Duration;
@@ -19,6 +18,7 @@ const CANCEL_POLL: Duration = Duration::from_millis(200);
 
 /// What to restore.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct RestorePlan {
     /// The state.
     pub source: Point,
@@ -30,6 +30,18 @@ pub struct RestorePlan {
     pub destination: Option<Destination>,
     /// The caller's ARN.
     pub principal: String,
+}
+
+impl RestorePlan {
+    /// A restore in place, requested by `principal`.
+    pub fn new(
+        source: Point,
+        source_name: String,
+        selection: Selection,
+        principal: String,
+    ) -> Self {
+        Self { source, source_name, selection, destination: None, principal }
+    }
 }
 
 /// Stores the job, which the root leader then runs. A restore in place first takes the snapshot that undoes it.
@@ -63,18 +75,10 @@ pub async fn start_restore(
             )?),
             Some(_) => None,
         };
-    let restore = Restore {
-        id: host.random.next_u64(),
-        source,
-        source_name: source_name.clone(),
-        selection,
-        destination,
-        undo,
-        principal,
-        started_ms,
-        is_cancelled: false,
-        progress: RestoreProgress::default(),
-    };
+    let mut restore = Restore::new(host.random.next_u64(), source, selection);
+    restore.source_name.clone_from(&source_name);
+    (restore.destination, restore.undo) = (destination, undo);
+    (restore.principal, restore.started_ms) = (principal, started_ms);
     let undo_number = restore.undo.as_ref().map(|undo| undo.number);
     let store = |history: &mut History| {
         let checked = check(history);

@@ -103,7 +103,7 @@ impl Copier<'_> {
 
     /// Gives the key its new state if it still has the old one. Succeeds if it already has the new one.
     pub(super) async fn restore_key(&self, difference: &Difference) -> Result<(), KeyError> {
-        let Difference { key, old, new } = difference;
+        let Difference { key, old, new, .. } = difference;
         let at = KeyPoint::new(self.target.row.bucket, [self.prefix.as_bytes(), key].concat());
         if at.key.len() > KEY_BYTES_MAX {
             return Err(KeyError::Failed(format!(
@@ -144,12 +144,7 @@ impl Copier<'_> {
 
     async fn current(&self, at: &KeyPoint) -> Result<Option<KeyState>, Failure> {
         let selection = Selection::Key(String::from_utf8_lossy(&at.key).into_owned());
-        let compare = Compare {
-            bucket: at.bucket,
-            sides: [Side::Empty, Side::Present],
-            selection,
-            from: Vec::new(),
-        };
+        let compare = Compare::new(at.bucket, [Side::Empty, Side::Present], selection, Vec::new());
         let page = self.context.client.compare_history(compare).await?;
         Ok(page.differences.first().and_then(|it| it.new))
     }
@@ -291,7 +286,7 @@ impl Copier<'_> {
         at: KeyPoint,
         query: RangeQuery,
     ) -> Result<Original, KeyError> {
-        let past = Past { point: self.source, removals: self.removals.load(Ordering::Relaxed) };
+        let past = Past::new(self.source, self.removals.load(Ordering::Relaxed));
         let answer = self.context.client.query(&at, query.at(at.bucket, Some(past))).await?;
         let unexpected = || KeyError::Failed("unexpected answer to a read".to_owned());
         let (object, stored) = answer.into_object_span().ok_or_else(unexpected)?;

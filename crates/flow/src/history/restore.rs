@@ -95,7 +95,7 @@ impl Run<'_> {
         while !self.stop.is_requested() {
             let RestoreProgress { state, next_key: from, .. } = self.progress.lock().clone();
             let (bucket, selection) = (self.bucket.row.bucket, self.restore.selection.clone());
-            let compare = Compare { bucket, sides: [old, Side::Past(source)], selection, from };
+            let compare = Compare::new(bucket, [old, Side::Past(source)], selection, from);
             let page = self.context.client.compare_history(compare).await?;
             let is_counting = state == RestoreState::Counting;
             if !is_counting && !self.apply(&copier, &page.differences).await? {

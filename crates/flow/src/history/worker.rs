@@ -94,7 +94,7 @@ impl Worker for HistoryWorker {
             || (work.iter().any(|it| it.restore.is_some())
                 && client.pauses().await?.hold(WorkKind::Restore, None));
         let mut wanted = Vec::new();
-        for HistoryWork { bucket, needs_maintenance, restore, is_cancelled } in &work {
+        for HistoryWork { bucket, needs_maintenance, restore, is_cancelled, .. } in &work {
             if let Some(id) = restore.filter(|_| *is_cancelled) {
                 // Its task stores the final counts, even while restores are paused or wait for their turn.
                 let task = tasks.0.entry((bucket.row.bucket, Some(id)));

@@ -217,7 +217,7 @@ fn parse_schedule(
             "a schedule keeps from 1 to {keep_max} snapshots, not {keep}"
         )));
     }
-    Ok(Schedule { every_ms: every_seconds * 1000, keep })
+    Ok(Schedule::new(every_seconds * 1000, keep))
 }
 
 /// A past state of a bucket, if the caller may read its history.

@@ -18,6 +18,7 @@ pub enum Mode {
 
 /// When a version was committed or removed. The default precedes every [`Point`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Stamp {
     /// The number of the range's latest snapshot.
     pub snapshot: u64,
@@ -26,6 +27,11 @@ pub struct Stamp {
 }
 
 impl Stamp {
+    /// A change at `time_ms`, after the snapshot with this number.
+    pub const fn new(snapshot: u64, time_ms: u64) -> Self {
+        Self { snapshot, time_ms }
+    }
+
     /// Whether the change is part of the state at `point`.
     pub fn precedes(self, point: Point) -> bool {
         match point {
@@ -37,6 +43,7 @@ impl Stamp {
 
 /// A point, and how recently its reader has seen that it exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Past {
     /// The point.
     pub point: Point,
@@ -44,8 +51,16 @@ pub struct Past {
     pub removals: u64,
 }
 
+impl Past {
+    /// `point`, in a history from which `removals` snapshots were removed.
+    pub fn new(point: Point, removals: u64) -> Self {
+        Self { point, removals }
+    }
+}
+
 /// The points that must stay readable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Retention {
     /// Times from this one on.
     pub from_ms: u64,
@@ -75,6 +90,7 @@ impl Retention {
 
 /// Identifies a removed version in its bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct HiddenId {
     /// The object's key.
     pub key: Vec<u8>,
@@ -166,6 +182,7 @@ pub enum Side {
 
 /// See [`HistoryQuery::Compare`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Compare {
     /// The bucket.
     pub bucket: BucketId,
@@ -177,8 +194,16 @@ pub struct Compare {
     pub from: Vec<u8>,
 }
 
+impl Compare {
+    /// Compares the selected keys, starting at `from`.
+    pub fn new(bucket: BucketId, sides: [Side; 2], selection: Selection, from: Vec<u8>) -> Self {
+        Self { bucket, sides, selection, from }
+    }
+}
+
 /// The current object of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct KeyState {
     /// Its size.
     pub size: u64,
@@ -190,8 +215,16 @@ pub struct KeyState {
     pub fingerprint: u128,
 }
 
+impl KeyState {
+    /// The state of an object with this summary and fingerprint.
+    pub fn new(size: u64, modified_ms: u64, etag: Etag, fingerprint: u128) -> Self {
+        Self { size, modified_ms, etag, fingerprint }
+    }
+}
+
 /// A key whose object differs between two states.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Difference {
     /// The key.
     pub key: Vec<u8>,
@@ -201,8 +234,17 @@ pub struct Difference {
     pub new: Option<KeyState>,
 }
 
+impl Difference {
+    /// The difference between two states of `key`, unless their fingerprints are equal.
+    pub fn between(key: &[u8], old: Option<KeyState>, new: Option<KeyState>) -> Option<Self> {
+        let differs = old.map(|old| old.fingerprint) != new.map(|new| new.fingerprint);
+        differs.then(|| Self { key: key.to_vec(), old, new })
+    }
+}
+
 /// The answer to [`HistoryQuery::Compare`]. It may be empty before the end.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct DifferencePage {
     /// In key order.
     pub differences: Vec<Difference>,
@@ -212,6 +254,7 @@ pub struct DifferencePage {
 
 /// The answer to [`HistoryQuery::Prunable`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct PrunablePage {
     /// As many as one command should free.
     pub versions: Vec<HiddenId>,
@@ -223,6 +266,7 @@ pub struct PrunablePage {
 
 /// The history of a bucket in one range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct RangeHistory {
     /// The bucket.
     pub bucket: BucketId,
@@ -236,8 +280,22 @@ pub struct RangeHistory {
     pub bytes: u64,
 }
 
+impl RangeHistory {
+    /// A bucket with this many removed versions and bytes.
+    pub fn new(
+        bucket: BucketId,
+        revision: u64,
+        frozen: Option<u64>,
+        versions: u64,
+        bytes: u64,
+    ) -> Self {
+        Self { bucket, revision, frozen, versions, bytes }
+    }
+}
+
 /// The answer to a [`HistoryQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum HistoryAnswer {
     /// To [`HistoryQuery::Compare`].
     Differences(DifferencePage),
@@ -248,6 +306,11 @@ pub enum HistoryAnswer {
 }
 
 impl HiddenId {
+    /// The version of `key` with this generation and id.
+    pub fn new(key: Vec<u8>, generation: Generation, id: u128) -> Self {
+        Self { key, generation, id }
+    }
+
     /// Precedes all versions of `key`.
     pub fn start_of(key: Vec<u8>) -> Self {
         Self { key, generation: Generation(u64::MAX), id: 0 }

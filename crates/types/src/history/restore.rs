@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A job that copies a past state forward.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Restore {
     /// Random.
     pub id: u64,
@@ -31,6 +32,7 @@ pub struct Restore {
 
 /// A bucket, and the text that is put before each key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Destination {
     /// The bucket's name.
     pub name: BucketName,
@@ -38,6 +40,13 @@ pub struct Destination {
     pub bucket: BucketId,
     /// The prefix.
     pub prefix: String,
+}
+
+impl Destination {
+    /// The keys below `prefix` in this bucket.
+    pub fn new(name: BucketName, bucket: BucketId, prefix: String) -> Self {
+        Self { name, bucket, prefix }
+    }
 }
 
 /// The counts cover the keys before `next_key`.
@@ -85,6 +94,22 @@ pub enum RestoreState {
 }
 
 impl Restore {
+    /// A restore in place that has not started. The caller sets the other fields.
+    pub fn new(id: u64, source: Point, selection: Selection) -> Self {
+        Self {
+            id,
+            source,
+            source_name: String::new(),
+            selection,
+            destination: None,
+            undo: None,
+            principal: String::new(),
+            started_ms: 0,
+            is_cancelled: false,
+            progress: RestoreProgress::default(),
+        }
+    }
+
     /// Whether it has not ended.
     pub fn is_running(&self) -> bool {
         matches!(self.progress.state, RestoreState::Counting | RestoreState::Running)

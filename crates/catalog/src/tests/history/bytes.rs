@@ -11,13 +11,13 @@ use crate::tests::version_bytes::object;
 use ashlar_types::history::*;
 use ashlar_types::*;
 
-const STAMP: Stamp = Stamp { snapshot: 2, time_ms: 3 };
+const STAMP: Stamp = Stamp::new(2, 3);
 
 #[test]
 fn stamped_objects_and_markers() {
     let fields = hex(&encode(&object(false))[1..]);
     let plain = ObjectRow { since: STAMP, ..object(true) };
-    let content_since = Some(Stamp { snapshot: 1, time_ms: 2 });
+    let content_since = Some(Stamp::new(1, 2));
     let (revision, attributes) = (6, tagged("v"));
     let full = ObjectRow { revision, attributes, content_since, has_id: false, ..plain.clone() };
     for (row, bytes) in [
@@ -68,7 +68,8 @@ fn bucket_row_and_hidden_rows() {
 
 #[test]
 fn commands_and_refusals() {
-    let retention = Retention { from_ms: 1, from_cluster_ms: 2, ..keeping(&[3], 4, 5) };
+    let mut retention = keeping(&[3], 4, 5);
+    (retention.from_ms, retention.from_cluster_ms) = (1, 2);
     for (op, bytes) in [
         (configure(5, Mode::Snapshots), "00070100000501"),
         (command(HistoryOp::Freeze(5)), "0105"),
@@ -99,7 +100,7 @@ fn setting() {
     (history.revision, history.installed, history.removals) = (2, 1, 5);
     (history.keep_ms, history.since_ms) = (3, Some(4));
     (history.snapshots[0].number, history.snapshots[0].is_complete) = (7, true);
-    history.schedule = Some(Schedule { every_ms: 10, keep: 11 });
+    history.schedule = Some(Schedule::new(10, 11));
     let mut progress = RestoreProgress::default();
     (progress.state, progress.next_key) = (RestoreState::Running, b"n".to_vec());
     (progress.total_keys, progress.total_bytes) = (1, 2);
@@ -107,18 +108,11 @@ fn setting() {
     (progress.conflicts, progress.failed) = (6, 7);
     (progress.problems, progress.error) = (vec![("k".into(), "r".into())], Some("e".into()));
     let name = BucketName::parse("abc").unwrap();
-    history.restore = Some(Box::new(Restore {
-        id: 12,
-        source: Point::Time(13),
-        source_name: "t".into(),
-        selection: Selection::Key("k".into()),
-        destination: Some(Destination { name, bucket: BucketId(14), prefix: "p".into() }),
-        undo: Some(history.snapshots[0].clone()),
-        principal: "a".into(),
-        started_ms: 15,
-        is_cancelled: false,
-        progress,
-    }));
+    let mut restore = Restore::new(12, Point::Time(13), Selection::Key("k".into()));
+    restore.destination = Some(Destination::new(name, BucketId(14), "p".into()));
+    (restore.source_name, restore.undo) = ("t".into(), Some(history.snapshots[0].clone()));
+    (restore.principal, restore.started_ms, restore.progress) = ("a".into(), 15, progress);
+    history.restore = Some(Box::new(restore));
     let (snapshot, progress) = ("01730708020901", "01016e0102030405060701016b0172010165");
     let restore = format!("0c010d017401016b01036162630e017001{snapshot}01610f00{progress}");
     let bytes = format!("01110201030104080501{snapshot}010a0b01{restore}");

@@ -349,8 +349,8 @@ impl Model {
     fn prune(&mut self) {
         let now_ms = self.range.now_ms;
         let from_ms = self.window_start_ms().unwrap_or(now_ms);
-        let retention = self.history.retention(now_ms, now_ms);
-        let retention = Retention { from_ms, from_cluster_ms: from_ms, ..retention };
+        let mut retention = self.history.retention(now_ms, now_ms);
+        (retention.from_ms, retention.from_cluster_ms) = (from_ms, from_ms);
         prune(&mut self.range, Some(&retention), None);
         self.free_remaining_parts();
 
@@ -421,7 +421,7 @@ impl Model {
     }
 
     fn past(&self, point: Point) -> Past {
-        Past { point, removals: self.history.removals }
+        Past::new(point, self.history.removals)
     }
 
     fn state_at(&self, point: Point) -> &State {
@@ -516,13 +516,16 @@ impl Model {
         let (mut found, mut next) = (Vec::new(), Some(selection.start().to_vec()));
         while let Some(from) = next {
             let (bucket, selection, key) = (BUCKET, selection.clone(), from.clone());
-            let query = HistoryQuery::Compare(Box::new(Compare { bucket, sides, selection, from }));
+            let query =
+                HistoryQuery::Compare(Box::new(Compare::new(bucket, sides, selection, from)));
             let HistoryAnswer::Differences(page) = ask(&self.range, &key, query) else {
                 panic!("no differences")
             };
-            found.extend(page.differences.into_iter().map(|Difference { key, old, new }| {
-                (key, [old, new].map(|state| state.map(|state| state.modified_ms)))
-            }));
+            found.extend(page.differences.into_iter().map(
+                |Difference { key, old, new, .. }| {
+                    (key, [old, new].map(|state| state.map(|state| state.modified_ms)))
+                },
+            ));
             next = page.next;
         }
         let time_of = |key, side| match side {

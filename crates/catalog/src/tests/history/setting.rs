@@ -13,23 +13,12 @@ fn take(history: &mut History, origin: Origin, now_ms: u64) -> u64 {
 
 fn scheduled(keep: usize) -> History {
     let mut history = History::default();
-    history.schedule = Some(Schedule { every_ms: 100, keep });
+    history.schedule = Some(Schedule::new(100, keep));
     history
 }
 
 fn restore_from(history: &mut History, source: Point) {
-    history.restore = Some(Box::new(Restore {
-        id: 1,
-        source,
-        source_name: String::new(),
-        selection: Selection::Prefix(String::new()),
-        destination: None,
-        undo: None,
-        principal: String::new(),
-        started_ms: 0,
-        is_cancelled: false,
-        progress: RestoreProgress::default(),
-    }));
+    history.restore = Some(Box::new(Restore::new(1, source, Selection::Prefix(String::new()))));
 }
 
 #[test]

@@ -78,7 +78,8 @@ async fn start(
     let source_name = views::point(source, at);
     call.set_resource(format!("{}@{source_name}", bucket.name));
     let principal = call.caller.arn().into_owned();
-    let plan = RestorePlan { source, source_name, selection, destination, principal };
+    let mut plan = RestorePlan::new(source, source_name, selection, principal);
+    plan.destination = destination;
     let restore = start_restore(&services.host, &services.client, &bucket, plan).await;
     Ok(views::restore(&restore.map_err(failed)?))
 }
@@ -160,7 +161,7 @@ async fn destination(
     let text = text.strip_prefix("s3://").unwrap_or(text);
     let (name, prefix) = text.split_once('/').unwrap_or((text, ""));
     let Bucket { name, row, .. } = history_bucket(services, call, name, action).await?.bucket;
-    Ok(Some(Destination { name, bucket: row.bucket, prefix: check_prefix(prefix.to_owned())? }))
+    Ok(Some(Destination::new(name, row.bucket, check_prefix(prefix.to_owned())?)))
 }
 
 /// The bucket and its history, if the caller may list the selected keys in the past.
@@ -192,8 +193,7 @@ async fn page(
     let (mut next, mut page) = (Some(from), Differences::default());
     for _ in 0..QUERIES_PER_PAGE {
         let Some(from) = next.take_if(|_| page.differences.is_empty()) else { break };
-        let compare =
-            Compare { bucket: bucket.row.bucket, sides, selection: selection.clone(), from };
+        let compare = Compare::new(bucket.row.bucket, sides, selection.clone(), from);
         let found = services.client.compare_history(compare).await.map_err(failed)?;
         (next, page.differences) =
             (found.next, found.differences.iter().map(views::difference).collect());
