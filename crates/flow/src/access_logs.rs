@@ -6,7 +6,7 @@
 use ashlar_host::{Host, Monotonic};
 use ashlar_s3::access_log::AccessLog;
 use ashlar_s3::history::timestamp;
-use ashlar_s3::{Delivery, S3Service};
+use ashlar_s3::{Code, Delivery, S3Service};
 use ashlar_types::access_log::{KeyFormat, Logging};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::metering::DAY_MS;
@@ -30,6 +30,7 @@ const WRITES_AT_ONCE: usize = 8;
 /// A batch that cannot be written for a temporary reason is kept this long.
 const RETRY_FOR: Duration = Duration::from_secs(15 * 60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITTEN: &str = "written";
 
 /// The access logs of one gateway. Clones share them.
 #[derive(Clone)]
@@ -62,8 +63,30 @@ struct Batch {
     day: u64,
     lines: String,
     records: u64,
-    /// The key and the time of the first attempt. A retry must not duplicate the records under another key.
-    first_attempt: Option<(String, Monotonic)>,
+    attempts: Option<Attempts>,
+}
+
+/// The writes of one batch.
+struct Attempts {
+    /// A retry must not duplicate the records under another key.
+    key: String,
+    began: Monotonic,
+    /// Whether a write has ended with an unknown outcome.
+    may_exist: bool,
+}
+
+impl Attempts {
+    /// The final outcome after a write with this error, or `None` if the write must be repeated.
+    fn outcome(&mut self, error: Option<Code>, now: Monotonic) -> Option<&'static str> {
+        self.may_exist |= error == Some(Code::InternalError);
+        match error {
+            // The key is random, so an existing object comes from an earlier attempt.
+            None | Some(Code::PreconditionFailed) => Some(WRITTEN),
+            Some(code) if code.status().is_server_error() && now - self.began < RETRY_FOR => None,
+            Some(_) if self.may_exist => Some("unknown"),
+            Some(_) => Some("failed"),
+        }
+    }
 }
 
 impl AccessLog for AccessLogs {
@@ -89,7 +112,7 @@ impl AccessLog for AccessLogs {
             day,
             lines: String::new(),
             records: 0,
-            first_attempt: None,
+            attempts: None,
         });
         batch.lines.push_str(line);
         batch.records += 1;
@@ -136,11 +159,14 @@ impl AccessLogs {
         }
     }
 
-    /// Reports the records that a stopped node has not written.
+    /// Reports the records for which a stopped node has no acknowledgement.
     pub fn report_unwritten(&self) {
         let bytes = self.0.buffer.lock().bytes;
         if bytes > 0 {
-            tracing::warn!(bytes, "the last access log records were not written before the stop");
+            tracing::warn!(
+                bytes,
+                "the last access log records may not have been written before the stop"
+            );
         }
     }
 
@@ -153,27 +179,23 @@ impl AccessLogs {
     }
 
     async fn write(&self, mut batch: Batch) {
-        let now = self.0.host.clock.now();
-        let (key, began) =
-            batch.first_attempt.take().unwrap_or_else(|| (self.new_key(&batch), now));
-        let delivery = Delivery::new(SERVICE, &batch.account, &batch.source, &batch.logging.bucket);
+        let (began, earlier) = (self.0.host.clock.now(), batch.attempts.take());
+        let first = || Attempts { key: self.new_key(&batch), began, may_exist: false };
+        let mut attempts = earlier.unwrap_or_else(first);
+        let mut delivery =
+            Delivery::new(SERVICE, &batch.account, &batch.source, &batch.logging.bucket);
+        delivery.only_if_absent = true;
         let content = Bytes::copy_from_slice(batch.lines.as_bytes());
-        match self.0.service.deliver(&delivery, &key, "text/plain", content).await {
-            Ok(()) => count("written", batch.records),
-            Err(error) if error.code.status().is_server_error() && now - began < RETRY_FOR => {
-                return self
-                    .0
-                    .buffer
-                    .lock()
-                    .closed
-                    .push(Batch { first_attempt: Some((key, began)), ..batch });
-            }
-            Err(error) => {
-                let (bucket, records, error) = (&batch.source, batch.records, error.to_string());
-                tracing::warn!(%bucket, records, error, "cannot write an access log; its records are lost");
-                count("failed", records);
-            }
+        let error =
+            self.0.service.deliver(&delivery, &attempts.key, "text/plain", content).await.err();
+        let Some(outcome) = attempts.outcome(error.as_ref().map(|it| it.code), began) else {
+            return self.0.buffer.lock().closed.push(Batch { attempts: Some(attempts), ..batch });
+        };
+        if let Some(error) = error.filter(|_| outcome != WRITTEN) {
+            let (bucket, records, error) = (&batch.source, batch.records, error.to_string());
+            tracing::warn!(%bucket, records, outcome, error, "cannot write an access log; discarding its records");
         }
+        count(outcome, batch.records);
         self.0.buffer.lock().release(&batch.account, batch.lines.len() + BATCH_BYTES);
     }
 
@@ -192,9 +214,12 @@ impl AccessLogs {
 
 impl Buffer {
     /// Returns the account's bytes since its last flush, or `None` if the bytes do not fit.
+    ///
+    /// An account never gets more than stays free, so accounts with unavailable destinations leave space for the others.
     fn reserve(&mut self, account: &str, bytes: usize) -> Option<usize> {
         let (new, held) = self.accounts.get(account).copied().unwrap_or_default();
-        if self.bytes + bytes > BUFFER_BYTES_MAX || held + bytes > ACCOUNT_BYTES_MAX {
+        let free = BUFFER_BYTES_MAX.saturating_sub(self.bytes + bytes);
+        if held + bytes > free.min(ACCOUNT_BYTES_MAX) {
             return None;
         }
         self.bytes += bytes;
@@ -228,15 +253,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_account_cannot_fill_the_buffer() {
+    fn accounts_with_a_backlog_leave_space_for_others() {
         let mut buffer = Buffer::default();
         assert_eq!(buffer.reserve("a", ACCOUNT_BYTES_MAX), Some(ACCOUNT_BYTES_MAX));
         assert_eq!(buffer.reserve("a", 1), None);
-        for account in ["b", "c", "d"] {
-            assert!(buffer.reserve(account, ACCOUNT_BYTES_MAX).is_some());
+        for account in ["b", "c", "d", "e", "f", "g"] {
+            while buffer.reserve(account, 1 << 10).is_some() {}
         }
-        assert_eq!(buffer.reserve("e", 1), None);
+        assert!(buffer.bytes <= BUFFER_BYTES_MAX);
+        assert_eq!(buffer.reserve("new", 100 << 10), Some(100 << 10));
+        assert_eq!(buffer.reserve("g", 1 << 10), None);
         buffer.release("a", ACCOUNT_BYTES_MAX);
-        assert_eq!((buffer.reserve("e", 1), buffer.accounts.contains_key("a")), (Some(1), false));
+        assert!(buffer.reserve("g", 1 << 10).is_some() && !buffer.accounts.contains_key("a"));
+    }
+
+    #[test]
+    fn a_write_that_may_have_succeeded_never_counts_as_failed() {
+        let (unknown, unavailable) = (Some(Code::InternalError), Some(Code::ServiceUnavailable));
+        for (first, last, expected) in [
+            (unavailable, None, WRITTEN),
+            (unavailable, unavailable, "failed"),
+            (unavailable, Some(Code::AccessDenied), "failed"),
+            (unavailable, unknown, "unknown"),
+            (unknown, unavailable, "unknown"),
+            (unknown, Some(Code::AccessDenied), "unknown"),
+            (unknown, Some(Code::PreconditionFailed), WRITTEN),
+        ] {
+            let began = Monotonic::default();
+            let mut attempts = Attempts { key: String::new(), began, may_exist: false };
+            assert_eq!(attempts.outcome(first, began), None);
+            assert_eq!(attempts.outcome(last, began + RETRY_FOR), Some(expected));
+        }
     }
 }

@@ -33,6 +33,8 @@ pub struct Delivery {
     pub bucket: BucketName,
     /// Overrides the bucket's default encryption.
     pub encryption: Option<DefaultEncryption>,
+    /// Fails with `PreconditionFailed` instead of replacing an object.
+    pub only_if_absent: bool,
 }
 
 impl Delivery {
@@ -44,7 +46,7 @@ impl Delivery {
         bucket: &BucketName,
     ) -> Self {
         let (account, source, bucket) = (account.to_owned(), source.clone(), bucket.clone());
-        Self { service, account, source, bucket, encryption: None }
+        Self { service, account, source, bucket, encryption: None, only_if_absent: false }
     }
 
     fn headers(&self, content_type: &str, length: usize) -> S3Result<HeaderMap> {
@@ -57,6 +59,7 @@ impl Delivery {
         for (name, value) in [
             ("content-length", Some(length.to_string().as_str())),
             ("content-type", Some(content_type)),
+            ("if-none-match", self.only_if_absent.then_some("*")),
             ("x-amz-expected-bucket-owner", Some(&self.account)),
             ("x-amz-server-side-encryption", algorithm),
             ("x-amz-server-side-encryption-aws-kms-key-id", key_id),
