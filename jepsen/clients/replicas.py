@@ -27,7 +27,7 @@ CUSTOMER = {
     "SSECustomerKeyMD5": base64.b64encode(hashlib.md5(CUSTOMER_KEY).digest()).decode(),
 }
 # SSE-C needs TLS, so the tests act as a proxy that has terminated it.
-SETTINGS = "s3.outbound_allow = ['127.0.0.0/8']\ns3.trusted_proxies = ['127.0.0.0/8']"
+SETTINGS = "s3.outbound_allow = ['127.0.0.0/8']\ns3.trusted_proxies = ['127.0.0.0/8']\ns3.access_log_interval_seconds = 1"
 TARGET = "far"
 
 

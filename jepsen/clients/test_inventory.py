@@ -202,6 +202,7 @@ def a_schedule_survives_a_crash_and_repeats(site):
     owner.write("k")
     owner.node.kill()
     owner.node.start("--config", "node.toml").ready()
+    assert owner.states()[0]["is_paused"]
     owner.command("job", "resume", "inventory")
     first = wait("the first report", lambda: (report := owner.states()[0]["report"]) and report["rows"] == 1 and report)
     owner.write("more")

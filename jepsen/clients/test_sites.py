@@ -394,6 +394,25 @@ def only_the_site_that_accepts_a_write_sends_its_notification(clusters):
 
 
 @check
+def access_logs_omit_the_replication_between_the_sites(clusters):
+    """Otherwise each site would log the other's log objects, without end."""
+    primary, secondary = clusters.paired()
+    tenant = primary.new_account().with_bucket()
+    tenant.s3.put_bucket_logging(**tenant.where, BucketLoggingStatus={"LoggingEnabled": {"TargetBucket": tenant.bucket, "TargetPrefix": "logs/"}})
+    primary.sync()
+    tenant.put("k", 1)
+    primary.sync()
+    copy = secondary.view(tenant)
+    last = copy.s3.head_object(**copy.at("k"))["ResponseMetadata"]["RequestId"]
+
+    def logs():
+        return "".join(read(copy, one["Key"]).decode() for one in copy.s3.list_objects_v2(**copy.where, Prefix="logs/").get("Contents", []))
+
+    eventually(lambda: [text in logs() for text in [last, "REST.PUT.OBJECT k "]], [True, True], "the records of both sites")
+    assert ".REPLICA" not in logs()
+
+
+@check
 def a_deleted_bucket_with_objects_at_the_secondary_is_a_conflict_until_it_is_merged_or_emptied(clusters):
     primary, secondary = clusters.paired()
     kept = primary.new_account().versioned()
