@@ -1,7 +1,7 @@
 //! C17: a snapshot is the state of its bucket at one instant of its creation, and never changes. A restore brings that state
 //! back, except for keys that clients have written since it started.
 //!
-//! Writers change a bucket of several ranges while one operator takes, reads, restores and removes snapshots.
+//! Writers change a bucket of several ranges while one operator takes, reads, restores and removes snapshots, and purges a key.
 
 mod model;
 mod operator;
@@ -33,6 +33,8 @@ const BUCKET: &str = "recorded";
 const WRITERS: u64 = 3;
 /// A lifecycle rule expires these keys at once.
 const EXPIRING_PREFIX: &str = "m";
+/// The operator purges this key, which the model ignores. The keys of the first writer start with it.
+const PURGED_KEY: &str = "a0";
 /// Separates the generators of this workload from all others.
 const DICE: u64 = 0x0c17 << 48;
 

@@ -1,8 +1,10 @@
 //! Takes, verifies, restores and removes snapshots through the admin API.
 
+mod removals;
+
 use super::model::{NEVER, Restore};
 use super::reader::{Contents, ReadError, read};
-use super::{BUCKET, DICE, ID, Shared};
+use super::{BUCKET, DICE, ID, PURGED_KEY, Shared};
 use crate::aimed::is_calm;
 use crate::invariants::d4::audited;
 use crate::options::Dice;
@@ -10,8 +12,8 @@ use crate::world::within;
 use ashlar::operator::Member;
 use ashlar_api::buckets::{SET_PROFILE, SelectBucket, SetBucketProfile};
 use ashlar_api::history::{
-    CREATE_SNAPSHOT, GET_HISTORY, GET_RESTORE, REMOVE_SNAPSHOT, RestoreInfo, SET_WINDOW,
-    START_RESTORE, SelectSnapshot, SetWindow, StartRestore,
+    CREATE_SNAPSHOT, GET_HISTORY, GET_RESTORE, HistoryInfo, REMOVE_SNAPSHOT, RestoreInfo,
+    SET_WINDOW, START_RESTORE, SelectSnapshot, SetWindow, StartRestore,
 };
 use ashlar_api::{ApiClient, ApiError};
 use ashlar_wire::Security;
@@ -43,24 +45,38 @@ pub(super) struct Operator {
     dice: Dice,
     /// The first one is never removed before the end.
     kept: Vec<Arc<Snapshot>>,
+    /// The first snapshot of the schedule, if the seed has one.
+    scheduled: Option<String>,
     counts: BTreeMap<String, usize>,
 }
 
 impl Operator {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
         let dice = Dice::new(shared.options.seed ^ DICE);
-        Self { shared: Arc::clone(shared), dice, kept: Vec::new(), counts: BTreeMap::new() }
+        Self {
+            shared: Arc::clone(shared),
+            dice,
+            kept: Vec::new(),
+            scheduled: None,
+            counts: BTreeMap::new(),
+        }
     }
 
-    /// Sets the window, if the seed has one, and takes the first snapshot.
+    /// Takes the first snapshot. Sets a window and a schedule, if the seed has them.
     pub(super) async fn begin(&mut self) -> anyhow::Result<()> {
         if self.shared.options.seed % 4 >= 2 {
             self.set_window(WINDOW_SECONDS).await.map_err(anyhow::Error::msg)?;
         }
+        let version = self.write_purged_key().await?;
         let (name, time) = self.create().await.map_err(anyhow::Error::msg)?;
+        self.delete_purged_key(version).await?;
         let contents = read(&self.shared.side.world, 0, &name).await;
         let contents = contents.map_err(|error| anyhow::anyhow!("{error:?}"))?;
+        anyhow::ensure!(contents.has_purged_key, "the first snapshot lacks {PURGED_KEY}");
         self.keep(name, contents, &time);
+        if self.shared.options.seed % 3 == 2 {
+            self.scheduled = Some(self.start_schedule().await?);
+        }
         Ok(())
     }
 
@@ -98,6 +114,9 @@ impl Operator {
             }
             self.shared.is_restoring.store(false, Ordering::Relaxed);
         }
+        if round % ROUNDS_PER_RESTORE == 2 && self.purge().await.is_ok() {
+            self.verify_purge().await;
+        }
         if round == 3 && self.shared.options.seed % 5 < 2 && self.change_profile().await.is_ok() {
             self.count("profile changes", 1);
         }
@@ -113,6 +132,10 @@ impl Operator {
 
     /// Reads every snapshot after two audits, removes the whole history, and waits until it is freed.
     pub(super) async fn finish(mut self) -> BTreeMap<String, usize> {
+        if self.retry("a key cannot be purged", || self.purge()).await.is_some() {
+            self.verify_purge().await;
+        }
+        self.verify_schedule().await;
         for _ in 0..2 {
             self.audit().await;
             tokio::time::sleep(Duration::from_secs(2)).await;
@@ -127,8 +150,10 @@ impl Operator {
     }
 
     async fn clear(&self) -> Result<(), String> {
-        let history = self.call(|api| async move { api.call(&GET_HISTORY, &bucket()).await });
-        let history = history.await?;
+        let history = self.history().await?;
+        if history.schedule.is_some() {
+            self.set_schedule(None).await?;
+        }
         for snapshot in &history.snapshots {
             self.remove(&snapshot.name).await?;
         }
@@ -139,6 +164,10 @@ impl Operator {
             (0, 0, 0, 0) => Ok(()),
             _ => Err(format!("{history:?}")),
         }
+    }
+
+    async fn history(&self) -> Result<HistoryInfo, String> {
+        self.call(|api| async move { api.call(&GET_HISTORY, &bucket()).await }).await
     }
 
     /// Returns the name of a new snapshot, and the time of the request.
@@ -207,7 +236,7 @@ impl Operator {
         let attempt = || async {
             match read(&self.shared.side.world, self.gateway(), name).await {
                 Ok(contents) => return Ok(Some(contents)),
-                Err(ReadError::Failed(why)) if !is_calm(&self.shared.options) => return Err(why),
+                Err(ReadError::Failed(why)) if self.can_fail() => return Err(why),
                 Err(ReadError::Failed(why) | ReadError::Wrong(why)) => {
                     self.find(format!("a read of the snapshot {name} failed: {why}"));
                 }
@@ -245,7 +274,9 @@ impl Operator {
         if ended.id != started.id {
             return None;
         }
-        if ended.state != "finished" || ended.failed > 0 {
+        // A purge whose outcome was unknown can erase that key's source during the restore.
+        let excused = ended.problems.iter().any(|problem| problem.key == PURGED_KEY);
+        if ended.state != "finished" || ended.failed > u64::from(excused) {
             self.find(format!("a restore has failed: {ended:?}"));
             return None;
         }
@@ -302,6 +333,12 @@ impl Operator {
             }
             tokio::time::sleep(RETRY_AFTER + since.elapsed() / 10).await;
         }
+    }
+
+    /// Whether a fault can explain a failed read. The last power cut follows even a run without other faults.
+    fn can_fail(&self) -> bool {
+        let Shared { options, side, .. } = &*self.shared;
+        !is_calm(options) || (options.last_cut && side.world.is_safety_over())
     }
 
     fn any_snapshot(&self) -> Arc<Snapshot> {

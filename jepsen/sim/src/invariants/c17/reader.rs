@@ -1,8 +1,8 @@
 //! Lists and reads a snapshot with signed requests to a gateway's S3 port, on the simulated network.
 
-use super::BUCKET;
 use super::model::{MARKER, Values, version_name};
 use super::writer::value_of;
+use super::{BUCKET, PURGED_KEY};
 use crate::machines::{Process, root_key};
 use crate::world::{World, within};
 use ashlar_flow::remote::Remote;
@@ -20,12 +20,12 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 const PAGE_ENTRIES: u32 = 11;
 const READS_AT_ONCE: usize = 8;
 
-/// Everything that a snapshot shows.
-#[derive(PartialEq, Eq)]
+/// Everything that a snapshot shows, except for [`PURGED_KEY`].
 pub(super) struct Contents {
     objects: Vec<Entry>,
     versions: Vec<Entry>,
     pub(super) values: Values,
+    pub(super) has_purged_key: bool,
 }
 
 /// Why a snapshot was not read.
@@ -51,7 +51,7 @@ impl Contents {
         let at = (0..now.len().max(then.len())).find(|&at| now.get(at) != then.get(at));
         match at {
             Some(at) => Some(format!("it lists {:?} instead of {:?}", now.get(at), then.get(at))),
-            None => (self != earlier).then(|| "an object has other bytes".to_owned()),
+            None => (self.values != earlier.values).then(|| "an object has other bytes".to_owned()),
         }
     }
 }
@@ -73,8 +73,12 @@ pub(super) async fn read(world: &World, gateway: usize, name: &str) -> Result<Co
 }
 
 async fn read_all(remote: &Remote, bucket: &str) -> Result<Contents, ReadError> {
-    let (objects, versions) =
+    let (mut objects, mut versions) =
         (list(remote, bucket, false).await?, list(remote, bucket, true).await?);
+    let has_purged_key = objects.iter().chain(&versions).any(|it| it.key == PURGED_KEY);
+    for entries in [&mut objects, &mut versions] {
+        entries.retain(|it| it.key != PURGED_KEY);
+    }
     let current = versions.iter().filter(|it| it.is_latest && !it.is_marker);
     if !current.map(|it| (&it.key, &it.etag)).eq(objects.iter().map(|it| (&it.key, &it.etag))) {
         return Err(ReadError::Wrong(format!(
@@ -91,7 +95,7 @@ async fn read_all(remote: &Remote, bucket: &str) -> Result<Contents, ReadError> 
             }
         }
     }
-    Ok(Contents { objects, versions, values })
+    Ok(Contents { objects, versions, values, has_purged_key })
 }
 
 async fn list(remote: &Remote, bucket: &str, all_versions: bool) -> Result<Vec<Entry>, ReadError> {

@@ -33,7 +33,7 @@ pub(super) fn value_of(bytes: &[u8]) -> Option<u64> {
     claimed(bytes).filter(|&value| content(value) == bytes)
 }
 
-fn content(value: u64) -> Bytes {
+pub(super) fn content(value: u64) -> Bytes {
     content_of(value, usize::try_from(value % (1 << LENGTH_BITS)).expect("a short length"))
 }
 
