@@ -48,10 +48,10 @@ class Tenant:
         self.s3.create_bucket(**self.where, **options)
         return self
 
-    def run(self, *words, **environment):
+    def run(self, *words, stdout=subprocess.PIPE, **environment):
         environment |= {"ASHLAR_ACCESS_KEY": self.keys[0], "ASHLAR_SECRET_KEY": self.keys[1]}
         command = [nodes.ASHLAR, *words, "--endpoint", f"http://{self.node.admin}"]
-        return subprocess.run(command, env=nodes.ENV | environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        return subprocess.run(command, env=nodes.ENV | environment, stdout=stdout, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS, check=False)
 
     def command(self, *words, fails=None, **environment):
         """The output of a command that succeeds, or else of one whose error contains `fails`."""

@@ -33,13 +33,31 @@ fn main() -> ExitCode {
 fn execute(cli: Cli) -> Result<()> {
     let endpoint = match &cli.command {
         cli::Command::Server(args) => args.otlp_endpoint.as_deref(),
-        _ => None,
+        _ => {
+            exit_quietly_on_closed_output();
+            None
+        }
     };
     let traces = endpoint.map(traces::Traces::start).transpose()?;
     log_to_stderr(cli.log_format, traces.as_ref());
     process::allow_open_files();
     permissions::restrict_new_files();
     run_to_end(run(cli.command))
+}
+
+/// `println!` panics when the reader of a pipe has ended, as `head` does. Exit as if by SIGPIPE instead.
+///
+/// The signal itself stays ignored, because a closed connection could raise it too.
+fn exit_quietly_on_closed_output() {
+    const KILLED_BY_SIGPIPE: i32 = 141;
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let message = panic.payload_as_str().unwrap_or_default();
+        if message.starts_with("failed printing to stdout: Broken pipe") {
+            std::process::exit(KILLED_BY_SIGPIPE);
+        }
+        report(panic);
+    }));
 }
 
 /// How long what is still asked of disks may take when all else has ended.
