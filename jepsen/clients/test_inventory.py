@@ -6,6 +6,7 @@ import hashlib
 import io
 import json
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from urllib.parse import unquote
@@ -191,6 +192,25 @@ def the_destination_is_authorised_for_each_report(site):
     owner.s3.create_bucket(Bucket=owner.reports)
     owner.report()
     equal(owner.states()[0]["error"], None)
+
+
+@check
+def the_state_of_a_deleted_inventory_is_removed_before_another_is_added(site):
+    owner = Owner(start(site.new_node())).with_bucket()
+    owner.s3.create_bucket(Bucket=owner.reports)
+    owner.configure()
+    owner.report()
+    owner.command("job", "pause", "inventory")
+    owner.s3.delete_bucket_inventory_configuration(**owner.where, Id="all")
+    owner.configure(Id="other")
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(owner.command, "inventory", "run", owner.bucket, "other")
+        wait("the request", lambda: owner.states()[0]["requested"])
+        owner.configure()
+        reports = {one["id"]: one["report"] for one in owner.states()}
+        owner.command("job", "resume", "inventory")
+        running.result()
+    equal(reports["all"], None)
 
 
 @check

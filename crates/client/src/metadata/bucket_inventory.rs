@@ -32,6 +32,21 @@ impl Client {
         self.edit_bucket_setting(bucket, SettingKind::InventoryRuns, edit).await
     }
 
+    /// Removes the runs of deleted configurations, and returns the current configurations.
+    ///
+    /// Call it before adding a run, to bound their number.
+    pub async fn prune_inventory_runs(&self, bucket: &Bucket) -> Result<Inventories, Failure> {
+        // The runs are read first, so that one for a configuration of later date stays.
+        let mut obsolete = self.inventory_runs(bucket).await?;
+        let inventories = self.bucket_inventories(bucket).await?;
+        obsolete.retain(|id, _| !inventories.contains_key(id));
+        if !obsolete.is_empty() {
+            let remove = |runs: &mut Runs| runs.retain(|id, run| obsolete.get(id) != Some(run));
+            Box::pin(self.change_inventory_runs(bucket, remove)).await?;
+        }
+        Ok(inventories)
+    }
+
     /// The buckets whose inventories need work. Without a calendar, schedules are ignored.
     pub async fn inventory_work(
         &self,

@@ -1,6 +1,7 @@
 //! Reads and changes bucket settings of any kind. Both go to the root and are linearizable.
 
 use crate::{Client, Failure};
+use ashlar_types::access::Ownership;
 use ashlar_types::{
     ApplyVersions, Bucket, BucketSetting, RootAnswer, RootOp, RootQuery, RootRefusal,
     SettingChange, SettingKind, TENANT_VERSIONS,
@@ -25,6 +26,14 @@ impl Client {
             RootAnswer::Setting(setting) => setting.map_err(Failure::Root),
             _ => Err(Failure::other_answer("a bucket setting query")),
         }
+    }
+
+    /// Whether the bucket's ACLs are in force.
+    pub async fn has_acls(&self, bucket: &Bucket) -> Result<bool, Failure> {
+        let setting = self.bucket_setting(bucket, SettingKind::Ownership).await?;
+        Ok(
+            matches!(setting, Some(BucketSetting::Ownership(it)) if it != Ownership::BucketOwnerEnforced),
+        )
     }
 
     /// Sets or removes one setting, and waits until all gateways have the change.

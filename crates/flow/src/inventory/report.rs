@@ -10,12 +10,10 @@ use ashlar_host::Host;
 use ashlar_s3::history::timestamp;
 use ashlar_s3::inventory::{Column, Row, Value, columns, folder, listed_kinds};
 use ashlar_s3::{Delivery, S3Error, S3Service};
-use ashlar_types::access::Ownership;
 use ashlar_types::bucket_inventory::{Calendar, Inventory, Report, Run, Runs};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::{
-    Bucket, BucketSetting, ListObjects, ListVersions, PAGE_ENTRIES_MAX, Page, SettingKind,
-    VersionName, Versioning, WorkKind,
+    Bucket, ListObjects, ListVersions, PAGE_ENTRIES_MAX, Page, VersionName, Versioning, WorkKind,
 };
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
@@ -93,7 +91,7 @@ impl Reporter {
         calendar: Option<Calendar>,
         progress: &Progress,
     ) -> Result<()> {
-        let inventories = self.client.bucket_inventories(bucket).await?;
+        let inventories = self.client.prune_inventory_runs(bucket).await?;
         let (started_ms, random) = (self.client.write_time_ms(), self.host.random.next_u64());
         let wanted = id.and_then(|id| inventories.get_key_value(id));
         let claim = |runs: &mut Runs| {
@@ -106,7 +104,7 @@ impl Reporter {
                 run.clone()
             })
         };
-        let Some((id, inventory)) = wanted else { return self.remove_obsolete(bucket).await };
+        let Some((id, inventory)) = wanted else { return Ok(()) };
         let Some(run) = self.client.change_inventory_runs(bucket, claim).await? else {
             return Ok(());
         };
@@ -116,15 +114,6 @@ impl Reporter {
             Err(error) if error.is::<Superseded>() => attempt.release().await,
             result => attempt.record(result).await,
         }
-    }
-
-    /// Reads the runs first: one that was requested for a configuration of later date must stay.
-    async fn remove_obsolete(&self, bucket: &Bucket) -> Result<()> {
-        let mut obsolete = self.client.inventory_runs(bucket).await?;
-        let inventories = self.client.bucket_inventories(bucket).await?;
-        obsolete.retain(|id, _| !inventories.contains_key(id));
-        let remove = |runs: &mut Runs| runs.retain(|id, run| obsolete.get(id) != Some(run));
-        Ok(self.client.change_inventory_runs(bucket, remove).await?)
     }
 }
 
@@ -187,8 +176,7 @@ impl Attempt<'_> {
         progress: &Progress,
     ) -> Result<Vec<Cells>> {
         let (name, account) = (self.bucket.name.as_str(), account_of_owner(&self.bucket.owner));
-        let ownership = self.reporter.client.bucket_setting(self.bucket, SettingKind::Ownership);
-        let has_acls = matches!(ownership.await?, Some(BucketSetting::Ownership(it)) if it != Ownership::BucketOwnerEnforced);
+        let has_acls = self.reporter.client.has_acls(self.bucket).await?;
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while let Some((key, version)) = next.take_if(|_| bytes < CHUNK_BYTES) {
             while self.reporter.work.is_paused(WorkKind::Inventory, None) {

@@ -41,7 +41,7 @@ async fn run(
 ) -> Result<InventoryInfo, ApiError> {
     let actions = [api::RUN_INVENTORY.spec.action];
     let bucket = authorized_bucket(&services, &call, &request.bucket, &actions, &()).await?.bucket;
-    let inventories = services.client.bucket_inventories(&bucket).await.map_err(failed)?;
+    let inventories = services.client.prune_inventory_runs(&bucket).await.map_err(failed)?;
     let found = match &request.id {
         Some(id) => inventories.get_key_value(id),
         None if inventories.len() > 1 => {
