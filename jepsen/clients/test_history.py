@@ -4,6 +4,7 @@ import base64
 import hashlib
 import itertools
 import json
+import os
 import time
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -545,6 +546,54 @@ def a_restore_of_a_prefix_is_refused_if_the_caller_is_denied_a_part_of_it(site):
     user.ask("restore", "--at", "good", fails="a narrower prefix")
     user.restore("good", "--prefix", "open/")
     equal(owner.state(), {"open/k": b"old", "kept/k": b"new"})
+
+
+@check
+def a_grant_on_one_key_does_not_cover_the_keys_that_start_with_it(site):
+    owner = site.owner({"team/k": b"old", "team-hr/pay": b"secret"})
+    owner.ask("snapshot create", "good")
+    owner.put({"team/k": b"new", "team-hr/new": b"new"})
+    arn = f"arn:aws:s3:::{owner.bucket}"
+    user = owner.user(allow(["history:*", "s3:ListBucket"]), allow("s3:*", [f"{arn}/team", f"{arn}/team/*"]))
+    user.ask("restore", "--at=good", "--prefix=team", fails="lacks s3:PutObject")
+    user.ask("restore", "--at=good", "--prefix=team", f"--to={owner.bucket}/team/", fails="lacks s3:GetObject")
+    user.restore("good", "--prefix=team/")
+    equal(owner.state(), {"team/k": b"old", "team-hr/pay": b"secret", "team-hr/new": b"new"})
+
+
+@check
+def a_restore_copies_only_what_the_caller_may_read(site):
+    owner, writer = site.owner({"open/k": b"open", "secret/k": b"secret"}), site.new_account(0)
+    arn, target = f"arn:aws:s3:::{owner.bucket}", f"{owner.bucket}-out"
+    owner.s3.create_bucket(Bucket=target)
+    owner.s3.put_object(**owner.where, Key="tagged", Tagging="class=secret")
+    owner.s3.put_bucket_ownership_controls(**owner.where, OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]})
+    account = writer.client("sts").get_caller_identity()["Account"]
+    statements = allow("s3:PutObject*", f"{arn}/*", Principal={"AWS": account}), deny("s3:GetObject", f"{arn}/secret/*", Principal="*")
+    owner.s3.put_bucket_policy(**owner.where, Policy=policy(*statements))
+    writer.s3.put_object(**owner.where, Key="foreign/private")
+    writer.s3.put_object(**owner.where, Key="foreign/shared", ACL="bucket-owner-full-control")
+    owner.ask("snapshot create", "good")
+    copy, everything = ("restore", "--at=good", f"--to={target}"), allow(["s3:*", "history:*"])
+    owner.user(everything).ask(*copy, fails="a narrower prefix")
+    for action in "s3:GetObjectTagging", "s3:ListBucket":
+        owner.user(everything, deny(action)).ask(*copy, "--prefix=open/", fails=action)
+    user = owner.user(everything, deny("s3:GetObject", Condition={"StringEquals": {"s3:ExistingObjectTag/class": "secret"}}))
+    for key in "tagged", "secret/k", "foreign/private":
+        user.ask(*copy, f"--key={key}", fails="lacks s3:GetObject")
+    user.ask(*copy, "--key=open/k")
+    owner.ask(*copy, "--prefix=foreign/", fails="1 key was not restored")
+    equal([one["Key"] for one in owner.s3.list_objects_v2(Bucket=target)["Contents"]], ["foreign/shared", "open/k"])
+
+
+@check
+def a_command_ends_quietly_if_nobody_reads_its_output(site):
+    owner = site.owner(keep="1h")
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb") as closed:
+        done = owner.run("bucket", "history", owner.bucket, stdout=closed)
+    equal((done.returncode, done.stderr), (141, ""))
 
 
 @check

@@ -19,6 +19,7 @@ mod past;
 pub(crate) mod prefixes;
 pub(crate) mod replication;
 mod requester;
+mod restore;
 mod signer;
 pub(crate) mod token;
 pub(crate) mod uploads;
@@ -33,6 +34,7 @@ pub use identities::{AccountRef, Identities, StaticIdentities};
 pub use origin::{Origin, Region, TlsVersion};
 pub use past::allows_history;
 pub use prefixes::authorize_transform;
+pub use restore::authorize_restore;
 
 pub(crate) use authorizer::{Authority, Authorizer, Check};
 pub(crate) use hooks::schedule;

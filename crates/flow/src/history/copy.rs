@@ -8,9 +8,10 @@ use ashlar_client::{ContentName, Failure, OpenRead};
 use ashlar_gateway::migration::Staged;
 use ashlar_host::Shutdown;
 use ashlar_s3::Upload;
-use ashlar_types::access::Grantee;
+use ashlar_types::access::{Grantee, Permission};
 use ashlar_types::feed::{Method, Requester};
 use ashlar_types::history::{Compare, Difference, KeyState, Past, Point, Selection, Side};
+use ashlar_types::identity::account_of_owner;
 use ashlar_types::lock::DefaultRetention;
 use ashlar_types::{
     AbortUpload, Attribute, AttributeChange, AttributeKind, Attributes, Bucket, CompleteUpload,
@@ -83,6 +84,8 @@ pub(super) struct Copier<'a> {
     pub(super) prefix: &'a str,
     pub(super) default_retention: Option<DefaultRetention>,
     pub(super) blocks_public_acls: bool,
+    /// Whether the source bucket's ACLs are in force.
+    pub(super) has_acls: bool,
     pub(super) principal: &'a str,
     pub(super) stop: &'a Shutdown,
     pub(super) slots: Semaphore,
@@ -170,6 +173,7 @@ impl Copier<'_> {
             span: Span::All,
         };
         let original = self.look_up(read, from, query).await?;
+        self.check_readable(&original.object.attributes)?;
         let (record, attributes) =
             (original.object.record.clone(), self.attributes(&original.object));
         if !record.parts.is_empty() {
@@ -307,6 +311,23 @@ impl Copier<'_> {
         });
         let body = Upload::copied(bytes.boxed(), to - from);
         Ok(self.context.importer.stage(&self.target, body, objects).await?)
+    }
+
+    /// A copy in another bucket has no ACL, so it must not reveal an object that the bucket's account cannot read.
+    fn check_readable(&self, original: &Attributes) -> Result<(), KeyError> {
+        let Some(Attribute::Acl(acl)) = original.get(AttributeKind::Acl) else { return Ok(()) };
+        let account = account_of_owner(&self.bucket.owner);
+        let grants_read = |(grantee, permission): &(Grantee, Permission)| {
+            matches!(grantee, Grantee::Account(id) if id == account)
+                && matches!(permission, Permission::Read | Permission::FullControl)
+        };
+        let drops_acl = self.has_acls && self.target.row.bucket != self.bucket.row.bucket;
+        if drops_acl && acl.owner != account && !acl.grants.iter().any(grants_read) {
+            let reason =
+                "another account owns the object, and its ACL does not grant this one access";
+            return Err(KeyError::Failed(reason.to_owned()));
+        }
+        Ok(())
     }
 
     /// The copy is a new version, so it has the target's default retention instead of the original's lock.

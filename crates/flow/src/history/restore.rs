@@ -144,6 +144,7 @@ impl Run<'_> {
             matches!(block, Some(BucketSetting::PublicAccessBlock(it)) if it.block_public_acls);
         Ok(Copier {
             blocks_public_acls,
+            has_acls: client.has_acls(self.bucket).await?,
             context: self.context,
             bucket: self.bucket,
             source: self.restore.source,

@@ -68,10 +68,14 @@ async fn start(
     let state = history_bucket(&services, &call, &bucket, MANAGE).await?;
     let selection = selection(prefix, key)?;
     let destination = destination(&services, &call, to.as_deref(), MANAGE).await?;
-    authorize_restore(&call, &state, &selection, destination.as_ref())?;
-    let bucket = state.bucket;
-    let history = services.client.history(&bucket).await.map_err(failed)?;
+    if destination.is_some() && matches!(selection, Selection::Prefix(_)) {
+        // The copies reveal the keys.
+        listable(&services, &call, &bucket, &selection).await?;
+    }
+    let history = services.client.history(&state.bucket).await.map_err(failed)?;
     let source = past(&services, &history, &at)?;
+    authorize_restore(&services, &call, &state, source, &selection, destination.as_ref()).await?;
+    let bucket = state.bucket;
     let old = if destination.is_some() { Side::Empty } else { Side::Present };
     check_matches(&services, &bucket, [old, Side::Past(source)], &selection).await?;
     let source = source.point;
