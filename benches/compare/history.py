@@ -1,4 +1,8 @@
-"""Measure what a bucket's history costs PUT and LIST, on new clusters in alternating order, and how long a snapshot takes."""
+"""Measure what a bucket's history costs PUT and LIST, and how long a snapshot takes.
+
+`rates` compares new clusters in alternating order. `buckets` alternates between two buckets of one cluster: its samples are closer in time,
+but both buckets share the cost of compaction.
+"""
 
 import argparse
 import json
@@ -27,6 +31,8 @@ BUCKET = "ashlar-load"
 WARM_UP_SECONDS = 6
 # Each listed key has this many overwritten versions.
 LIST_OVERWRITES = 3
+BUCKET_SAMPLES_PER_ROUND = 4
+LIST_TITLE, NEW_TITLE, OVERWRITE_TITLE = "LIST 1,000 keys", "PUT 4 KiB, new keys", "PUT 4 KiB, overwrites"
 Rates = dict[str, float]
 
 
@@ -61,14 +67,18 @@ def measure_rates(bench: Bench, keys: int, has_history: bool) -> Rates:
     listing = ["list", "--size=1", f"--objects={keys}", "--prefix=list"]
     for _ in range(1 + LIST_OVERWRITES):
         rate(bench, *listing, "--count=1", "--concurrency=64")
-    rates = {"LIST 1,000 keys": rate(bench, *listing, "--prepared", f"--seconds={bench.seconds}")}
+    rates = {LIST_TITLE: rate(bench, *listing, "--prepared", f"--seconds={bench.seconds}")}
     put = [*PUT.arguments(), "--prefix=put", f"--count={keys}"]
-    rates["PUT 4 KiB, new keys"] = rate(bench, *put)
-    rates["PUT 4 KiB, overwrites"] = rate(bench, *put)
-    held = json.loads(bucket_command(bench, "history", BUCKET))["versions"]
-    if held != has_history * keys * (LIST_OVERWRITES + 1):
-        raise bench.server.failure(0, f"the history holds an unexpected {held} versions")
+    rates[NEW_TITLE] = rate(bench, *put)
+    rates[OVERWRITE_TITLE] = rate(bench, *put)
+    check_held(bench, BUCKET, has_history * keys * (LIST_OVERWRITES + 1))
     return rates
+
+
+def check_held(bench: Bench, bucket: str, expected: int) -> None:
+    held = json.loads(bucket_command(bench, "history", bucket))["versions"]
+    if held != expected:
+        raise bench.server.failure(0, f"the history holds {held} versions instead of {expected}")
 
 
 def rates_table(arguments: argparse.Namespace, program: Path, load: Path) -> str:
@@ -79,6 +89,33 @@ def rates_table(arguments: argparse.Namespace, program: Path, load: Path) -> str
                 rates = measure_rates(bench, arguments.keys, has_history)
             rounds[has_history].append(rates)
             log(f"history {'on' if has_history else 'off'}: " + "; ".join(f"{title}: {figure(one)}/s" for title, one in rates.items()))
+    return comparison(rounds)
+
+
+def buckets_table(arguments: argparse.Namespace, program: Path, load: Path) -> str:
+    rounds: dict[bool, list[Rates]] = {False: [], True: []}
+    buckets, keys = {False: "plain", True: "recorded"}, arguments.keys // BUCKET_SAMPLES_PER_ROUND
+    listing = ["list", "--size=1", f"--objects={keys}", "--prefix=list"]
+    with cluster(arguments, program, load) as bench:
+        for has_history, bucket in buckets.items():
+            rate(bench, *PUT.arguments(), f"--bucket={bucket}", f"--seconds={WARM_UP_SECONDS}")
+            if has_history:
+                bucket_command(bench, "history", bucket, "--keep=7d")
+            for _ in range(1 + LIST_OVERWRITES):
+                rate(bench, *listing, f"--bucket={bucket}", "--count=1", "--concurrency=64")
+        for number in range(arguments.rounds * BUCKET_SAMPLES_PER_ROUND):
+            put = [*PUT.arguments(), f"--prefix=put{number}", f"--count={keys}"]
+            pages_read = [*listing, "--prepared", f"--seconds={bench.seconds / BUCKET_SAMPLES_PER_ROUND}"]
+            for samples in rounds.values():
+                samples.append({})
+            for title, words in [(LIST_TITLE, pages_read), (NEW_TITLE, put), (OVERWRITE_TITLE, put)]:
+                for has_history in (True, False) if number % 2 else (False, True):
+                    rounds[has_history][-1][title] = rate(bench, *words, f"--bucket={buckets[has_history]}")
+        check_held(bench, buckets[True], keys * (LIST_OVERWRITES + len(rounds[True])))
+    return comparison(rounds)
+
+
+def comparison(rounds: dict[bool, list[Rates]]) -> str:
     rows = [["", "No history, requests/s", "History, requests/s", "Ratio"]]
     for title in rounds[False][0]:
         off, on = ([rates[title] for rates in rounds[has_history]] for has_history in (False, True))
@@ -112,10 +149,13 @@ def ratio(values: list[float], baseline: list[float]) -> str:
     return harness.spread([one / base for one, base in zip(values, baseline, strict=True)])
 
 
+MEASURES = {"rates": rates_table, "buckets": buckets_table, "snapshot": snapshot_table}
+
+
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--measures", nargs="+", choices=["rates", "snapshot"], default=["rates", "snapshot"])
+    add("--measures", nargs="+", choices=MEASURES, default=list(MEASURES))
     add("--topology", choices=["one", "six"], default="one")
     add("--rounds", type=int, default=6)
     add("--keys", type=int, default=20_000, help="keys that a PUT sample writes, and that LIST pages through (default: %(default)s)")
@@ -133,8 +173,7 @@ def main() -> None:
     program, load = harness.prepare(arguments, "ashlar", "ashlar-load").values()
     print(machine.describe(arguments.dir))
     for name in arguments.measures:
-        measure = rates_table if name == "rates" else snapshot_table
-        print(f"\n{measure(arguments, program, load)}", flush=True)
+        print(f"\n{MEASURES[name](arguments, program, load)}", flush=True)
 
 
 if __name__ == "__main__":
