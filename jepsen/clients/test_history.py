@@ -557,6 +557,8 @@ def a_grant_on_one_key_does_not_cover_the_keys_that_start_with_it(site):
     user = owner.user(allow(["history:*", "s3:ListBucket"]), allow("s3:*", [f"{arn}/team", f"{arn}/team/*"]))
     user.ask("restore", "--at=good", "--prefix=team", fails="lacks s3:PutObject")
     user.ask("restore", "--at=good", "--prefix=team", f"--to={owner.bucket}/team/", fails="lacks s3:GetObject")
+    longer = owner.user(allow("history:*"), allow("s3:*", f"{arn}/team/k?*"))
+    longer.ask("restore", "--at=good", "--prefix=team/k", fails="lacks s3:PutObject")
     user.restore("good", "--prefix=team/")
     equal(owner.state(), {"team/k": b"old", "team-hr/pay": b"secret", "team-hr/new": b"new"})
 

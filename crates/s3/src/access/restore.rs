@@ -56,7 +56,7 @@ fn require(
     let message = match selection {
         Selection::Key(_) if allows("") => return Ok(()),
         Selection::Key(_) => format!("this key lacks {action} on {arn}"),
-        Selection::Prefix(_) if !allows_samples("", &allows) => {
+        Selection::Prefix(_) if !allows("") || !allows_samples("", &allows) => {
             format!("this key lacks {action} on {arn}*")
         }
         Selection::Prefix(_) if !has_exceptions => return Ok(()),
