@@ -67,8 +67,10 @@ pub const REPLICATION_VERSIONS: ApplyVersions = ApplyVersions { root: 12, ranges
 pub const HISTORY_VERSIONS: ApplyVersions = ApplyVersions { root: 13, ranges: 13 };
 /// The first versions with search, inventories, access logs and transforms.
 pub const SEARCH_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
+/// The first versions with named holds, returning disks and accepted losses.
+pub const INCIDENT_VERSIONS: ApplyVersions = ApplyVersions { root: 14, ranges: 14 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = INCIDENT_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
