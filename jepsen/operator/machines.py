@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Iterator
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
+from typing import NamedTuple
 
 ACCESS_KEY, SECRET_KEY = "admin", secrets.token_hex(20)
 CLUSTER_SECRET = secrets.token_hex(32)
@@ -18,6 +19,11 @@ ENV = {name: value for name, value in os.environ.items() if name in ("PATH", "RU
 # Only the pages in use take memory.
 DISK_BYTES = 16 << 30
 TIMEOUT_SECONDS = int(os.environ.get("OPERATOR_TIMEOUT_SECONDS", "240"))
+
+
+class Keys(NamedTuple):
+    access_key: str
+    secret_key: str
 
 
 def mount(*arguments: str | Path) -> None:
@@ -31,14 +37,24 @@ class Disk:
         self.node, self.path = node, path
         self.device = Path(tempfile.mkdtemp(prefix=f".{path.name}-", dir=path.parent))
         self.id = ""
-        # "wiped", "unmounted", "damaged", "full" or "slow".
+        # "wiped", "unmounted", "damaged", "full" or "slow"; on a loop device also "failed" or "frozen".
         self.fault: str | None = None
-        mount("-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700,uid={node.user},gid={node.user}", "disk", self.device)
+        self.create()
         path.mkdir()
         mount("--bind", self.device, path)
 
     def __repr__(self) -> str:
         return self.path.name
+
+    def create(self) -> None:
+        user = self.node.user
+        mount("-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700,uid={user},gid={user}", "disk", self.device)
+
+    def node_directories(self) -> list[Path]:
+        return [*self.path.glob("node"), *self.path.glob("**/node-copy")]
+
+    def has_metadata(self) -> bool:
+        return any((directory / "meta").exists() for directory in self.node_directories())
 
     def files(self) -> list[Path]:
         return sorted(Path(parent, name) for parent, _, names in os.walk(self.device) for name in names)
@@ -111,6 +127,9 @@ class Node:
         self.home, self.binary, self.user = home, binary, user
         self.disks: list[Disk] = []
         self.disks_made = 0
+        self.disk_kind = Disk
+        # The root key that clients use. The server's environment keeps the first one.
+        self.keys = Keys(ACCESS_KEY, SECRET_KEY)
         self.process: subprocess.Popen[bytes] | None = None
         self.log = home / f"{self.name}.log"
         self.log_start = 0
@@ -121,7 +140,7 @@ class Node:
     def new_disk(self) -> Disk:
         """Mounts a disk that is not yet on the node's command line."""
         self.disks_made += 1
-        return Disk(self, self.home / "mnt" / f"{self.name}d{self.disks_made}")
+        return self.disk_kind(self, self.home / "mnt" / f"{self.name}d{self.disks_made}")
 
     def start(self, peers: list["Node"], *flags: str) -> None:
         command = [str(self.binary), "server", *(str(disk.path) for disk in self.disks), f"--name={self.name}", *flags]
@@ -151,7 +170,9 @@ class Node:
             self.process.send_signal(signal.SIGCONT)
 
     def is_running(self) -> bool:
-        return self.process is not None and self.process.poll() is None
+        # Clients call this from their own threads.
+        process = self.process
+        return process is not None and process.poll() is None
 
     def output(self) -> str:
         """The output since the last start."""

@@ -6,6 +6,7 @@ A wrong answer fails an assertion at once. An error raises `Unavailable`, and th
 import base64
 import hashlib
 import re
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from http.client import HTTPException
@@ -14,7 +15,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import raw
-from machines import ACCESS_KEY, SECRET_KEY, Node
+from machines import Keys, Node
 
 INLINE, REPLICATED, ERASURE_CODED = SIZES = 100, 20_000, 300_000
 # The headers that each bucket's objects are written with, and must be returned with.
@@ -63,7 +64,8 @@ class Register:
 
 
 class Model:
-    def __init__(self) -> None:
+    def __init__(self, buckets: Iterable[str] = BUCKETS) -> None:
+        self.buckets = list(buckets)
         self.objects: dict[Name, Register] = {}
 
     def create_buckets(self, node: Node) -> None:
@@ -110,7 +112,7 @@ class Model:
                 self.verify_listing(node, name)
             done.add(name)
 
-        names: list[Name | str] = [*self.objects, *BUCKETS]
+        names: list[Name | str] = [*self.objects, *self.buckets]
         # The reads overlap, because each error can take seconds.
         with ThreadPoolExecutor(16) as pool:
             checks = [pool.submit(verify_one, name) for name in names if name not in done]
@@ -125,7 +127,8 @@ class Model:
         answer = request(node, "GET", str(name), (200, 404))
         self.objects[name].observe(name, digest(answer.body) if answer.status == 200 else ABSENT)
         if answer.status == 200:
-            assert BUCKETS[name.bucket].items() <= answer.headers.items(), f"{name} lost {BUCKETS[name.bucket]}"
+            headers = BUCKETS.get(name.bucket, {})
+            assert headers.items() <= answer.headers.items(), f"{name} lost {headers}"
             if name.bucket == "locked" and name.version:
                 assert request(node, "DELETE", str(name), (204, 403)).status == 403, f"{name} could be deleted"
 
@@ -140,21 +143,25 @@ class Model:
 
 
 def put(node: Node, name: Name, body: bytes) -> Any:
-    headers = dict(BUCKETS[name.bucket])
+    headers = dict(BUCKETS.get(name.bucket, {}))
     if name.bucket == "locked":
         headers["x-amz-object-lock-retain-until-date"] = "2100-01-01T00:00:00Z"
     return request(node, "PUT", str(name), (200,), headers, body)
 
 
 def request(
-    node: Node, method: str, path: str, expected: tuple[int, ...], headers: dict[str, str] | None = None, body: bytes = b""
+    node: Node,
+    method: str,
+    path: str,
+    expected: tuple[int, ...],
+    headers: dict[str, str] | None = None,
+    body: bytes = b"",
+    keys: Keys | None = None,
 ) -> Any:
-    target = SimpleNamespace(
-        endpoints=[f"http://{node.ip}:9000"], access_key=ACCESS_KEY, secret_key=SECRET_KEY, region="us-east-1"
-    )
+    target = SimpleNamespace(endpoints=[f"http://{node.ip}:9000"], region="us-east-1")
     checksum = {"content-md5": digest(body)} if body else {}
     try:
-        answer = raw.send(target, method, path, (headers or {}) | checksum, body)
+        answer = raw.send(target, method, path, (headers or {}) | checksum, body, keys=keys or node.keys)
     except ConnectionRefusedError as error:
         raise Unavailable(f"{node} refuses connections") from error
     except (OSError, HTTPException) as error:

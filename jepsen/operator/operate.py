@@ -12,6 +12,8 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import freezer
+
 HERE = Path(__file__).resolve().parent
 CLIENTS = HERE.parent / "clients"
 # When the first process of a PID namespace ends, the kernel ends the others and frees the mounts.
@@ -42,16 +44,23 @@ def parse_arguments() -> tuple[argparse.Namespace, list[str]]:
     parser.add_argument("binary", type=executable)
     parser.add_argument("--from", dest="released", type=executable, help="the binary that upgrades start from")
     parser.add_argument("--seeds", type=seeds, default=[], help="random sequences, such as 1-200 or 3,17")
-    parser.add_argument("--scripted", nargs="*", metavar="WORD", help="scripted sequences: all, or those with a WORD")
+    parser.add_argument("--scripted", nargs="*", metavar="WORD", help="scripted sequences: those of CI, or any with a WORD")
+    parser.add_argument("--deep", action="store_true", help="the scripted sequences that CI does not run")
     parser.add_argument("--jobs", type=int, default=8, help="sequences that run at once (default 8)")
     parser.add_argument("--keep", action="store_true", help="also keep the logs of sequences that pass")
     options = parser.parse_args()
     sys.path.append(str(CLIENTS))
-    words = [] if options.scripted is None else options.scripted or [""]
-    names = [name for name in importlib.import_module("scripted").SCRIPTS if any(word in name for word in words)]
+    scripted = importlib.import_module("scripted")
+    scripted.load()
+
+    def is_chosen(name: str) -> bool:
+        is_in_tier = options.deep if name in scripted.DEEP else options.scripted == []
+        return is_in_tier or any(word in name for word in options.scripted or [])
+
+    names = list(filter(is_chosen, scripted.SCRIPTS))
     names += [f"seed_{seed}" for seed in options.seeds]
     if not names or options.jobs < 1:
-        parser.error("nothing to run: choose sequences with --seeds or --scripted, and at least one job")
+        parser.error("nothing to run: choose sequences with --seeds, --scripted or --deep, and at least one job")
     return options, names
 
 
@@ -59,10 +68,13 @@ def run(name: str, home: Path, options: argparse.Namespace) -> str:
     home.mkdir()
     command = [*UNSHARE, sys.executable, "-B", str(HERE / "sequence.py"), name, str(home)]
     command += [options.binary, options.released or options.binary]
-    env, began = os.environ | {"PYTHONPATH": str(CLIENTS)}, time.monotonic()
-    with open(home / "steps.log", "a", encoding="utf-8") as log:
+    env, began = os.environ | {"PYTHONPATH": str(CLIENTS), "AWS_EC2_METADATA_DISABLED": "true"}, time.monotonic()
+    with open(home / "steps.log", "a", encoding="utf-8") as log, freezer.running(home / "mnt") as channel:
+        env[freezer.SOCKET_VARIABLE] = str(channel)
         try:
-            status = subprocess.call(command, env=env, stdout=log, stderr=log, timeout=SEQUENCE_SECONDS_MAX)
+            status = subprocess.call(
+                command, env=env, stdout=log, stderr=log, pass_fds=[channel], timeout=SEQUENCE_SECONDS_MAX
+            )
         except subprocess.TimeoutExpired:
             status = 1
             print(f"not finished after {SEQUENCE_SECONDS_MAX} s", file=log)

@@ -32,6 +32,8 @@ def expect_healthy(store: Store) -> None:
     """The store becomes healthy, returns every object and accepts writes."""
     expect_readable(store)
     await_health(store)
+    done: set[Name | str] = set()
+    store.until("the clients' objects to read", lambda: store.traffic.verify(done))
     seed = store.random.random()
     store.until("writes", lambda: store.model.write(store.gateway(), seed))
 
@@ -85,7 +87,8 @@ def await_health(store: Store) -> None:
     def check() -> None:
         require(store, "ready")
         while store.next_steps:
-            store.command(*store.next_steps.pop(0).split())
+            if is_wanted(store, command := store.next_steps.pop(0)):
+                store.command(*command.split())
         status = store.status()
         if status["health"] != "healthy":
             follow_remedies(store, status, restart_at)
@@ -102,6 +105,8 @@ def await_health(store: Store) -> None:
 def follow_remedies(store: Store, status: Any, restart_at: dict[Node, float]) -> None:
     advice = "\n".join(f"{problem['summary']} {problem['remedy']}" for problem in status["problems"])
     for command in dict.fromkeys(REMEDIES.findall(advice)):
+        if not is_wanted(store, command):
+            continue
         note(f"ashlar {command}, as status advises")
         store.run(*command.split(), node=store.gateway())
     for node, due in list(restart_at.items()):
@@ -110,6 +115,10 @@ def follow_remedies(store: Store, status: Any, restart_at: dict[Node, float]) ->
             del restart_at[node]
             store.stop([node], signal.SIGTERM)
             store.start()
+
+
+def is_wanted(store: Store, command: str) -> bool:
+    return store.releases or "snapshot release" not in command
 
 
 def identify_disks(store: Store, status: Any) -> None:

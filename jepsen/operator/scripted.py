@@ -1,5 +1,6 @@
 """Fixed sequences, each named after the behaviour that it checks."""
 
+import importlib
 import os
 import shutil
 import signal
@@ -18,12 +19,25 @@ from model import ABSENT, BUCKETS, ERASURE_CODED, Name, Register, digest
 from store import Store
 
 SCRIPTS: dict[str, Callable[[Store], None]] = {}
+# The names of the scripts that CI leaves to the deep tier.
+DEEP: set[str] = set()
 NOBODY = 65534
 
 
 def script(function: Callable[[Store], None]) -> Callable[[Store], None]:
     SCRIPTS[function.__name__] = function
     return function
+
+
+def deep(function: Callable[[Store], None]) -> Callable[[Store], None]:
+    DEEP.add(function.__name__)
+    return script(function)
+
+
+def load() -> None:
+    """Registers the scripts of the `scripted_*.py` files."""
+    for file in sorted(Path(__file__).parent.glob("scripted_*.py")):
+        importlib.import_module(file.stem)
 
 
 @script

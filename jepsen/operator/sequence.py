@@ -10,6 +10,7 @@ from unittest import SkipTest
 
 import scripted
 import seeded
+import seeded_incidents
 from machines import mount
 from model import Unavailable
 from store import Store, detail
@@ -23,12 +24,17 @@ def main() -> int:
     (home / "mnt").mkdir()
     mount("-t", "tmpfs", "-o", "mode=755", "machine", home / "mnt")
     store = Store(home, install(binary, home / "mnt/ashlar"), install(released, home / "mnt/ashlar-released"))
+    scripted.load()
     os.chdir(home)
     try:
         if name in scripted.SCRIPTS:
             scripted.SCRIPTS[name](store)
+        elif (seed := int(name.removeprefix("seed_"))) < seeded_incidents.FIRST_SEED:
+            seeded.run(store, seed)
         else:
-            seeded.run(store, int(name.removeprefix("seed_")))
+            seeded_incidents.run(store, seed)
+        store.traffic.raise_findings()
+        detail(f"the clients made {len(store.traffic.acknowledged)} changes during the steps")
         for log in home.glob("n*.log"):
             assert b"panicked at" not in log.read_bytes(), f"{log.name} has a panic"
     except SkipTest as reason:

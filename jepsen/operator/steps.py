@@ -5,16 +5,16 @@ import os
 import shutil
 import signal
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import oracle
 from machines import Disk, Node
 from model import Unavailable
-from store import Refused, Store, has_sound_disk, note
+from store import LOSS_SECONDS_MAX, Refused, Store, has_sound_disk, note
 
-# The loss of every metadata replica may lose the writes of this period.
-ARCHIVE_SECONDS = 10
+# A write that is this old survives the loss of every metadata replica.
+ARCHIVE_SECONDS = LOSS_SECONDS_MAX
 
 
 def deploy(store: Store, nodes: int, disks: int, binary: Path | None = None, user: int = 0) -> None:
@@ -68,7 +68,8 @@ def replace_disk(store: Store, old: Disk) -> None:
     """Replaces a working or failed disk with one at a new mount point."""
     new = old.node.new_disk()
     note(f"replace {old} with {new}")
-    store.command("disk", "replace", old.id, str(new.path), "--wait")
+    answer = store.command("disk", "replace", old.id, str(new.path), "--wait")
+    assert "can be detached" in answer, f"{old} cannot be detached after its replacement: {answer}"
     old.node.disks.insert(old.node.disks.index(old), new)
     note(f"detach {old}")
     old.discard()
@@ -172,11 +173,13 @@ def await_archive(store: Store) -> None:
     oracle.try_writes(store, may_be_lost=True)
 
 
-def delete_metadata(store: Store) -> None:
+def delete_metadata(store: Store, spared: Sequence[Node] = ()) -> None:
     store.stop(store.nodes)
-    note("delete every metadata directory")
+    note("delete every metadata directory" + (f", except on {spared}" if spared else ""))
     for disk in store.disks:
-        for directory in [*disk.path.glob("node"), *disk.path.glob("**/node-copy")]:
+        if disk.node in spared:
+            continue
+        for directory in disk.node_directories():
             shutil.rmtree(directory)
 
 

@@ -12,12 +12,15 @@ from pathlib import Path
 from random import Random
 from typing import Any, TypeVar
 
-from machines import ACCESS_KEY, ENV, SECRET_KEY, TIMEOUT_SECONDS, Disk, Node
+from machines import ENV, TIMEOUT_SECONDS, Disk, Node
 from model import Model, Unavailable
+from traffic import Traffic
 
 T = TypeVar("T")
 # A supervisor gives up after this many exits in a row.
 EXITS_MAX = 3
+# A recovery may lose the writes of this period, unless it reports otherwise.
+LOSS_SECONDS_MAX = 10
 
 
 class Refused(Exception):
@@ -29,6 +32,8 @@ class Store:
         self.home, self.binary, self.released = home, binary, released
         self.random = Random(0)
         self.model = Model()
+        self.traffic = Traffic(self.gateway)
+        self.disk_kind = Disk
         self.nodes: list[Node] = []
         self.nodes_made = 0
         self.cluster = ""
@@ -38,6 +43,8 @@ class Store:
         self.recoveries = 0
         # The commands that the last recovery asked for, to run once the nodes are ready.
         self.next_steps: list[str] = []
+        # Whether to follow the advice to release the data that is held for backups and recoveries.
+        self.releases = True
         # Whether starts and commands may be killed midway.
         self.kills = False
 
@@ -48,6 +55,9 @@ class Store:
     def new_node(self, disks: int, binary: Path, user: int = 0) -> Node:
         self.nodes_made += 1
         node = Node(self.nodes_made, self.home, binary, user)
+        node.disk_kind = self.disk_kind
+        if self.nodes:
+            node.keys = self.nodes[0].keys
         node.disks = [node.new_disk() for _ in range(disks)]
         self.nodes.append(node)
         return node
@@ -62,7 +72,7 @@ class Store:
     def start(self) -> None:
         """Starts the stopped nodes, except those without disks, which would look like new ones."""
         for node in self.nodes:
-            if node.is_running() or all(disk.fault in ("wiped", "unmounted") for disk in node.disks):
+            if node.is_running() or all(disk.fault in ("wiped", "unmounted", "failed") for disk in node.disks):
                 continue
             note(f"start {node} on {node.disks}")
             self.exits[node] = 0
@@ -96,9 +106,9 @@ class Store:
             else:
                 node.start(self.nodes)
 
-    def recover(self) -> None:
+    def recover(self, *options: str) -> str:
         self.stop(self.nodes, signal.SIGTERM)
-        words = ["recover", *(str(disk.path) for disk in self.disks), "--yes"]
+        words = ["recover", *(str(disk.path) for disk in self.disks), "--yes", *options]
         note("ashlar " + " ".join(words))
         if (delay := self.kill_delay()) is not None:
             self.interrupt(words, delay)
@@ -112,12 +122,16 @@ class Store:
         detail(output)
         self.next_steps = re.findall("ashlar (cluster confirm-restore|cluster snapshot release)", output)
         self.recoveries += 1
+        if "--from-generation" in output:
+            self.traffic.allow_rollback(self.traffic.last_write() - LOSS_SECONDS_MAX)
         self.start()
+        return output
 
     def until(self, goal: str, attempt: Callable[[], T]) -> T:
         """Repeats `attempt` while it raises `Unavailable`."""
         deadline, pause, reason = time.monotonic() + TIMEOUT_SECONDS, 0.1, ""
         while True:
+            self.traffic.raise_findings()
             self.supervise()
             try:
                 return attempt()
@@ -165,7 +179,7 @@ class Store:
         binary, env = self.binary, dict(ENV)
         if node:
             binary, env["ASHLAR_ADMIN_ENDPOINT"] = node.binary, f"http://{node.ip}:7401"
-            env |= {"ASHLAR_ACCESS_KEY": ACCESS_KEY, "ASHLAR_SECRET_KEY": SECRET_KEY}
+            env |= {"ASHLAR_ACCESS_KEY": node.keys.access_key, "ASHLAR_SECRET_KEY": node.keys.secret_key}
         done = subprocess.run([binary, *words], env=env, capture_output=True, text=True, timeout=timeout, check=False)
         assert "panicked at" not in done.stderr, done.stderr
         if done.returncode != 0:

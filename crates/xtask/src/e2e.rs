@@ -74,6 +74,7 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_deploy.py target/debug/ashlar"),
     (Tier::Cluster, "test_disks.py target/debug/ashlar"),
     (Tier::Cluster, "../operator/operate.py target/debug/ashlar --scripted --seeds 3,73,93,120"),
+    (Tier::Deep, "../operator/operate.py target/debug/ashlar --deep --seeds 1000-1019 --jobs 4"),
     (Tier::Cluster, "test_minio_settings.py target/debug/ashlar"),
     (Tier::Deep, "test_containers.py target/debug/ashlar"),
     (Tier::Deep, "test_systemd.py target/debug/ashlar"),

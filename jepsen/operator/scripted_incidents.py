@@ -1,0 +1,126 @@
+"""Fixed sequences in which the operator acts on the store's answers while clients write."""
+
+import incidents
+import oracle
+import revocations
+import rollbacks
+import steps
+import trust
+from machines import Disk
+from scripted import deep, script
+from store import Store
+
+HUNG_DISK_GAP_SECONDS_MAX = 15
+
+
+@script
+def a_backup_stays_restorable_across_a_recovery(store: Store) -> None:
+    incidents.deploy(store, 1, 3, Disk)
+    with rollbacks.restored_afterwards(store):
+        rollbacks.delete_objects(store)
+        rollbacks.recover(store)
+    oracle.expect_healthy(store)
+
+
+@deep
+def a_backup_stays_restorable_across_a_replacement(store: Store) -> None:
+    incidents.deploy(store, 3, 2, Disk)
+    with rollbacks.restored_afterwards(store):
+        rollbacks.delete_objects(store)
+        steps.replace_disk(store, store.disks[0])
+    oracle.expect_healthy(store)
+
+
+@script
+def a_second_recovery_undoes_overwrites(store: Store) -> None:
+    incidents.deploy(store, 1, 3, Disk)
+    with rollbacks.recovered_twice(store):
+        rollbacks.write_objects(store)
+    oracle.expect_healthy(store)
+
+
+@deep
+def a_second_recovery_undoes_a_profile_change(store: Store) -> None:
+    incidents.deploy(store, 1, 4, Disk)
+    with rollbacks.recovered_twice(store):
+        rollbacks.change_profile(store)
+    oracle.expect_healthy(store)
+
+
+@script
+def can_stop_accounts_for_a_failed_disk(store: Store) -> None:
+    incidents.deploy(store, 3, 2)
+    incidents.stop_nodes_beside_a_failed_disk(store, store.disks[1], store.nodes[1:])
+    oracle.expect_healthy(store)
+    assert any(trust.stop_if_allowed(store, store.nodes[1]) for _ in trust.attempts(trust.DETECTION_SECONDS)), (
+        "a node of the repaired cluster cannot be stopped"
+    )
+
+
+@deep
+def the_tolerance_accounts_for_idle_disks(store: Store) -> None:
+    incidents.deploy(store, 1, 6)
+    incidents.fail_idle_disks(store, disks_without_metadata(store))
+    oracle.expect_healthy(store)
+
+
+@deep
+def tolerated_disks_can_fail_and_be_detached(store: Store) -> None:
+    incidents.deploy(store, 1, 6)
+    with store.traffic.paused():
+        oracle.await_health(store)
+        assert trust.fail_tolerated(store, store.disks) == 2
+    for disk in store.disks[:2]:
+        trust.replace_as_advised(store, disk)
+    oracle.expect_healthy(store)
+
+
+@script
+def advice_after_a_controller_fault_destroys_nothing(store: Store) -> None:
+    incidents.deploy(store, 1, 6)
+    incidents.fail_controller(store, disks_without_metadata(store))
+    oracle.expect_healthy(store)
+
+
+@deep
+def writes_resume_while_the_first_disk_hangs(store: Store) -> None:
+    incidents.deploy(store, 1, 6)
+    seconds = incidents.hang_disk(store, store.disks[0], replaces=True)
+    oracle.expect_healthy(store)
+    assert seconds <= HUNG_DISK_GAP_SECONDS_MAX, f"writes resumed after {seconds:.1f} s"
+
+
+@script
+def a_root_key_revoked_while_a_node_is_stopped_stays_revoked(store: Store) -> None:
+    incidents.deploy(store, 3, 1, Disk)
+    revocations.revoke_and_recover(store, is_root=True, stopped=store.nodes[2:], age_seconds=steps.ARCHIVE_SECONDS)
+    oracle.expect_healthy(store)
+
+
+@deep
+def a_root_key_revoked_just_before_the_loss_stays_revoked(store: Store) -> None:
+    incidents.deploy(store, 3, 1, Disk)
+    for stopped in ([], store.nodes[2:]):
+        revocations.revoke_and_recover(store, is_root=True, stopped=stopped)
+        oracle.expect_healthy(store)
+
+
+@deep
+def a_user_key_revoked_while_a_node_is_stopped_stays_revoked(store: Store) -> None:
+    incidents.deploy(store, 3, 1, Disk)
+    revocations.revoke_and_recover(store, is_root=False, stopped=store.nodes[2:])
+    oracle.expect_healthy(store)
+
+
+@deep
+def a_user_key_revoked_just_before_the_loss_stays_revoked(store: Store) -> None:
+    incidents.deploy(store, 3, 1, Disk)
+    revocations.revoke_and_recover(store, is_root=False, stopped=[])
+    oracle.expect_healthy(store)
+
+
+def disks_without_metadata(store: Store) -> list[Disk]:
+    """Their failure leaves the node running, so that it can answer."""
+    disks = [disk for disk in store.disks if not disk.has_metadata()]
+    assert len(disks) == 3, f"expected three disks without metadata, but found {disks}"
+    return disks
