@@ -80,7 +80,8 @@ def restore(store: Store, backup: str) -> None:
             outdated = directory / "meta" if (directory / "identity.json").exists() else directory
             if outdated.exists():
                 shutil.rmtree(outdated)
-    detail(store.run("cluster", "snapshot", "restore", backup, f"--member={store.disks[0].path}"))
+    member = next(directory for disk in store.disks for directory in disk.node_directories())
+    detail(store.run("cluster", "snapshot", "restore", backup, f"--member={member}"))
     store.next_steps = ["cluster confirm-restore", "cluster snapshot release"]
 
 
