@@ -13,7 +13,13 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} objects are lost. List them with `ashlar cluster durability --worst 100`."
+          summary: "{{ $value }} objects are lost. List them with `ashlar cluster lost`."
+      - alert: AshlarObjectsUnreachable
+        expr: max by (job) (ashlar_cluster_fault_tolerance{domain="disk"}) < 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Objects may be unreachable. Bring back the disks and nodes that `ashlar status` lists, and keep their contents."
       - alert: AshlarNoRedundancy
         expr: ashlar_durability_objects{domain="disk", margin="0"} > 0
         for: 15m
@@ -25,7 +31,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has a failed disk. Find it with `ashlar disk ls` and replace it."
+          summary: "{{ $labels.instance }} has a failed disk. Find it with `ashlar status`, which gives the remedy."
       - alert: AshlarMetadataDiskFull
         expr: ashlar_raft_short_of_room > 0
         for: 1m

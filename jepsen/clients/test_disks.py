@@ -1,9 +1,12 @@
 """Disk paths, replacements, reported health and cluster metrics: test_disks.py BINARY."""
 
 import json
+import os
+import re
 from http.client import HTTPConnection
 
-from deployment import BUCKET, SIZES, Objects, main, wait
+from botocore.exceptions import ClientError
+from deployment import BUCKET, SIZES, Objects, is_ready, main, wait
 from nodes import peers, site, start_all
 from suite import check, equal
 
@@ -145,6 +148,63 @@ def degraded_writes_lower_the_tolerance_until_they_are_repaired(new):
     equal(verdict(node), ("degraded", 1))
     node.ask("job", "resume", "repair")
     wait("the repair", lambda: verdict(node) == ("healthy", 2))
+
+
+@check
+def readiness_fails_while_too_few_disks_work_but_a_restart_can_finish(new):
+    node = new(6).start()
+    filled(node)
+    until_healthy(node, 6)
+    for name in ["d4", "d5", "d6"]:
+        (node.dir / name / "disk").rename(node.dir / f"unplugged-{name}")
+    wait("the outage", lambda: not is_ready(node.admin))
+    equal(verdict(node), ("critical", -1))
+    report = json.loads(node.ask("cluster", "durability", "--json"))
+    assert report["unreachable"]["objects"] and not report["lost"], report
+    assert not node.accepts("cluster", "lost", "--accept")
+    restart(node)
+
+
+@check
+def lost_versions_are_listed_and_accepted_under_a_compliance_lock(new):
+    node = new(1).start("--audit-log", "audit.log")
+    node.ready()
+    s3, body = node.s3, b"damage this " * 2000
+    s3.create_bucket(Bucket=BUCKET, ObjectLockEnabledForBucket=True)
+    where = {"Bucket": BUCKET, "Key": "key"}
+    locked = where | {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": "2099-01-01T00:00:00Z"}
+    older = s3.put_object(Body=body, **locked)["VersionId"]
+    s3.put_object(Body=bytes(len(body)), **locked)
+    upload = where | {"UploadId": s3.create_multipart_upload(**locked)["UploadId"]}
+    parts = [{"PartNumber": 1, "ETag": s3.upload_part(Body=body, PartNumber=1, **upload)["ETag"]}]
+    newer = s3.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload)["VersionId"]
+    for segment in node.dir.glob("d1/disk/seg/*"):
+        with segment.open("r+b") as file:
+            for found in re.finditer(b"(damage this ){100}", file.read(1 << 20)):
+                os.pwrite(file.fileno(), b"!", found.start())
+
+    def fails(request, version):
+        try:
+            request(VersionId=version, **where)
+        except ClientError:
+            return True
+        return False
+
+    def lost(*flags):
+        page = json.loads(node.ask("cluster", "lost", "--json", *flags))
+        return [(one["version_id"], one["accepted"]) for one in page["lost"]], page["next"]
+
+    assert fails(s3.get_object, older) and fails(s3.get_object, newer)
+    first, token = lost("--limit", "1")
+    equal(first + lost("--after", token)[0], [(newer, False), (older, False)])
+    assert not node.accepts("cluster", "lost", "--after", token[:-2])
+    lost("--accept", "--bucket", BUCKET, "--key", "key", "--version-id", older)
+    equal((lost()[0], verdict(node)[0]), ([(newer, False), (older, True)], "critical"))
+    assert newer in node.ask("cluster", "lost", "--accept")
+    equal(verdict(node)[0], "degraded")
+    assert fails(s3.delete_object, older)
+    equal(len(s3.list_object_versions(Bucket=BUCKET)["Versions"]), 3)
+    wait("the audit log", lambda: f"1 lost versions: {BUCKET}/key ({older})" in (node.dir / "audit.log").read_text())
 
 
 @check

@@ -89,13 +89,15 @@ function pause(selected) {
 
 function audit() {
   const submit = async () => {
-    const result = await post("/cluster/audit");
+    const { durability, shards, orphans } = (await post("/cluster/audit/report")).report;
+    const unreadable = durability.by_margin.disk?.[-1]?.objects ?? 0;
     const rows = [
-      ["Objects checked", result.objects],
-      ["Lost objects", result.lost_objects],
-      ["Shards to repair", result.missing_shards],
-      ["Shards not checked", result.unknown_shards],
-      ["Orphaned extents", result.orphans],
+      ["Objects checked", durability.all.objects],
+      ["Lost objects", durability.lost.objects],
+      ["Unreachable until disks return", unreadable - durability.lost.objects],
+      ["Shards to repair", shards.missing + shards.lost + shards.damaged],
+      ["Shards not checked", shards.unknown],
+      ["Orphaned extents", orphans],
     ];
     return () => show("Audit result", facts(rows.map(([name, number]) => [name, number.toLocaleString()])));
   };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 pub struct Readiness {
     conditions: Arc<Mutex<BTreeMap<&'static str, Option<String>>>>,
     cause: Arc<Mutex<Option<String>>>,
+    outage: Arc<Mutex<Option<String>>>,
     borne: Arc<Mutex<BTreeSet<&'static str>>>,
     remarks: Arc<Mutex<BTreeMap<&'static str, String>>>,
 }
@@ -64,6 +65,16 @@ impl Readiness {
     /// Sets the probable cause of unmet conditions. It is listed first among the reasons and does not affect readiness.
     pub fn set_cause(&self, cause: Option<String>) {
         *self.cause.lock() = cause;
+    }
+
+    /// Sets the reason why the cluster cannot serve objects. It fails `/health/ready` and nothing else, because the
+    /// node must keep working to end the outage.
+    pub fn set_outage(&self, reason: Option<String>) {
+        *self.outage.lock() = reason;
+    }
+
+    pub(crate) fn outage(&self) -> Option<String> {
+        self.outage.lock().clone()
     }
 
     /// Why it is not ready.

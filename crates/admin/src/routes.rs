@@ -162,7 +162,7 @@ fn router(state: AdminState) -> Router {
 
 /// For whoever starts the nodes anew, one after the other: he must not go on while a range lacks its voters.
 async fn ready(State(state): State<AdminState>) -> Response {
-    health(&state.readiness, state.readiness.is_ready())
+    health(&state.readiness, state.readiness.is_ready() && state.readiness.outage().is_none())
 }
 
 /// For whoever sends clients to the nodes.
@@ -172,7 +172,9 @@ async fn serves(State(state): State<AdminState>) -> Response {
 
 fn health(readiness: &Readiness, is_well: bool) -> Response {
     let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let (ready, reasons) = (readiness.is_ready(), readiness.reasons());
+    let (outage, mut reasons) = (readiness.outage(), readiness.reasons());
+    let ready = readiness.is_ready() && outage.is_none();
+    reasons.extend(outage);
     let remarks = readiness.remarks();
     (status, Json(json!({ "ready": ready, "reasons": reasons, "remarks": remarks })))
         .into_response()

@@ -20,6 +20,7 @@ pub mod inventory;
 pub mod jobs;
 pub mod key_protection;
 pub mod lifecycle;
+pub mod losses;
 pub mod metadata;
 pub mod migration;
 pub mod quotas;

@@ -23,6 +23,7 @@ mod disks;
 mod groups;
 mod identities;
 mod load;
+mod losses;
 mod merges;
 mod metering;
 mod nodes;
@@ -87,6 +88,7 @@ pub struct Root {
     kept: Vec<KeptFrom>,
     metering: metering::Metering,
     removals: BTreeSet<ashlar_types::Removal>,
+    losses: losses::AcceptedLosses,
     /// Work that stands still, by kind; also pauses that have ended by themselves.
     pauses: Pauses,
     /// By which the cluster applies.

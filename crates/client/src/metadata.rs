@@ -10,6 +10,7 @@ mod history;
 mod journal;
 mod lifecycle;
 pub(crate) mod listing;
+mod losses;
 mod metering;
 mod migration;
 mod notifications;

@@ -5,9 +5,9 @@
 
 use crate::DataNode;
 use crate::inventory::{PAGE_SHARDS, damaged, held};
-use ashlar_store::{ShardKey, Store};
+use ashlar_store::{Damage, ShardKey, Store};
 use ashlar_types::{DiskId, ExtentId, HeldShard, SessionId, Slot};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Index pages that one call reads.
 const STEP_PAGES: usize = 16;
@@ -77,6 +77,21 @@ impl Census {
             }
         }
         Ok((absent, damaged))
+    }
+
+    /// Those of `shards` whose content was read and failed its checksum. An I/O error proves nothing about the content.
+    pub fn corrupt(
+        &self,
+        node: &DataNode,
+        mut shards: Vec<ShardId>,
+    ) -> Result<Vec<ShardId>, String> {
+        let damaged = self.store(node)?.damaged_shards().into_iter();
+        let corrupt: BTreeSet<ShardId> = damaged
+            .filter(|(_, damage)| *damage == Damage::Content)
+            .map(|(key, _)| (key.extent, key.slot))
+            .collect();
+        shards.retain(|shard| corrupt.contains(shard));
+        Ok(shards)
     }
 
     /// Some of the unmarked shards that still exist, and the position to continue after.

@@ -14,6 +14,7 @@ mod inventory;
 mod jobs;
 mod key_protection;
 mod lifecycle;
+mod losses;
 mod metadata;
 mod migration;
 pub(crate) mod minio;
@@ -43,6 +44,7 @@ pub(crate) fn routes() -> Routes {
     status::add(&mut routes);
     topology::add(&mut routes);
     lifecycle::add(&mut routes);
+    losses::add(&mut routes);
     migration::add(&mut routes);
     usage::add(&mut routes);
     quotas::add(&mut routes);

@@ -326,6 +326,8 @@ pub enum RootOp {
         /// The change.
         op: Box<Self>,
     },
+    /// Records that an operator has accepted the loss of these extents. It changes no object.
+    AcceptLosses(Vec<crate::ExtentId>),
 }
 
 /// One command to the root.
@@ -615,6 +617,8 @@ pub enum RootQuery {
     InventoryWork(Option<crate::bucket_inventory::Calendar>),
     /// The targets that transforms use, in the account with this id or in all.
     TransformTargets(Option<String>),
+    /// Those of these extents whose loss was accepted.
+    AcceptedLosses(Vec<crate::ExtentId>),
 }
 
 /// How the root answers.
@@ -681,6 +685,8 @@ pub enum RootAnswer {
     InventoryWork(Vec<crate::bucket_inventory::InventoryWork>),
     /// Each bucket with transforms, and the names of their targets.
     TransformTargets(Vec<(Bucket, Vec<String>)>),
+    /// The answer to [`RootQuery::AcceptedLosses`].
+    AcceptedLosses(Vec<crate::ExtentId>),
 }
 
 /// A session that is open.

@@ -175,6 +175,7 @@ impl RootOp {
             }
             Self::RecordUsage(_) | Self::SetClassProfile { .. } => SETTINGS_VERSIONS.root,
             Self::SetVersioning { .. } => OBJECT_VERSIONS.root,
+            Self::AcceptLosses(_) => INCIDENT_VERSIONS.root,
             Self::Identity(op) => op.apply_version(),
             Self::Follow { op, .. } => op.apply_version().max(REPLICATION_VERSIONS.root),
             Self::CreateBucketWith { settings, .. } => {

@@ -1,6 +1,7 @@
 //! `ashlar cluster`.
 
 mod access;
+mod lost;
 mod snapshot;
 
 use crate::cli::cluster::snapshot::SnapshotVerb;
@@ -40,6 +41,11 @@ enum ClusterVerb {
         #[arg(long, default_value_t = 86_400)]
         age_seconds: u64,
     },
+    /// List the object versions that are lost, or accept their loss.
+    ///
+    /// The command scans the metadata and checks the disks. A version that an offline or failed disk may bring back is
+    /// unreachable: it is only counted, and never accepted.
+    Lost(lost::LostArgs),
     /// Back up and restore metadata. Backups do not contain shard data.
     Snapshot {
         #[command(subcommand)]
@@ -66,6 +72,7 @@ pub(crate) async fn run(host: Host, args: ClusterArgs) -> Result<()> {
         ClusterVerb::RotateRootKey(rotate) => access::rotate(&host, &args.ask, rotate).await?,
         ClusterVerb::RotateAuthority => access::rotate_authority(&host, &args.ask).await?,
         ClusterVerb::ConfirmRestore => access::confirm_restore(&host, &args.ask).await?,
+        ClusterVerb::Lost(lost) => lost::run(&host, &args.ask, lost).await?,
         ClusterVerb::Audit => {
             let report = member(&host, &args.ask)?.audit(Duration::ZERO).await?;
             print!("{}", output::audit::audit(&report, args.ask.json)?);

@@ -204,6 +204,10 @@ impl Root {
                 Ok(done())
             }
             RootOp::ScheduleRemoval(removal) => self.schedule_removal(txn, *removal),
+            RootOp::AcceptLosses(extents) => {
+                self.losses.accept(txn, extents);
+                Ok(done())
+            }
             RootOp::PauseWork { kind, for_ms, all } => {
                 self.pause_work(txn, *kind, *for_ms, *all);
                 Ok(done())

@@ -5,7 +5,7 @@ use super::rows::{
     RetainedQuotaRow, RootHash, RootHead, RootVotersRow, SessionFloorRow, SparedRow, TokenRow,
     field, interval, row_key,
 };
-use super::{GroupFloorRow, ProfileRow, Root, identities, metering, topology};
+use super::{GroupFloorRow, ProfileRow, Root, identities, losses, metering, topology};
 use crate::txn::{Txn, row_hash};
 use crate::{CatalogError, KNOWN_VERSIONS, View, Writes, key};
 use ashlar_types::{
@@ -91,6 +91,7 @@ impl Root {
             metering: metering::Metering::default(),
             removals: BTreeSet::new(),
             pauses: Pauses::default(),
+            losses: losses::AcceptedLosses::default(),
             versions: ApplyVersions::FIRST,
             known: KNOWN_VERSIONS.root,
             hash: 0,
@@ -164,6 +165,7 @@ impl Root {
             field::REMOVAL => {
                 self.removals.insert(decode(value)?);
             }
+            field::ACCEPTED_LOSSES => self.losses.load(short()?, value)?,
             field::PAUSES => self.pauses = decode(value)?,
             field::IDENTITY | field::JOURNAL => self.identities.load(row, value)?,
             field::SPARED => self.spared = decode::<SparedRow>(value)?.0,

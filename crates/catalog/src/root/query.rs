@@ -66,6 +66,9 @@ impl Root {
             }
             RootQuery::DailyUsage { after } => RootAnswer::DailyUsage(self.metering.page(after)),
             RootQuery::Removals => RootAnswer::Removals(self.removals.iter().copied().collect()),
+            RootQuery::AcceptedLosses(extents) => {
+                RootAnswer::AcceptedLosses(self.losses.among(extents))
+            }
             RootQuery::HistoryWork(now_ms) => RootAnswer::HistoryWork(self.history_work(*now_ms)),
             RootQuery::InventoryWork(calendar) => {
                 RootAnswer::InventoryWork(self.inventory_work(*calendar))

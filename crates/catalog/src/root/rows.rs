@@ -38,6 +38,7 @@ pub(super) mod field {
     pub(crate) const SETTING: u8 = 33;
     pub(crate) const IDENTITY: u8 = 40;
     pub(crate) const JOURNAL: u8 = 41;
+    pub(crate) const ACCEPTED_LOSSES: u8 = 50;
     pub(crate) const HASH: u8 = 255;
 }
 

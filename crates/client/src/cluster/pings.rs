@@ -64,6 +64,11 @@ impl Client {
         self.0.pings_wanted.store(true, Ordering::Relaxed);
     }
 
+    /// The disks in use that were offline, failed or full at the last ping.
+    pub fn unhealthy_disks(&self) -> Vec<DiskId> {
+        self.0.health.unhealthy(&self.map()).into_iter().map(|(_, disk)| disk).collect()
+    }
+
     /// A value that changes with the set of unhealthy disks.
     pub fn disk_health_digest(&self) -> u64 {
         let disks = self.0.health.unhealthy(&self.map());

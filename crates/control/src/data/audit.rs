@@ -7,11 +7,13 @@
 mod assessment;
 mod batch;
 mod censuses;
+mod disk_states;
 mod disks;
 mod dispatch;
 mod durability;
 mod gauges;
 mod liveness;
+mod losses;
 mod orphans;
 mod pass;
 mod progress;
@@ -25,8 +27,10 @@ mod sweep;
 mod walk;
 
 pub use assessment::Assessment;
+pub use disk_states::DiskStates;
 pub use durability::{Count, DOMAINS, Domain, Durability, Histogram, Margins};
 pub(crate) use liveness::Liveness;
+pub use losses::{Loss, LossPage, LossPosition};
 pub use orphans::OrphanPolicy;
 pub use report::{AuditReport, ObjectStanding, ShardCounts, SilentDisk};
 pub use service::AuditService;
@@ -35,10 +39,10 @@ pub use stop::CanStop;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use anyhow::{Context, Result};
 use ashlar_admin::Readiness;
-use ashlar_client::Client;
+use ashlar_client::{Client, Failure};
 use ashlar_host::{Host, Monotonic};
 use ashlar_node::DataNode;
-use ashlar_types::{Cause, ClusterMap, Job, NodeId, WorkKind, decode};
+use ashlar_types::{Cause, ClusterMap, Interval, Job, NodeId, WorkKind, decode};
 use censuses::Censuses;
 use gauges::show;
 use orphans::OrphanGuard;
@@ -56,6 +60,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Between two checks whether the gauges still describe the cluster.
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
 const NO_MEMBERSHIP: &str = "cannot determine the current fault tolerance (check that a majority of the metadata nodes is running)";
+const NOT_COUNTED: &str = "some data may need this node, and no audit of the present state rules that out; wait for repairs and moves to finish, or retry with --age-seconds 0";
+const ALREADY_UNREACHABLE: &str = "some objects are already unreachable, and may need this node; bring the other disks back first (see `ashlar status`)";
 
 /// Does passes, and keeps what the last one has found.
 pub struct Auditor {
@@ -171,7 +177,8 @@ impl Auditor {
         self.youngest_and_fingerprint().await.map(|(report, _)| report)
     }
 
-    async fn youngest_and_fingerprint(&self) -> Option<(AuditReport, Option<u64>)> {
+    /// The same, and the fingerprint of the cluster state that it describes, if its node reports one.
+    pub async fn youngest_and_fingerprint(&self) -> Option<(AuditReport, Option<u64>)> {
         let map = self.client.map();
         let others = map.nodes.values().filter(|node| node.id != self.node);
         let calls = others.map(|node| self.client.last_audit_of(&node.address));
@@ -211,6 +218,57 @@ impl Auditor {
             }
         }
         self.pass().await
+    }
+
+    /// Whether `node` can be stopped, and the audit that supplied the counts. An earlier audit is enough only if the
+    /// present state shows that no data needs the node.
+    pub async fn can_stop(
+        &self,
+        node: NodeId,
+        age_max: Duration,
+    ) -> Result<(CanStop, AuditReport)> {
+        let began = self.host.clock.now();
+        let mut report = self.recent(age_max).await?;
+        let mut is_new = Duration::from_millis(report.age_ms.saturating_add(report.took_ms))
+            <= self.host.clock.now() - began;
+        loop {
+            let map = self.client.map_now().await.context(NO_MEMBERSHIP)?;
+            let now = Liveness::observe(&self.client, &map).await.context(NO_MEMBERSHIP)?;
+            let found = Assessment::of(&self.host, &self.client, &now, Some(&report), 0).await?;
+            let is_needed = found.needed_nodes.contains(&node);
+            if is_needed && !is_new && reuse::is_quick(&report) {
+                (report, is_new) = (self.pass().await?, true);
+                continue;
+            }
+            report.without_majority = now.needed_voters();
+            let mut verdict = CanStop::judge(&report, &map, &now.nodes, node);
+            verdict.check_disks(&map, &now.disks);
+            if is_needed && verdict.can() {
+                let then = self.last().as_ref().map(|ended| ended.fingerprint);
+                let is_current =
+                    is_new && then.is_some_and(|then| found.agrees_with(&report, then));
+                let holds_data = map
+                    .disks
+                    .values()
+                    .any(|disk| disk.node == node && now.disks.working.contains(&disk.id));
+                if !is_current {
+                    verdict.refusals.push(NOT_COUNTED.to_owned());
+                } else if holds_data && report.durability.unreachable().objects > 0 {
+                    verdict.refusals.push(ALREADY_UNREACHABLE.to_owned());
+                }
+            }
+            return Ok((verdict, report));
+        }
+    }
+
+    /// A page of up to `limit` lost versions among `keys`. `after` must come from a listing of the same keys.
+    pub async fn losses(
+        &self,
+        keys: Interval,
+        after: Option<LossPosition>,
+        limit: usize,
+    ) -> Result<LossPage, Failure> {
+        Box::pin(losses::list(&self.peers(), keys, after, limit)).await
     }
 
     fn age(&self) -> Option<Duration> {
@@ -320,6 +378,12 @@ impl Worker for GaugeRefresh {
         if auditor.is_published.load(Ordering::Relaxed) {
             let limit = (!is_current).then(|| now.map_or(Margins::UNREADABLE, |now| now.weakest()));
             gauges::show_margins(&report, limit);
+            // A later audit on another node may have found the objects deleted, or their loss accepted.
+            if report.durability.lost.objects > 0
+                && let Some(newest) = auditor.youngest().await
+            {
+                gauges::show_lost(&newest);
+            }
         }
         let has_changed = !is_current || reuse::is_transient(&report);
         let is_outdated = has_changed && !reuse::is_recent(&report, SETTLE);

@@ -13,10 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const LOW_SPACE_PERCENT: u64 = 5;
 const DISKS_NAMED_MAX: usize = 6;
 const ADD_SPACE: &str = "delete objects, or add disks with `ashlar disk add`";
+const BRING_BACK: &str = "check the devices, their controller and their mounts, then start or restart the node; keep the contents of every disk";
 
 /// Findings that the status does not contain.
 pub(super) struct Evidence {
     pub(super) lost_objects: u64,
+    /// `None` unless the last audit saw the present disks and voters.
+    pub(super) unreachable_objects: Option<u64>,
     /// The configured profile, if the one in use has less parity.
     pub(super) unmet_profile: Option<Profile>,
     pub(super) assessment: Option<Assessment>,
@@ -27,21 +30,18 @@ pub(super) struct Evidence {
 /// The problems, worst first.
 pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
     let lost_objects = evidence.lost_objects;
-    let mut problems = Vec::from_iter(availability(status));
+    let mut problems = Vec::from_iter(availability(status, evidence));
     if lost_objects > 0 {
-        let remedy =
-            "list them with `ashlar cluster durability`, then upload them again or delete them";
+        let caveat =
+            evidence.unreachable_objects.map_or(", but the cluster has changed since", |_| "");
+        let remedy = "list them with `ashlar cluster lost`; restore the listed versions from another copy, or run `ashlar cluster lost --accept`; `ashlar cluster audit` updates this count";
         problems.push(problem(
             Critical,
-            format!("the last audit found {lost_objects} lost objects"),
+            format!("the last audit found {lost_objects} lost objects{caveat}"),
             remedy,
         ));
     }
-    problems.extend(status.nodes.iter().filter(|node| !node.online).map(offline));
-    for node in status.nodes.iter().filter(|node| node.online) {
-        let disks = status.disks.iter().filter(|disk| disk.node == node.node);
-        problems.extend(disks.filter_map(|disk| of_disk(disk, &node.name)));
-    }
+    problems.extend(hardware(status, evidence));
     if let Some(assessment) = &evidence.assessment {
         problems.extend(redundancy(status, assessment));
         problems.extend(shared_devices(status, assessment));
@@ -69,7 +69,27 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
     problems
 }
 
-fn availability(status: &Status) -> Option<Problem> {
+fn hardware(status: &Status, evidence: &Evidence) -> Vec<Problem> {
+    let is_unreachable = evidence.unreachable_objects > Some(0)
+        || evidence
+            .assessment
+            .as_ref()
+            .is_some_and(|found| found.has_unreachable_group && found.tolerance.disk < 0);
+    // Hardware that may hold the only way back to some data must not be replaced or given up.
+    let keep = |found: Problem| match is_unreachable {
+        true => Problem { remedy: BRING_BACK.to_owned(), ..found },
+        false => found,
+    };
+    let mut problems: Vec<_> =
+        status.nodes.iter().filter(|node| !node.online).map(offline).map(keep).collect();
+    for node in status.nodes.iter().filter(|node| node.online) {
+        let disks = status.disks.iter().filter(|disk| disk.node == node.node);
+        problems.extend(disks.filter_map(|disk| of_disk(disk, &node.name)).map(keep));
+    }
+    problems
+}
+
+fn availability(status: &Status, evidence: &Evidence) -> Option<Problem> {
     let (summary, remedy) = match &status.tolerance {
         None if status.has_quorum => {
             let summary = "the cluster responds slowly, so this report is incomplete";
@@ -86,11 +106,29 @@ fn availability(status: &Status) -> Option<Problem> {
         Some(_) if status.profile.is_none() => {
             ("the cluster has too few disks to store objects", "start the remaining data nodes")
         }
-        Some(tolerance) if tolerance.disks.min(tolerance.nodes) < 0 => (
-            "too many disks or nodes are offline, so some objects may be unreadable",
-            "bring them back; `ashlar cluster durability` counts the affected objects; if a majority of the metadata replicas is lost for good, run `ashlar recover`",
+        Some(_) => return outage(evidence.assessment.as_ref()?, evidence.unreachable_objects),
+    };
+    Some(problem(Critical, summary, remedy))
+}
+
+fn outage(now: &Assessment, unreachable_objects: Option<u64>) -> Option<Problem> {
+    const CAUSE: &str = "too many disks or nodes are offline or have failed";
+    const REMEDY: &str = "bring them back; `ashlar cluster durability` counts the affected objects; if they are destroyed, see \"Objects are unreadable\" in the troubleshooting guide";
+    let is_short = now.tolerance.disk.min(now.tolerance.node) < 0;
+    let (summary, remedy) = match unreachable_objects {
+        _ if !now.has_majorities => (
+            format!("{CAUSE}, so some metadata is unreachable"),
+            "bring them back; if a majority of the metadata replicas is lost for good, run `ashlar recover`",
         ),
-        Some(_) => return None,
+        Some(count @ 1..) => (format!("{CAUSE}, so {count} objects are unreachable"), REMEDY),
+        // Otherwise the disks were given up, and the audit has counted the losses.
+        _ if is_short && (now.has_unreachable_group || unreachable_objects.is_none()) => {
+            (format!("{CAUSE}, so some objects may be unreachable"), REMEDY)
+        }
+        _ if !now.takes_writes => {
+            (format!("{CAUSE}, so writes fail"), "bring them back or replace them")
+        }
+        _ => return None,
     };
     Some(problem(Critical, summary, remedy))
 }
@@ -163,7 +201,7 @@ fn of_disk(disk: &DiskInfo, node: &str) -> Option<Problem> {
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
         ("dead", _) => format!("run `ashlar disk replace {id} NEW_DIRECTORY --wait`"),
         ("healthy" | "draining" | "full", _) if disk.free_bytes.is_some() => format!(
-            "shards are repaired automatically if enough others are intact; if this persists, run `ashlar cluster audit` and list the lost objects with `ashlar cluster durability`; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
+            "shards are repaired automatically if enough others are intact; if this persists, run `ashlar cluster audit` and list the lost objects with `ashlar cluster lost`; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
         ),
         _ => format!(
             "check the device and its mount and restart the node, or run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
@@ -231,8 +269,9 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
     for node in nodes {
         let texts =
             node.health.iter().flat_map(|health| health.reasons.iter().chain(&health.remarks));
-        for text in texts.filter(|text| !text.starts_with("paused:") && !text.starts_with("disks:"))
-        {
+        let is_covered =
+            |text: &str| matches!(text.split(':').next(), Some("paused" | "disks" | "data"));
+        for text in texts.filter(|text| !is_covered(text)) {
             reports.entry(text).or_default().push(&node.name);
         }
     }
@@ -287,6 +326,6 @@ mod tests {
         };
         let found = of_disk(&disk, "one").expect("damage is a problem");
         assert!(found.summary.ends_with("some objects may be unreadable"), "{}", found.summary);
-        assert!(found.remedy.contains("`ashlar cluster durability`"), "{}", found.remedy);
+        assert!(found.remedy.contains("`ashlar cluster lost`"), "{}", found.remedy);
     }
 }

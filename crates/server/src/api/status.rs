@@ -8,6 +8,7 @@ use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
 use crate::api::{site_problems, target_problems, targets};
+use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
 use ashlar_api::status::{
@@ -16,10 +17,10 @@ use ashlar_api::status::{
 use ashlar_api::targets::TargetInfo;
 use ashlar_api::topology::{DiskInfo, NodeInfo};
 use ashlar_api::{ApiError, Empty};
-use ashlar_control::data::audit::Margins;
+use ashlar_control::data::audit::{CanStop, Margins};
 use ashlar_control::ops::bucket_usage::{self, BucketUsage, BucketsReport};
 use ashlar_control::ops::jobs;
-use ashlar_types::{ClusterMap, Profile};
+use ashlar_types::{ClusterMap, NodeId, Profile};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     let review = Arc::<PolicyReview>::default();
     routes.add(&api::STATUS, move |services, _, _| status(services, Arc::clone(&review)));
     routes.add(&api::NODE_HEALTH, node_health);
+    routes.add(&STOP_REPORT, stop_report);
     routes.add(&api::TRAFFIC, traffic);
     routes.add(&api::NODE_TRAFFIC, |services, _, _| async move { Ok(services.traffic.report()) });
 }
@@ -73,7 +75,9 @@ pub(super) async fn gather(services: &Services) -> Report {
         within(services, timeout, jobs::gather(client)),
         within(services, timeout, removals::progress(client)),
         within(services, timeout, client.replicas_now()),
-        within(services, timeout, async { services.auditor.youngest().await.ok_or(()) }),
+        within(services, timeout, async {
+            services.auditor.youngest_and_fingerprint().await.ok_or(())
+        }),
     );
     let overview = Overview { map, nodes: pings };
     let draining: Vec<String> =
@@ -99,7 +103,13 @@ pub(super) async fn gather(services: &Services) -> Report {
         |wanted: &Profile| overview.map.wide.is_some_and(|used| used.parity < wanted.parity);
     let now_ms = services.host.clock.wall_ms();
     let evidence = problems::Evidence {
-        lost_objects: audit.map_or(0, |audit| audit.durability.lost.objects),
+        lost_objects: audit.as_ref().map_or(0, |(report, _)| report.durability.lost.objects),
+        unreachable_objects: match (&assessment, &audit) {
+            (Some(now), Some((report, Some(then)))) if now.agrees_with(report, *then) => {
+                Some(report.durability.unreachable().objects)
+            }
+            _ => None,
+        },
         unmet_profile: services.config.profile().ok().flatten().filter(is_unmet),
         assessment,
         key_problem: key_protection::problem(&keys),
@@ -121,6 +131,23 @@ pub(super) async fn gather(services: &Services) -> Report {
     let notes = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
     status.problems.extend(notes.unwrap_or_default());
     Report { status, buckets, targets: targets.targets }
+}
+
+async fn stop_report(
+    services: Arc<Services>,
+    _: Call,
+    request: CheckStop,
+) -> Result<StopReport, ApiError> {
+    let (node, age_max) = (NodeId(request.node), Duration::from_millis(request.age_ms));
+    let map = services.client.map_now().await.map_err(ApiError::unavailable)?;
+    if !map.nodes.contains_key(&node) {
+        return Err(ApiError::not_found(format!("there is no {node}")));
+    }
+    // This makes the nodes check their disks.
+    ask_all(&services, &map, &api::NODE_HEALTH).await;
+    let checked = Box::pin(services.auditor.can_stop(node, age_max)).await;
+    let (CanStop { refusals, remarks, .. }, audit) = checked.map_err(ApiError::unavailable)?;
+    Ok(StopReport { refusals, remarks, audit })
 }
 
 async fn node_health(services: Arc<Services>, _: Call, _: Empty) -> Result<NodeHealth, ApiError> {

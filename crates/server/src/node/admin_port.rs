@@ -6,6 +6,7 @@ use crate::api::gauges::ClusterGauges;
 use crate::api::services::Services;
 use crate::config::NodeConfig;
 use crate::identity::Identity;
+use crate::member::outage::report_outages;
 use anyhow::Result;
 use ashlar_admin::{AdminState, Api, Console, CurrentTls, LocalGateway};
 use ashlar_control::worker::runner::Runner;
@@ -35,6 +36,8 @@ pub(super) async fn start(
     runner.spawn_graceful("admin port", serving);
     runner.start(ClusterGauges(parts.services.clone()));
     runner.spawn("sample traffic", traffic.clone().record(host.clone()));
+    let outages = report_outages(host.clone(), parts.services.client.clone(), readiness.clone());
+    runner.spawn("report data outages", outages);
     let roster = parts.roster.clone();
     runner.spawn("report unreachable nodes", roster.report_unreachable(readiness.clone()));
     Ok(())

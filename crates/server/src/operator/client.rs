@@ -12,6 +12,7 @@ use crate::operator::operations::{
     RETAIN_DELETED, ReplicaStep, Replicas, Report, RetainDeleted, SET_PROFILE_REPORT,
     parse_retention_token, retention_token,
 };
+use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::transport::{LocalPort, PeerTransport};
 use crate::operator::views;
 use crate::sealed::is_sealed;
@@ -225,6 +226,11 @@ impl Member {
             Some(Report { report }) => Ok(report),
             None => self.rpc_audit(age_ms).await,
         }
+    }
+
+    /// `None` if the member's release lacks the operation.
+    pub(super) async fn stop_report(&self, request: &CheckStop) -> Result<Option<StopReport>> {
+        self.call(SCAN, &STOP_REPORT, request).await
     }
 
     /// Which nodes hold which range: the root, then the others in the order of keys.

@@ -1,9 +1,11 @@
-//! Keeps a disk in the cluster until its node's metadata has left it.
+//! Keeps a disk in the cluster until its node's metadata has left it, and while unreachable data may need it.
 
 use crate::operator::client::Member;
 use crate::operator::node_removal::until_over;
+use crate::operator::views::status_of;
 use anyhow::Result;
 use ashlar_client::{Client, Failure};
+use ashlar_control::data::audit::DiskStates;
 use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep, DisksChange, slots_on};
 use ashlar_host::Host;
 use ashlar_types::{Disk, DiskId, DiskState};
@@ -42,9 +44,19 @@ pub(super) async fn refusals(
         !matches!(disk.state, DiskState::Healthy | DiskState::Removed)
             && slots_on(&map, disk.id) == 0
     };
+    let pings = client.ping_nodes(&map).await;
+    let is_outage = DiskStates::new(&map, &pings).has_unreachable_group(&map);
     for &Disk { id, node, state, .. } in
         change.disks.iter().filter_map(|id| map.disks.get(id)).filter(is_removable)
     {
+        let status = pings.iter().find_map(|ping| status_of(ping, id));
+        if is_outage
+            && state.is_read()
+            && status.is_some_and(|status| status.writable && status.shards > 0)
+        {
+            refusals.push(format!("disk {id} still holds shards, and data on other disks is unreachable: bring those disks back first (see `ashlar status`)"));
+            continue;
+        }
         let has_replicas = directory.ranges.iter().any(|one| one.range.voters.contains(&node));
         let Some(owner) = map.nodes.get(&node) else { continue };
         refusals.push(match client.metadata_copies(owner).await {

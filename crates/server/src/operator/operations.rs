@@ -50,6 +50,12 @@ pub(crate) const AUDIT_REPORT: Operation<AuditAge, Report<AuditReport>> = Operat
     Scope::Cluster,
     "Audit the data, with a full report",
 );
+pub(crate) const STOP_REPORT: Operation<CheckStop, StopReport> = Operation::post(
+    "/nodes/can-stop/report",
+    action::AUDIT,
+    Scope::Cluster,
+    "Check whether a node can be stopped, with a full report",
+);
 pub(crate) const GET_PROFILE_REPORT: Operation<SelectBucket, Report<ProfileReport>> =
     Operation::get(
         "/buckets/profile/report",
@@ -185,6 +191,29 @@ pub(crate) struct AttachedDisk {
     pub(crate) capacity_bytes: u64,
     /// The free space in a dry run, otherwise 0.
     pub(crate) free_bytes: u64,
+}
+
+/// A node that is to be stopped.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CheckStop {
+    /// The number of the node.
+    pub(crate) node: u64,
+    /// Reuse an audit up to this old. By default a new one runs.
+    #[serde(default)]
+    pub(crate) age_ms: u64,
+}
+
+/// The effect of stopping a node.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct StopReport {
+    /// The reasons not to stop it.
+    pub(crate) refusals: Vec<String>,
+    /// The effect on the fault tolerance.
+    pub(crate) remarks: Vec<String>,
+    /// The audit that supplied the counts.
+    #[schemars(with = "Map<String, Value>")]
+    pub(crate) audit: AuditReport,
 }
 
 /// The required freshness of an audit.

@@ -1,9 +1,10 @@
 //! Checks whether a node can be stopped.
 
 use crate::operator::client::Member;
+use crate::operator::operations::{CheckStop, StopReport};
 use crate::operator::select;
 use anyhow::Result;
-use ashlar_control::data::audit::{AuditReport, CanStop};
+use ashlar_control::data::audit::{AuditReport, CanStop, DiskStates};
 use ashlar_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,6 +17,20 @@ pub async fn can_stop(
 ) -> Result<(CanStop, AuditReport)> {
     let overview = member.overview().await?;
     let node = select::node_named(&overview, name)?;
+    let age_ms = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
+    match member.stop_report(&CheckStop { node: node.0, age_ms }).await? {
+        Some(StopReport { refusals, remarks, audit }) => {
+            Ok((CanStop { node, refusals, remarks }, audit))
+        }
+        None => with_older_member(member, node, age_max).await,
+    }
+}
+
+async fn with_older_member(
+    member: &Member,
+    node: NodeId,
+    age_max: Duration,
+) -> Result<(CanStop, AuditReport)> {
     let mut report = member.audit(age_max).await?;
     // nodes can fail during a long audit, and older members reuse a report by age alone
     let overview = member.overview().await?;
@@ -27,5 +42,7 @@ pub async fn can_stop(
         report = member.audit(Duration::ZERO).await?;
     }
     let answering = report.answered.iter().copied().collect();
-    Ok((CanStop::judge(&report, &overview.map, &answering, node), report))
+    let mut verdict = CanStop::judge(&report, &overview.map, &answering, node);
+    verdict.check_disks(&overview.map, &DiskStates::new(&overview.map, &overview.nodes));
+    Ok((verdict, report))
 }

@@ -4,6 +4,7 @@
 
 mod admin;
 mod archive;
+mod assessment;
 mod audit;
 mod backup;
 mod cluster;

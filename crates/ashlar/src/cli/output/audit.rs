@@ -3,14 +3,31 @@
 use crate::cli::output::format::{as_json, bytes, table};
 use crate::cli::output::verified::Verified;
 use anyhow::Result;
-use ashlar::audit::{AuditReport, CanStop, DOMAINS, Domain, ObjectStanding};
+use ashlar::audit::{AuditReport, CanStop, Count, DOMAINS, Domain, ObjectStanding};
 use serde::Serialize;
+
+pub(crate) const UNREACHABLE_ADVICE: &str =
+    "bring back the offline and failed disks that `ashlar status` lists, and keep their contents";
+
+/// An audit as JSON.
+#[derive(Debug, Serialize)]
+struct AuditLine<'a> {
+    #[serde(flatten)]
+    report: &'a AuditReport,
+    unreachable: Count,
+}
+
+impl<'a> AuditLine<'a> {
+    fn of(report: &'a AuditReport) -> Self {
+        Self { report, unreachable: report.durability.unreachable() }
+    }
+}
 
 /// What is said of durability.
 #[derive(Debug, Serialize)]
 struct DurabilityLine<'a> {
     #[serde(flatten)]
-    report: &'a AuditReport,
+    audit: AuditLine<'a>,
     verified: &'a Verified,
 }
 
@@ -22,7 +39,7 @@ pub(crate) fn durability(
     json: bool,
 ) -> Result<String> {
     if json {
-        return as_json(&DurabilityLine { report, verified });
+        return as_json(&DurabilityLine { audit: AuditLine::of(report), verified });
     }
     let all = report.durability.all;
     let mut text = format!(
@@ -51,9 +68,7 @@ pub(crate) fn durability(
         text.push_str(&objects(&report.lost, report.lost.len()));
         let unnamed = report.durability.lost.objects.saturating_sub(report.lost.len() as u64);
         if unnamed > 0 {
-            text.push_str(&format!(
-                "… and {unnamed} more: delete or overwrite the listed objects, then run `ashlar cluster audit` to list the rest\n"
-            ));
+            text.push_str(&format!("… and {unnamed} more: `ashlar cluster lost` lists them all\n"));
         }
     }
     if worst > 0 && !report.worst.is_empty() {
@@ -66,7 +81,7 @@ pub(crate) fn durability(
 /// What a pass has found.
 pub(crate) fn audit(report: &AuditReport, json: bool) -> Result<String> {
     if json {
-        return Ok(format!("{}\n", serde_json::to_string_pretty(report)?));
+        return as_json(&AuditLine::of(report));
     }
     let shards = report.shards;
     let mut text = format!(
@@ -135,7 +150,18 @@ fn troubles(report: &AuditReport) -> Vec<String> {
     let mut sentences = Vec::new();
     let lost = report.durability.lost;
     if lost.objects > 0 {
-        sentences.push(format!("{} objects ({}) are lost", lost.objects, bytes(lost.bytes)));
+        sentences.push(format!(
+            "{} objects ({}) are lost: `ashlar cluster lost` lists their versions",
+            lost.objects,
+            bytes(lost.bytes)
+        ));
+    }
+    let Count { objects, bytes: size } = report.durability.unreachable();
+    if objects > 0 {
+        sentences.push(format!(
+            "{objects} objects ({}) are unreachable: {UNREACHABLE_ADVICE}",
+            bytes(size)
+        ));
     }
     if report.lost_parts.objects > 0 {
         let count = report.lost_parts.objects;
@@ -178,7 +204,7 @@ fn age(milliseconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar::audit::{Count, Margins};
+    use ashlar::audit::Margins;
 
     fn report() -> AuditReport {
         let mut report = AuditReport { age_ms: 61_000, ..AuditReport::default() };

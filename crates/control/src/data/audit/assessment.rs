@@ -3,10 +3,11 @@
 use super::durability::Margins;
 use super::liveness::Liveness;
 use super::report::AuditReport;
+use super::reuse;
 use crate::data::emptiness::is_empty;
 use ashlar_client::{Client, Failure};
 use ashlar_host::Host;
-use ashlar_types::{DiskId, PlacementGroup, SlotSet};
+use ashlar_types::{DiskId, NodeId, PlacementGroup, SlotSet};
 use futures::future::try_join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,15 @@ pub struct Assessment {
     pub has_weaker_profile: bool,
     /// Disks that share both a device and a placement group with another disk.
     pub sharing_disks: BTreeSet<DiskId>,
+    /// Whether every range has a majority of working voters.
+    pub has_majorities: bool,
+    /// Whether any placement group can acknowledge a write.
+    pub takes_writes: bool,
+    /// Whether some placement group needs disks that do not work now and may return.
+    pub has_unreachable_group: bool,
+    /// The nodes without which some data may be unreadable.
+    pub(super) needed_nodes: BTreeSet<NodeId>,
+    fingerprints: [u64; 2],
 }
 
 impl Assessment {
@@ -41,18 +51,49 @@ impl Assessment {
         report: Option<&AuditReport>,
         replicas: usize,
     ) -> Result<Self, Failure> {
+        let groups = now
+            .map
+            .groups
+            .values()
+            .filter(|group| report.and_then(|report| report.left_in(group)) != Some(0));
         let mut found = Self {
             tolerance: now.weakest(),
             weak_ranges: now.weak_ranges(replicas),
             has_degraded_writes: false,
             has_weaker_profile: false,
             sharing_disks: sharing_disks(now),
+            has_majorities: now.has_majorities(),
+            takes_writes: now.disks.takes_writes(now.map, None),
+            has_unreachable_group: now.disks.has_unreachable_group(now.map),
+            needed_nodes: groups
+                .flat_map(|group| now.needed_by(group, SlotSet::EMPTY, 0))
+                .collect(),
+            fingerprints: [false, true].map(|placement| now.fingerprint(placement)),
         };
         if found.tolerance != Margins::UNREADABLE {
             found.count_closed_groups(host, client, now, report).await;
             found.count_degraded_writes(client, now).await?;
+        } else {
+            // The repair indexes may be unavailable, so any node may be needed.
+            found.needed_nodes.extend(&now.nodes);
         }
         Ok(found)
+    }
+
+    /// Whether an audit that ran under `fingerprint` saw the same disks and voters.
+    pub fn agrees_with(&self, report: &AuditReport, fingerprint: u64) -> bool {
+        reuse::fingerprint(report, self.fingerprints) == fingerprint
+    }
+
+    fn count_extent(
+        &mut self,
+        now: &Liveness<'_>,
+        group: &PlacementGroup,
+        missing: SlotSet,
+        unknown: usize,
+    ) {
+        self.tolerance = self.tolerance.least(now.of_extent(group, missing, unknown));
+        self.needed_nodes.extend(now.needed_by(group, missing, unknown));
     }
 
     async fn count_closed_groups(
@@ -92,8 +133,7 @@ impl Assessment {
                 for extent in entries.iter().map(|entry| &entry.extent) {
                     self.has_degraded_writes = true;
                     if let Some(group) = now.map.groups.get(&extent.pg) {
-                        self.tolerance =
-                            self.tolerance.least(now.of_extent(group, extent.missing, 0));
+                        self.count_extent(now, group, extent.missing, 0);
                     }
                 }
                 if let Some(last) = entries.last().filter(|_| more).map(|entry| &entry.extent) {
@@ -107,8 +147,7 @@ impl Assessment {
         for group in now.map.groups.values() {
             let unknown = usize::from(group.profile.parity).saturating_sub(unread_spare);
             if unknown > 0 {
-                self.tolerance =
-                    self.tolerance.least(now.of_extent(group, SlotSet::default(), unknown));
+                self.count_extent(now, group, SlotSet::EMPTY, unknown);
             }
         }
         Ok(())

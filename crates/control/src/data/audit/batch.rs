@@ -13,10 +13,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Objects plus extents in one page.
-const PAGE_ENTRIES: u32 = 500;
+pub(super) const PAGE_ENTRIES: u32 = 500;
 /// A batch sends one request to every disk that it refers to, so it should be large.
 const BATCH_PAGES: usize = 256;
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// An object version that is lost or unreachable.
+pub(super) struct Unreadable {
+    pub(super) at: KeyPoint,
+    pub(super) object: ObjectId,
+    pub(super) bytes: u64,
+    pub(super) margins: ObjectMargins,
+    pub(super) is_accepted: bool,
+    /// The index of the page on which it ends.
+    pub(super) page: usize,
+}
 
 struct Batch<'a> {
     client: &'a Client,
@@ -27,13 +38,28 @@ struct Batch<'a> {
     composite: Option<(KeyPoint, ObjectId, ObjectMargins)>,
     worst: BTreeSet<ObjectStanding>,
     lost: LostObjects,
+    /// These are counted last, when it is known which losses were accepted.
+    unreadable: Vec<Unreadable>,
+    pages_done: usize,
     report: AuditReport,
 }
 
 /// Safe to repeat or cancel.
 pub(super) async fn run(peers: &Peers, request: &ScanRequest) -> Result<ScanReply, Failure> {
-    let (client, mut report) = (&peers.client, AuditReport::default());
-    let (pages, next) = read(peers, request.cursor.clone(), &mut report.ranges).await?;
+    let mut ranges = 0;
+    let (pages, next) = read(peers, request.cursor.clone(), &mut ranges).await?;
+    let (mut reply, _) = check(peers, request, &pages).await?;
+    (reply.next, reply.counts.ranges) = (next, ranges);
+    Ok(reply)
+}
+
+/// Compares pages of references with the disks. The unreadable versions are in the order of the pages.
+pub(super) async fn check(
+    peers: &Peers,
+    request: &ScanRequest,
+    pages: &[Vec<InventoryEntry>],
+) -> Result<(ScanReply, Vec<Unreadable>), Failure> {
+    let client = &peers.client;
     // Confirmed, so that it has the groups of all these extents and is no older than the audit.
     let map =
         if pages.iter().all(Vec::is_empty) { client.map() } else { client.confirmed_map().await? };
@@ -47,15 +73,20 @@ pub(super) async fn run(peers: &Peers, request: &ScanRequest) -> Result<ScanRepl
         composite: None,
         worst: BTreeSet::new(),
         lost: LostObjects::default(),
-        report,
+        unreadable: Vec::new(),
+        pages_done: 0,
+        report: AuditReport::default(),
     };
-    for page in &pages {
+    for page in pages {
         batch.page(page).await;
+        batch.pages_done += 1;
         tokio::task::yield_now().await;
     }
+    let unreadable = batch.count_unreadable().await?;
     let (worst, lost) = (batch.worst.into_iter().collect(), batch.lost.named());
     let counts = AuditReport { worst, lost, ..batch.report };
-    Ok(ScanReply { next, counts, marked: batch.disks.marked, failed: batch.disks.failed })
+    let Disks { marked, failed, .. } = batch.disks;
+    Ok((ScanReply { next: None, counts, marked, failed }, unreadable))
 }
 
 async fn read(
@@ -70,8 +101,7 @@ async fn read(
     loop {
         let page = cursor.read(&peers.client, limit).await?;
         *ranges += u64::from(page.ends_range);
-        let is_inside_object =
-            matches!(page.entries.last(), Some(InventoryEntry::Composite { last: false, .. }));
+        let is_inside_object = page.ends_inside_object();
         pages.push(page.entries);
         let is_full = pages.len() >= pages_max || clock.now() - began >= READ_TIME_MAX;
         match page.next {
@@ -87,7 +117,7 @@ impl Batch<'_> {
             match entry {
                 InventoryEntry::Plain { size, content } => {
                     let margins = self.content(content).await;
-                    self.object(content.owner.at(), &margins, *size);
+                    self.object(content.owner.at(), content.owner.object(), margins, *size);
                 }
                 InventoryEntry::Composite { at, object, size, parts, last } => {
                     self.parts_of((at, *object), *size, parts, *last).await;
@@ -111,6 +141,7 @@ impl Batch<'_> {
             }
             let shards = self.count_shards(extent);
             margins.add(&self.places, &shards);
+            margins.lost_extents.extend(shards.are_too_few().then_some(extent.id));
             if !self.mark_lost(&content.owner, extent).await {
                 self.report.shards.lost -= u64::from(self.disks.lost_of(extent).count());
                 // An extent that only changed still limits the fault tolerance.
@@ -126,9 +157,9 @@ impl Batch<'_> {
         let counts = &mut self.report.shards;
         for slot in extent.profile.slots() {
             match self.disks.standing(extent, slot) {
-                Standing::Present(_) => counts.found += 1,
-                Standing::Missing => counts.missing += 1,
-                Standing::Damaged => counts.damaged += 1,
+                Standing::Present(_) | Standing::OnFailedDisk => counts.found += 1,
+                Standing::Missing | Standing::OnDeadDisk => counts.missing += 1,
+                Standing::Corrupt | Standing::Unreadable => counts.damaged += 1,
                 Standing::Unknown => counts.unknown += 1,
                 Standing::Lost => counts.lost += 1,
             }
@@ -185,13 +216,14 @@ impl Batch<'_> {
             for extent in &part.extents {
                 let shards = self.disks.shards_of(extent);
                 margins.add(&self.places, &shards);
+                margins.lost_extents.extend(shards.are_too_few().then_some(extent.id));
                 if shards.are_too_few() && !self.mark_lost(&part.owner, extent).await {
                     margins.end();
                 }
             }
         }
         if last {
-            self.object(at, &margins, size);
+            self.object(at, object, margins, size);
         } else {
             self.composite = Some((at.clone(), object, margins));
         }
@@ -207,7 +239,36 @@ impl Batch<'_> {
         }
     }
 
-    fn object(&mut self, at: &KeyPoint, margins: &ObjectMargins, bytes: u64) {
+    fn object(&mut self, at: &KeyPoint, object: ObjectId, margins: ObjectMargins, bytes: u64) {
+        if margins.is_readable() {
+            self.count(at, &margins, bytes);
+        } else if !margins.has_ended() {
+            let (at, page) = (at.clone(), self.pages_done);
+            self.unreadable.push(Unreadable {
+                at,
+                object,
+                bytes,
+                margins,
+                is_accepted: false,
+                page,
+            });
+        }
+    }
+
+    async fn count_unreadable(&mut self) -> Result<Vec<Unreadable>, Failure> {
+        let mut all = std::mem::take(&mut self.unreadable);
+        let lost: Vec<_> = all.iter().flat_map(|one| &one.margins.lost_extents).copied().collect();
+        let accepted = Box::pin(self.client.accepted_losses(&lost)).await?;
+        for one in &mut all {
+            one.is_accepted = one.margins.lost_extents.iter().any(|id| accepted.contains(id));
+            if !one.is_accepted {
+                self.count(&one.at, &one.margins, one.bytes);
+            }
+        }
+        Ok(all)
+    }
+
+    fn count(&mut self, at: &KeyPoint, margins: &ObjectMargins, bytes: u64) {
         let counted = self.report.durability.count(&self.request.margins, margins, bytes);
         let Some((margins, is_lost)) = counted else { return };
         let key = String::from_utf8_lossy(&at.key).into_owned();

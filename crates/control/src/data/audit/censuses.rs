@@ -113,6 +113,7 @@ fn apply(
             CensusReply::Unmarked { token, shards, next }
         }
         CensusStep::Close => CensusReply::NotOpen,
+        CensusStep::Corrupt(shards) => CensusReply::Corrupt(census.corrupt(data, shards)?),
     })
 }
 

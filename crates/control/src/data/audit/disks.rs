@@ -1,5 +1,6 @@
 //! The state of the shards that one batch refers to.
 
+use super::disk_states::is_given_up;
 use super::durability::Shards;
 use super::protocol::{Peers, ScanRequest, Token};
 use super::remote_disk::RemoteDisk;
@@ -15,10 +16,16 @@ const DISKS_AT_ONCE: usize = 32;
 pub(super) enum Standing {
     /// It is there.
     Present(DiskId),
-    /// Its record says that it is missing, its disk is dead, or its group was struck off.
+    /// Its record says that it is missing, its disk was given up, or its group was struck off.
     Missing,
-    /// It is there, and damaged.
-    Damaged,
+    /// Its disk is dead, but may return.
+    OnDeadDisk,
+    /// It is in the index of a disk that has failed.
+    OnFailedDisk,
+    /// A read of it failed, but its content may be intact.
+    Unreadable,
+    /// Its content fails its checksum.
+    Corrupt,
     /// Its home has answered that it is not there, and its record says that it is.
     Lost,
     /// Nobody can say.
@@ -36,6 +43,8 @@ pub(super) fn settled_home(map: &ClusterMap, pg: PgId, slot: Slot) -> Option<Dis
 pub(super) struct Disks<'a> {
     map: &'a ClusterMap,
     answered: BTreeSet<DiskId>,
+    /// Disks whose nodes report them as failed.
+    unreliable: BTreeSet<DiskId>,
     /// The shards that are not intact.
     faults: Faults,
     /// Every disk that the batch refers to, and the census that took its marks.
@@ -62,6 +71,7 @@ impl<'a> Disks<'a> {
             }
         }
         let (mut disks, mut checks) = (Self::unasked(map), Vec::new());
+        disks.unreliable.clone_from(&request.failed);
         for (disk, shards) in by_disk {
             disks.marked.insert(disk, None);
             if map.is_read(disk) && !request.silent.contains(&disk) {
@@ -87,6 +97,7 @@ impl<'a> Disks<'a> {
         Self {
             map,
             answered: BTreeSet::new(),
+            unreliable: BTreeSet::new(),
             faults: Faults::new(),
             marked: BTreeMap::new(),
             failed: BTreeMap::new(),
@@ -99,8 +110,11 @@ impl<'a> Disks<'a> {
         for slot in extent.profile.slots() {
             match self.standing(extent, slot) {
                 Standing::Present(disk) => shards.present.push(disk),
-                Standing::Unknown => shards.unknown += 1,
-                Standing::Missing | Standing::Damaged | Standing::Lost => {}
+                Standing::OnDeadDisk
+                | Standing::OnFailedDisk
+                | Standing::Unreadable
+                | Standing::Unknown => shards.unknown += 1,
+                Standing::Missing | Standing::Corrupt | Standing::Lost => {}
             }
         }
         shards
@@ -124,16 +138,26 @@ impl<'a> Disks<'a> {
         if !self.map.is_read(home) {
             // what was computed anew by now, or written since it moves, is at its next home alone
             let is_coming = group.target(slot).is_some_and(|to| self.map.is_read(to));
-            return if is_coming { Standing::Unknown } else { Standing::Missing };
+            return match (is_coming, is_given_up(self.map, group)) {
+                (true, _) => Standing::Unknown,
+                (false, true) => Standing::Missing,
+                (false, false) => Standing::OnDeadDisk,
+            };
         }
         if !self.answered.contains(&home) {
             return Standing::Unknown;
         }
-        if settled_home(self.map, extent.pg, slot).is_none() {
-            // whoever moves it keeps it where it was until it is where it goes
-            return Standing::Present(home);
+        let is_settled = settled_home(self.map, extent.pg, slot).is_some();
+        match self.faults.get(&(extent.id, slot)).copied() {
+            Some(Standing::Lost) if is_settled => Standing::Lost,
+            // A failed controller can also return wrong bytes.
+            _ if self.unreliable.contains(&home) => Standing::OnFailedDisk,
+            Some(fault) if is_settled => fault,
+            // The destination of the move may have an intact copy.
+            Some(Standing::Corrupt | Standing::Unreadable) => Standing::Unreadable,
+            // A shard that is absent from a moving slot was written to the destination.
+            _ => Standing::Present(home),
         }
-        self.faults.get(&(extent.id, slot)).copied().unwrap_or(Standing::Present(home))
     }
 }
 
@@ -145,7 +169,9 @@ async fn check_disk(
     let ids: Vec<_> = shards.iter().map(|&(extent, slot)| (extent.pg, (extent.id, slot))).collect();
     let checked = remote.check(&ids).await?;
     let mut faults: Faults =
-        checked.damaged.into_iter().map(|shard| (shard, Standing::Damaged)).collect();
+        checked.damaged.iter().map(|&shard| (shard, Standing::Unreadable)).collect();
+    let corrupt = remote.corrupt(checked.damaged).await;
+    faults.extend(corrupt.into_iter().map(|shard| (shard, Standing::Corrupt)));
     let mut absent: BTreeMap<PgId, Vec<ShardId>> = BTreeMap::new();
     for &(extent, slot) in shards {
         if checked.absent.contains(&(extent.id, slot)) && !extent.missing.contains(slot) {
@@ -170,7 +196,7 @@ async fn check_disk(
 mod tests {
     use super::*;
     use crate::data::audit::durability::{ObjectMargins, Places};
-    use crate::fixture::{set, two_disk_nodes};
+    use crate::fixture::{put_group, set, two_disk_nodes};
     use ashlar_types::{DiskState, Epoch, ExtentId, Ownership, PlacementGroup, Profile, SessionId};
 
     fn extent(pg: PgId, profile: Profile) -> Extent {
@@ -204,6 +230,18 @@ mod tests {
             !is_lost(&map, &extent(PgId(5), Profile::RS_1_0)),
             "its group is newer than the map"
         );
+    }
+
+    #[test]
+    fn a_shard_on_a_dead_disk_is_not_lost_unless_the_group_was_given_up() {
+        let mut map = two_disk_nodes(&["a", "b", "c"]);
+        put_group(&mut map, Profile::RS_2_1, &[10, 20, 30]);
+        let missing = [Slot(2)].into_iter().collect();
+        let degraded = Extent { missing, ..extent(PgId(1), Profile::RS_2_1) };
+        set(&mut map, 10, DiskState::Dead);
+        assert!(!is_lost(&map, &degraded));
+        set(&mut map, 20, DiskState::Dead);
+        assert!(is_lost(&map, &degraded));
     }
 
     /// A disk is lost, and while its slot is computed elsewhere another one.

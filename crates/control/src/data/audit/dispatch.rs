@@ -103,6 +103,7 @@ impl Dispatch<'_> {
             silent: progress.silent.keys().copied().collect(),
             closed: progress.report.closed.keys().copied().collect(),
             worst_bound: progress.report.worst_bound().cloned(),
+            failed: self.liveness.disks.failed.clone(),
             cursor,
         })
     }

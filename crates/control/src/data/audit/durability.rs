@@ -6,7 +6,7 @@
 //! whatever the shards allow. A shard on a node that does not answer is not there now.
 
 use ashlar_placement::Devices;
-use ashlar_types::{ClusterMap, DiskId, NodeId};
+use ashlar_types::{ClusterMap, DiskId, ExtentId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -209,6 +209,8 @@ pub(super) struct ObjectMargins {
     without: BTreeMap<NodeId, i16>,
     /// An extent of it is gone for good: with all that may still turn up fewer than k shards.
     lost: bool,
+    /// The extents that are gone for good.
+    pub(super) lost_extents: Vec<ExtentId>,
     /// It was deleted or overwritten while its shards were asked for.
     has_ended: bool,
 }
@@ -218,7 +220,7 @@ pub(super) struct ObjectMargins {
 pub(super) struct Shards {
     /// Where those are that are there.
     pub(super) present: Vec<DiskId>,
-    /// How many may be there: their homes do not answer, or are being changed.
+    /// How many may be there: their disks are offline, have failed, or are being changed.
     pub(super) unknown: usize,
     /// How many are enough.
     pub(super) needed: usize,
@@ -234,11 +236,15 @@ impl Shards {
 impl ObjectMargins {
     pub(super) fn new() -> Self {
         let (now, without) = (Margins::BOUNDLESS, BTreeMap::new());
-        Self { now, without, lost: false, has_ended: false }
+        Self { now, without, lost: false, lost_extents: Vec::new(), has_ended: false }
     }
 
     pub(super) fn is_lost(&self) -> bool {
         self.lost
+    }
+
+    pub(super) fn is_readable(&self) -> bool {
+        self.now.disk >= 0
     }
 
     /// What is gone of it went with it: it counts no more.
@@ -275,7 +281,7 @@ pub struct Durability {
     pub all: Count,
     /// For each domain, by margin. −1: unreadable now, the lost ones among them.
     pub by_margin: BTreeMap<Domain, Histogram>,
-    /// Gone for good.
+    /// Gone for good. Accepted losses are in none of these counts.
     pub lost: Count,
     /// For each node that holds something: of the objects that it holds something of, or whose metadata it votes on, how
     /// many further nodes each survives while it is stopped.
@@ -333,6 +339,16 @@ impl Durability {
             self.before_stop.entry(node).or_default().entry(now.node).or_default().add(bytes);
         }
         Some((now, object.lost))
+    }
+
+    /// The objects that cannot be read now, but that a returning disk or node may bring back.
+    pub fn unreachable(&self) -> Count {
+        let margins = self.by_margin.get(&Domain::Disk);
+        let unreadable = margins.and_then(|margins| margins.get(&-1)).copied().unwrap_or_default();
+        Count {
+            objects: unreadable.objects.saturating_sub(self.lost.objects),
+            bytes: unreadable.bytes.saturating_sub(self.lost.bytes),
+        }
     }
 
     /// What could not be read while a node is stopped and can be read now.

@@ -4,7 +4,8 @@ use super::durability::{DOMAINS, Margins};
 use super::liveness::Liveness;
 use super::report::AuditReport;
 use super::stop::CanStop;
-use ashlar_types::ClusterMap;
+use ashlar_types::{ClusterMap, SlotSet};
+use std::collections::BTreeSet;
 
 /// Publishes all of a report.
 pub(super) fn show(report: &AuditReport, map: &ClusterMap) {
@@ -12,9 +13,13 @@ pub(super) fn show(report: &AuditReport, map: &ClusterMap) {
     metrics::gauge!("ashlar_audit_missing_shards").set(as_gauge(report.shards.missing));
     metrics::gauge!("ashlar_audit_stray_shards").set(as_gauge(report.strays));
     metrics::gauge!("ashlar_audit_unnamed_extents").set(as_gauge(report.unnamed));
-    metrics::gauge!("ashlar_durability_lost_objects").set(as_gauge(report.durability.lost.objects));
+    show_lost(report);
     show_margins(report, None);
     show_stops(report, map);
+}
+
+pub(super) fn show_lost(report: &AuditReport) {
+    metrics::gauge!("ashlar_durability_lost_objects").set(as_gauge(report.durability.lost.objects));
 }
 
 /// Resets the counts. The per-node gauges stay: an empty report would declare every node safe to stop.
@@ -58,12 +63,14 @@ pub(super) fn show_stops(report: &AuditReport, map: &ClusterMap) {
 pub(super) fn estimate_stops(report: &AuditReport, map: &ClusterMap, now: Option<&Liveness<'_>>) {
     let without_majority = now.map(Liveness::needed_voters).unwrap_or_default();
     let metadata = AuditReport { without_majority, ..AuditReport::default() };
+    let groups = map.groups.values().filter(|group| report.left_in(group) != Some(0));
+    let needed: BTreeSet<_> = groups
+        .filter_map(|group| Some(now?.needed_by(group, SlotSet::EMPTY, 0)))
+        .flatten()
+        .collect();
     for &node in map.nodes.keys() {
-        let mut groups = map.groups.values().filter(|group| report.left_in(group) != Some(0));
-        let can = now.is_some_and(|now| {
-            CanStop::judge(&metadata, map, &now.nodes, node).can()
-                && !groups.any(|group| now.depends_on(group, node))
-        });
+        let can = !needed.contains(&node)
+            && now.is_some_and(|now| CanStop::judge(&metadata, map, &now.nodes, node).can());
         metrics::gauge!("ashlar_node_can_stop", "node" => node.to_string())
             .set(f64::from(u8::from(can)));
     }

@@ -3,6 +3,7 @@
 //! Voters come from a linearizable read of the root range. The client's routing cache will not do: a range keeps its epoch when
 //! its voters change, so the cache can list the initial voter for as long as that node answers.
 
+use super::disk_states::DiskStates;
 use super::durability::{Margins, Places, Quorum, RangeMargins};
 use crate::overview::id_of;
 use ashlar_client::{Client, Failure};
@@ -20,7 +21,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 pub(crate) struct Liveness<'a> {
     pub(super) map: &'a ClusterMap,
     pub(super) nodes: BTreeSet<NodeId>,
-    disks: BTreeSet<DiskId>,
+    pub(super) disks: DiskStates,
     /// Working disks that cannot read some of their shards.
     pub(super) damaged: BTreeSet<DiskId>,
     pub(super) devices: Devices,
@@ -58,14 +59,13 @@ impl<'a> Liveness<'a> {
         }
         let disks = pings.iter().flat_map(|ping| &ping.disks);
         let disks = disks.filter(|status| !status.out && !status.silent);
-        let damaged =
-            disks.clone().filter(|status| status.damaged_shards > 0 || status.fails_reads);
+        let damaged = disks.filter(|status| status.damaged_shards > 0);
         let staying = map.nodes.values().filter(|node| !directory.drained.contains(&node.id));
         let live = Self {
             damaged: damaged.filter_map(id_of).collect(),
             devices: client.devices(),
             eligible_voters: staying.filter(|node| node.roles.contains(&Role::Meta)).count(),
-            ..Self::new(map, &directory.ranges, &votes, disks.filter_map(id_of))
+            ..Self::new(map, &directory.ranges, &votes, DiskStates::new(map, &pings))
         };
         let needed = live.needed_voters();
         let needed = needed.iter().filter_map(|node| map.nodes.get(node));
@@ -78,7 +78,7 @@ impl<'a> Liveness<'a> {
         map: &'a ClusterMap,
         ranges: &[RangeReplicas],
         votes: &Votes,
-        disks: impl Iterator<Item = DiskId>,
+        disks: DiskStates,
     ) -> Self {
         let ranges = ranges.iter().filter(|one| !one.has_ended());
         let data = ranges.clone().map(|one| &one.range).filter(|range| range.id != RangeId::ROOT);
@@ -90,7 +90,7 @@ impl<'a> Liveness<'a> {
             eligible_voters: 0,
             leaders: BTreeMap::new(),
             nodes: votes.keys().copied().collect(),
-            disks: disks.filter(|&disk| map.is_read(disk)).collect(),
+            disks,
             ranges: ranges.map(|one| (one.range.id, RangeVoters::new(one, votes))).collect(),
             spare_copies: 0,
         }
@@ -109,6 +109,10 @@ impl<'a> Liveness<'a> {
             margins.now.disk = self.spare_copies.try_into().unwrap_or(0);
         }
         margins
+    }
+
+    pub(super) fn has_majorities(&self) -> bool {
+        self.metadata(&Interval { start: KeyPoint::least(), end: None }).now.node >= 0
     }
 
     /// The nodes without which some range has no majority.
@@ -156,11 +160,8 @@ impl<'a> Liveness<'a> {
         let places = Places::new(self.map).on(self.devices.clone());
         let needed = usize::from(group.profile.data);
         let of = |is_moved: bool| {
-            let slots = group.profile.slots().zip(&group.homes);
-            let disks = slots
-                .filter(|(slot, _)| !missing.contains(*slot))
-                .map(|(slot, &home)| group.target(slot).filter(|_| is_moved).unwrap_or(home));
-            let mut disks: Vec<DiskId> = disks.filter(|disk| self.disks.contains(disk)).collect();
+            let mut disks = holders(group, missing, is_moved);
+            disks.retain(|disk| self.disks.working.contains(disk));
             if disks.len() < needed {
                 return Margins::UNREADABLE;
             }
@@ -179,20 +180,31 @@ impl<'a> Liveness<'a> {
         self.ranges.values().filter(|range| !range.quorums.first().is_some_and(is_complete)).count()
     }
 
-    /// Whether `group` is readable now and would not be without `node`.
-    pub(super) fn depends_on(&self, group: &PlacementGroup, node: NodeId) -> bool {
-        let (disks, needed) = (self.readable(group), usize::from(group.profile.data));
-        let places = Places::new(self.map);
-        let left = disks.iter().filter(|&&disk| places.node(disk) != Some(node)).count();
-        disks.len() >= needed && left < needed
+    /// The nodes without which such an extent as in [`Self::of_extent`] may be unreadable.
+    pub(super) fn needed_by(
+        &self,
+        group: &PlacementGroup,
+        missing: SlotSet,
+        unknown: usize,
+    ) -> BTreeSet<NodeId> {
+        let (places, mut nodes) = (Places::new(self.map), BTreeSet::new());
+        let is_sound =
+            |disk: &&DiskId| self.disks.working.contains(*disk) && !self.damaged.contains(*disk);
+        for is_moved in [false, true] {
+            let disks = holders(group, missing, is_moved);
+            let sound: Vec<_> =
+                disks.iter().filter(is_sound).filter_map(|&disk| places.node(disk)).collect();
+            let responding = disks.into_iter().filter(|&disk| self.disks.responds(disk));
+            nodes.extend(responding.filter_map(|disk| places.node(disk)).filter(|node| {
+                let left = sound.iter().filter(|other| *other != node).count();
+                left < usize::from(group.profile.data) + unknown
+            }));
+        }
+        nodes
     }
 
-    fn readable(&self, group: &PlacementGroup) -> Vec<DiskId> {
-        group.homes.iter().copied().filter(|disk| self.disks.contains(disk)).collect()
-    }
-
-    /// Changes when a node, disk or voter fails, returns, joins or leaves; with `placement`, also when a slot moves or a range
-    /// splits. Two builds may compute different values, which costs an extra audit.
+    /// Changes when a node, disk or voter fails, returns, joins or leaves; with `placement`, also when a slot moves, a range
+    /// splits or a disk finds damage. Two builds may compute different values, which costs an extra audit.
     pub(super) fn fingerprint(&self, placement: bool) -> u64 {
         let mut hasher = DefaultHasher::new();
         let quorums: Vec<_> = self.ranges.values().map(|range| &range.quorums).collect();
@@ -203,7 +215,7 @@ impl<'a> Liveness<'a> {
             .hash(&mut hasher);
         self.spare_copies.hash(&mut hasher);
         if placement {
-            (self.map.epoch.0, quorums).hash(&mut hasher);
+            (self.map.epoch.0, quorums, &self.damaged).hash(&mut hasher);
         }
         hasher.finish()
     }
@@ -224,6 +236,15 @@ impl RangeVoters {
         }
         Self { keys: range.interval.clone(), quorums }
     }
+}
+
+/// The disks with the shards of an extent, before or after the group's moving slot has switched.
+fn holders(group: &PlacementGroup, missing: SlotSet, is_moved: bool) -> Vec<DiskId> {
+    let slots = group.profile.slots().zip(&group.homes);
+    slots
+        .filter(|(slot, _)| !missing.contains(*slot))
+        .map(|(slot, &home)| group.target(slot).filter(|_| is_moved).unwrap_or(home))
+        .collect()
 }
 
 async fn probe(client: &Client, node: &Node) -> Option<(NodeId, Option<LeaderNode>)> {
@@ -259,7 +280,7 @@ pub(super) mod tests {
     ) -> Liveness<'a> {
         let votes = up.iter().map(|&node| (NodeId(node), None)).collect();
         let disks = map.disks.values().filter(|disk| up.contains(&disk.node.0));
-        Liveness::new(map, ranges, &votes, disks.map(|disk| disk.id))
+        Liveness::new(map, ranges, &votes, DiskStates::assuming(map, disks.map(|disk| disk.id)))
     }
 
     const THREE: &[u64] = &[1, 2, 3];
@@ -291,7 +312,7 @@ pub(super) mod tests {
         let (map, ranges) = (map(), ranges(&[THREE, THREE]));
         let healthy = live(&map, &ranges, ALL);
         let mut no_disk = live(&map, &ranges, ALL);
-        no_disk.disks.remove(&DiskId(40));
+        no_disk.disks.working.remove(&DiskId(40));
         for degraded in [live(&map, &ranges, &[2, 3, 4]), live(&map, &ranges, THREE), no_disk] {
             assert_eq!(tolerated_nodes(&degraded, 1), 0, "{degraded:?}");
             assert_ne!(degraded.fingerprint(false), healthy.fingerprint(false));
@@ -303,7 +324,7 @@ pub(super) mod tests {
         let map = map();
         let mut votes: Votes = map.nodes.keys().map(|&node| (node, None)).collect();
         votes.insert(NodeId(3), Some([RangeId::ROOT].into()));
-        let live = Liveness::new(&map, &ranges(&[THREE, THREE]), &votes, map.disks.keys().copied());
+        let live = Liveness::new(&map, &ranges(&[THREE, THREE]), &votes, DiskStates::default());
         assert_eq!(live.needed_voters(), [1, 2].map(NodeId));
     }
 

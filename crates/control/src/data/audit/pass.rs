@@ -107,7 +107,7 @@ fn close_if_cancelled(peers: &Peers, audit: AuditId) -> oneshot::Sender<()> {
     ended
 }
 
-async fn close_censuses(peers: &Peers, disks: Vec<RemoteDisk<'_>>) {
+pub(super) async fn close_censuses(peers: &Peers, disks: Vec<RemoteDisk<'_>>) {
     let mut closing = Vec::new();
     for remote in disks {
         closing.push(remote.census(CensusStep::Close));

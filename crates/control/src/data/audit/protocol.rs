@@ -6,7 +6,9 @@ use super::walk::Cursor;
 use ashlar_client::{AuditCall, Client};
 use ashlar_host::Host;
 use ashlar_node::ShardId;
-use ashlar_types::{ClusterMap, DiskId, HeldShard, NodeId, PgId, Versioned, decode, encode};
+use ashlar_types::{
+    ClusterMap, DecodeError, DiskId, HeldShard, NodeId, PgId, Versioned, decode, encode,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +32,19 @@ pub(super) struct ScanRequest {
     pub(super) closed: BTreeSet<PgId>,
     /// Only objects that sort before this one can enter the report's list of the worst.
     pub(super) worst_bound: Option<ObjectStanding>,
+    /// Disks that respond but have failed. Their shards count as unreachable.
+    pub(super) failed: BTreeSet<DiskId>,
+}
+
+/// A node that knows only version 1 rejects the request, and the coordinator runs the batch itself.
+impl Versioned for ScanRequest {
+    const NAME: &'static str = "ScanRequest";
+    const VERSION: u8 = 2;
+
+    fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
+        // Version 1 ends before `failed`.
+        (version == 1).then(|| decode(&[&[Self::VERSION], body, &[0]].concat()))
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -59,6 +74,8 @@ pub(super) enum CensusStep {
         after: Option<ShardId>,
     },
     Close,
+    /// Selects the damaged shards whose content is known to be wrong. Older releases reject it.
+    Corrupt(Vec<ShardId>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -78,6 +95,7 @@ pub(super) enum CensusReply {
         shards: Vec<HeldShard>,
         next: Option<ShardId>,
     },
+    Corrupt(Vec<ShardId>),
 }
 
 macro_rules! messages {
@@ -89,7 +107,7 @@ macro_rules! messages {
     };
 }
 
-messages!(ScanRequest, ScanReply, CensusRequest, CensusReply, AuditId);
+messages!(ScanReply, CensusRequest, CensusReply, AuditId);
 
 /// This node and its access to the others.
 #[derive(Clone)]

@@ -83,6 +83,17 @@ impl RemoteDisk<'_> {
         Ok(checked)
     }
 
+    /// Those of the `damaged` shards that the disk confirms to be corrupt.
+    pub(super) async fn corrupt(self, damaged: Vec<ShardId>) -> Vec<ShardId> {
+        if damaged.is_empty() {
+            return damaged;
+        }
+        match self.census(CensusStep::Corrupt(damaged)).await {
+            Ok(Some(CensusReply::Corrupt(shards))) => shards,
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether the disk holds each shard now. `None`: its node has another epoch of the group.
     pub(super) async fn holds(
         self,

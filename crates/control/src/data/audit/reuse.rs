@@ -12,7 +12,7 @@ const AGE_FACTOR: u32 = 8;
 /// An operator can wait this long for a new audit.
 const QUICK_MS: u64 = 10_000;
 
-fn is_quick(report: &AuditReport) -> bool {
+pub(super) fn is_quick(report: &AuditReport) -> bool {
     report.took_ms <= QUICK_MS
 }
 

@@ -1,13 +1,16 @@
 //! Whether a node can be stopped: what would be unreadable or unwritable meanwhile, and which margins would fall.
 //!
-//! What is readable comes from the last audit; who answers now, from now.
+//! An audit supplies the counts. The present state of disks and voters decides whether they can be trusted.
 
+use super::disk_states::DiskStates;
 use super::durability::{Count, Histogram};
 use super::report::AuditReport;
 use crate::overview::Overview;
-use ashlar_types::{ClusterMap, DiskId, NodeId, PlacementGroup, Role};
+use ashlar_types::{ClusterMap, DiskId, NodeId, Role};
 use serde::Serialize;
 use std::collections::BTreeSet;
+
+const NO_WRITES: &str = "no placement group would take writes";
 
 /// What stopping a node would mean.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -43,7 +46,7 @@ impl CanStop {
             );
         }
         if !is_writable(report, map, &left) && is_writable(report, map, answering) {
-            refusals.push("no placement group would take writes".to_owned());
+            refusals.push(NO_WRITES.to_owned());
         }
         let has = |nodes: &BTreeSet<NodeId>, role| {
             let with_role = |id| map.nodes.get(id).is_some_and(|node| node.roles.contains(&role));
@@ -56,6 +59,17 @@ impl CanStop {
             refusals.extend(unknown(report, map, node));
         }
         Self { node, refusals, remarks: remarks(report, node) }
+    }
+
+    /// Adds the refusals that follow from the present state of the disks, whatever an audit has counted.
+    pub fn check_disks(&mut self, map: &ClusterMap, disks: &DiskStates) {
+        if disks.covers_for_others(map, self.node) {
+            self.refusals.push("disks of other nodes are offline or have failed, so data would be unreachable without this node; bring them back or replace them first (see `ashlar disk ls`)".to_owned());
+        }
+        if self.can() && disks.takes_writes(map, None) && !disks.takes_writes(map, Some(self.node))
+        {
+            self.refusals.push(NO_WRITES.to_owned());
+        }
     }
 
     /// Whether nothing speaks against it.
@@ -113,14 +127,9 @@ fn remarks(report: &AuditReport, node: NodeId) -> Vec<String> {
 fn is_writable(report: &AuditReport, map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> bool {
     let offline: BTreeSet<DiskId> =
         report.silent.iter().filter_map(|silent| silent.disk.parse().ok()).collect();
-    let takes = |group: &PlacementGroup| {
-        let homes = group.profile.slots().filter_map(|slot| group.written(slot));
-        let live = homes.filter_map(|disk| map.disks.get(&disk));
-        let live = live.filter(|disk| disk.state.is_written() && !offline.contains(&disk.id));
-        let live = live.filter(|disk| nodes.contains(&disk.node)).count();
-        group.open && live >= usize::from(group.profile.acks_min())
-    };
-    map.groups.values().any(takes)
+    let online =
+        map.disks.values().filter(|disk| nodes.contains(&disk.node) && !offline.contains(&disk.id));
+    DiskStates::assuming(map, online.map(|disk| disk.id)).takes_writes(map, None)
 }
 
 #[cfg(test)]
@@ -128,7 +137,7 @@ mod tests {
     use super::*;
     use crate::data::audit::SilentDisk;
     use crate::fixture::{put_group, set, two_disk_nodes};
-    use ashlar_types::{Disk, DiskState, Epoch, Node, PgId, Profile, Slot};
+    use ashlar_types::{Disk, DiskState, Epoch, Node, PgId, PlacementGroup, Profile, Slot};
     use ashlar_wire::proto::{DiskStatus, PingReply};
 
     fn cluster(nodes: u64, width: usize, profile: Profile) -> ClusterMap {

@@ -34,6 +34,13 @@ pub(super) struct Page {
     pub(super) ends_range: bool,
 }
 
+impl Page {
+    /// Whether the parts of its last object continue on the next page.
+    pub(super) fn ends_inside_object(&self) -> bool {
+        matches!(self.entries.last(), Some(InventoryEntry::Composite { last: false, .. }))
+    }
+}
+
 impl Cursor {
     /// One cursor per range. Fails unless they cover every key.
     pub(super) fn partition(
@@ -50,6 +57,16 @@ impl Cursor {
         }
         ensure!(next.is_none(), "the range directory is incomplete");
         Ok(cursors)
+    }
+
+    /// A cursor at the first object of `keys`.
+    pub(super) fn over(keys: Interval) -> Self {
+        let start = keys.start.clone();
+        Self::before(keys, Stage::Objects, start)
+    }
+
+    pub(super) fn is_at_objects(&self) -> bool {
+        self.stage == Stage::Objects
     }
 
     fn before(keys: Interval, stage: Stage, at: KeyPoint) -> Self {

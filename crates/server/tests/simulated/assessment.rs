@@ -1,0 +1,155 @@
+//! The status, the stop check and the list of losses while disks fail. Each object has a copy on all three disks.
+
+use crate::cluster::{Cluster, GATEWAY, until};
+use ashlar_api::Empty;
+use ashlar_api::losses::{ACCEPT_LOST, LIST_LOST, LostPage, SelectLost};
+use ashlar_api::status::{Health, STATUS, Status};
+use ashlar_control::data::audit::DiskStates;
+use ashlar_host::{Fault, Operation, Trouble};
+use ashlar_server::operator::{Member, stop_check};
+use ashlar_types::*;
+use ashlar_wire::Security;
+use std::time::Duration;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+struct Fixture {
+    cluster: Cluster,
+    member: Member,
+    bucket: BucketId,
+}
+
+impl Fixture {
+    async fn new() -> Self {
+        let cluster = Cluster::start(1, None).await;
+        let address = cluster.machines[GATEWAY].config.address();
+        let member = Member::at(&cluster.operator, &address, &Security::Plain);
+        let bucket = cluster.create_bucket("bucket").await;
+        cluster.client().await_versions(INCIDENT_VERSIONS).await.unwrap();
+        Self { cluster, member, bucket }
+    }
+
+    async fn put(&self, key: &str) {
+        let client = self.cluster.client();
+        let mut writer = client.writer(self.bucket, Some(9000)).await.unwrap();
+        writer.write(vec![7; 9000].into()).await.unwrap();
+        let (content, ticket) = writer.finish().await.unwrap();
+        crate::cluster::put(client, &KeyPoint::new(self.bucket, key), content, Some(ticket))
+            .await
+            .unwrap();
+    }
+
+    fn fail(&self, node: usize, operation: Operation) {
+        let disk = self.cluster.machines[node].hardware.faulty().unwrap();
+        disk.add(Fault::always(operation, Trouble::Device).on("/disk/seg"));
+    }
+
+    async fn destroy_shards(&self) {
+        for data in self.cluster.nodes().filter_map(|node| node.data()) {
+            for store in data.stores().values() {
+                let shards = store.list(None, 1000);
+                let deletions = shards.iter().map(|shard| store.delete(shard.key));
+                futures::future::try_join_all(deletions).await.unwrap();
+            }
+        }
+    }
+
+    async fn status(&self) -> Status {
+        self.member.api().call(&STATUS, &Empty {}).await.unwrap()
+    }
+
+    async fn can_stop(&self, node: &str) -> bool {
+        stop_check::can_stop(&self.member, node, DAY).await.unwrap().0.can()
+    }
+
+    async fn accept(&self, request: &SelectLost) -> LostPage {
+        self.member.api().call(&ACCEPT_LOST, request).await.unwrap()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_fails_after_the_audit_counts_in_every_answer() {
+    let test = Fixture::new().await;
+    test.put("before").await;
+    assert!(test.can_stop("node-2").await);
+    test.fail(0, Operation::Sync);
+    test.put("during").await;
+    assert!(!test.can_stop("node-2").await);
+    assert!(test.can_stop("node-1").await, "its disk needs service");
+    assert_eq!(test.status().await.tolerance.unwrap().disks, 0);
+    assert_eq!(DiskStates::find_outage(test.cluster.client()).await, None);
+
+    test.fail(1, Operation::Sync);
+    let stores = test.cluster.machines[1].node().data().unwrap().stores();
+    let store = stores.values().next().unwrap();
+    store.delete(store.list(None, 1)[0].key).await.unwrap_err();
+    assert_eq!(test.status().await.health, Health::Critical);
+    until("readiness sees the outage", async || {
+        DiskStates::find_outage(test.cluster.client()).await.is_some()
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_errors_make_objects_unreachable_and_never_lost() {
+    let test = Fixture::new().await;
+    test.put("key").await;
+    test.member.audit(DAY).await.unwrap();
+    (0..3).for_each(|node| test.fail(node, Operation::Read));
+    for data in test.cluster.nodes().filter_map(|node| node.data()) {
+        for store in data.stores().values() {
+            store.read(store.list(None, 1)[0].key, 0, 9000).await.unwrap_err();
+        }
+    }
+    let found = test.member.audit(DAY).await.unwrap().durability;
+    assert_eq!((found.lost.objects, found.unreachable().objects), (0, 1));
+    let page = test.accept(&SelectLost::default()).await;
+    assert_eq!((page.lost.len(), page.unreachable), (0, 1));
+    let status = test.status().await;
+    assert_eq!(status.health, Health::Critical);
+    let advice = format!("{:?}", status.problems);
+    for harmful in ["lost", "delete", "disk replace", "disk lose"] {
+        assert!(advice.contains("unreachable") && !advice.contains(harmful), "{advice}");
+    }
+    assert!(!test.can_stop("node-2").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn losses_are_listed_in_pages_and_only_accepted_ones_leave_the_status() {
+    let mut test = Fixture::new().await;
+    // More than one page of the inventory, in two ranges.
+    let keys: Vec<String> = (0..280).map(|number| format!("{number:03}")).collect();
+    for keys in keys.chunks(20) {
+        futures::future::join_all(keys.iter().map(|key| test.put(key))).await;
+    }
+    let client = test.cluster.client();
+    client.begin_split(&KeyPoint::new(test.bucket, "270")).await.unwrap();
+    until("the split ends", async || client.ranges_now().await.unwrap().len() == 2).await;
+    test.destroy_shards().await;
+    test.put("intact").await;
+
+    let (mut request, mut listed) = (SelectLost::default(), Vec::new());
+    request.limit = Some(130);
+    for expected in [130, 130, 20] {
+        let page = test.member.api().call(&LIST_LOST, &request).await.unwrap();
+        assert_eq!(page.lost.len(), expected);
+        listed.extend(page.lost.into_iter().map(|version| version.key));
+        request.after = page.next;
+    }
+    assert_eq!((listed, &request.after), (keys, &None));
+
+    (request.bucket, request.key) = (Some("bucket".to_owned()), Some("007".to_owned()));
+    assert_eq!(test.accept(&request).await.lost.len(), 1);
+    assert_eq!(test.status().await.problems[0].summary, "the last audit found 279 lost objects");
+    test.accept(&SelectLost::default()).await;
+    assert_ne!(test.status().await.health, Health::Critical);
+
+    test.destroy_shards().await;
+    for machine in &mut test.cluster.machines[..GATEWAY] {
+        machine.stop().await;
+        machine.boot().await;
+        machine.node().ready().await.unwrap();
+    }
+    let report = test.member.audit(Duration::ZERO).await.unwrap();
+    assert!(matches!(&report.lost[..], [new] if new.key == "intact"), "{:?}", report.lost);
+}
