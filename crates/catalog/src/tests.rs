@@ -15,6 +15,7 @@ mod identities;
 mod interval;
 mod lifecycle;
 mod lock;
+mod losses;
 mod manifest;
 mod merge;
 mod metering;
