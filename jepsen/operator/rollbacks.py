@@ -9,10 +9,12 @@ import tempfile
 import time
 from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 
 import oracle
 import steps
 import trust
+from machines import Node
 from model import ERASURE_CODED, REPLICATED, Name
 from store import Store, detail, note
 
@@ -80,9 +82,17 @@ def restore(store: Store, backup: str) -> None:
             outdated = directory / "meta" if (directory / "identity.json").exists() else directory
             if outdated.exists():
                 shutil.rmtree(outdated)
-    member = next(directory for disk in store.disks for directory in disk.node_directories())
+    member = configuration(store.nodes[0])
     detail(store.run("cluster", "snapshot", "restore", backup, f"--member={member}"))
     store.next_steps = ["cluster confirm-restore", "cluster snapshot release"]
+
+
+def configuration(node: Node) -> Path:
+    """Given a disk, `restore` does not find a node directory that has moved, so this file names it."""
+    directory = next(directory for disk in node.disks for directory in disk.node_directories())
+    file = node.home / f"{node}.toml"
+    file.write_text(f"dir = '{directory}'\ndata.disks = {[str(disk.path) for disk in node.disks]}\n", encoding="utf-8")
+    return file
 
 
 def write_objects(store: Store) -> None:

@@ -1,5 +1,7 @@
 """Fixed sequences in which the operator acts on the store's answers while clients write."""
 
+import time
+
 import incidents
 import oracle
 import revocations
@@ -71,6 +73,22 @@ def tolerated_disks_can_fail_and_be_detached(store: Store) -> None:
         oracle.await_health(store)
         assert trust.fail_tolerated(store, store.disks) == 2
     for disk in store.disks[:2]:
+        trust.replace_as_advised(store, disk)
+    oracle.expect_healthy(store)
+
+
+@deep
+def deleted_objects_do_not_block_replacing_failed_disks(store: Store) -> None:
+    """Their only remaining shards are on the failed disks."""
+    incidents.deploy(store, 1, 4)
+    rollbacks.write_objects(store)
+    failed = store.disks[2:]
+    with store.traffic.paused():
+        oracle.await_health(store)
+        assert trust.fail_tolerated(store, failed) == 2
+    rollbacks.delete_objects(store)
+    time.sleep(rollbacks.COLLECTION_SECONDS)
+    for disk in failed:
         trust.replace_as_advised(store, disk)
     oracle.expect_healthy(store)
 

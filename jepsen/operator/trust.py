@@ -19,8 +19,8 @@ DETECTION_SECONDS = 45
 
 
 def fail(disks: list[Disk]) -> None:
-    note(f"{disks} return I/O errors")
     for disk in disks:
+        note(f"{disk} returns I/O errors")
         loop.of(disk).fail()
 
 
