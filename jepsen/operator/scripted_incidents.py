@@ -1,6 +1,6 @@
 """Fixed sequences in which the operator acts on the store's answers while clients write."""
 
-import time
+from functools import partial
 
 import incidents
 import oracle
@@ -9,6 +9,7 @@ import rollbacks
 import steps
 import trust
 from machines import Disk
+from model import REPLICATED, Name
 from scripted import deep, script
 from store import Store
 
@@ -81,13 +82,15 @@ def tolerated_disks_can_fail_and_be_detached(store: Store) -> None:
 def deleted_objects_do_not_block_replacing_failed_disks(store: Store) -> None:
     """Their only remaining shards are on the failed disks."""
     incidents.deploy(store, 1, 4)
-    rollbacks.write_objects(store)
-    failed = store.disks[2:]
+    names = [Name("plain", f"small-{number}") for number in range(40)]
+    for name in names:
+        store.until("a write", partial(rollbacks.change, store, name, store.random.randbytes(REPLICATED)))
+    failed = store.disks[1::2]
     with store.traffic.paused():
         oracle.await_health(store)
         assert trust.fail_tolerated(store, failed) == 2
-    rollbacks.delete_objects(store)
-    time.sleep(rollbacks.COLLECTION_SECONDS)
+    for name in names:
+        store.until("a deletion", partial(rollbacks.change, store, name, None))
     for disk in failed:
         trust.replace_as_advised(store, disk)
     oracle.expect_healthy(store)
