@@ -29,8 +29,9 @@ use ashlar_client::{Client, Column, ColumnFailure, Failure, ShardError};
 use ashlar_host::{Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
-    Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, ExtentId, LISTED_SHARDS_MAX, ListShards,
-    ListedShard, PgId, PlacementGroup, SessionId, ShardsListed, Slot, SlotMove, SlotSet, bug,
+    Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, DiskState, ExtentId, LISTED_SHARDS_MAX,
+    ListShards, ListedShard, PgId, PlacementGroup, SessionId, ShardsListed, Slot, SlotMove,
+    SlotSet, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath, ShardRefusal};
 use async_trait::async_trait;
@@ -408,6 +409,14 @@ struct Moving<'a> {
     clock: Arc<dyn Clock>,
 }
 
+/// Whether a slot must leave its disk, and moves to another disk of the same node.
+fn is_replacement(map: &ClusterMap, step: SlotMove) -> bool {
+    let home = || map.disks.get(map.groups.get(&step.group)?.homes.get(usize::from(step.slot.0))?);
+    home()
+        .zip(map.disks.get(&step.to))
+        .is_some_and(|(home, to)| home.state != DiskState::Healthy && home.node == to.node)
+}
+
 /// How bringing a shard here ended.
 enum Brought {
     Here,
@@ -543,6 +552,7 @@ impl DataNode {
         source: &dyn MoveSource,
     ) -> Result<Round, CopyError> {
         let Some(store) = self.store(step.to) else { return Ok(Round::Overtaken) };
+        let _loan = is_replacement(&self.map(), step).then(|| store.lend_reserve());
         let copying = Box::pin(self.copy_once(step, source));
         self.while_it_answers(&store, copying).await.unwrap_or(Err(CopyError::Silent))
     }

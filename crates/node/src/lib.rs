@@ -25,6 +25,7 @@ mod lists;
 mod locations;
 mod node;
 mod pace;
+mod probe;
 mod reached;
 mod reclaim;
 mod scrub;
@@ -33,7 +34,7 @@ mod shards;
 mod waits;
 mod wanted;
 
-pub use ashlar_store::{Reached, StoreError, fitted_reserve};
+pub use ashlar_store::{NOT_RESPONDING, Reached, StoreError, fitted_reserve, write_probe};
 pub use census::{Census, ShardId};
 pub use collect::GarbageJudge;
 pub use copy::{IncomingMove, MoveSource};

@@ -235,6 +235,13 @@ impl DataNode {
         drop(self.host.tasks.spawn(TaskKind::Background("open a disk"), Box::pin(opening)));
     }
 
+    /// Opens a known disk that could not be opened at the start.
+    pub(crate) fn open_late(&self, dir: &Path, disk: DiskId) {
+        if self.disks.announce(dir, Some(disk)).is_ok() {
+            self.open(dir, Some(disk));
+        }
+    }
+
     /// How large a disk would be that is added in this directory. Refused where something is in it: nobody means that.
     pub async fn offered(&self, dir: &Path) -> Result<DiskUsage, DataNodeError> {
         if self.disks.is_used(dir) {

@@ -154,7 +154,7 @@ fn status(store: &Store) -> DiskStatus {
         refuses_small: usage.refuses_small,
         verified_age_ms: scrubbed.verified_age_ms,
         // It cannot be drained, so it must be declared dead and rebuilt if this lasts.
-        out: store.is_index_unavailable(),
+        out: store.is_index_unavailable() || store.is_unreadable(),
         silent: store.is_silent(),
         fails_reads: store.fails_reads(),
         ..DiskStatus::default()

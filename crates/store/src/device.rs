@@ -6,6 +6,7 @@ pub(crate) mod buffer;
 pub(crate) mod chores;
 pub(crate) mod files;
 mod huge_pages;
+pub(crate) mod probe;
 pub(crate) mod read_ahead;
 pub(crate) mod read_policy;
 pub(crate) mod recent;

@@ -16,6 +16,7 @@ use crate::device::activity::Activity;
 use crate::device::buffer::FramePool;
 use crate::device::chores::Chore;
 use crate::device::files::Files;
+use crate::device::probe::Probed;
 use crate::device::read_ahead::ReadAhead;
 use crate::device::read_policy::ReadPolicy;
 use crate::device::recent::RecentReads;
@@ -145,6 +146,10 @@ pub(crate) struct Core {
     pub(crate) writable: AtomicBool,
     /// Why the disk takes no more writes, once one has failed.
     pub(crate) failed: OnceLock<String>,
+    pub(crate) probed: Mutex<Probed>,
+    pub(crate) write_errors: AtomicU64,
+    /// See [`crate::Store::lend_reserve`].
+    pub(crate) loans: AtomicUsize,
     pub(crate) lock: Mutex<Option<Box<dyn Send + Sync>>>,
     pub(crate) recovered: Recovered,
 }
@@ -170,7 +175,9 @@ impl Core {
 
     /// Whether a write that comes now is worth a try.
     pub(crate) fn takes_writes(&self) -> bool {
-        self.is_writable() && self.visits.unanswered(&self.host).is_none()
+        self.is_writable()
+            && self.visits.unanswered(&self.host).is_none()
+            && self.probed.lock().write_error.is_none()
     }
 
     /// Runs a blocking read, write or sync, and records it as [`Activity`].
@@ -181,6 +188,7 @@ impl Core {
     /// A write or sync has failed: what the kernel still has of it is unknown, so nothing is written any more.
     pub(crate) fn poison(&self, what: &str, path: &Path, error: &dyn std::fmt::Display) {
         self.writable.store(false, Ordering::Relaxed);
+        self.write_errors.fetch_add(1, Ordering::Relaxed);
         // it tells those who wait for room
         self.wake();
         let why = format!("cannot {what} {}: {error}", path.display());

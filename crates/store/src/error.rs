@@ -4,6 +4,9 @@ use ashlar_types::{ClusterId, DiskId, NodeId};
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The text of the error for a directory whose disk hangs.
+pub const NOT_RESPONDING: &str = "the disk does not respond";
+
 /// Why the store did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {

@@ -21,12 +21,14 @@ mod shard;
 mod store;
 
 pub use config::{StoreConfig, fitted_reserve};
+pub use device::probe::write_probe;
 pub use engine::Reached;
 pub use engine::progress::Recovered;
 pub use engine::scrub::{Damage, ScrubProgress, ScrubStep};
-pub use error::StoreError;
+pub use error::{NOT_RESPONDING, StoreError};
 pub use format::SMALL_SHARD_BYTES_END;
 pub use shard::{ShardKey, ShardMeta};
+pub use store::health::IoHealth;
 pub use store::listing::SlotPage;
 pub use store::reader::ShardReader;
 pub use store::writer::{BEGIN_PATIENCE, ShardWriter};

@@ -1,6 +1,8 @@
 //! The store of one disk: what others see of it.
 
+pub(crate) mod health;
 pub(crate) mod listing;
+mod loan;
 pub(crate) mod reader;
 mod sparse;
 mod trim;
@@ -224,7 +226,10 @@ impl Store {
             return Err(StoreError::BadConfig("a small segment must have at least 256 KiB"));
         }
         if !disk.exists(&dir) {
-            return Err(StoreError::Missing(dir));
+            return Err(match disk.responds(std::slice::from_ref(&dir)) {
+                true => StoreError::Missing(dir),
+                false => StoreError::Io(crate::error::NOT_RESPONDING.to_owned()),
+            });
         }
         let lock = lock(disk, &dir)?;
         if !has_superblock(disk, &dir)? {
@@ -318,6 +323,9 @@ impl Store {
             acked: AtomicU64::new(if state.torn.is_empty() { first } else { state.acked }),
             writable: AtomicBool::new(true),
             failed: OnceLock::new(),
+            probed: Mutex::default(),
+            write_errors: AtomicU64::new(0),
+            loans: AtomicUsize::new(0),
             lock: Mutex::new(Some(lock)),
             recovered: state.found,
         });
@@ -419,6 +427,8 @@ impl Store {
         let failed = self.core.failed.get().cloned();
         failed
             .or_else(|| unanswered().map(|since| no_answer(since).to_string()))
+            .or_else(|| self.core.probed.lock().read_error.clone())
+            .or_else(|| self.core.probed.lock().write_error.clone())
             .or_else(|| self.core.files.bad_reads.why())
     }
 

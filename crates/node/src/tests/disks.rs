@@ -230,6 +230,29 @@ fn d2_a_disk_that_is_being_opened_is_told_from_one_that_is_out() {
 }
 
 #[tokio::test]
+async fn a_probe_reports_the_faults_of_an_idle_disk_for_as_long_as_they_last() {
+    let several = Several::new();
+    let node = several.start().await;
+    let store = node.store(Several::known(&node)[&several.dirs[2]]).unwrap();
+    let full = Trouble::Error(io::ErrorKind::StorageFull);
+    for (fault, is_writable, is_unreadable) in [
+        (Fault::always(Operation::Write, Trouble::Device), false, false),
+        (Fault::always(Operation::Write, full), true, false),
+        (Fault::always(Operation::Read, Trouble::Device), true, true),
+        (Fault::always(Operation::Read, Trouble::Device).on("ashlar.super"), true, false),
+    ] {
+        several.faulty.add(fault);
+        store.probe().await;
+        assert_eq!((store.usage().writable, store.is_unreadable()), (is_writable, is_unreadable));
+        several.faulty.heal();
+        store.probe().await;
+        assert_eq!(condition(&node, &several.dirs[2]), DiskCondition::Serving);
+    }
+    assert_eq!((store.io_health().read_errors, store.io_health().write_errors), (2, 1));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_disk_that_is_removed_while_it_runs_is_suspect_and_keeps_nobody_waiting() {
     let several = Several::new();
     let node = several.start().await;

@@ -173,6 +173,8 @@ pub(super) struct MetadataDisks {
 
 impl MetadataDisks {
     pub(super) fn start(self, runner: &mut Runner) {
+        let data = self.data.clone();
+        runner.spawn("probe the disks", async move { data.probe_disks().await });
         let shared = Arc::new(self);
         runner.spawn_graceful("probe the metadata copies", shared.clone().probe());
         runner.spawn_graceful("balance the metadata copies", shared.clone().balance());

@@ -621,7 +621,7 @@ impl Committer {
 
     fn spare_of(&self, free: u64) -> u64 {
         let room = free.saturating_add(self.small.prefilled_room());
-        room.saturating_sub(self.core.kept_bytes())
+        room.saturating_sub(self.core.shard_floor_bytes())
     }
 
     async fn write(&mut self, items: &mut [Item]) -> Result<(), StoreError> {

@@ -11,6 +11,7 @@ use ashlar_host::{Clock, Monotonic};
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(crate) struct BadReads {
     clock: Arc<dyn Clock>,
     places: Mutex<Vec<Place>>,
     why: OnceLock<String>,
+    /// All failed reads, wherever they were.
+    pub(crate) count: AtomicU64,
 }
 
 struct Place {
@@ -41,11 +44,12 @@ struct Place {
 
 impl BadReads {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, places: Mutex::default(), why: OnceLock::new() }
+        Self { clock, places: Mutex::default(), why: OnceLock::new(), count: AtomicU64::new(0) }
     }
 
     /// A read of a file has failed.
     pub(crate) fn note(&self, path: &Path, offset: u64, error: &io::Error) {
+        self.count.fetch_add(1, Ordering::Relaxed);
         let is_of_device = |code| OF_THE_DEVICE.contains(&code);
         if !error.raw_os_error().is_some_and(is_of_device) || self.why.get().is_some() {
             return;

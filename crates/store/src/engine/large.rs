@@ -233,7 +233,7 @@ impl Core {
 
     /// What the file system has beyond what shards leave free.
     fn spare_bytes(&self) -> Result<u64, StoreError> {
-        Ok(self.disk_usage()?.free_bytes.saturating_sub(self.kept_bytes()))
+        Ok(self.disk_usage()?.free_bytes.saturating_sub(self.shard_floor_bytes()))
     }
 
     /// Makes a segment and enters it.

@@ -26,6 +26,12 @@ impl Core {
         reserve.max((self.left_by_index() + reserve / 16).saturating_add(next))
     }
 
+    /// [`Self::kept_bytes`] without the part that is lent.
+    pub(crate) fn shard_floor_bytes(&self) -> u64 {
+        let is_lent = self.loans.load(Ordering::Relaxed) > 0;
+        self.kept_bytes() - if is_lent { self.config.reserve_bytes / 16 } else { 0 }
+    }
+
     fn left_by_index(&self) -> u64 {
         self.config.reserve_bytes / 4 * 3
     }
