@@ -12,6 +12,7 @@ pub mod access;
 pub mod action;
 pub mod buckets;
 pub mod changes;
+pub mod disk_health;
 pub mod encryption;
 pub mod groups;
 pub mod history;

@@ -6,6 +6,7 @@ mod bucket_access;
 mod buckets;
 mod changes;
 mod compat;
+mod disk_health;
 mod encryption;
 pub(crate) mod gauges;
 mod history;
@@ -43,6 +44,7 @@ pub(crate) fn routes() -> Routes {
     let mut routes = Routes::default();
     status::add(&mut routes);
     topology::add(&mut routes);
+    disk_health::add(&mut routes);
     lifecycle::add(&mut routes);
     losses::add(&mut routes);
     migration::add(&mut routes);

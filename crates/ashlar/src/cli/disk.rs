@@ -10,6 +10,8 @@ use anyhow::Result;
 use ashlar::config::paths;
 use ashlar::disk_change::DiskStep;
 use ashlar::operator::{Overview, detach, select};
+use ashlar_api::Empty;
+use ashlar_api::disk_health::DISK_HEALTH;
 use ashlar_control::overview::mount_point;
 use ashlar_host::Host;
 use clap::{Args, Subcommand};
@@ -109,7 +111,9 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
     };
     let (disk, step, how) = match args.verb {
         DiskVerb::Ls => {
-            print!("{}", output::disks(&overview, json)?);
+            // Earlier releases lack the operation. The figures are then shown as unknown.
+            let health = member.api().call(&DISK_HEALTH, &Empty {}).await.unwrap_or_default();
+            print!("{}", output::disks(&overview, &health, json)?);
             return Ok(());
         }
         DiskVerb::Add { node, directory, dry_run } => {
