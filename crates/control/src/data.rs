@@ -4,6 +4,7 @@ pub mod audit;
 pub(crate) mod collect;
 mod emptiness;
 pub(crate) mod empty_groups;
+mod last_space;
 pub(crate) mod moves;
 mod per_disk;
 pub(crate) mod recode;

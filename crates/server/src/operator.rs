@@ -12,6 +12,7 @@ mod map_json;
 pub mod node_removal;
 pub(crate) mod operations;
 pub(crate) mod removals;
+mod replacement_space;
 pub mod select;
 pub(crate) mod service;
 pub mod stop_check;

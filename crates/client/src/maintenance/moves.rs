@@ -83,6 +83,11 @@ impl Client {
             && health.free_per_mille(disk) >= ROOM_FOR_MOVES_PER_MILLE
     }
 
+    /// The free thousandths of a disk, as last reported.
+    pub fn free_per_mille(&self, disk: DiskId) -> u16 {
+        self.0.health.free_per_mille(disk)
+    }
+
     /// Whether a slot of a group moves to a disk and has to wait, as its node has said last.
     pub fn has_to_wait(&self, group: PgId, disk: DiskId) -> bool {
         self.0.health.has_to_wait(group, disk)

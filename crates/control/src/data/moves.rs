@@ -11,10 +11,11 @@
 //! whole zone, or more than a quarter of all disks across several failure domains.
 
 use crate::data::audit::Auditor;
+use crate::data::last_space;
 use crate::data::suspicion::{Judged, Writes};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use crate::worker::work::{Beginnings, MOVES, Work};
-use ashlar_client::{Client, Failure};
+use ashlar_client::{Client, Failure, ROOM_FOR_MOVES_PER_MILLE};
 use ashlar_host::{Host, Monotonic};
 use ashlar_placement::{
     Devices, MoveLimits, Outlook, Reach, Settings, extend_beside, is_one_domain, outlook,
@@ -25,6 +26,7 @@ use ashlar_types::{
     SlotMove, WorkKind, bug,
 };
 use futures::future::join_all;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -232,6 +234,13 @@ impl Mover {
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
         let known = Known(&self.client, &self.work, self.removals(&map).await);
         let Outlook { mut steps, mut jobs } = outlook(&map, limits, &known);
+        if steps.is_empty()
+            && let Some(step) = last_space::next_move(&map, &known, &self.nearly_full(&map))
+        {
+            let (cause, _) = map.cause_of_move(&map.groups[&step.group], step.slot);
+            jobs.iter_mut().filter(|job| job.cause == cause).for_each(|job| job.held_up = None);
+            steps.push(step);
+        }
         beginnings.fill(&mut jobs);
         for job in &mut jobs {
             job.done_bytes = job.done.saturating_mul(slot_bytes);
@@ -253,6 +262,21 @@ impl Mover {
             let _late = self.host.clock.timeout(URGENT_ROUND_EVERY, self.client.tell_epoch()).await;
         }
         yielding.map_or(rest, |interval| interval.saturating_sub(self.host.clock.now() - started))
+    }
+
+    /// The disks that work but are too full for ordinary moves, emptiest first.
+    fn nearly_full<'a>(&self, map: &'a ClusterMap) -> Vec<&'a Disk> {
+        let client = &self.client;
+        let is_nearly_full = |disk: &&Disk| {
+            disk.state == DiskState::Healthy
+                && client.free_per_mille(disk.id) < ROOM_FOR_MOVES_PER_MILLE
+                && client.takes_writes(disk.id) == Some(true)
+        };
+        let mut disks: Vec<&Disk> = map.disks.values().filter(is_nearly_full).collect();
+        disks.sort_by_cached_key(|disk| {
+            (Reverse(client.free_per_mille(disk.id)), client.held_bytes(disk.id))
+        });
+        disks
     }
 
     /// They matter only while some group has more slots than there are healthy disks.

@@ -110,8 +110,11 @@ impl DiskIntake {
         }
         // If both disks were healthy for a moment, a small cluster would switch to a wider profile that needs them both.
         let old = replaces.and_then(|old| map.disks.get(&old));
-        let old = old.filter(|old| old.node == self.node && old.state == DiskState::Healthy);
-        self.change_state(old, DiskState::Healthy, DiskState::Draining).await?;
+        let old = old.filter(|old| {
+            old.node == self.node && matches!(old.state, DiskState::Healthy | DiskState::Suspect)
+        });
+        let before = old.map_or(DiskState::Healthy, |old| old.state);
+        self.change_state(old, before, DiskState::Draining).await?;
         let added = self.add(data, &target).await;
         if added.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition) {
             self.change_state(old, DiskState::Draining, DiskState::Healthy).await?;

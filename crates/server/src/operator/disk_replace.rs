@@ -4,6 +4,7 @@
 
 use crate::operator::disk_add::Standing;
 use crate::operator::node_removal::until_over;
+use crate::operator::replacement_space::shortage;
 use crate::operator::views::status_of;
 use crate::operator::{Member, Overview};
 use anyhow::{Context, Result, bail};
@@ -21,7 +22,7 @@ use std::ops::ControlFlow;
 pub enum WayOut {
     /// Its node serves it: its slots move elsewhere.
     Emptied,
-    /// Its node does not have it: it is declared dead, and rebuilt elsewhere.
+    /// Its node does not have it, or it hangs: it is declared dead, and rebuilt elsewhere.
     Lost,
     /// That has happened already.
     Dead,
@@ -38,7 +39,7 @@ impl WayOut {
             DiskState::Healthy | DiskState::Suspect | DiskState::Draining => {
                 let id = disk.id.0.to_be_bytes();
                 let statuses = overview.nodes.iter().flat_map(|node| &node.disks);
-                let mut served = statuses.filter(|status| !status.out);
+                let mut served = statuses.filter(|status| !status.out && !status.silent);
                 if served.any(|status| status.disk[..] == id) { Self::Emptied } else { Self::Lost }
             }
         }
@@ -93,6 +94,9 @@ pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Re
     };
     let way_out = WayOut::of(&overview, disk);
     let mut change = match way_out {
+        WayOut::Emptied if is_under_way(&overview, disk, new) => {
+            DisksChange { refusals: Vec::new(), ..judged_with(&overview, disk, None) }
+        }
         WayOut::Emptied => judged_with(&overview, disk, offered),
         WayOut::Lost => {
             let lose = ChangeDisks { disks: vec![old], step: DiskStep::Lose, dry_run: true };
@@ -100,6 +104,9 @@ pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Re
         }
         WayOut::Dead | WayOut::Removed => DisksChange::default(),
     };
+    if change.refusals.is_empty() {
+        change.refusals.extend(offered.and_then(|usage| shortage(&overview, disk, usage)));
+    }
     change.slots = slots_on(&overview.map, old) as u64;
     Ok(Replacement { way_out, change, new })
 }
@@ -120,9 +127,14 @@ pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Re
     let change = match planned.way_out.step() {
         Some(step) => {
             let asked = ChangeDisks { disks: vec![old], step, dry_run: false };
-            let change = member.change_disks(&asked).await;
-            let slots = planned.change.slots;
-            DisksChange { slots, ..change.context("added the new disk")? }
+            let mut change = member.change_disks(&asked).await.context("added the new disk")?;
+            if step == DiskStep::Drain && !change.refusals.is_empty() {
+                let overview = member.overview().await?;
+                if is_under_way(&overview, found(&overview, old)?.0, Some(new)) {
+                    change = DisksChange { done: true, ..planned.change.clone() };
+                }
+            }
+            DisksChange { slots: planned.change.slots, ..change }
         }
         None => DisksChange { done: true, ..planned.change },
     };
@@ -158,6 +170,13 @@ async fn until_struck_off(
     struck_off.await.context("the old disk is empty but could not be removed: repeat the command")
 }
 
+/// Whether a disk already drains, and has a working replacement of its size. That needs no margin of free space, unlike a drain.
+fn is_under_way(overview: &Overview, old: &Disk, new: Option<DiskId>) -> bool {
+    let status = new.and_then(|new| status_of(overview.answer_of(old.node)?, new));
+    old.state == DiskState::Draining
+        && status.is_some_and(|new| new.writable && new.capacity_bytes >= old.capacity_bytes)
+}
+
 fn found(overview: &Overview, disk: DiskId) -> Result<(&Disk, &Node)> {
     let disk = overview
         .map
@@ -174,7 +193,10 @@ fn judged_with(overview: &Overview, old: &Disk, offered: Option<DiskUsage>) -> D
     if let Some(usage) = offered {
         // ids are random: none is this one
         let id = DiskId(u128::MAX);
-        let (capacity_bytes, free_bytes) = (usage.total_bytes, usage.free_bytes);
+        let capacity_bytes = usage.total_bytes;
+        // A disk of the same size may be filled completely. `shortage` checks its free space.
+        let free_bytes =
+            if capacity_bytes >= old.capacity_bytes { u64::MAX } else { usage.free_bytes };
         let state = DiskState::Healthy;
         map.disks.insert(id, Disk { id, state, capacity_bytes, ..old.clone() });
         let status = DiskStatus {
@@ -270,6 +292,9 @@ mod tests {
         let mut overview = small();
         let way_out = |overview: &Overview| WayOut::of(overview, &overview.map.disks[&DiskId(10)]);
         assert_eq!(way_out(&overview), WayOut::Emptied);
+        overview.nodes[0].disks[0].silent = true;
+        assert_eq!(way_out(&overview), WayOut::Lost);
+        overview.nodes[0].disks[0].silent = false;
         overview.nodes[0].disks[0].out = true;
         assert_eq!(way_out(&overview), WayOut::Lost);
         overview.nodes[0].disks.clear();

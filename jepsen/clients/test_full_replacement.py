@@ -1,0 +1,48 @@
+"""Replaces a disk of a full store. Needs root to mount. Run: test_full_replacement.py BINARY [WORD]"""
+
+import subprocess
+
+from botocore.exceptions import ClientError
+from deployment import Objects, main, run, wait
+from loop_disks import Node, Site, site
+from suite import check, equal
+
+SIZE = "128M"
+
+
+def replace_when_full(place: Site, count: int, position: int, fails: bool) -> None:
+    node = Node(place, [place.disk(SIZE) for _ in range(count)]).ready()
+    objects, old = Objects(node.s3), node.disks[position]
+    for size in (4_000_000, 300_000, 100_000):
+        try:
+            objects.add(node.s3, [size] * 2000)
+            raise AssertionError("the store does not fill up")
+        except ClientError as error:
+            equal(error.response["ResponseMetadata"]["HTTPStatusCode"], 507, "status of a full store")
+    if fails:
+        place.fail(old)
+        wait("the probe", lambda: node.listed(old)["state"] == "out of service")
+    too_small = node.command("disk", "replace", old, place.disk("64M"))
+    refused = subprocess.run(too_small, capture_output=True, text=True, check=False)
+    assert refused.returncode and "bytes" in refused.stdout + refused.stderr, refused
+    run(*node.command("disk", "replace", old, place.disk(SIZE), "--wait"))
+    objects.verify(node.ready().s3)
+
+
+@check
+def a_failed_disk_of_six_is_replaced(place: Site) -> None:
+    replace_when_full(place, 6, 4, fails=True)
+
+
+@check
+def a_failed_disk_of_seven_with_a_metadata_copy_is_replaced(place: Site) -> None:
+    replace_when_full(place, 7, 1, fails=True)
+
+
+@check
+def a_working_first_disk_is_replaced(place: Site) -> None:
+    replace_when_full(place, 4, 0, fails=False)
+
+
+if __name__ == "__main__":
+    main(site)
