@@ -8,6 +8,7 @@
 //! | `scan`, `choice`, `digest`, `legacy`, `start` | Which copy a node starts from |
 //! | `set`, `disk` | Writing to all copies |
 //! | `balance`, `plan`, `resync`, `scrub` | Keeping enough intact copies |
+//! | `hang` | Giving up a primary that hangs |
 //! | `offline` | Commands and recovery |
 
 mod balance;
@@ -16,6 +17,7 @@ mod devices;
 mod digest;
 mod disk;
 mod files;
+mod hang;
 mod legacy;
 mod location;
 mod offline;
@@ -58,6 +60,7 @@ pub(crate) struct Copies {
     set: Arc<CopySet>,
     balancer: Mutex<Balancer>,
     is_stuck: AtomicBool,
+    was_replicated: AtomicBool,
 }
 
 pub(crate) enum Located {
@@ -94,11 +97,13 @@ impl Copies {
             set,
             balancer: balancer.into(),
             is_stuck: false.into(),
+            was_replicated: false.into(),
         })))
     }
 
     /// Must be called after the data disks and before the log is opened. `is_replicated` applies if there is no node record yet.
     pub(crate) fn attach(&self, demand: &Demand, is_replicated: bool) -> io::Result<()> {
+        self.was_replicated.store(is_replicated, Ordering::Relaxed);
         self.balancer.lock().attach(demand, is_replicated)
     }
 
@@ -138,7 +143,14 @@ impl Copies {
     }
 
     pub(crate) fn record_replicated(&self, is_replicated: bool) -> io::Result<()> {
-        self.set.change_state(|state| state.is_replicated = is_replicated)
+        self.set.change_state(|state| state.is_replicated = is_replicated)?;
+        self.was_replicated.store(is_replicated, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// As [`Self::is_replicated`], without waiting for a change in progress.
+    pub(crate) fn was_replicated(&self) -> bool {
+        self.was_replicated.load(Ordering::Relaxed)
     }
 
     /// Whether other nodes can rebuild the log, as last recorded; `None` without a node record. Blocks.

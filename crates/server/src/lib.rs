@@ -6,6 +6,7 @@ pub mod backup;
 pub mod config;
 mod copies;
 pub mod external_key;
+pub mod fence;
 mod full_disk;
 pub mod identity;
 mod json_rpc;

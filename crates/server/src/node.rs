@@ -18,6 +18,7 @@ mod setup;
 mod sign_on;
 mod storage;
 mod summary;
+mod watchdog;
 
 use crate::audit_log::AuditWriter;
 use crate::config::NodeConfig;
@@ -45,6 +46,7 @@ use listeners::gateway_tls;
 use parts::Parts;
 use s3_port::S3Port;
 use setup::Setup;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::Storage;
@@ -212,6 +214,29 @@ impl RunningNode {
     /// Whether that is the case now. Blocks.
     pub fn is_directory_lost(&self) -> bool {
         self.copies.as_deref().is_some_and(Copies::should_restart)
+    }
+
+    /// Probes the node directory, and keeps the node unready while it hangs. Completes when the node must restart without that
+    /// disk, which needs a [`crate::fence::Fence`]. Run it on another runtime, because the node's own may be stuck.
+    pub fn until_directory_hung(&self) -> BoxFuture<'static, ()> {
+        let watchdog = watchdog::Watchdog {
+            host: self.host.clone(),
+            dir: self.config.dir.clone(),
+            copies: self.copies.clone(),
+            client: self.client.clone(),
+            readiness: self.readiness.clone(),
+        };
+        Box::pin(watchdog.run())
+    }
+
+    /// Whether the node has given up its directory because the disk hangs.
+    pub fn is_directory_hung(&self) -> bool {
+        self.copies.as_deref().is_some_and(Copies::is_primary_abandoned)
+    }
+
+    /// The node directory in use.
+    pub fn directory(&self) -> PathBuf {
+        self.config.dir.clone()
     }
 
     /// The cluster's profile, usable capacity and fault tolerance in one line; `None` if the cluster does not answer.

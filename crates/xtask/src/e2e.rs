@@ -62,6 +62,8 @@ const STANDALONE: &[(Tier, &str)] = &[
     (Tier::Cluster, "test_minio_api.py target/debug/ashlar"),
     (Tier::Deep, "test_mc.py target/debug/ashlar"),
     (Tier::Deep, "test_space.py target/debug/ashlar"),
+    (Tier::Deep, "test_hung_disks.py target/debug/ashlar"),
+    (Tier::Deep, "test_full_replacement.py target/debug/ashlar"),
     (Tier::Deep, "test_migration_job.py target/debug/ashlar"),
     (Tier::Deep, "test_opentofu.py target/debug/ashlar"),
     (Tier::Deep, "test_packaging.py target/debug/ashlar"),

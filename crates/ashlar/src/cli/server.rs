@@ -2,6 +2,7 @@
 
 mod certificate;
 mod minio;
+mod runtime;
 
 use crate::cli::external_key::{self, ExternalKeyArgs};
 use crate::cli::signal::stop_signal;
@@ -14,12 +15,16 @@ use ashlar::node::RunningNode;
 use ashlar::node::bootstrap::{self, Bootstrap};
 use ashlar::process;
 use ashlar_host::{Host, TaskKind};
+use ashlar_server::fence::Fence;
 use ashlar_types::ClusterId;
 use clap::Args;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::runtime::Handle;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
@@ -117,6 +122,10 @@ const FAILED_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const ADDED_DISKS: &str = "ASHLAR_RESTART_DISKS";
 /// How long a working node may take to stop before it restarts from another disk.
 const RESTART_STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long disks may take to finish their work before the node restarts without them.
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same when one disk is known to hang, and the others have just responded promptly.
+const HUNG_DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     // First of all: until a handler is installed, SIGHUP kills the process.
@@ -139,52 +148,154 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     permissions::restrict_existing(&host, &config);
     // Not in the node itself: the nodes of a demo share one process.
     config.s3.memory_bytes = config.s3.memory_bytes.or_else(process::stream_memory);
-    let certificate = certificate::Watcher::new(&host, &config).await;
     // A node may wait for its peers indefinitely, and the first process of a container ignores unhandled signals.
-    let mut stop = std::pin::pin!(stop_signal());
-    let node = tokio::select! {
-        biased;
-        stopped = &mut stop => return stopped,
-        started = start(&host, &mut config, policy) => started?,
+    let stop = Box::pin(stop_signal());
+    let (fence, supervisor) = (Fence::new(host.clone()), Handle::current());
+    let dirs = config.data.disks.iter().chain([&config.dir]).cloned().collect();
+    let server = Server {
+        host,
+        fence,
+        supervisor,
+        config,
+        configured,
+        dirs,
+        policy,
+        show_secret,
+        stop,
+        hangups,
     };
-    let check = Box::pin(warn_of_permissions(host.clone(), config.clone()));
-    let _check = host.tasks.spawn(TaskKind::Background("check permissions"), check);
-    announce_root_key(node.new_root_key(), &config, show_secret);
-    let failure = tokio::select! {
-        biased;
-        stopped = stop => {
-            stopped?;
-            None
+    Box::pin(server.supervise()).await
+}
+
+/// The state that outlasts a run of the node.
+struct Server {
+    host: Host,
+    fence: Fence,
+    /// The runtime that keeps working when the node's own is stuck.
+    supervisor: Handle,
+    config: NodeConfig,
+    /// The data directories of the command line or the configuration file.
+    configured: Vec<PathBuf>,
+    /// Every directory that a run has used.
+    dirs: Vec<PathBuf>,
+    policy: Bootstrap,
+    show_secret: bool,
+    stop: LocalBoxFuture<'static, Result<()>>,
+    hangups: Signal,
+}
+
+/// How a run has ended.
+enum End {
+    Stopped,
+    /// With the time that disks get to respond, and the node unless it has been stopped.
+    Restart(Duration, Option<Box<RunningNode>>),
+}
+
+impl Server {
+    /// Restarts the node by `exec`, which frees everything, or inside this process while a hung disk prevents that.
+    async fn supervise(mut self) -> Result<()> {
+        let mut is_restart = false;
+        loop {
+            let is_final = |end: &Result<End>| !matches!(end, Ok(End::Restart(..)));
+            let end = runtime::isolated(Box::pin(self.run(is_restart)), is_final)?;
+            let End::Restart(timeout, node) = end? else { return Ok(()) };
+            let hung = self.fence.revoke(&self.dirs, timeout).await;
+            if self.fence.is_idle() {
+                return self.exec();
+            }
+            tracing::warn!(?hung, "restarting without the directories that do not respond");
+            // Closing its files may block.
+            self.host.tasks.at_disk(Box::new(move || drop(node)));
+            if self.policy == Bootstrap::IfNew {
+                self.policy = Bootstrap::Never;
+            }
+            is_restart = true;
         }
-        why = until_failed(&host, &node, &config) => Some(why),
-        () = node.until_directory_lost() => node.failure().or_else(|| Some("the metadata has been moved or repaired".to_owned())),
-        () = certificate.run(&node, hangups) => None,
-    };
-    let Some(why) = failure else {
-        node.stop().await;
-        return Ok(());
-    };
-    let (restarts, has_failed) = (node.is_directory_lost(), node.failure().is_some());
-    let stores = node.data().map(|data| data.stores()).unwrap_or_default();
-    let added =
-        stores.values().map(|store| store.dir().to_owned()).filter(|dir| !configured.contains(dir));
-    let added = std::env::join_paths(added).unwrap_or_default();
-    if restarts {
+    }
+
+    async fn run(&mut self, is_restart: bool) -> Result<End> {
+        let host = self.fence.host();
+        let certificate = certificate::Watcher::new(&host, &self.config).await;
+        let started = tokio::select! {
+            biased;
+            stopped = &mut self.stop => return stopped.map(|()| End::Stopped),
+            // The start may be waiting for the disk that has just recovered.
+            () = self.fence.until_idle(), if is_restart => return Ok(End::Restart(DISK_TIMEOUT, None)),
+            started = start(&host, &mut self.config, self.policy) => started,
+        };
+        let node = match started {
+            Err(error) if is_restart => {
+                tracing::error!("cannot start while a disk hangs; retrying: {error:#}");
+                return Ok(End::Restart(DISK_TIMEOUT, None));
+            }
+            started => started?,
+        };
+        let check = Box::pin(warn_of_permissions(host.clone(), self.config.clone()));
+        let _check = host.tasks.spawn(TaskKind::Background("check permissions"), check);
+        let unblock = Box::pin(self.fence.clone().unblock_recovered());
+        let _unblock = host.tasks.spawn(TaskKind::Background("unblock directories"), unblock);
+        announce_root_key(node.new_root_key(), &self.config, self.show_secret);
+        // Dropping `hung` ends the watchdog.
+        let (watchdog, hung) = node.until_directory_hung().remote_handle();
+        let supervisor = self.supervisor.enter();
+        let _watchdog =
+            host.tasks.spawn(TaskKind::Background("watch the node directory"), Box::pin(watchdog));
+        drop(supervisor);
+        let failure = tokio::select! {
+            biased;
+            stopped = &mut self.stop => {
+                stopped?;
+                None
+            }
+            () = hung => node.failure(),
+            why = until_failed(&host, &node, &self.config) => Some(why),
+            () = node.until_directory_lost() => node.failure().or_else(|| Some("the metadata has been moved or repaired".to_owned())),
+            () = certificate.run(&node, &mut self.hangups) => None,
+        };
+        match failure {
+            Some(why) => self.end_failed(node, &why).await,
+            None => {
+                node.stop().await;
+                Ok(End::Stopped)
+            }
+        }
+    }
+
+    async fn end_failed(&mut self, node: RunningNode, why: &str) -> Result<End> {
+        let is_hung = node.is_directory_hung();
+        if !is_hung && !node.is_directory_lost() {
+            let _late = self.host.clock.timeout(FAILED_STOP_TIMEOUT, node.stop()).await;
+            bail!("{why}");
+        }
         tracing::warn!("{why}; restarting");
+        let stores = node.data().map(|data| data.stores()).unwrap_or_default();
+        let added = stores
+            .values()
+            .map(|store| store.dir().to_owned())
+            .filter(|dir| !self.configured.contains(dir));
+        self.config.data.disks = self.configured.iter().cloned().chain(added).collect();
+        self.dirs.extend(self.config.data.disks.iter().cloned().chain([node.directory()]));
+        self.dirs.sort();
+        self.dirs.dedup();
+        if node.failure().is_some() {
+            // After a failure, nothing can be handed over or flushed that the log would have to keep.
+            let timeout = if is_hung { HUNG_DISK_TIMEOUT } else { DISK_TIMEOUT };
+            return Ok(End::Restart(timeout, Some(Box::new(node))));
+        }
+        let _late = self.host.clock.timeout(RESTART_STOP_TIMEOUT, node.stop()).await;
+        Ok(End::Restart(DISK_TIMEOUT, None))
     }
-    if !restarts || !has_failed {
-        // After a failure, nothing can be handed over or flushed that the log would have to keep.
-        let timeout = if restarts { RESTART_STOP_TIMEOUT } else { FAILED_STOP_TIMEOUT };
-        let _late = host.clock.timeout(timeout, node.stop()).await;
+
+    fn exec(&self) -> Result<()> {
+        let added = self.config.data.disks.iter().filter(|dir| !self.configured.contains(dir));
+        let added = std::env::join_paths(added).unwrap_or_default();
+        let mut words = std::env::args_os();
+        let mut command = std::process::Command::new(words.next().unwrap_or_default());
+        external_key::hand_over(&self.config, &mut command)?;
+        let error =
+            command.args(words).env("ASHLAR_NO_BOOTSTRAP", "1").env(ADDED_DISKS, added).exec();
+        bail!("cannot restart from another disk ({error}): start the node again")
     }
-    if !restarts {
-        bail!("{why}");
-    }
-    let mut words = std::env::args_os();
-    let mut command = std::process::Command::new(words.next().unwrap_or_default());
-    external_key::hand_over(&config, &mut command)?;
-    let error = command.args(words).env("ASHLAR_NO_BOOTSTRAP", "1").env(ADDED_DISKS, added).exec();
-    bail!("cannot restart from another disk ({error}): start the node again")
 }
 
 /// Files that this user cannot open look missing, so a failure is explained by their permissions first.

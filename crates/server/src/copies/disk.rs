@@ -9,6 +9,7 @@ use ashlar_types::bug;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub(super) struct CopyingDisk(pub(super) Arc<CopySet>);
@@ -223,7 +224,11 @@ impl File for CopiedFile {
         let mut own = Ok(());
         let sync =
             |file: &dyn File| if bug!("copy-without-sync") { Ok(()) } else { file.sync_data() };
-        let others = self.repeat(|| own = self.check(self.primary.sync_data()), sync);
+        let sync_primary = || {
+            own = self.check(self.primary.sync_data());
+            self.set.primary_syncs.fetch_add(1, Ordering::Relaxed);
+        };
+        let others = self.repeat(sync_primary, sync);
         own.and(others)
     }
 

@@ -6,6 +6,8 @@ use ashlar_types::DiskId;
 use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,7 +16,10 @@ pub(super) const COPY: &str = "node-copy";
 /// The prefix of metadata directories that are kept for the operator and for `ashlar recover`.
 pub(super) const REPLACED: &str = "meta.replaced-";
 /// A disk that is this much slower than the primary counts as failed.
+pub(super) const LAG_TIMEOUT: Duration = Duration::from_secs(6);
+/// For work that does not run beside the same work on the primary.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(10);
+const ABANDON_POLL: Duration = Duration::from_millis(250);
 
 pub(super) struct Location {
     pub(super) id: LocationId,
@@ -25,6 +30,7 @@ pub(super) struct Location {
     failure: OnceLock<String>,
     /// Cloned by each job that runs on another thread.
     jobs: Arc<()>,
+    is_abandoned: AtomicBool,
 }
 
 /// The data disk that a location is on.
@@ -46,6 +52,7 @@ impl Location {
             site: site.into(),
             failure: OnceLock::new(),
             jobs: Arc::default(),
+            is_abandoned: AtomicBool::new(false),
         })
     }
 
@@ -87,7 +94,7 @@ impl Location {
 
     /// Whether a job that timed out may still write here. Nothing newer may be written until it has ended.
     pub(super) fn is_hung(&self) -> bool {
-        !self.is_healthy() && Arc::strong_count(&self.jobs) > 1
+        self.is_abandoned() || (!self.is_healthy() && Arc::strong_count(&self.jobs) > 1)
     }
 
     /// Wraps work for [`in_parallel`].
@@ -97,6 +104,33 @@ impl Location {
             let _running = running;
             work()
         })
+    }
+
+    /// Fails a location that is known to hang, so that nothing waits for it.
+    pub(super) fn abandon(&self, cause: &str) {
+        self.fail(cause);
+        self.is_abandoned.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    /// Waits for a job until it ends or this location is abandoned.
+    pub(super) fn run_until_abandoned(&self, host: &Host, job: Job<()>) -> io::Result<()> {
+        let (done, result) = sync_channel(1);
+        host.tasks.at_disks(
+            &mut || (),
+            vec![Box::new(move || drop(done.send(job())))],
+            Duration::ZERO,
+        );
+        loop {
+            match result.recv_timeout(ABANDON_POLL) {
+                Ok(result) => return result,
+                Err(RecvTimeoutError::Timeout) if !self.is_abandoned() => {}
+                Err(_) => return Err(io::ErrorKind::TimedOut.into()),
+            }
+        }
     }
 
     /// Runs work on this location with a timeout.

@@ -1,7 +1,7 @@
 //! Changes the node record on a quorum of locations. This is Paxos with disks as acceptors and one proposer at a time; a change of
 //! members passes through a joint view. Everything here blocks.
 
-use super::location::{IO_TIMEOUT, Location, in_parallel, is_shortage};
+use super::location::{IO_TIMEOUT, Job, LAG_TIMEOUT, Location, in_parallel, is_shortage};
 use super::record::{LocationId, Record, State, View};
 use ashlar_host::Host;
 use std::collections::BTreeSet;
@@ -65,20 +65,23 @@ impl Register {
         let reachable = self.locations.iter().filter(|location| !location.is_hung());
         let (own, others): (Vec<_>, Vec<_>) = reachable
             .partition(|location| Some(location.id) == self.primary && location.is_healthy());
-        let job = |location: &&Arc<Location>| {
+        let job = |location: &&Arc<Location>| -> Job<()> {
             let (disk, target, state) =
                 (self.host.disk.clone(), Arc::clone(location), state.cloned());
             let ballot = self.state.version.ballot;
-            location.job(move || {
+            let update = location.job(move || {
                 Record::update(&*disk, &target.dir, target.id, |record| {
                     (record.promised, record.is_retired) = (ballot, target.is_leaving());
                     record.state = state.or_else(|| record.state.take());
                 })
-            })
+            });
+            let (host, location) = (self.host.clone(), Arc::clone(location));
+            Box::new(move || location.run_until_abandoned(&host, update))
         };
+        let timeout = if own.is_empty() { IO_TIMEOUT } else { LAG_TIMEOUT };
         let mut results = Vec::new();
         let write_own = || results.extend(own.iter().map(|location| job(location)()));
-        let rest = in_parallel(&self.host, IO_TIMEOUT, write_own, others.iter().map(job).collect());
+        let rest = in_parallel(&self.host, timeout, write_own, others.iter().map(job).collect());
         let mut written = BTreeSet::new();
         for (location, result) in own.iter().chain(&others).zip(results.into_iter().chain(rest)) {
             match result {

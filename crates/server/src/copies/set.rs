@@ -4,7 +4,7 @@
 //! Lock order: `gate`, `names`, `register`, `files`, then the others.
 
 use super::files;
-use super::location::{IO_TIMEOUT, Job, Location, in_parallel};
+use super::location::{Job, LAG_TIMEOUT, Location, in_parallel};
 use super::record::{LocationId, State};
 use super::register::Register;
 use ashlar_host::{File, Host, Shutdown};
@@ -13,7 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 pub(super) struct CopySet {
@@ -38,6 +38,7 @@ pub(super) struct CopySet {
     pub(super) restart: Shutdown,
     /// The node may have read a file before it was repaired.
     pub(super) is_primary_repaired: AtomicBool,
+    pub(super) primary_syncs: AtomicU64,
 }
 
 /// The locations of the last committed view.
@@ -80,6 +81,7 @@ impl CopySet {
             halted: OnceLock::new(),
             restart: Shutdown::default(),
             is_primary_repaired: AtomicBool::new(false),
+            primary_syncs: AtomicU64::new(0),
         }))
     }
 
@@ -106,7 +108,7 @@ impl CopySet {
             jobs.into_iter().filter(|(target, _)| target.is_healthy()).unzip();
         let mut done = Vec::new();
         for (target, result) in
-            targets.into_iter().zip(in_parallel(&self.host, IO_TIMEOUT, own, jobs))
+            targets.into_iter().zip(in_parallel(&self.host, LAG_TIMEOUT, own, jobs))
         {
             match result {
                 Ok(value) => done.push((target, value)),

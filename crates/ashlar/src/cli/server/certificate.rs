@@ -27,7 +27,7 @@ impl Watcher {
         watcher
     }
 
-    pub(super) async fn run(mut self, node: &RunningNode, mut hangups: Signal) {
+    pub(super) async fn run(mut self, node: &RunningNode, hangups: &mut Signal) {
         loop {
             let is_requested = tokio::select! {
                 biased;

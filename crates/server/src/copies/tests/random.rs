@@ -11,6 +11,38 @@ async fn c1_no_sequence_of_accidents_loses_an_acknowledged_entry() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn c1_the_disks_that_respond_start_alone_after_a_hang_and_the_others_return_harmlessly() {
+    for seed in 0..12 {
+        let (random, disks) = (SeededRandom::new(seed), 2 + seed % 5);
+        let mut machine = Machine::new(disks, if disks < 4 { 2 } else { 3 }, seed);
+        for _ in 0..3 {
+            machine.run().await.unwrap();
+            let node = machine.start().await.unwrap();
+            machine.append(&node.wal, random.next_u64() % 4).await.unwrap();
+            let mut dirs = node.copies.other_directories();
+            assert!(node.copies.can_continue_in(&dirs), "seed {seed}");
+            let responds = |disk: &u64| dirs.iter().any(|dir| dir.starts_with(mount(*disk)));
+            let left: Vec<u64> = (1..=disks)
+                .filter(responds)
+                .filter(|_| !random.next_u64().is_multiple_of(4))
+                .collect();
+            dirs.retain(|dir| left.iter().any(|disk| dir.starts_with(mount(*disk))));
+            let continues = node.copies.can_continue_in(&dirs);
+            if continues {
+                node.copies.abandon_primary(&dirs);
+                assert!(machine.append(&node.wal, 1).await.is_err(), "seed {seed}");
+            }
+            drop(node);
+            machine.cut(CutStyle::Torn { seed }).await;
+            machine.mount_only(&left);
+            assert_eq!(machine.run().await.is_ok(), continues, "seed {seed}");
+            machine.mount_only(&machine.order);
+        }
+        machine.run().await.unwrap();
+    }
+}
+
 mod deep {
     #[tokio::test(start_paused = true)]
     async fn c1_many_more_sequences() {
