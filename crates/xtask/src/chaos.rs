@@ -17,7 +17,11 @@ pub(crate) const RELEASE: &str = "target/release/ashlar";
 /// Where the program lies that stands for the next release.
 const NEXT: &str = "target/jepsen/ashlar-next";
 /// The released commits, newest first.
-pub(crate) const RELEASES: [Release; 2] = [
+pub(crate) const RELEASES: [Release; 3] = [
+    Release {
+        commit: "6d50f151f5e285800d615f40811d2c6355c704f6",
+        binary: "target/jepsen/ashlar-6d50f151",
+    },
     Release {
         commit: "ff7657502cefafb01c1a76da4affd3da0fac2659",
         binary: "target/jepsen/ashlar-ff765750",
@@ -36,6 +40,14 @@ pub(crate) struct Release {
 }
 
 impl Release {
+    /// The release with this abbreviated commit.
+    pub(crate) fn named(name: &str) -> Result<Self> {
+        let found = RELEASES.into_iter().find(|release| release.name() == name);
+        found.with_context(|| {
+            format!("{name} is not one of {}", RELEASES.map(Self::name).join(", "))
+        })
+    }
+
     /// The abbreviated commit.
     pub(crate) fn name(self) -> &'static str {
         &self.commit[..8]

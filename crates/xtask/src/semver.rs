@@ -6,7 +6,7 @@
 //! The tool neither compares the types in signatures nor follows re-exports from other crates. For those, see
 //! `jepsen/consumer`.
 
-use crate::chaos::{RELEASES, Release};
+use crate::chaos::Release;
 use crate::stages::{cargo, cargo_command};
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
@@ -24,13 +24,13 @@ const UNOPTIMISED: &str =
 const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow";
 
 /// Fails with every breaking change that is not permitted.
-pub(crate) fn check() -> Result<()> {
+pub(crate) fn check(releases: &[Release]) -> Result<()> {
     let permitted = fs::read_to_string(PERMITTED).context(PERMITTED)?;
     let tool = install_tool()?;
     let current = Path::new(DIRECTORY).join("current");
     document(".", &current)?;
     let mut refused = Vec::new();
-    for release in RELEASES {
+    for &release in releases {
         for baseline in json_files(&document_release(release)?)? {
             let library = baseline.file_stem().unwrap_or_default().display();
             println!("comparing {library} with {}", release.name());
