@@ -25,7 +25,11 @@ fn operations_and_their_fields_are_kept() {
             );
         }
     }
-    assert_kept("admin-api.txt", &[include_str!("ff765750/admin-api.txt")], &lines);
+    assert_kept(
+        "admin-api.txt",
+        &[include_str!("ff765750/admin-api.txt"), include_str!("6d50f151/admin-api.txt")],
+        &lines,
+    );
 }
 
 /// Adds a line for each type and each constant that the schema allows at or below `path`.

@@ -34,7 +34,11 @@ fn commands_arguments_and_defaults_are_kept() {
     }
     assert_kept(
         "cli.txt",
-        &[include_str!("0.1.0/cli.txt"), include_str!("ff765750/cli.txt")],
+        &[
+            include_str!("0.1.0/cli.txt"),
+            include_str!("ff765750/cli.txt"),
+            include_str!("6d50f151/cli.txt"),
+        ],
         &current,
     );
 }
@@ -44,7 +48,11 @@ fn commands_arguments_and_defaults_are_kept() {
 fn json_fields_are_kept() {
     assert_kept(
         "json.txt",
-        &[include_str!("0.1.0/json.txt"), include_str!("ff765750/json.txt")],
+        &[
+            include_str!("0.1.0/json.txt"),
+            include_str!("ff765750/json.txt"),
+            include_str!("6d50f151/json.txt"),
+        ],
         &json::fields(),
     );
 }

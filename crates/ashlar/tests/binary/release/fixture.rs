@@ -4,7 +4,7 @@ use ashlar::config::NodeConfig;
 use ashlar::node::RunningNode;
 use ashlar::operator::Member;
 use ashlar_host::{Host, MemoryNetwork};
-use ashlar_sign::{Credentials, Head, Signer};
+use ashlar_sign::{Credentials, Head, Signer, sha256};
 use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::body::Bytes;
@@ -98,6 +98,29 @@ pub(super) fn unpack_into(release: &str, dir: &Path) {
         format!("{}/tests/binary/release/{release}/data.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let unpacked = Command::new("tar").args(["-xzf", &archive]).current_dir(dir).status();
     assert!(unpacked.unwrap().success());
+}
+
+#[derive(Deserialize)]
+struct Exchange {
+    #[serde(flatten)]
+    request: Request,
+    status: u16,
+    sha256: Option<String>,
+    #[serde(default)]
+    response_headers: BTreeMap<String, String>,
+}
+
+/// Sends the request of each JSON line, and expects the response that the release gave.
+pub(super) async fn assert_replays(exchanges: &str, address: &str) {
+    for line in exchanges.lines() {
+        let expected: Exchange = serde_json::from_str(line).unwrap();
+        let response = expected.request.send(&Host::real(), address, "").await;
+        assert_eq!(response.status(), expected.status, "{line}: {response:?}");
+        assert!(expected.sha256.is_none_or(|hash| hash == sha256(response.body())), "{line}");
+        for (name, value) in &expected.response_headers {
+            assert_eq!(response.headers()[name], value, "{name} of {line}");
+        }
+    }
 }
 
 /// An S3 request.

@@ -68,9 +68,9 @@ def server(binary: Path, stop: signal.Signals) -> Iterator[None]:
             process.send_signal(stop)
 
 
-def is_ready() -> bool:
+def is_ready(ip: str = "127.0.0.1") -> bool:
     try:
-        with urllib.request.urlopen("http://127.0.0.1:21902/health/ready", timeout=5):
+        with urllib.request.urlopen(f"http://{ip}:21902/health/ready", timeout=5):
             return True
     except OSError:
         return False

@@ -157,13 +157,14 @@ def exchange(
     key: Key = ROOT,
     body: bytes = b"",
     status: int = 200,
+    address: str = ADDRESS,
 ) -> dict[str, Any]:
     """Send a request, and return it together with its response."""
     query, headers, path = query or {}, headers or {}, quote(path)
     target = f"{path}?{urlencode(query)}"
-    request = AWSRequest(method, f"http://{ADDRESS}{target}", headers, body)
+    request = AWSRequest(method, f"http://{address}{target}", headers, body)
     S3SigV4Auth(Credentials(*key), "s3", "us-east-1").add_auth(request)
-    with closing(HTTPConnection(ADDRESS, timeout=60)) as connection:
+    with closing(HTTPConnection(address, timeout=60)) as connection:
         connection.request(method, target, body, dict(request.headers))
         response = connection.getresponse()
         received = response.read()

@@ -20,7 +20,11 @@ const HISTORY_SERIES: [&str; 8] = [
 /// The release rejects unknown keys, so a downgrade also requires that new keys are not written at their defaults.
 #[test]
 fn configuration_keys_survive_a_round_trip() {
-    for text in [include_str!("0.1.0/config.toml"), include_str!("ff765750/config.toml")] {
+    for text in [
+        include_str!("0.1.0/config.toml"),
+        include_str!("ff765750/config.toml"),
+        include_str!("6d50f151/config.toml"),
+    ] {
         let config: NodeConfig = toml::from_str(text).unwrap();
         assert_eq!(toml::Table::try_from(&config).unwrap(), text.parse().unwrap());
     }
@@ -69,7 +73,11 @@ fn internal_routes_and_rpcs_exist() {
     }
     assert_kept(
         "rpcs.txt",
-        &[include_str!("0.1.0/rpcs.txt"), include_str!("ff765750/rpcs.txt")],
+        &[
+            include_str!("0.1.0/rpcs.txt"),
+            include_str!("ff765750/rpcs.txt"),
+            include_str!("6d50f151/rpcs.txt"),
+        ],
         &rpcs.into_iter().collect(),
     );
 }
@@ -98,7 +106,11 @@ fn metrics_keep_their_labels() {
         let labels = metric.labels.split([',', ' ']).filter(|label| !label.is_empty());
         labels.map(|label| format!("{name}: {label}")).chain([name.clone()]).collect::<Vec<_>>()
     });
-    assert_kept("metrics.txt", &[include_str!("ff765750/metrics.txt")], &lines.collect());
+    assert_kept(
+        "metrics.txt",
+        &[include_str!("ff765750/metrics.txt"), include_str!("6d50f151/metrics.txt")],
+        &lines.collect(),
+    );
 }
 
 /// The Rust source under `path`, without tests.

@@ -52,6 +52,7 @@ pub(super) fn fields() -> BTreeSet<String> {
     });
     recorder.reports_and_settings();
     recorder.identities_and_keys();
+    recorder.bucket_features();
     recorder.disks();
     recorder.membership();
     node.stop();
@@ -116,8 +117,10 @@ impl Recorder {
         for (command, args) in [
             ("account create", "tenant"),
             ("account limit", "tenant --requests 10"),
+            ("account quota", "tenant"),
             ("account ls", ""),
             ("policy put", "all policy.json"),
+            ("policy check", "policy.json"),
             ("policy ls", ""),
             ("policy show", "all"),
             ("user create", "alice --policy all"),
@@ -128,8 +131,10 @@ impl Recorder {
             ("policy explain", "--user alice s3:GetObject arn:aws:s3:::photos/a"),
             ("master-key export", "master.key"),
             ("master-key status", ""),
+            ("master-key protection", ""),
             ("kms create", "named"),
             ("kms rotate", "named"),
+            ("kms access", "named"),
             ("kms ls", ""),
             ("storage-class ls", ""),
             ("lifecycle dry-run", "photos --file rules.json --in-days 3"),
@@ -142,6 +147,25 @@ impl Recorder {
         let status: Value = serde_json::from_slice(&status.output().unwrap().stdout).unwrap();
         self.fields
             .extend(status.as_object().unwrap().keys().map(|name| format!("status $.{name}")));
+    }
+
+    /// Commands that need a second cluster print responses of the admin API, which `admin_api` pins.
+    fn bucket_features(&mut self) {
+        for (command, args) in [
+            ("bucket feed", "photos --keep 1h"),
+            ("bucket history", "photos --keep 1d"),
+            ("bucket snapshot create", "photos first"),
+            ("bucket snapshot ls", "photos"),
+            ("find", "photos"),
+            ("inventory ls", "photos"),
+            ("target add", "hook http://127.0.0.1:1/"),
+            ("target ls", ""),
+            ("bucket transform", "photos small --target hook"),
+            ("replication status", "photos"),
+            ("site status", ""),
+        ] {
+            self.run(command, &args.split_whitespace().collect::<Vec<_>>());
+        }
     }
 
     fn disks(&mut self) {

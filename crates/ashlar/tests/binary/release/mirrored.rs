@@ -2,27 +2,14 @@
 //!
 //! The node has `d1/node`, its mirror, `d1/disk` to `d3/disk`, and `d4`, which was added online.
 
-use super::fixture::{Request, unpack_into};
+use super::fixture::{Request, assert_replays, unpack_into};
 use crate::support::{Machine, Process, succeeds};
 use ashlar_host::Host;
-use ashlar_sign::sha256;
-use serde::Deserialize;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::fs;
 
 /// The objects that remain of those that moved the shard index to disk.
 const FILLERS: u32 = 200;
-
-#[derive(Deserialize)]
-struct Exchange {
-    #[serde(flatten)]
-    request: Request,
-    status: u16,
-    sha256: Option<String>,
-    #[serde(default)]
-    response_headers: BTreeMap<String, String>,
-}
 
 #[test]
 fn the_fixture_has_a_mirror_both_layouts_and_index_runs() {
@@ -97,15 +84,7 @@ fn run(machine: &Machine, args: &[&str]) -> String {
 }
 
 async fn check_recorded(machine: &Machine) {
-    for line in include_str!("ff765750/requests.jsonl").lines() {
-        let expected: Exchange = serde_json::from_str(line).unwrap();
-        let response = expected.request.send(&Host::real(), &machine.s3, "").await;
-        assert_eq!(response.status(), expected.status, "{line}: {response:?}");
-        assert!(expected.sha256.is_none_or(|hash| hash == sha256(response.body())), "{line}");
-        for (name, value) in &expected.response_headers {
-            assert_eq!(response.headers()[name], value, "{name} of {line}");
-        }
-    }
+    assert_replays(include_str!("ff765750/requests.jsonl"), &machine.s3).await;
     for number in 0..FILLERS {
         let content = s3(machine, "GET", &format!("/filler/{number}"), "").await;
         assert_eq!(content, format!("{number:09}").repeat(911));

@@ -130,6 +130,17 @@ methods!(
     add_disk
 );
 
+/// The paths that commit 6d50f151 added.
+mod commit_6d50f151 {
+    use ashlar::audit::{Assessment, OrphanPolicy};
+    use ashlar::config::{MasterKeyConfig, SignOnConfig};
+    use ashlar::demo_sites::{NAMES, cluster_dirs, kill, lay_out_second, start};
+    use ashlar::disk_change::KEEP_ATTACHED;
+    use ashlar::node::bootstrap::node_directory;
+    use ashlar::operator::Leaders;
+    use ashlar::operator::detach::wait;
+}
+
 /// The paths that commit ff765750 added.
 mod ff765750 {
     use ashlar::audit::{AuditService, Auditor};
