@@ -119,6 +119,9 @@ pub(super) async fn gather(services: &Services) -> Report {
         ]
         .concat(),
     };
+    if evidence.unreachable_objects > Some(0) {
+        status.tolerance = Some(Tolerance { disks: -1, nodes: -1, zones: -1 });
+    }
     status.problems = problems::find(&status, &evidence);
     status.health = status.problems.first().map_or(Health::Healthy, |worst| worst.severity);
     if !targets.is_complete

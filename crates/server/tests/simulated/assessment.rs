@@ -107,6 +107,7 @@ async fn read_errors_make_objects_unreachable_and_never_lost() {
     assert_eq!((page.lost.len(), page.unreachable), (0, 1));
     let status = test.status().await;
     assert_eq!(status.health, Health::Critical);
+    assert_eq!(status.tolerance.unwrap().disks, -1);
     let advice = format!("{:?}", status.problems);
     for harmful in ["lost", "delete", "disk replace", "disk lose"] {
         assert!(advice.contains("unreachable") && !advice.contains(harmful), "{advice}");
