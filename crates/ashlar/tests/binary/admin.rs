@@ -86,5 +86,8 @@ fn both_ports_receive_the_same_operations() {
     let log = fs::read_to_string(machine.path("audit.log")).unwrap();
     let events = log.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
     let operations: Vec<_> = events.map(|event| event["operation"].clone()).collect();
-    assert_eq!(operations, ["/cluster/map", "/buckets", "/cluster/audit/report"].repeat(2));
+    assert_eq!(
+        operations,
+        ["/cluster/map", "/disks/health", "/buckets", "/cluster/audit/report"].repeat(2)
+    );
 }
