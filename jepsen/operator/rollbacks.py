@@ -75,24 +75,33 @@ def save(store: Store) -> str:
 
 
 def restore(store: Store, backup: str) -> None:
-    note(f"remove the metadata, then ashlar cluster snapshot restore {backup}")
-    for disk in store.disks:
-        for directory in disk.node_directories():
-            # After a replacement, a copy can be the node directory.
-            outdated = directory / "meta" if (directory / "identity.json").exists() else directory
-            if outdated.exists():
-                shutil.rmtree(outdated)
-    member = configuration(store.nodes[0])
-    detail(store.run("cluster", "snapshot", "restore", backup, f"--member={member}"))
+    """Follows the manual. A node that runs from a `node-copy` thereby loses its directory, and must be adopted."""
+    keys = Path(tempfile.mkdtemp(prefix="keys-", dir=store.home / "mnt"))
+    directories = [directory for disk in store.disks for directory in disk.node_directories()]
+    source = next(one for one in directories if (one / "identity.json").exists() and (one / "tls/ca.key").exists())
+    shutil.copytree(source / "tls", keys / "tls")
+    shutil.copy(source / "root.json", keys)
+    note("remove the metadata and its copies")
+    for directory in directories:
+        if (outdated := directory / "meta" if directory.name == "node" else directory).exists():
+            shutil.rmtree(outdated)
+    for node in store.nodes:
+        if not any(disk.path.joinpath("node/identity.json").exists() for disk in node.disks):
+            note(f"ashlar cluster snapshot adopt {node}")
+            detail(store.run("cluster", "snapshot", "adopt", node.name, backup, f"--keys={keys}", member(node)))
+    note(f"ashlar cluster snapshot restore {backup}")
+    detail(store.run("cluster", "snapshot", "restore", backup, member(store.nodes[0])))
     store.next_steps = ["cluster confirm-restore", "cluster snapshot release"]
 
 
-def configuration(node: Node) -> Path:
-    """Given a disk, `restore` does not find a node directory that has moved, so this file names it."""
-    directory = next(directory for disk in node.disks for directory in disk.node_directories())
+def member(node: Node) -> str:
+    """The option for a configuration file that lists all of the node's disks, as `adopt` requires."""
+    first = max(node.disks, key=lambda disk: (disk.path / "node/identity.json").exists())
+    lines = [f"name = '{node}'", f"dir = '{first.path}/node'", f"internal.listen = '{node.ip}:7400'"]
+    lines.append(f"data.disks = {[str(disk.path) for disk in node.disks]}")
     file = node.home / f"{node}.toml"
-    file.write_text(f"dir = '{directory}'\ndata.disks = {[str(disk.path) for disk in node.disks]}\n", encoding="utf-8")
-    return file
+    file.write_text("\n".join(lines), encoding="utf-8")
+    return f"--member={file}"
 
 
 def write_objects(store: Store) -> None:
