@@ -16,6 +16,7 @@ pub mod disk_health;
 pub mod encryption;
 pub mod groups;
 pub mod history;
+pub mod holds;
 pub mod iam;
 pub mod inventory;
 pub mod jobs;

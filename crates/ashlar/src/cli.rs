@@ -8,6 +8,7 @@ mod disk;
 mod drain;
 mod external_key;
 mod find;
+mod holds;
 mod iam;
 mod inventory;
 mod job;

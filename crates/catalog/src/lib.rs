@@ -64,7 +64,10 @@ pub use range::{
 pub use read::RangeReader;
 pub use reconcile::Reconciliation;
 pub use recount::{Recount, RowSum, recount, recount_root};
-pub use restored::{Restoration, is_read_to_restore, restore_range, restore_root};
+pub use restored::{
+    KnownHolds, Restoration, is_read_to_restore, restore_range, restore_root,
+    restore_root_with_holds,
+};
 pub use root::{Root, root_export, root_owned_intervals};
 pub use weigh::{Weight, weigh};
 

@@ -12,7 +12,7 @@ use crate::row::{KnownBucket, MergeRow, Slice, UsageRow, counted};
 use crate::split::belongs;
 use crate::txn::{Txn, row_hash};
 use crate::{
-    CatalogError, OrderedMap, Range, Restoration, Root, View, Writes, object_intervals,
+    CatalogError, KnownHolds, OrderedMap, Range, Restoration, Root, View, Writes, object_intervals,
     restore_range,
 };
 use ashlar_types::{
@@ -29,6 +29,7 @@ type Usage = BTreeMap<BucketId, UsageRow>;
 pub struct Reconciliation {
     root: Root,
     restoration: Restoration,
+    holds: KnownHolds,
     ranges: Vec<RangeDescriptor>,
     /// The newest row that any range has for each bucket.
     buckets: BTreeMap<BucketId, BucketRow>,
@@ -44,11 +45,18 @@ impl Reconciliation {
         Self {
             root,
             restoration,
+            holds: KnownHolds::default(),
             ranges: Vec::new(),
             buckets: BTreeMap::new(),
             used: BTreeMap::new(),
             snapshots: BTreeMap::new(),
         }
+    }
+
+    /// Takes over the holds that the salvaged root lacks.
+    #[must_use]
+    pub fn with_holds(self, holds: KnownHolds) -> Self {
+        Self { holds, ..self }
     }
 
     /// Moves a counter into the root's restore generation, from which all counters then advance together.
@@ -87,7 +95,7 @@ impl Reconciliation {
     }
 
     /// Restores the root in `rows`. Returns the buckets that were created, for `owner`, to hold objects whose bucket it lacks.
-    /// If `is_lossless`, access is not paused and unreferenced data is not retained.
+    /// If `is_lossless`, access is not paused and no hold is added.
     pub fn finish(
         mut self,
         rows: &dyn OrderedMap,
@@ -102,7 +110,8 @@ impl Reconciliation {
         rows.write(writes)?;
         let writes = root.follow_snapshots(&*rows.view(), &self.snapshots)?;
         rows.write(writes)?;
-        let writes = root.restore(&*rows.view(), self.restoration, newer)?;
+        let holds = (!is_lossless).then_some(&self.holds);
+        let writes = root.restore(&*rows.view(), self.restoration, newer, holds)?;
         rows.write(writes)?;
         if is_lossless {
             let writes = root.set_precautions(&*rows.view(), precautions)?;

@@ -10,6 +10,7 @@
 
 use crate::key::family;
 use crate::{CatalogError, Range, Root, View, Writes};
+use ashlar_types::holds::Holds;
 use ashlar_types::{ClusterMap, Epoch, Generation, NodeId, RangeId, SessionId};
 
 /// How a cluster goes on.
@@ -41,6 +42,20 @@ impl Restoration {
     }
 }
 
+/// The holds that were found outside the restored metadata.
+#[derive(Debug, Clone, Default)]
+pub struct KnownHolds {
+    pub(crate) holds: Holds,
+    pub(crate) now_ms: u64,
+}
+
+impl KnownHolds {
+    /// `now_ms` is the time of the restore, which dates its own hold.
+    pub fn new(holds: Holds, now_ms: u64) -> Self {
+        Self { holds, now_ms }
+    }
+}
+
 /// Whether a row has to be in the view from which [`restore_range`] works. Those of objects need not.
 pub fn is_read_to_restore(row: &[u8]) -> bool {
     matches!(row.first(), Some(&(family::STATE | family::RESULT)))
@@ -62,6 +77,16 @@ pub fn restore_root(
     restoration: Restoration,
     newer: Option<&ClusterMap>,
 ) -> Result<Option<Writes>, CatalogError> {
+    restore_root_with_holds(view, restoration, newer, &KnownHolds::default())
+}
+
+/// As [`restore_root`], and takes over the holds that the backup lacks.
+pub fn restore_root_with_holds(
+    view: &dyn View,
+    restoration: Restoration,
+    newer: Option<&ClusterMap>,
+    holds: &KnownHolds,
+) -> Result<Option<Writes>, CatalogError> {
     let Some(mut root) = Root::load(view)? else { return Ok(None) };
-    root.restore(view, restoration, newer).map(Some)
+    root.restore(view, restoration, newer, Some(holds)).map(Some)
 }

@@ -6,8 +6,8 @@
 use ashlar_types::account_quota::Amounts;
 use ashlar_types::{
     Applied, ApplyVersions, Bucket, BucketId, BucketQuota, BucketSetting, ClusterMap, Estate,
-    KeptFrom, NodeId, Pauses, RangeDescriptor, RangeId, ReplicaMove, RootOutcome, RootRefusal,
-    SessionId, SettingKind,
+    NodeId, Pauses, RangeDescriptor, RangeId, ReplicaMove, RootOutcome, RootRefusal, SessionId,
+    SettingKind,
 };
 pub(crate) use profiles::{GroupFloorRow, ProfileRow};
 pub(crate) use rows::root_hash_key;
@@ -21,6 +21,7 @@ mod apply;
 mod buckets;
 mod disks;
 mod groups;
+mod holds;
 mod identities;
 mod load;
 mod losses;
@@ -82,10 +83,7 @@ pub struct Root {
     /// Answers in the order in which they were given, and where each nonce's is.
     answers: BTreeMap<u64, Answer>,
     nonces: BTreeMap<u128, u64>,
-    /// What sessions below it have written is collected by no audit. 0: there is no such time.
-    spared: SessionId,
-    /// What is freed behind these stays on the disks.
-    kept: Vec<KeptFrom>,
+    holds: holds::HoldRows,
     metering: metering::Metering,
     removals: BTreeSet<ashlar_types::Removal>,
     losses: losses::AcceptedLosses,

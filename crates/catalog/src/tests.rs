@@ -11,6 +11,7 @@ mod encryption;
 mod feed;
 mod format;
 mod history;
+mod holds;
 mod identities;
 mod interval;
 mod lifecycle;

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod collect;
+mod holds;
 mod merges;
 pub(crate) mod moves;
 mod place;

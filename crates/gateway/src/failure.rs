@@ -122,6 +122,8 @@ fn root(refusal: &RootRefusal) -> Failure {
         | RootRefusal::NodeInUse { .. }
         | RootRefusal::StaleIdentities
         | RootRefusal::StaleFence
+        | RootRefusal::HoldExists
+        | RootRefusal::HoldLimit
         | RootRefusal::IdentityLimit
         | RootRefusal::StaleQuota { .. }
         | RootRefusal::DiskInUse(_) => Failure::Internal(refusal.to_string()),

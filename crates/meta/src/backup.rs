@@ -14,11 +14,12 @@ use crate::storage::snapshot::{
     Contents, SnapshotBytes, SnapshotError, SnapshotFile, SnapshotWriter, Snapshots,
 };
 use ashlar_catalog::{
-    CatalogError, OrderedMap, Restoration, Root, View, Writes, is_read_to_restore, restore_range,
-    restore_root,
+    CatalogError, KnownHolds, OrderedMap, Restoration, Root, View, Writes, is_read_to_restore,
+    restore_range, restore_root_with_holds,
 };
 use ashlar_host::{Disk, Host};
 use ashlar_map::MemMap;
+use ashlar_types::holds::Holds;
 use ashlar_types::{
     ApplyVersions, ClusterId, ClusterMap, Epoch, LOST, NodeId, RangeDescriptor, RangeId, Role,
     RootAnswer, RootQuery,
@@ -235,6 +236,17 @@ pub struct RestoreTo {
 
 /// Makes a backup the metadata of a node that has none. It serves it when it is started. Blocks.
 pub async fn restore(host: &Host, from: &Path, to: &RestoreTo) -> Result<Saved, BackupError> {
+    restore_with_holds(host, from, to, Holds::default()).await
+}
+
+/// As [`restore`], and takes over the holds that the backup lacks.
+pub async fn restore_with_holds(
+    host: &Host,
+    from: &Path,
+    to: &RestoreTo,
+    holds: Holds,
+) -> Result<Saved, BackupError> {
+    let holds = KnownHolds::new(holds, host.clock.wall_ms());
     let disk = &*host.disk;
     let saved = read_backup(disk, from)?;
     if saved.cluster != to.cluster {
@@ -247,7 +259,7 @@ pub async fn restore(host: &Host, from: &Path, to: &RestoreTo) -> Result<Saved, 
     let root_index = saved.ranges.first().map_or(0, |root| root.applied);
     let target = Installation::begin(host, to, saved.map_epoch, root_index).await?;
     for range in &saved.ranges {
-        restore_file(&open(disk, from, range.range.id)?, &target, newer).await?;
+        restore_file(&open(disk, from, range.range.id)?, &target, newer, &holds).await?;
     }
     target.finish().await?;
     Ok(saved)
@@ -340,11 +352,12 @@ async fn restore_file(
     file: &SnapshotFile,
     target: &Installation<'_>,
     newer: Option<&ClusterMap>,
+    holds: &KnownHolds,
 ) -> Result<(), BackupError> {
     let (range, restoration) = (RangeId(file.contents.range), target.restoration);
     let none = || BackupError::File(format!("{range} has no rows in this backup"));
     let writes = if range == RangeId::ROOT {
-        restore_root(&*rows_in(file, |_| true)?.view(), restoration, newer)?
+        restore_root_with_holds(&*rows_in(file, |_| true)?.view(), restoration, newer, holds)?
     } else {
         restore_range(&*rows_in(file, is_read_to_restore)?.view(), range, restoration)?
     };

@@ -26,7 +26,7 @@ mod suite_tests;
 pub use ashlar_wal::{LogEnd, is_indexed_log_file};
 pub use backup::{
     BackupError, RestoreTo, Saved, SavedRange, file_of, load_backup, read_backup, read_saved_map,
-    restore, saved_name,
+    restore, restore_with_holds, saved_name,
 };
 #[doc(hidden)]
 pub use codec::reread::{REREAD, Reread};

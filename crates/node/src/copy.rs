@@ -30,8 +30,7 @@ use ashlar_host::{Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
     Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, DiskState, ExtentId, LISTED_SHARDS_MAX,
-    ListShards, ListedShard, PgId, PlacementGroup, SessionId, ShardsListed, Slot, SlotMove,
-    SlotSet, bug,
+    ListShards, ListedShard, PgId, PlacementGroup, ShardsListed, Slot, SlotMove, SlotSet, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath, ShardRefusal};
 use async_trait::async_trait;
@@ -99,7 +98,7 @@ pub trait MoveSource: Send + Sync + 'static {
     /// does not, unless that says that the group has changed: it may have been this that has changed it.
     async fn turn(&self, step: SlotMove, incarnation: u64) -> Result<(), Failure>;
 
-    /// Whether the cluster goes on from a backup, and what that lacks is still spared. The error says why it is not known.
+    /// Whether a recovery hold keeps the old copies of moved shards. The error says why it is not known.
     async fn spares(&self) -> Result<bool, String>;
 
     /// Asks a disk where its shards are stored. Without an answer, they are copied in extent order.
@@ -166,8 +165,8 @@ impl MoveSource for Client {
     }
 
     async fn spares(&self) -> Result<bool, String> {
-        let below = self.spared().await.map_err(|failure| failure.to_string())?;
-        Ok(below > SessionId(0))
+        let holds = self.holds().await.map_err(|failure| failure.to_string())?;
+        Ok(holds.recovery().is_some())
     }
 
     async fn query_disk(&self, query: DiskQuery) -> Option<DiskAnswer> {

@@ -10,6 +10,7 @@ mod disk_health;
 mod encryption;
 pub(crate) mod gauges;
 mod history;
+mod holds;
 mod iam;
 mod inventory;
 mod jobs;
@@ -63,6 +64,7 @@ pub(crate) fn routes() -> Routes {
     storage_classes::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);
+    holds::add(&mut routes);
     requests::add(&mut routes);
     session::add(&mut routes);
     encryption::add(&mut routes);

@@ -11,7 +11,7 @@ pub mod stream;
 
 use crate::config::NodeConfig;
 use crate::identity::NodeDir;
-use crate::member::kept_map;
+use crate::member::{hold_copies, kept_map};
 use crate::operator::{Leaders, Member, Overview};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ashlar_host::{Disk, Host};
@@ -153,7 +153,7 @@ pub async fn keep_deleted<T>(
     let since =
         member.keep_garbage(None).await.context("cannot enable retention of deleted data")?;
     let saved = saving.await.context(
-        "the backup failed; deleted data is retained until the next backup with --keep-deleted, or `ashlar cluster snapshot release`",
+        "the backup failed; deleted data is retained until the next backup with --keep-deleted, or until you release its hold by name",
     )?;
     member.keep_garbage(Some(since)).await.context(
         "the backup is complete, but the data retained for the previous one was not released: save again",
@@ -431,7 +431,9 @@ pub async fn restore_to(
         kept,
         reached,
     };
-    ashlar_meta::restore(host, dir, &to).await?;
+    let dirs = config.data.disks.iter().chain([&config.dir]);
+    let holds = hold_copies::read_all(&*host.disk, dirs, identity.cluster);
+    ashlar_meta::restore_with_holds(host, dir, &to, holds).await?;
     crate::copies::declare_current(host, config).await?;
     Ok(Restored { node: identity.node(), saved: manifest, newer })
 }

@@ -5,6 +5,7 @@
 
 mod exchange;
 mod nodes;
+mod redo;
 
 pub use ashlar_meta::salvage::{Installed, Salvage, SalvagedRange};
 pub use nodes::{directories_of, group_directories};
@@ -12,7 +13,7 @@ pub use nodes::{directories_of, group_directories};
 use crate::backup::{nobody_answers, verify};
 use crate::config::NodeConfig;
 use crate::copies;
-use crate::member::kept_map;
+use crate::member::{hold_copies, kept_map};
 use crate::operator::node_named;
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_gateway::GatewayConfig;
@@ -97,6 +98,14 @@ impl Plan {
         self.map.iter().flat_map(|map| self.nodes.absent_disks(host, map)).collect()
     }
 
+    /// Whether this plan returns to a restore generation whose data no hold is known to have kept.
+    pub fn lacks_hold(&self) -> bool {
+        self.request.from_generation.zip(self.salvage.as_ref()).is_some_and(|(from, salvage)| {
+            from < ClusterMap::restorations_at(self.reached())
+                && !salvage.holds.covers_generation(from)
+        })
+    }
+
     /// Carries out the action. Returns `None` unless that is a restore.
     pub async fn execute(&self, host: &Host) -> Result<Option<Installed>> {
         match &self.action {
@@ -164,6 +173,10 @@ impl Plan {
         self.consider(kept_map::newest_in(&*host.disk, &locations.data, self.nodes.cluster));
         let sources = Sources::open(host, self.nodes.cluster, &locations)?;
         self.salvage = sources.plan(self.reached())?;
+        if let Some(salvage) = &mut self.salvage {
+            let dirs = [self.nodes.map_directories(), locations.data].concat();
+            salvage.holds = hold_copies::read_all(&*host.disk, &dirs, self.nodes.cluster);
+        }
         self.consider(self.salvage.as_ref().map(|salvage| ClusterMap::clone(&salvage.map)));
         self.problems.extend(sources.problems());
         Ok(sources)
@@ -173,12 +186,14 @@ impl Plan {
         self.map = self.map.take().into_iter().chain(map).max_by_key(|map| map.epoch);
     }
 
-    /// When a recovery is redone, later maps descend from the outdated one that it used.
     fn map_to_restore(&self, host: &Host) -> Result<Option<ClusterMap>> {
         let Some(generation) = self.request.from_generation else { return Ok(self.map.clone()) };
         let (dirs, name) = (self.locations(&self.nodes)?.data, format!("cluster-map-{generation}"));
         let maps = dirs.iter().filter_map(|dir| kept_map::read(&*host.disk, &dir.join(&name)).ok());
-        Ok(maps.filter(|map| map.cluster == self.nodes.cluster).max_by_key(|map| map.epoch))
+        let salvage = self.salvage.as_ref().context(NO_ROOT)?;
+        let maps = maps.filter(|map| map.cluster == self.nodes.cluster);
+        let old = maps.chain([ClusterMap::clone(&salvage.map)]).max_by_key(|map| map.epoch);
+        Ok(old.zip(self.map.as_ref()).map(|(old, newest)| redo::map(old, newest, &salvage.holds)))
     }
 
     fn reached(&self) -> Epoch {

@@ -53,7 +53,9 @@ impl Purpose {
     /// The layout of a node's directories says what a file is for.
     fn of(path: &Path) -> Self {
         let name = path.file_name().and_then(|name| name.to_str());
-        if name.is_some_and(|name| name.starts_with("cluster-map")) {
+        if name
+            .is_some_and(|name| name.starts_with("cluster-map") || name.starts_with("ashlar.holds"))
+        {
             // each disk has a copy beside its shards
             return Self::Other;
         }

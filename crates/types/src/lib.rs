@@ -21,6 +21,7 @@ pub mod encryption;
 pub mod feed;
 mod foreign_id;
 pub mod history;
+pub mod holds;
 mod id;
 pub mod identity;
 mod inventory;

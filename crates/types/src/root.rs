@@ -224,11 +224,9 @@ pub enum RootOp {
         /// Where the range ends; `None`: it has the last keys of the bucket.
         next: Option<KeyPoint>,
     },
-    /// What lies on disks for the sake of backups alone may go: audits may collect what was written in a time that a restored
-    /// one lacks, disks may drop what has moved away, and ranges may delete what they have freed. An operator says so, and
-    /// nobody else.
+    /// Releases all holds except those that an operator has named.
     EndSparing,
-    /// A backup is taken: what is freed from here on stays on the disks, in place of what was to stay for the one before.
+    /// The backup that began at these generations is complete, and its hold replaces those of earlier backups.
     KeepGarbage(Vec<KeptFrom>),
     /// A range has ended: nobody is to hold it any more. What it leaves is kept until its neighbour has its keys.
     EndRange(Box<Estate>),
@@ -328,6 +326,8 @@ pub enum RootOp {
     },
     /// Records that an operator has accepted the loss of these extents. It changes no object.
     AcceptLosses(Vec<crate::ExtentId>),
+    /// Adds or releases holds.
+    Hold(crate::holds::HoldOp),
 }
 
 /// One command to the root.
@@ -501,6 +501,12 @@ pub enum RootRefusal {
     /// The site was promoted, or another node copies the primary's configuration now.
     #[error("the site's state changed concurrently")]
     StaleFence,
+    /// The name of a new hold is in use.
+    #[error("a hold with this name exists: choose another name, or release it first")]
+    HoldExists,
+    /// There are too many named holds.
+    #[error("the limit of {} named holds is reached: release one first", crate::holds::NAMED_MAX)]
+    HoldLimit,
 }
 
 fn held(range: RangeId, voters: &[NodeId], moving: Option<&ReplicaMove>) -> String {
@@ -619,6 +625,8 @@ pub enum RootQuery {
     TransformTargets(Option<String>),
     /// Those of these extents whose loss was accepted.
     AcceptedLosses(Vec<crate::ExtentId>),
+    /// The holds of backups and recoveries.
+    Holds,
 }
 
 /// How the root answers.
@@ -687,6 +695,8 @@ pub enum RootAnswer {
     TransformTargets(Vec<(Bucket, Vec<String>)>),
     /// The answer to [`RootQuery::AcceptedLosses`].
     AcceptedLosses(Vec<crate::ExtentId>),
+    /// The holds of backups and recoveries.
+    Holds(crate::holds::Holds),
 }
 
 /// A session that is open.

@@ -186,6 +186,7 @@ impl RootOp {
             Self::ReplaceSetting { change, .. } => change.kind().apply_version().max(TENANT_VERSIONS.root),
 Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
             Self::EndSparing | Self::KeepGarbage(_) => RESTORE_APPLY_VERSION,
+            Self::Hold(_) => INCIDENT_VERSIONS.root,
             Self::EndRange(_) | Self::Merge(_) => MERGE_VERSIONS.root,
             Self::SetProfile { .. } | Self::StrikeOffGroups(_) => BUCKET_PROFILES_APPLY_VERSION,
             Self::PauseWork { kind: crate::WorkKind::Lifecycle, .. }

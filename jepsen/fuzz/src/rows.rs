@@ -136,6 +136,7 @@ fn read_root(view: &dyn View) {
         RootQuery::Replicas,
         RootQuery::Quota(BUCKET),
         RootQuery::Pauses,
+        RootQuery::Holds,
     ] {
         drop(root.query(&question));
     }

@@ -65,6 +65,9 @@ pub(crate) async fn run(host: Host, args: RecoverArgs) -> Result<()> {
         }
     }
     println!("{}", describe(&plan)?);
+    if plan.lacks_hold() {
+        println!("{NO_HOLD}");
+    }
     if args.dry_run || plan.action == Action::Nothing {
         println!("Nothing was changed.");
         return Ok(());
@@ -199,5 +202,7 @@ const LOSSY: &str = "A single surviving replica can lack the last acknowledged w
     Check the root's last change: if it is more than a few minutes before the failure, these sources are outdated.";
 const CONFIRM: &str = "Repeat any lost changes to keys, policies and object locks, then run `ashlar cluster confirm-restore`. \
     Until then only the root key works and lifecycle rules are paused.";
-const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, run `ashlar cluster snapshot release`. \
-    Until then unreferenced data stays on the disks, and moving data frees no space.";
+const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, run `ashlar cluster snapshot release --recovery`. \
+    Until then the data from before the recovery stays on the disks, even if it is deleted or moved. Backups keep their own holds.";
+const NO_HOLD: &str = "Warning: found no hold for that generation. If it was released, objects that were deleted, overwritten, \
+    re-encoded or moved since will be unreadable.";

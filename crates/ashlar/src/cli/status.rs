@@ -2,9 +2,10 @@
 
 use crate::cli::notification_target::report;
 use crate::cli::output::format::{as_json, bytes, span};
-use crate::cli::site;
 use crate::cli::target::{AskArgs, api};
+use crate::cli::{holds, site};
 use anyhow::{Context, Result, ensure};
+use ashlar_api::holds::{HoldInfo, LIST_HOLDS};
 use ashlar_api::jobs::JobInfo;
 use ashlar_api::key_protection::KEY_PROTECTION;
 use ashlar_api::status::{Health, STATUS, Status, Tolerance};
@@ -22,6 +23,16 @@ const TIMEOUT: Duration = WAIT_MAX.saturating_add(CHECK_TIMEOUT);
 /// The lines about the site and the targets are omitted after this time, so that an outage does not delay the rest.
 const TARGETS_TIMEOUT: Duration = Duration::from_secs(1);
 const JOBS_SHOWN: usize = 5;
+const HOLDS_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The output of `--json`.
+#[derive(serde::Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    status: &'a Status,
+    /// Null if unknown.
+    holds: Option<Vec<HoldInfo>>,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
@@ -43,21 +54,35 @@ pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
         rows.filter_map(|(label, value)| Some((label, value?))).collect()
     };
     let calls = async {
-        tokio::join!(api.call(&STATUS, &Empty {}), api.call(&KEY_PROTECTION, &Empty {}), extra_rows)
+        tokio::join!(
+            api.call(&STATUS, &Empty {}),
+            api.call(&KEY_PROTECTION, &Empty {}),
+            list_holds(&host, &api),
+            extra_rows
+        )
     };
-    let (status, keys, extra_rows) = host
+    let (status, keys, holds, mut extra_rows) = host
         .clock
         .timeout(if args.check { CHECK_TIMEOUT } else { TIMEOUT }, calls)
         .await
         .context("the node does not respond; try another one")?;
     let (status, keys) = (status?, keys.ok().map(|keys| keys.summary));
-    print!("{}", if args.ask.json { as_json(&status)? } else { text(&status, keys, extra_rows) });
+    let lines = holds
+        .as_ref()
+        .map_or_else(|| vec!["unknown".to_owned()], |all| all.iter().map(holds::line).collect());
+    extra_rows.extend(std::iter::once("Holds").chain(std::iter::repeat("")).zip(lines));
+    let report = Report { status: &status, holds };
+    print!("{}", if args.ask.json { as_json(&report)? } else { text(&status, keys, extra_rows) });
     ensure!(
         !args.check || status.health == Health::Healthy,
         "the cluster is {}",
         word(status.health)
     );
     Ok(())
+}
+
+async fn list_holds(host: &Host, api: &ApiClient) -> Option<Vec<HoldInfo>> {
+    host.clock.timeout(HOLDS_TIMEOUT, api.call(&LIST_HOLDS, &Empty {})).await.ok()?.ok()
 }
 
 async fn target_summary(host: &Host, api: &ApiClient) -> Option<String> {

@@ -189,14 +189,13 @@ impl Root {
             RootOp::EndSliceStep { bucket, number, changed, next } => {
                 self.end_slice_step(txn, *bucket, *number, *changed, next.as_ref())
             }
+            RootOp::Hold(op) => self.change_holds(txn, id, op),
             RootOp::EndSparing => {
-                self.spared = SessionId(0);
-                txn.remove(row_key(field::SPARED, &[]));
-                self.keep_garbage(txn, &[]);
+                self.release_automatic_holds(txn);
                 Ok(done())
             }
             RootOp::KeepGarbage(kept) => {
-                self.keep_garbage(txn, kept);
+                self.finish_backup(txn, id, kept);
                 Ok(done())
             }
             RootOp::RecordUsage(report) => {

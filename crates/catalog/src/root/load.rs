@@ -1,9 +1,8 @@
 //! Creates the root's state, or rebuilds it from its rows.
 
 use super::rows::{
-    Answer, ApplyVersionsRow, DiskRow, DrainedRow, EndedRow, GroupRow, KeptGarbageRow, NodeRow,
-    RetainedQuotaRow, RootHash, RootHead, RootVotersRow, SessionFloorRow, SparedRow, TokenRow,
-    field, interval, row_key,
+    Answer, ApplyVersionsRow, DiskRow, DrainedRow, EndedRow, GroupRow, NodeRow, RetainedQuotaRow,
+    RootHash, RootHead, RootVotersRow, SessionFloorRow, TokenRow, field, interval, row_key,
 };
 use super::{GroupFloorRow, ProfileRow, Root, identities, losses, metering, topology};
 use crate::txn::{Txn, row_hash};
@@ -86,8 +85,7 @@ impl Root {
             tokens: BTreeMap::new(),
             answers: BTreeMap::new(),
             nonces: BTreeMap::new(),
-            spared: SessionId(0),
-            kept: Vec::new(),
+            holds: super::holds::HoldRows::default(),
             metering: metering::Metering::default(),
             removals: BTreeSet::new(),
             pauses: Pauses::default(),
@@ -159,7 +157,7 @@ impl Root {
                 map.profiles.insert(bucket, profile);
             }
             field::GROUP_FLOOR => map.group_floor = decode::<GroupFloorRow>(value)?.0,
-            field::KEPT_GARBAGE => self.kept = decode::<KeptGarbageRow>(value)?.0,
+            field::HOLDS | field::SPARED | field::KEPT_GARBAGE => self.holds.load(*field, value)?,
             field::SETTING => self.load_setting(row, value)?,
             field::USAGE | field::USAGE_REPORT => self.metering.load(row, value)?,
             field::REMOVAL => {
@@ -168,7 +166,6 @@ impl Root {
             field::ACCEPTED_LOSSES => self.losses.load(short()?, value)?,
             field::PAUSES => self.pauses = decode(value)?,
             field::IDENTITY | field::JOURNAL => self.identities.load(row, value)?,
-            field::SPARED => self.spared = decode::<SparedRow>(value)?.0,
             field::ROOT_VOTERS => self.root_voters = Some(decode::<RootVotersRow>(value)?.0),
             field::SESSION_FLOOR => self.session_floor = decode::<SessionFloorRow>(value)?.0,
             field::TOKEN => {

@@ -59,8 +59,9 @@ impl Root {
             }
             RootQuery::Time => RootAnswer::Time(self.head.time_ms),
             RootQuery::Journal(query) => RootAnswer::Journal(self.journal_query(query)),
-            RootQuery::Spared => RootAnswer::Spared(self.spared),
-            RootQuery::KeptGarbage => RootAnswer::KeptGarbage(self.kept.clone()),
+            RootQuery::Spared => RootAnswer::Spared(self.holds().sessions_below()),
+            RootQuery::KeptGarbage => RootAnswer::KeptGarbage(self.holds().legacy_garbage()),
+            RootQuery::Holds => RootAnswer::Holds(self.holds()),
             RootQuery::Estate(range) => {
                 RootAnswer::Estate(self.ended.get(range).cloned().flatten())
             }

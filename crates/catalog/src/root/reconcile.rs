@@ -1,20 +1,19 @@
 //! The root's part of `crate::reconcile`.
 
 use super::Root;
-use super::rows::{SparedRow, field, row_key};
+use super::rows::{field, row_key};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Writes};
 use ashlar_types::notification::Notifications;
 use ashlar_types::{
     Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketSetting, BucketState,
-    RangeDescriptor, RangeId, SessionId, SettingChange, SettingKind,
+    RangeDescriptor, RangeId, SettingChange, SettingKind,
 };
 use std::collections::BTreeMap;
 
 /// The state that a restore changes because it may have lost writes.
 #[derive(Clone, Copy)]
 pub(crate) struct Precautions {
-    spared: SessionId,
     is_paused: bool,
 }
 
@@ -94,7 +93,7 @@ impl Root {
     }
 
     pub(crate) fn precautions(&self) -> Precautions {
-        Precautions { spared: self.spared, is_paused: self.is_access_paused() }
+        Precautions { is_paused: self.is_access_paused() }
     }
 
     pub(crate) fn set_precautions(
@@ -103,8 +102,6 @@ impl Root {
         to: Precautions,
     ) -> Result<Writes, CatalogError> {
         let mut txn = Txn::new(view);
-        self.spared = to.spared;
-        txn.put(row_key(field::SPARED, &[]), &SparedRow(to.spared));
         if !to.is_paused {
             self.resume_access(&mut txn);
         }

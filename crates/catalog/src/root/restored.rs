@@ -2,30 +2,29 @@
 
 use super::disks::put_disk;
 use super::nodes::put_node;
-use super::rows::{
-    ApplyVersionsRow, GroupRow, KeptGarbageRow, SessionFloorRow, SparedRow, field, row_key,
-};
+use super::rows::{ApplyVersionsRow, GroupRow, SessionFloorRow, field, row_key};
 use super::{GroupFloorRow, ProfileRow, Root};
-use crate::restored::Restoration;
+use crate::restored::{KnownHolds, Restoration};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Writes};
 use ashlar_types::{
-    BUCKET_PROFILES_APPLY_VERSION, ClusterMap, Generation, KeptFrom, KeyPoint, NodeId, PgId,
-    RESTORE_APPLY_VERSION, RangeId,
+    BUCKET_PROFILES_APPLY_VERSION, ClusterMap, NodeId, PgId, RESTORE_APPLY_VERSION, RangeId,
 };
 use std::sync::Arc;
 
 impl Root {
     /// Goes on from a backup, or with the places of a newer map. Placement groups stay at their epochs: by those disks tell what
-    /// has come to them since, and keep it.
+    /// has come to them since, and keep it. `holds` is `None` if no write was lost, which leaves the holds as they are.
     pub(crate) fn restore(
         &mut self,
         view: &dyn View,
         restoration: Restoration,
         newer: Option<&ClusterMap>,
+        holds: Option<&KnownHolds>,
     ) -> Result<Writes, CatalogError> {
         let mut txn = Txn::new(view);
         let epoch = restoration.behind(self.map.epoch);
+        let placement = newer.map_or(self.map.epoch, |newer| newer.epoch);
         // They may have been cancelled after the backup.
         for removal in self.removals.clone() {
             self.end_removal(&mut txn, removal);
@@ -41,6 +40,9 @@ impl Root {
         self.restore_buckets(&mut txn, restoration);
         self.restore_identities(&mut txn, restoration.lost);
         self.end_what_was_open(&mut txn, restoration);
+        if let Some(holds) = holds {
+            self.restore_holds(&mut txn, holds, placement);
+        }
         self.versions.root = self.versions.root.max(RESTORE_APPLY_VERSION);
         txn.put(row_key(field::APPLY_VERSIONS, &[]), &ApplyVersionsRow(self.versions));
         self.finish(txn)
@@ -102,8 +104,7 @@ impl Root {
         }
     }
 
-    /// Sessions may have ended, and tokens have been used, in the time that the backup lacks. What was written under the
-    /// sessions of then nothing names any more, and all the same it may be wanted.
+    /// Sessions may have ended, and tokens have been used, in the time that the backup lacks.
     fn end_what_was_open(&mut self, txn: &mut Txn<'_>, restoration: Restoration) {
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.end_session(txn, session);
@@ -111,23 +112,7 @@ impl Root {
         for token in std::mem::take(&mut self.tokens).into_keys() {
             txn.remove(row_key(field::TOKEN, &token));
         }
-        // the backup may be needed once more, and names what is freed from now on: where it was to stay, it goes on staying
-        if !self.kept.is_empty() {
-            let generation = restoration.generation_behind(Generation(0));
-            self.keep_garbage(txn, &[KeptFrom { at: KeyPoint::least(), generation }]);
-        }
         self.session_floor = restoration.session_floor();
         txn.put(row_key(field::SESSION_FLOOR, &[]), &SessionFloorRow(self.session_floor));
-        self.spared = self.session_floor;
-        txn.put(row_key(field::SPARED, &[]), &SparedRow(self.spared));
-    }
-
-    pub(super) fn keep_garbage(&mut self, txn: &mut Txn<'_>, kept: &[KeptFrom]) {
-        self.kept = kept.to_vec();
-        let row = row_key(field::KEPT_GARBAGE, &[]);
-        match kept {
-            [] => txn.remove(row),
-            kept => txn.put(row, &KeptGarbageRow(kept.to_vec())),
-        }
     }
 }

@@ -32,6 +32,7 @@ pub(super) mod field {
     pub(crate) const USAGE: u8 = 21;
     pub(crate) const USAGE_REPORT: u8 = 22;
     pub(crate) const RETAINED_QUOTA: u8 = 23;
+    pub(crate) const HOLDS: u8 = 27;
     pub(crate) const PROFILE: u8 = 30;
     pub(crate) const GROUP_FLOOR: u8 = 31;
     pub(crate) const PAUSES: u8 = 32;

@@ -425,7 +425,20 @@ fn of_root(version: u32) -> Vec<String> {
     if version >= HISTORY_VERSIONS.root {
         history_setting(&mut log);
     }
+    if version >= INCIDENT_VERSIONS.root {
+        named_holds(&mut log);
+    }
     log.lines
+}
+
+fn named_holds(log: &mut RootLog) {
+    log.entry(RootOp::KeepGarbage(vec![KeptFrom { at: at("a"), generation: Generation(3) }]));
+    log.entry(RootOp::RaiseApplyVersions { base: log.map_epoch(), to: INCIDENT_VERSIONS });
+    for name in [None, Some("named"), Some("named")] {
+        log.entry(super::holds::add(name, 4));
+    }
+    log.entry(RootOp::Hold(holds::HoldOp::Release(vec![0])));
+    log.entry(RootOp::EndSparing);
 }
 
 fn history_setting(log: &mut RootLog) {

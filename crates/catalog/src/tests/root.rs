@@ -896,8 +896,8 @@ fn d2_what_a_backup_needs_is_kept_when_a_cluster_goes_on_from_it() {
     root.restore();
     let whole = Interval { start: KeyPoint::least(), end: None };
     let may_go = |root: &Roots| KeptFrom::may_go_up_to(&kept(root), &whole);
-    // ranges go on as far behind what they had counted, so that all that they free from now on is later
-    assert_eq!(may_go(&root), Generation(LOST));
+    // Garbage from before the restore stays too.
+    assert_eq!(may_go(&root), Generation(0));
     assert_eq!(root.send(RootOp::EndSparing), done());
     assert_eq!(may_go(&root), Generation(u64::MAX));
 }

@@ -776,6 +776,7 @@ impl Metadata for FakeNode {
                 }
                 RootQuery::Journal(_) => panic!("this root predates identities"),
                 RootQuery::Setting { .. } => panic!("this root predates bucket settings"),
+                RootQuery::Holds => panic!("this root predates named holds"),
                 RootQuery::Time => RootAnswer::Time(0),
                 RootQuery::KeptGarbage => RootAnswer::KeptGarbage(vec![]),
                 RootQuery::Spared => RootAnswer::Spared(SessionId(0)),

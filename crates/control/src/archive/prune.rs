@@ -8,7 +8,7 @@ use super::redundancy::Redundancy;
 use super::storage::{Storage, StoredCopy};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_meta::archive::Stream;
-use ashlar_types::{RangeId, SessionId};
+use ashlar_types::RangeId;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl Pruner {
         current: Stream,
     ) -> Result<bool, Fault> {
         if stream.generation >= current.generation
-            || Box::pin(self.peers.client.spared()).await? > SessionId(0)
+            || Box::pin(self.peers.client.holds()).await?.recovery().is_some()
         {
             return Ok(false);
         }

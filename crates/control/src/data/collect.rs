@@ -5,8 +5,8 @@
 //! 2. ask every gateway which number its next read will have, and wait until each read below it has ended or pinned
 //!    its extents: later reads cannot see the queued extents;
 //! 3. wait until the range's archive no longer references these extents;
-//! 4. ask the homes of each unpinned extent that was freed up to that generation to delete its shards; each data node asks the
-//!    range itself whether it may (D2);
+//! 4. ask the homes of each extent that was freed up to that generation, and is neither pinned nor held, to delete its shards;
+//!    each data node asks the range itself whether it may (D2);
 //! 5. once every home has answered, tell the range to forget the extent.
 //!
 //! Every step may be repeated, done by two nodes at once, or late. An extent whose home does not answer stays in the
@@ -21,10 +21,11 @@ use crate::worker::work::Work;
 use anyhow::Result;
 use ashlar_client::{Client, GarbagePage, GatewayReads};
 use ashlar_host::{Host, Monotonic};
+use ashlar_types::holds::HeldGarbage;
 use ashlar_types::{
     COLLECT_SHARDS_MAX, Cause, ClusterMap, CollectOutcome, DiskId, Extent, ExtentId, Generation,
-    Job, KeptFrom, KeyPoint, NodeId, RangeDescriptor, RangeId, RangeQuery, Role, ShardName, Slot,
-    WorkKind, bug,
+    Job, KeyPoint, NodeId, RangeDescriptor, RangeId, RangeQuery, Role, ShardName, Slot, WorkKind,
+    bug,
 };
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,8 +89,7 @@ impl Silences {
 pub(crate) struct Queue {
     at: KeyPoint,
     upto: Generation,
-    /// Whether something of it stays, because a backup names it.
-    keeps: bool,
+    held: HeldGarbage,
     /// Set once reads and the archive permit deletion. Without it the queue is only counted.
     map: Option<Arc<ClusterMap>>,
 }
@@ -151,7 +151,7 @@ impl RangeWorker for Collector {
             Some(map) => self.work_off(range, &queue, map).await?,
             None => self.count(range).await.map(|()| false)?,
         };
-        self.is_waiting |= !is_empty || queue.keeps;
+        self.is_waiting |= !is_empty;
         Ok(())
     }
 
@@ -195,15 +195,10 @@ impl Collector {
             return Ok(Vec::new());
         }
         // after all generations: what was freed up to them was freed before any backup that is not known yet
-        let kept = self.client.kept_garbage().await?;
+        let holds = self.client.holds().await?;
         let queue = |(range, head): (RangeDescriptor, GarbagePage)| {
-            let may_go = KeptFrom::may_go_up_to(&kept, &range.interval);
-            let (at, upto, keeps) = (
-                range.interval.start.clone(),
-                head.generation.min(may_go),
-                may_go < head.generation,
-            );
-            (range, Queue { at, upto, keeps, map: None })
+            let (at, held) = (range.interval.start.clone(), holds.garbage(&range.interval));
+            (range, Queue { at, upto: head.generation, held, map: None })
         };
         Ok(heads.into_iter().map(queue).collect())
     }
@@ -250,7 +245,7 @@ impl Collector {
         }
     }
 
-    /// `false`: extents are left whose homes have not all answered.
+    /// `false`: extents are left that are held, or whose homes have not all answered.
     async fn work_off(
         &mut self,
         range: LedRange<'_>,
@@ -262,24 +257,29 @@ impl Collector {
             range.check()?;
             let page = self.client.garbage(range.start(), after, PAGE_EXTENTS).await?;
             after = page.extents.last().map(|(extent, _)| extent.id);
-            let freed = page
+            let (held, free): (Vec<_>, Vec<_>) = page
                 .extents
                 .iter()
+                .partition(|(extent, freed)| queue.held.contains(extent.id, *freed));
+            let freed = free
+                .into_iter()
                 .filter(|(_, freed)| *freed <= queue.upto || bug!("garbage-of-behind-the-grace"));
             let (pinned, freed): (Vec<&Extent>, Vec<&Extent>) = freed
                 .map(|(extent, _)| extent)
                 .partition(|extent| self.pinned.contains(&extent.id));
             let gone = self.delete(queue, map, &freed).await;
             let gone = self.of_same_groups(map, &freed, gone).await?;
-            all &= gone.len() == freed.len();
+            all &= gone.len() == freed.len() && held.is_empty();
             let left = page.extents.iter().filter(|(extent, _)| !gone.contains(&extent.id));
             left.for_each(|(extent, _)| self.job.add_left(extent.length, None));
             if gone.len() < freed.len() {
                 self.job.held_up =
                     Some("a disk is unreachable, or its shards are being moved".to_owned());
-            } else if queue.keeps {
-                self.job.held_up =
-                    Some("retained for a backup (ashlar cluster snapshot release)".to_owned());
+            } else if !held.is_empty() {
+                self.job.held_up = Some(
+                    "retained for a backup or recovery (see the holds in `ashlar status`)"
+                        .to_owned(),
+                );
             } else if !pinned.is_empty() {
                 self.job.held_up = Some("a download is still reading a deleted object".to_owned());
             }

@@ -15,7 +15,7 @@ use crate::data::emptiness::is_empty;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::{Client, Failure};
 use ashlar_host::Host;
-use ashlar_types::{BUCKET_PROFILES_APPLY_VERSION, Epoch, PgId, PlacementGroup, RootOp, SessionId};
+use ashlar_types::{BUCKET_PROFILES_APPLY_VERSION, Epoch, PgId, PlacementGroup, RootOp};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl EmptyGroups {
             return Ok(());
         }
         // after a restoration the map may name homes of long ago: that they have nothing does not say that nothing is there
-        if self.client.spared().await? > SessionId(0) {
+        if self.client.holds().await?.recovery().is_some() {
             return Ok(());
         }
         let mut empty: Vec<(PgId, Epoch)> = Vec::new();
@@ -94,7 +94,8 @@ mod tests {
     use crate::data::emptiness::has_none;
     use crate::fixture::{set, two_disk_nodes};
     use ashlar_types::{
-        BucketId, DiskId, DiskState, ExtentId, ListShards, ListedShard, Profile, ShardsListed, Slot,
+        BucketId, DiskId, DiskState, ExtentId, ListShards, ListedShard, Profile, SessionId,
+        ShardsListed, Slot,
     };
     use futures::future::ready;
 

@@ -1,13 +1,31 @@
-//! Holds back garbage collection for metadata backups.
+//! The effect of holds on the commands of operators.
 
+use crate::ops::disk_change::{ChangeDisks, DiskStep, slots_on};
 use ashlar_client::{Client, Failure};
-use ashlar_types::KeptFrom;
+use ashlar_types::{DiskId, KeptFrom};
 
-/// Garbage stays from now on, if none does already; says where the ranges are now.
+/// Adds the hold of a backup, and returns the generations at which it starts.
 pub async fn keep_from_now(client: &Client) -> Result<Vec<KeptFrom>, Failure> {
-    let now = client.freed_so_far().await?;
-    if client.kept_garbage().await?.is_empty() {
-        client.keep_garbage(now.clone()).await?;
+    client.add_hold(None).await
+}
+
+/// Refuses to remove a drained disk while a recovery can be redone with a cluster map that still uses it.
+pub async fn removal_refusal(
+    client: &Client,
+    change: &ChangeDisks,
+) -> Result<Option<String>, Failure> {
+    if change.step != DiskStep::Remove {
+        return Ok(None);
     }
-    Ok(now)
+    let holds = client.holds().await?;
+    let Some(hold) = holds.recovery() else { return Ok(None) };
+    let map = client.map_now().await?;
+    let is_held =
+        |&disk: &DiskId| map.is_read(disk) && !client.has_failed(disk) && slots_on(&map, disk) == 0;
+    Ok(change.disks.iter().copied().find(is_held).map(|disk| {
+        format!(
+            "disk {disk} is drained, but the hold {} keeps its old shards: check the recovered data, then run `ashlar cluster snapshot release --recovery`",
+            hold.name
+        )
+    }))
 }

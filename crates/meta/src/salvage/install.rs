@@ -7,7 +7,7 @@ use crate::backup::{BackupError, Installation, RestoreTo};
 use crate::raft::{LogId, log_id};
 use crate::replica::ledger::spans;
 use crate::storage::snapshot::SnapshotWriter;
-use ashlar_catalog::{CatalogError, OrderedMap, Reconciliation, Root};
+use ashlar_catalog::{CatalogError, KnownHolds, OrderedMap, Reconciliation, Root};
 use ashlar_host::Host;
 use ashlar_map::MemMap;
 use ashlar_types::{Epoch, LOST, RangeDescriptor, RangeId};
@@ -38,7 +38,8 @@ impl Sources {
         let to =
             RestoreTo { reached: to.reached.max(Epoch(salvage.generation * LOST)), ..to.clone() };
         let target = Installation::begin(host, &to, salvage.map.epoch, root_last.index).await?;
-        let mut reconciliation = Reconciliation::new(load_root()?, target.restoration);
+        let mut reconciliation = Reconciliation::new(load_root()?, target.restoration)
+            .with_holds(KnownHolds::new(salvage.holds.clone(), host.clock.wall_ms()));
         for (interval, tile) in &salvage.tiles {
             let (source, (rows, last)) = match *tile {
                 Tile::Of(range) => (Some(range), self.as_planned(salvage, range)?),

@@ -7,6 +7,7 @@ use crate::backup::{BackupError, ranges_of};
 use crate::raft::LogId;
 use crate::replica::ledger::Ledger;
 use ashlar_catalog::{OrderedMap, Root};
+use ashlar_types::holds::Holds;
 use ashlar_types::{ClusterMap, Epoch, Interval, LOST, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +21,8 @@ pub struct Salvage {
     pub generation: u64,
     /// The root and the ranges that contribute keys.
     pub ranges: BTreeMap<RangeId, SalvagedRange>,
+    /// The holds that were found outside the salvaged root. The caller supplies them.
+    pub holds: Holds,
     pub(super) tiles: Vec<(Interval, Tile)>,
     pub(super) splits: Splits,
 }
@@ -72,6 +75,7 @@ impl Sources {
             map: root.map().clone(),
             generation: self.generation.max(ClusterMap::restorations_at(reached)),
             ranges: BTreeMap::new(),
+            holds: Holds::default(),
             tiles: Vec::new(),
             splits: self.recorded_splits(),
         };

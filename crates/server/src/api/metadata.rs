@@ -1,5 +1,6 @@
 //! Metadata ranges, integrity checks and backups.
 
+use crate::api::holds::copy_to_all_nodes;
 use crate::api::services::{Routes, Services, refused, rejected};
 use crate::api::status::tolerance;
 use crate::backup;
@@ -67,10 +68,13 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&RETAIN_DELETED, |services, _, request| async move {
         let since = request.since.as_deref().map(parse_retention_token).transpose()?;
         let kept = services.operator.keep_garbage(since).await.map_err(rejected)?;
+        copy_to_all_nodes(&services).await;
         Ok(Retained { since: retention_token(kept) })
     });
     routes.add(&api::RELEASE_SNAPSHOT, |services, _, _| async move {
-        services.operator.end_sparing().await.map(|()| Empty {}).map_err(rejected)
+        services.operator.end_sparing().await.map_err(rejected)?;
+        copy_to_all_nodes(&services).await;
+        Ok(Empty {})
     });
 }
 

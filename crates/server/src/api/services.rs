@@ -33,6 +33,7 @@ pub(crate) struct Services {
     /// `None` without TLS on the internal port.
     pub(crate) certificates: Option<crate::member::certificates::Certificates>,
     pub(crate) conversion: crate::external_key::conversion::Outcome,
+    pub(crate) hold_copies: Arc<crate::member::hold_copies::HoldCopies>,
     pub(crate) traffic: Traffic,
     pub(crate) recent: Arc<ashlar_gateway::RecentRequests>,
     pub(crate) incarnation: u64,

@@ -9,6 +9,7 @@ use crate::master_keys::MasterKeys;
 use crate::member::certificates::Certificates;
 use crate::member::disk_intake::DiskIntake;
 use crate::member::health_report::LastCheck;
+use crate::member::hold_copies::HoldCopies;
 use crate::member::membership::MembershipService;
 use crate::member::roster::Roster;
 use crate::operator::Member;
@@ -90,6 +91,7 @@ impl Parts {
             usage: UsageReporter::new(&auth, node, enrolled.identity.incarnation),
             data: data.clone(),
             traffic: Traffic::default(),
+            hold_copies: HoldCopies::new(host, client, &setup.dir, data.clone()),
             recent: Arc::default(),
             incarnation: enrolled.identity.incarnation,
             host: host.clone(),

@@ -150,6 +150,12 @@ impl OperatorService {
                 vec![format!("the metadata archive has not moved yet ({why}): retry in a moment")];
             return Ok(DisksChange { refusals, ..DisksChange::default() });
         }
+        let held = retention::removal_refusal(&self.client, asked).await;
+        if let Some(refusal) =
+            held.map_err(|failure| Status::failed_precondition(failure.to_string()))?
+        {
+            return Ok(DisksChange { refusals: vec![refusal], ..DisksChange::default() });
+        }
         let cluster = OfNode { client: &self.client, auditor: &self.auditor };
         let change = match crate::operator::detach::refusals(&self.client, asked).await {
             Ok(refusals) if refusals.is_empty() => change_disks(&cluster, asked).await,

@@ -8,6 +8,7 @@ mod assessment;
 mod audit;
 mod backup;
 mod cluster;
+mod holds;
 mod proxy;
 mod range_workers;
 mod recover;

@@ -16,10 +16,10 @@ const ARCHIVE_LAG_MS: u64 = 10_000;
 const OBJECT_BYTES: u64 = 10;
 
 /// A cluster with one bucket, and the keys that it has acknowledged.
-struct Store {
-    cluster: Cluster,
-    bucket: BucketId,
-    keys: Vec<KeyPoint>,
+pub(crate) struct Store {
+    pub(crate) cluster: Cluster,
+    pub(crate) bucket: BucketId,
+    pub(crate) keys: Vec<KeyPoint>,
 }
 
 impl Store {
@@ -43,7 +43,7 @@ impl Store {
         assert!(self.try_put("a").await && self.try_put("n").await);
     }
 
-    async fn split(&self, key: &str) -> RangeId {
+    pub(crate) async fn split(&self, key: &str) -> RangeId {
         let client = self.cluster.client();
         let child = client.begin_split(&KeyPoint::new(self.bucket, key)).await.unwrap();
         until("the split ends", async || {
@@ -59,7 +59,7 @@ impl Store {
         }
     }
 
-    fn disk(&self, machine: usize) -> &(dyn Disk + 'static) {
+    pub(crate) fn disk(&self, machine: usize) -> &(dyn Disk + 'static) {
         self.cluster.machines[machine].hardware.disk()
     }
 
@@ -75,7 +75,7 @@ impl Store {
     }
 
     /// Kills all nodes, and deletes the metadata of some.
-    async fn lose(&mut self, machines: &[usize]) {
+    pub(crate) async fn lose(&mut self, machines: &[usize]) {
         self.kill(&[0, 1, 2, GATEWAY]).await;
         machines
             .iter()
@@ -93,7 +93,7 @@ impl Store {
         (host, plan)
     }
 
-    async fn recover(&self, machine: usize, options: impl FnOnce(&mut Request)) -> Plan {
+    pub(crate) async fn recover(&self, machine: usize, options: impl FnOnce(&mut Request)) -> Plan {
         let (host, plan) = self.plan(machine, options).await;
         plan.execute(&host).await.unwrap();
         plan
@@ -115,7 +115,7 @@ impl Store {
         plan
     }
 
-    async fn boot(&mut self, machines: &[usize]) {
+    pub(crate) async fn boot(&mut self, machines: &[usize]) {
         for &index in machines {
             self.cluster.machines[index].boot().await;
         }
@@ -153,7 +153,7 @@ impl Store {
     }
 }
 
-fn name() -> BucketName {
+pub(crate) fn name() -> BucketName {
     BucketName::parse("bucket").unwrap()
 }
 
@@ -161,7 +161,7 @@ fn alone(request: &mut Request) {
     request.without = vec!["node-1".to_owned(), "node-2".to_owned()];
 }
 
-fn copy(from: &(dyn Disk + 'static), to: &(dyn Disk + 'static), path: &Path) {
+pub(crate) fn copy(from: &(dyn Disk + 'static), to: &(dyn Disk + 'static), path: &Path) {
     let Ok(entries) = from.list(path) else {
         return to.replace(path, &from.read(path).unwrap()).unwrap();
     };

@@ -1,5 +1,6 @@
 //! `ashlar cluster snapshot save | verify | adopt | restore | release`.
 
+use crate::cli::holds::{self, ReleaseArgs};
 use crate::cli::output::format::{as_json, bytes, table};
 use crate::cli::path::expanded_path;
 use crate::cli::target::{AskArgs, member, member_place};
@@ -29,9 +30,12 @@ pub(crate) enum SnapshotVerb {
         dir: PathBuf,
         /// Retain deleted and overwritten data, so that every object in the backup stays restorable.
         ///
-        /// The data is retained until the next backup with this option, or until `cluster snapshot release`.
+        /// The backup gets a hold, which lasts until the next backup with this option, or until it is released.
         #[arg(long)]
         keep_deleted: bool,
+        /// As --keep-deleted, but with a hold that lasts until `cluster snapshot release NAME`.
+        #[arg(long, value_name = "NAME")]
+        hold: Option<String>,
         /// Have the node write the backup, to an absolute path on its own machine.
         #[arg(long)]
         on_node: bool,
@@ -54,7 +58,7 @@ pub(crate) enum SnapshotVerb {
     /// 4. Start all nodes. The others resync from the restored node.
     /// 5. Run `ashlar cluster audit` to count objects whose data was deleted after the backup.
     ///
-    /// Data written after the backup stays on the disks until `ashlar cluster snapshot release`.
+    /// Data written after the backup stays on the disks until `ashlar cluster snapshot release --recovery`.
     #[command(verbatim_doc_comment)]
     Restore {
         /// Backup directory.
@@ -70,11 +74,11 @@ pub(crate) enum SnapshotVerb {
     /// The machine given by --member takes over the node's ID and those of its disks that are mounted. The original
     /// node must not be running.
     Adopt(AdoptArgs),
-    /// Allow deletion of data that is retained only for backups.
+    /// Release holds, so that data retained for backups or recoveries can be deleted.
     ///
-    /// This covers data retained by --keep-deleted and, after a restore, data written or moved since the backup. It
-    /// cannot be undone: after a restore, first check with `ashlar cluster audit` that nothing you need is lost.
-    Release,
+    /// Without arguments, this releases the holds of --keep-deleted and of all recoveries and restores. It cannot be
+    /// undone: after a restore, first check with `ashlar cluster audit` that nothing you need is lost.
+    Release(ReleaseArgs),
 }
 
 #[derive(Debug, Args)]
@@ -111,7 +115,7 @@ Next steps:
 3. Run `ashlar cluster audit` to count objects whose data was deleted after the backup.
 A backup does not contain the master key. If `ashlar master-key status` reports it missing, only the root key works,
 and SSE-S3 and SSE-KMS objects are unreadable, until you run `ashlar master-key import FILE`.
-Data written after the backup stays on the disks until you run `ashlar cluster snapshot release`.
+Data written after the backup stays on the disks until you run `ashlar cluster snapshot release --recovery`.
 ";
 
 const AFTER_ADOPTION: &str = "\
@@ -122,7 +126,12 @@ If this is the only metadata node, or most have lost their metadata, run `ashlar
 /// Does what was asked.
 pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Result<()> {
     match verb {
-        SnapshotVerb::Save { dir, keep_deleted, on_node: true } => {
+        SnapshotVerb::Save { dir, keep_deleted, hold: Some(name), on_node } => {
+            let save = SnapshotVerb::Save { dir, keep_deleted, hold: None, on_node };
+            holds::save_with(&member(host, ask)?.api(), name, Box::pin(run(host, ask, save)))
+                .await?;
+        }
+        SnapshotVerb::Save { dir, keep_deleted, on_node: true, .. } => {
             let request = SaveSnapshot { directory: dir.display().to_string(), keep_deleted };
             let saved = member(host, ask)?.api().call(&SAVE_SNAPSHOT, &request).await?;
             match ask.json {
@@ -171,7 +180,7 @@ pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Resul
             }
         }
         SnapshotVerb::Adopt(args) => adopt_here(host, ask, args).await?,
-        SnapshotVerb::Release => member(host, ask)?.end_sparing().await?,
+        SnapshotVerb::Release(args) => holds::release(&member(host, ask)?, args, ask.json).await?,
     }
     Ok(())
 }

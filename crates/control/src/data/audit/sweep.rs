@@ -29,7 +29,7 @@ pub(super) struct Swept {
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Orphan,
-    /// It may still be committed, or it is spared after a restore.
+    /// It may still be committed, or a hold covers it.
     Retained,
     Stray,
     /// Its mark may have gone to another disk.
@@ -44,15 +44,16 @@ pub(super) async fn run(
     guard: &OrphanGuard,
 ) -> Swept {
     let client = &peers.client;
-    let spared = client.spared().await.unwrap_or_else(|failure| {
-        tracing::info!(%failure, "cannot read the backup retention state; this audit deletes no orphans");
+    let held_below = client.holds().await.map(|holds| holds.sessions_below());
+    let held_below = held_below.unwrap_or_else(|failure| {
+        tracing::info!(%failure, "cannot read the holds; this audit deletes no orphans");
         SessionId(u64::MAX)
     });
     let swept = tokio::sync::Mutex::new(Swept::default());
     let mut sweeps = Vec::new();
     for (&disk, &token) in &progress.tokens {
         let disk = RemoteDisk { peers, map, audit: progress.id, disk };
-        sweeps.push(sweep_disk(disk, token, progress, spared, &swept));
+        sweeps.push(sweep_disk(disk, token, progress, held_below, &swept));
     }
     futures::stream::iter(sweeps).buffer_unordered(INDEX_SCANS_MAX).count().await;
     let mut swept = swept.into_inner();
@@ -67,7 +68,7 @@ async fn sweep_disk(
     remote: RemoteDisk<'_>,
     expected: Token,
     progress: &Progress,
-    spared: SessionId,
+    held_below: SessionId,
     swept: &tokio::sync::Mutex<Swept>,
 ) {
     let mut after = None;
@@ -83,7 +84,7 @@ async fn sweep_disk(
         };
         let mut swept = swept.lock().await;
         for shard in shards {
-            match judge(progress, remote.map, spared, remote.disk, &shard) {
+            match judge(progress, remote.map, held_below, remote.disk, &shard) {
                 Verdict::Orphan => {
                     let orphan = Orphan { id: shard.extent, pg: shard.pg, profile: shard.profile };
                     swept.found.add_shard(shard.bucket, orphan);
@@ -107,7 +108,7 @@ async fn sweep_disk(
 fn judge(
     progress: &Progress,
     map: &ClusterMap,
-    spared: SessionId,
+    held_below: SessionId,
     disk: DiskId,
     shard: &HeldShard,
 ) -> Verdict {
@@ -120,7 +121,7 @@ fn judge(
     }
     let session = shard.extent.session;
     let is_fenced = session < progress.report.floor && !progress.living.contains(&session);
-    if is_fenced && session >= spared { Verdict::Orphan } else { Verdict::Retained }
+    if is_fenced && session >= held_below { Verdict::Orphan } else { Verdict::Retained }
 }
 
 impl Swept {
