@@ -118,7 +118,7 @@ def follow_remedies(store: Store, status: Any, restart_at: dict[Node, float]) ->
 
 
 def is_wanted(store: Store, command: str) -> bool:
-    return store.releases or "snapshot release" not in command
+    return command not in store.postponed
 
 
 def identify_disks(store: Store, status: Any) -> None:

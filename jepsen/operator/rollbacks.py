@@ -20,6 +20,7 @@ from store import Store, detail, note
 
 # Long enough for garbage collection and finished moves to free data that is not held.
 COLLECTION_SECONDS = 15
+RELEASE_ALL = "cluster snapshot release"
 OBJECTS = [Name("plain", f"held-{number}") for number in range(10)]
 
 
@@ -29,7 +30,7 @@ def restored_afterwards(store: Store) -> Iterator[None]:
     write_objects(store)
     began, objects = time.monotonic(), copy.deepcopy(store.model.objects)
     backup = store.until("a backup", lambda: save(store))
-    with unreleased(store):
+    with unreleased(store, RELEASE_ALL):
         yield
     store.stop(store.nodes, signal.SIGTERM)
     restore(store, backup)
@@ -46,7 +47,7 @@ def recovered_twice(store: Store) -> Iterator[None]:
     time.sleep(steps.ARCHIVE_SECONDS)
     began, objects = time.monotonic() - steps.ARCHIVE_SECONDS, copy.deepcopy(store.model.objects)
     steps.delete_metadata(store)
-    with unreleased(store):
+    with unreleased(store, RELEASE_ALL, f"{RELEASE_ALL} --recovery"):
         offer = re.search(r"--from-generation \d+", store.recover())
         assert offer, "a recovery from the archive did not offer --from-generation"
         oracle.expect_healthy(store)
@@ -59,12 +60,12 @@ def recovered_twice(store: Store) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def unreleased(store: Store) -> Iterator[None]:
-    before, store.releases = store.releases, False
+def unreleased(store: Store, *commands: str) -> Iterator[None]:
+    before, store.postponed = store.postponed, [*store.postponed, *commands]
     yield
     store.command("cluster", "audit")
     time.sleep(COLLECTION_SECONDS)
-    store.releases = before
+    store.postponed = before
 
 
 def save(store: Store) -> str:
@@ -91,7 +92,7 @@ def restore(store: Store, backup: str) -> None:
             detail(store.run("cluster", "snapshot", "adopt", node.name, backup, f"--keys={keys}", member(node)))
     note(f"ashlar cluster snapshot restore {backup}")
     detail(store.run("cluster", "snapshot", "restore", backup, member(store.nodes[0])))
-    store.next_steps = ["cluster confirm-restore", "cluster snapshot release"]
+    store.next_steps = ["cluster confirm-restore", RELEASE_ALL]
 
 
 def member(node: Node) -> str:

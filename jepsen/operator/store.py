@@ -43,8 +43,8 @@ class Store:
         self.recoveries = 0
         # The commands that the last recovery asked for, to run once the nodes are ready.
         self.next_steps: list[str] = []
-        # Whether to follow the advice to release the data that is held for backups and recoveries.
-        self.releases = True
+        # The advised commands to skip, because they would release data that a later step needs.
+        self.postponed: list[str] = []
         # Whether starts and commands may be killed midway.
         self.kills = False
 
@@ -120,7 +120,7 @@ class Store:
             note(f"repeat the command with {flags}")
             output = self.run(*words, *flags.split())
         detail(output)
-        self.next_steps = re.findall("ashlar (cluster confirm-restore|cluster snapshot release)", output)
+        self.next_steps = re.findall("ashlar (cluster confirm-restore|cluster snapshot release[^`]*)", output)
         self.recoveries += 1
         if "--from-generation" in output:
             self.traffic.allow_rollback(self.traffic.last_write() - LOSS_SECONDS_MAX)
