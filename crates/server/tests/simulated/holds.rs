@@ -15,7 +15,7 @@ use ashlar_types::*;
 use ashlar_wire::Security;
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const KEYS: [&str; 4] = ["a", "b", "x", "y"];
 const OBJECT_BYTES: usize = 9000;
@@ -355,7 +355,8 @@ async fn a_daily_backup_frees_the_data_of_the_previous_one() {
     world.run(&[Save]).await;
     world.only_live_data_remains().await;
 
-    let file = world.store.disk(0).read(Path::new("/node/ashlar.holds.list")).unwrap();
+    let path = world.store.cluster.machines[0].config.dir.join("ashlar.holds.list");
+    let file = world.store.disk(0).read(&path).unwrap();
     let body =
         [&7_u128.to_be_bytes()[..], &encode(&world.client().holds().await.unwrap())].concat();
     assert_eq!(file, [&crc32c::crc32c(&body).to_le_bytes()[..], &body].concat());
