@@ -427,6 +427,7 @@ fn of_root(version: u32) -> Vec<String> {
     }
     if version >= INCIDENT_VERSIONS.root {
         named_holds(&mut log);
+        log.entry(RootOp::AcceptLosses(vec![ExtentId { session: SessionId(1), counter: 2 }]));
     }
     log.lines
 }
