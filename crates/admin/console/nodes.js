@@ -22,7 +22,7 @@ const CHANGES = {
   "/nodes/drain": ["Drain", "All data and metadata move to other nodes. You can cancel the drain at any time."],
   "/nodes/remove": ["Remove", "The node and its disks leave the cluster permanently once they are empty."],
   "/disks/drain": ["Drain", "All data moves to other disks. You can cancel the drain at any time."],
-  "/disks/lose": ["Declare dead", "Its shards are rebuilt on other disks. The disk can never rejoin."],
+  "/disks/lose": ["Declare dead", "Its shards are rebuilt on other disks. The disk rejoins if it returns intact."],
   "/disks/remove": ["Remove", "The empty disk leaves the cluster permanently."],
   "/disks/replace": [
     "Replace",

@@ -27,6 +27,7 @@ mod load;
 mod losses;
 mod merges;
 mod metering;
+mod mount_points;
 mod nodes;
 mod pauses;
 mod profiles;
@@ -74,6 +75,7 @@ pub struct Root {
     root_voters: Option<Vec<NodeId>>,
     /// Nodes that are to hold no replicas.
     drained: BTreeSet<NodeId>,
+    mount_points: BTreeMap<NodeId, Vec<String>>,
     /// Ranges that have ended, for ever; what each leaves, until its keys are another's.
     ended: BTreeMap<RangeId, Option<Box<Estate>>>,
     sessions: BTreeMap<SessionId, Session>,

@@ -8,6 +8,7 @@ mod last_space;
 pub(crate) mod moves;
 mod per_disk;
 pub(crate) mod recode;
+pub(crate) mod rejoin;
 pub(crate) mod repair;
 pub(crate) mod sessions;
 pub(crate) mod suspicion;

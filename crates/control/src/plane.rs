@@ -13,6 +13,7 @@ use crate::data::collect::Collector;
 use crate::data::empty_groups::EmptyGroups;
 use crate::data::moves::Mover;
 use crate::data::recode::Recoder;
+use crate::data::rejoin::Rejoiner;
 use crate::data::repair::Repairer;
 use crate::data::sessions::SessionEnds;
 use crate::ranges::raise::Raiser;
@@ -81,6 +82,10 @@ pub struct ControlPlane {
 impl ControlPlane {
     /// Starts the workers that every node runs.
     pub fn start_common(&self, runner: &mut Runner, data: Option<Arc<DataNode>>) {
+        if let Some(data) = data.clone() {
+            let rejoiner = Rejoiner { host: self.host.clone(), client: self.client.clone(), data };
+            runner.spawn("rejoin dead disks", rejoiner.run());
+        }
         let (client, work) = (self.client.clone(), self.work.clone());
         runner.start(Pauser { client, work, data, readiness: self.readiness.clone() });
         runner.start(GaugeRefresh(self.auditor.clone()));

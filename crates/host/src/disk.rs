@@ -128,6 +128,14 @@ pub trait Disk: Send + Sync {
     fn device(&self, path: &Path) -> Option<u64> {
         self.file_system(path)
     }
+    /// The directories on which a file system is mounted. Empty if unknown. Accesses none of them.
+    fn mount_points(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+    /// The directories on which the system is configured to mount a file system when it boots.
+    fn boot_mount_points(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
     /// The absolute form of an existing path, without symbolic links. `None`: unknown.
     fn canonical(&self, _path: &Path) -> Option<PathBuf> {
         None
@@ -296,6 +304,14 @@ impl Disk for RealDisk {
 
     fn device(&self, path: &Path) -> Option<u64> {
         crate::device::of(path)
+    }
+
+    fn mount_points(&self) -> Vec<PathBuf> {
+        crate::mount_table::read("/proc/self/mounts")
+    }
+
+    fn boot_mount_points(&self) -> Vec<PathBuf> {
+        crate::mount_table::read("/etc/fstab")
     }
 
     fn canonical(&self, path: &Path) -> Option<PathBuf> {

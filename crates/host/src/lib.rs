@@ -16,6 +16,7 @@ mod keyed_semaphore;
 mod memory;
 mod memory_network;
 mod meter;
+mod mount_table;
 mod network;
 mod pace;
 mod places;

@@ -29,8 +29,9 @@ use ashlar_client::{Client, Column, ColumnFailure, Failure, ShardError};
 use ashlar_host::{Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
-    Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, DiskState, ExtentId, LISTED_SHARDS_MAX,
-    ListShards, ListedShard, PgId, PlacementGroup, ShardsListed, Slot, SlotMove, SlotSet, bug,
+    Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, DiskState, Epoch, ExtentId,
+    LISTED_SHARDS_MAX, ListShards, ListedShard, PgId, PlacementGroup, ShardsListed, Slot, SlotMove,
+    SlotSet, bug,
 };
 use ashlar_wire::shard::{ShardFacts, ShardPath, ShardRefusal};
 use async_trait::async_trait;
@@ -568,6 +569,15 @@ impl DataNode {
         self.gate.enter(at, step.epoch).await.accept();
         let map = self.map();
         let Some(mut moving) = self.moving(&map, step, source) else { return Ok(Round::Overtaken) };
+        // Before the lists are read, so that they include the salvaged shards. A rebuild keeps all old shards instead of
+        // waiting, and a move to a failed disk continues until it is redirected.
+        let has_old = self.departures.of(at).is_some();
+        let keeps_old = has_old && self.awaits_salvage(at).await;
+        if keeps_old && moving.priority() == Priority::Yielding && moving.store.usage().writable {
+            return Err(CopyError::NotTold(
+                "the disk has returned and is still being checked".to_owned(),
+            ));
+        }
         let lists = self.list_sources(&moving).await;
         let wanted = match wanted(&moving.group, step.slot, moving.home.is_some(), &lists) {
             Err(too_few) => moving.wanted_without_failed_disks(lists).await.ok_or(too_few),
@@ -577,7 +587,7 @@ impl DataNode {
             wanted.as_ref().is_ok_and(|wanted| wanted.contains_key(extent))
         });
         let wanted = wanted?;
-        if moving.home.is_some() {
+        if moving.home.is_some() && has_old && !keeps_old {
             self.drop_leftovers(&moving.store, at, &wanted, source).await?;
         }
         let lost = if bug!("slot-moves-without-its-shards") {
@@ -791,10 +801,16 @@ impl DataNode {
 /// All pages of one disk's list.
 async fn list(moving: &Moving<'_>, slot: Slot, disk: DiskId) -> Listing {
     let SlotMove { group, epoch, .. } = moving.step;
+    list_slot(moving.source, SlotPlace { disk, group, slot }, epoch).await
+}
+
+/// The same for any slot, once its disk has acknowledged `epoch`.
+pub(crate) async fn list_slot(source: &dyn MoveSource, at: SlotPlace, epoch: Epoch) -> Listing {
+    let SlotPlace { disk, group, slot } = at;
     let (mut shards, mut after) = (Vec::new(), None);
     loop {
         let ask = ListShards { disk, group, slot, epoch, after, limit: LISTED_SHARDS_MAX };
-        match moving.source.list_shards(ask).await? {
+        match source.list_shards(ask).await? {
             ShardsListed::Page { shards: page, next } => {
                 shards.extend(page);
                 after = match next {

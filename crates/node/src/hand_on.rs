@@ -264,7 +264,7 @@ fn is_past(step: SlotMove, turned: &Result<(), Failure>) -> bool {
 /// The content of a shard, verified piece by piece. What cannot be read here is computed from others, or read at the slot's home,
 /// if it was copied from there: a disk that takes no writes may have lost more than that, or answer nothing. `is_lost`: it is
 /// certain that neither this disk nor the others have it.
-fn pieces<'a>(
+pub(crate) fn pieces<'a>(
     node: &'a DataNode,
     store: &'a Store,
     source: &'a dyn MoveSource,

@@ -178,6 +178,9 @@ impl DataNode {
             // one that takes no writes deletes nothing, and need not look for what it would
             let store = self.store(at.disk).filter(|store| store.usage().writable);
             let Some(store) = store else { return Ok(false) };
+            if self.awaits_salvage(at).await {
+                return Ok(false);
+            }
             if epoch != known {
                 // what was not older before may be now
                 (known, after) = (epoch, None);

@@ -28,6 +28,7 @@ mod pace;
 mod probe;
 mod reached;
 mod reclaim;
+mod salvage;
 mod scrub;
 mod service;
 mod shards;
@@ -41,6 +42,7 @@ pub use copy::{IncomingMove, MoveSource};
 pub use disks::{DiskCondition, DiskReport, Stores, held_disk};
 pub use node::{DataConfig, DataNode, DataNodeError};
 pub use reached::DisksReached;
+pub use salvage::Leftovers;
 pub use scrub::ColumnSource;
 pub use service::DataService;
 

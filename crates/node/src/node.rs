@@ -111,6 +111,8 @@ pub struct DataNode {
     pub(crate) incoming: IncomingMoves,
     pub(crate) let_go: LetGo,
     pub(crate) departures: Departures,
+    /// The slots of returned disks whose old shards may be deleted.
+    pub(crate) salvaged: Mutex<std::collections::BTreeSet<SlotPlace>>,
     pub(crate) pace: Pace,
     /// Sets the pace, by how long clients wait.
     courtesy: Mutex<Courtesy>,
@@ -161,6 +163,7 @@ impl DataNode {
             incoming: IncomingMoves::default(),
             let_go: LetGo::default(),
             departures: Departures::default(),
+            salvaged: Mutex::default(),
             pace: Pace::new(courtesy.rate()),
             courtesy: Mutex::new(courtesy),
             waiting: Waiting::default(),
@@ -210,8 +213,8 @@ impl DataNode {
         self.is_admitted.send_replace(true);
     }
 
-    /// Waits until it is.
-    pub(crate) async fn admitted(&self) {
+    /// Waits until [`Self::admit`] has been called.
+    pub async fn admitted(&self) {
         drop(self.is_admitted.subscribe().wait_for(|&is_admitted| is_admitted).await);
     }
 
@@ -525,7 +528,7 @@ impl DataNode {
                 .is_some_and(|known| known.incarnation != self.config.incarnation)
     }
 
-    /// Whether a disk is dead or removed, by the map: it never comes back as itself.
+    /// Whether a disk is dead or removed, by the map.
     pub(crate) fn is_lost(&self, disk: DiskId) -> bool {
         self.map.borrow().disks.get(&disk).is_some_and(|disk| !disk.state.is_read())
     }

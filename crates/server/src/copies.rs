@@ -21,6 +21,7 @@ mod hang;
 mod legacy;
 mod location;
 mod offline;
+mod owners;
 mod plan;
 mod record;
 mod register;

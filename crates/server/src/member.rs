@@ -13,6 +13,7 @@ pub(crate) mod hold_copies;
 pub(crate) mod incarnation;
 pub mod kept_map;
 pub mod membership;
+pub(crate) mod mounts;
 pub(crate) mod new_node;
 pub(crate) mod outage;
 pub(crate) mod probe;

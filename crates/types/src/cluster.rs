@@ -41,7 +41,7 @@ pub enum DiskState {
     Healthy,
     /// Read and counted, not written.
     Suspect,
-    /// Lost: its shards are rebuilt elsewhere. It never comes back as itself.
+    /// Lost: its shards are rebuilt elsewhere. It rejoins if it returns intact.
     Dead,
     /// Read, counted and written as before, while its slots leave it one after the other.
     Draining,

@@ -328,6 +328,20 @@ pub enum RootOp {
     AcceptLosses(Vec<crate::ExtentId>),
     /// Adds or releases holds.
     Hold(crate::holds::HoldOp),
+    /// Dead disks are in service again. Only their node proposes this.
+    ReviveDisks {
+        /// The epoch of the map in which the node saw them dead. Refused at any other.
+        base: Epoch,
+        /// The disks.
+        disks: Vec<DiskId>,
+    },
+    /// Records the mount points that hold a node's directories.
+    SetMountPoints {
+        /// The node.
+        node: NodeId,
+        /// Absolute paths, which replace the recorded ones.
+        paths: Vec<String>,
+    },
 }
 
 /// One command to the root.
@@ -627,6 +641,8 @@ pub enum RootQuery {
     AcceptedLosses(Vec<crate::ExtentId>),
     /// The holds of backups and recoveries.
     Holds,
+    /// The recorded mount points of a node.
+    MountPoints(NodeId),
 }
 
 /// How the root answers.
@@ -697,6 +713,8 @@ pub enum RootAnswer {
     AcceptedLosses(Vec<crate::ExtentId>),
     /// The holds of backups and recoveries.
     Holds(crate::holds::Holds),
+    /// The answer to [`RootQuery::MountPoints`].
+    MountPoints(Vec<String>),
 }
 
 /// A session that is open.

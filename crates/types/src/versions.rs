@@ -173,6 +173,7 @@ impl RootOp {
             Self::SetQuota { .. } | Self::BeginSliceStep { .. } | Self::EndSliceStep { .. } => {
                 QUOTAS.root
             }
+            Self::ReviveDisks { .. } | Self::SetMountPoints { .. } => INCIDENT_VERSIONS.root,
             Self::RecordUsage(_) | Self::SetClassProfile { .. } => SETTINGS_VERSIONS.root,
             Self::SetVersioning { .. } => OBJECT_VERSIONS.root,
             Self::AcceptLosses(_) => INCIDENT_VERSIONS.root,

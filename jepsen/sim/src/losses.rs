@@ -1,8 +1,9 @@
 //! A disk that is lost, and the operator who replaces it: while other things strike, and afterwards, where that was not enough
 //! time. By itself a cluster would take half an hour to give the disk up.
 
-use crate::machines::Process;
+use crate::machines::{Machine, Process};
 use crate::world::{World, within};
+use ashlar::disk_change::{ChangeDisks, DiskStep};
 use ashlar::disk_replace::{self, WayOut};
 use ashlar::operator::Member;
 use ashlar_client::Failure;
@@ -45,6 +46,37 @@ pub(crate) async fn replace(world: &World, asked: usize) -> Result<(), String> {
         Some(Ok(refused)) => Err(refused.change.refusals.join("; ")),
         Some(Err(error)) => Err(format!("{error:#}")),
         None => Err("the node that was asked has died".to_owned()),
+    }
+}
+
+/// Runs `disk lose` through a node, and returns whether it is known to have succeeded.
+pub(crate) async fn declare_dead(world: &World, asked: usize, disks: Vec<DiskId>) -> bool {
+    let Ok(Process { host, life, address }) = running(world, asked) else { return false };
+    let losing = life.spawn(async move {
+        let change = ChangeDisks { disks, step: DiskStep::Lose, dry_run: false };
+        Member::at(&host, &address, &Security::Plain).change_disks(&change).await
+    });
+    matches!(within(PATIENCE, losing).await, Some(Ok(change)) if change.done)
+}
+
+/// Waits until every working disk is in service. The error lists those that stay dead.
+pub(crate) async fn await_rejoin(world: &World, timeout: Duration) -> Result<(), Vec<DiskId>> {
+    let began = Instant::now();
+    let opened = |machine: &Machine| Some(machine.node()?.data()?.disks());
+    loop {
+        let map = world.newest_map().unwrap_or_default();
+        let disks = (0..world.count()).filter_map(|index| world.look(index, opened)?).flatten();
+        let working = disks.filter(|disk| disk.state == DiskState::Healthy).map(|disk| disk.id);
+        let is_dead =
+            |id: &DiskId| map.disks.get(id).is_some_and(|disk| disk.state == DiskState::Dead);
+        let dead: Vec<DiskId> = working.filter(is_dead).collect();
+        if dead.is_empty() {
+            return Ok(());
+        }
+        if began.elapsed() > timeout {
+            return Err(dead);
+        }
+        tokio::time::sleep(AGAIN_AFTER).await;
     }
 }
 

@@ -126,6 +126,7 @@ fn field(fault: Fault) -> Field {
         | Fault::RotAll
         | Fault::RotLog
         | Fault::LoseDisk
+        | Fault::DeadDisks
         | Fault::OldDisk
         | Fault::ForeignDisk
         | Fault::OldNode
@@ -282,6 +283,7 @@ impl Nemesis {
             Fault::HangUp => {}
             Fault::FullDisk => self.full_disk(index).await,
             Fault::LoseDisk => self.lose_disk().await,
+            Fault::DeadDisks => self.dead_disks().await,
             Fault::OldDisk => self.old_disk().await,
             Fault::ForeignDisk => self.foreign_disk().await,
             Fault::OldNode => self.old_node().await,

@@ -93,6 +93,8 @@ pub(crate) enum Fault {
     LoseNode,
     /// A data disk is gone for good, or empty, when its machine comes back; an operator replaces it.
     LoseDisk,
+    /// The disks of a machine are declared dead while it is off. It returns before, during or after their rebuild.
+    DeadDisks,
     /// For a while an older image of a data disk stands in its place.
     OldDisk,
     /// For a while a copy of another machine's data disk does.
@@ -167,6 +169,7 @@ impl Fault {
             | Self::RotAll
             | Self::RotKept
             | Self::LoseDisk
+            | Self::DeadDisks
             | Self::OldDisk
             | Self::ForeignDisk
             | Self::OldNode
@@ -309,7 +312,7 @@ const LAST_FAULTS: [Fault; 2] = [Fault::RareTurns, Fault::PartitionLeader];
 /// And those of what came after that.
 const MORE: u64 = 0x0a0d_1706;
 /// Drawn by them. A run `--without` these is what its seed meant before.
-const MORE_FAULTS: [Fault; 7] = [
+const MORE_FAULTS: [Fault; 8] = [
     Fault::PowerZone,
     Fault::HandOver,
     Fault::SwapDisks,
@@ -317,6 +320,7 @@ const MORE_FAULTS: [Fault; 7] = [
     Fault::WriteErrors,
     Fault::HangingDisk,
     Fault::SlowNode,
+    Fault::DeadDisks,
 ];
 
 const FAULTS: [Fault; 14] = [

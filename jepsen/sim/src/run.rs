@@ -107,6 +107,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     let mut auditor = Client::new(100, &world, &recorder, &etags, options.seed);
     let serves = l1::check(&world, &recorder, &mut auditor, &options).await;
     if serves {
+        if let Err(disks) = losses::await_rejoin(&world, RECOVERY_MAX).await {
+            recorder.find("L1", format!("intact disks stay dead: {disks:?}"));
+        }
         if options.faults.contains(&Fault::LoseDisk)
             && let Err(why) = losses::end(&world, RECOVERY_MAX).await
         {

@@ -46,7 +46,7 @@ enum DiskVerb {
     },
     /// Declare an offline disk dead and rebuild its shards elsewhere.
     ///
-    /// The disk cannot rejoin. Refused if data would become unreadable, unless --accept is given.
+    /// The disk rejoins if it returns intact. Refused if data would become unreadable, unless --accept is given.
     Lose {
         /// Disk ID from `disk ls`, or the disk's directory.
         disk: String,

@@ -143,6 +143,8 @@ impl Root {
             }
             RootOp::Switch(step) => self.change_group(txn, |map| crate::placed::switch(map, step)),
             RootOp::LoseDisks { base, disks } => self.lose_disks(txn, *base, disks),
+            RootOp::ReviveDisks { base, disks } => self.revive_disks(txn, *base, disks),
+            RootOp::SetMountPoints { node, paths } => self.set_mount_points(txn, *node, paths),
             RootOp::JudgeDisk { disk, from, to } => self.judge_disk(txn, *disk, *from, *to),
             // as that of a node: the log's own number of this entry, which no other has
             RootOp::ReserveRange => Ok(RootOutcome::Range(RangeId(id))),

@@ -1,9 +1,9 @@
 //! Disks in the cluster map, and their states.
 
-use super::rows::{DiskRow, field, row_key};
+use super::rows::{DiskRow, GroupRow, field, row_key};
 use super::{Judged, Root, done};
 use crate::txn::Txn;
-use ashlar_types::{Disk, DiskId, DiskState, Epoch, RootRefusal};
+use ashlar_types::{Disk, DiskId, DiskState, Epoch, Removal, RootRefusal};
 
 impl Root {
     /// Between two boots of its node: the next one tells of it among the others.
@@ -21,7 +21,7 @@ impl Root {
         Ok(done())
     }
 
-    /// What was dead or removed never comes back as itself: its slots have moved on without it (C6).
+    /// A removed disk never returns, and a dead one only through [`Self::revive_disks`] (C6).
     pub(super) fn set_disk_state(
         &mut self,
         txn: &mut Txn<'_>,
@@ -83,6 +83,46 @@ impl Root {
             self.set_disk_state(txn, *id, DiskState::Dead)?;
         }
         Ok(done())
+    }
+
+    /// Also raises the epoch of their groups, so that a rebuild that has given up on a shard starts again instead of finishing.
+    pub(super) fn revive_disks(
+        &mut self,
+        txn: &mut Txn<'_>,
+        base: Epoch,
+        disks: &[DiskId],
+    ) -> Judged {
+        if base != self.map.epoch {
+            return Err(RootRefusal::StaleMap { known: self.map.epoch });
+        }
+        let mut revived = Vec::new();
+        for id in disks {
+            let known = self.map.disks.get(id).ok_or(RootRefusal::NoSuchDisk(*id))?;
+            let state =
+                if self.is_leaving(known) { DiskState::Draining } else { DiskState::Healthy };
+            if known.state != DiskState::Dead {
+                return Err(RootRefusal::BadDiskState { disk: *id, from: known.state, to: state });
+            }
+            revived.push(Disk { state, ..known.clone() });
+        }
+        let map = self.change_map();
+        for disk in revived {
+            put_disk(txn, &disk);
+            map.disks.insert(disk.id, disk);
+        }
+        for group in map.groups.values_mut().filter(|group| disks.iter().any(|id| group.names(*id)))
+        {
+            group.epoch = group.epoch.next();
+            txn.put(row_key(field::GROUP, &group.id.0.to_be_bytes()), &GroupRow(group.clone()));
+        }
+        Ok(done())
+    }
+
+    /// Whether the disk is being replaced, or its whole node drained or removed.
+    fn is_leaving(&self, disk: &Disk) -> bool {
+        let stays = |other: &Disk| other.node == disk.node && other.state == DiskState::Healthy;
+        self.removals.contains(&Removal::Disk(disk.id))
+            || (self.drained.contains(&disk.node) && !self.map.disks.values().any(stays))
     }
 }
 

@@ -88,6 +88,7 @@ impl Root {
             holds: super::holds::HoldRows::default(),
             metering: metering::Metering::default(),
             removals: BTreeSet::new(),
+            mount_points: BTreeMap::new(),
             pauses: Pauses::default(),
             losses: losses::AcceptedLosses::default(),
             versions: ApplyVersions::FIRST,
@@ -160,6 +161,7 @@ impl Root {
             field::HOLDS | field::SPARED | field::KEPT_GARBAGE => self.holds.load(*field, value)?,
             field::SETTING => self.load_setting(row, value)?,
             field::USAGE | field::USAGE_REPORT => self.metering.load(row, value)?,
+            field::MOUNT_POINTS => self.load_mount_points(value)?,
             field::REMOVAL => {
                 self.removals.insert(decode(value)?);
             }

@@ -66,6 +66,9 @@ impl Root {
                 RootAnswer::Estate(self.ended.get(range).cloned().flatten())
             }
             RootQuery::DailyUsage { after } => RootAnswer::DailyUsage(self.metering.page(after)),
+            RootQuery::MountPoints(node) => {
+                RootAnswer::MountPoints(self.mount_points.get(node).cloned().unwrap_or_default())
+            }
             RootQuery::Removals => RootAnswer::Removals(self.removals.iter().copied().collect()),
             RootQuery::AcceptedLosses(extents) => {
                 RootAnswer::AcceptedLosses(self.losses.among(extents))

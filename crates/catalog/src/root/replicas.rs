@@ -186,6 +186,7 @@ impl Root {
         }
         self.drain_replicas(txn, node, false)?;
         self.end_earlier_sessions(txn, node, u64::MAX);
+        self.remove_mount_points(txn, node);
         txn.remove(row_key(field::NODE, &node.0.to_be_bytes()));
         self.change_map().nodes.remove(&node);
         Ok(done())

@@ -52,6 +52,22 @@ fn a_removal_lasts_until_the_disk_is_removed() {
 }
 
 #[test]
+fn a_disk_that_returns_during_its_removal_is_drained() {
+    let mut root = both_scheduled();
+    let revive =
+        |root: &Roots| RootOp::ReviveDisks { base: root.root.map().epoch, disks: vec![DiskId(1)] };
+    set(&mut root, DiskState::Dead);
+    let first = revive(&root);
+    assert_eq!(root.send(first.clone()), done());
+    assert_eq!(root.root.map().disks[&DiskId(1)].state, DiskState::Draining);
+    assert_scheduled(&root, &[DISK, NODE]);
+    set(&mut root, DiskState::Dead);
+    assert_ne!(root.send(first), done(), "a late request");
+    set(&mut root, DiskState::Removed);
+    assert_ne!(root.send(revive(&root)), done());
+}
+
+#[test]
 fn a_restore_cancels_removals() {
     let mut root = both_scheduled();
     root.restore();
@@ -64,4 +80,17 @@ fn bytes_of_removals() {
     is_kept(&RootCommand { nonce: 7, op: RootOp::ScheduleRemoval(NODE) }, "0107290101");
     is_kept(&RootQuery::Removals, "0112");
     is_kept(&RootAnswer::Removals(vec![NODE]), "0112010101");
+}
+
+#[test]
+fn bytes_of_returning_disks_and_mount_points() {
+    let (node, paths) = (NodeId(3), vec!["/a".to_owned()]);
+    let revive = RootOp::ReviveDisks { base: Epoch(6), disks: vec![DiskId(5)] };
+    is_kept(&RootCommand { nonce: 7, op: revive }, "010732060105");
+    is_kept(&RootQuery::MountPoints(node), "011b03");
+    is_kept(&RootAnswer::MountPoints(paths.clone()), "011b01022f61");
+    is_kept(
+        &RootCommand { nonce: 7, op: RootOp::SetMountPoints { node, paths } },
+        "0107330301022f61",
+    );
 }

@@ -403,7 +403,7 @@ impl Health {
         })
     }
 
-    /// Forgets the disks that never come back: how fast they were says nothing of what is usual now.
+    /// Forgets dead and removed disks: how fast they were says nothing of what is usual now.
     pub(crate) fn forget_lost(&self, map: &ClusterMap) {
         let is_lost =
             |disk: &DiskId| map.disks.get(disk).is_some_and(|known| !known.state.is_read());

@@ -735,6 +735,7 @@ impl Metadata for FakeNode {
                 RootQuery::HistoryWork(_) => RootAnswer::HistoryWork(Vec::new()),
                 RootQuery::InventoryWork(_) => RootAnswer::InventoryWork(Vec::new()),
                 RootQuery::AcceptedLosses(_) => RootAnswer::AcceptedLosses(Vec::new()),
+                RootQuery::MountPoints(_) => RootAnswer::MountPoints(Vec::new()),
                 RootQuery::TransformTargets(_) => RootAnswer::TransformTargets(Vec::new()),
                 RootQuery::BucketsBeingDeleted => {
                     let bucket = shared.bucket.iter().filter(|bucket| !bucket.is_open());

@@ -18,6 +18,7 @@ mod orphans;
 mod pass;
 mod progress;
 mod protocol;
+pub(super) mod references;
 mod remote_disk;
 mod report;
 mod reuse;

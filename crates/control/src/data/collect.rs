@@ -334,6 +334,10 @@ impl Collector {
                 left.insert(extent.id);
                 continue;
             };
+            if group.homes.iter().any(|home| !map.is_read(*home)) {
+                // The dead disk may return with its shard before the slot is rebuilt.
+                left.insert(extent.id);
+            }
             let homes = extent.profile.slots().zip(group.homes.iter().copied());
             note(&mut at_homes, map, extent.id, homes);
             let target = group.moving.filter(|_| !bug!("collected-at-homes-alone"));

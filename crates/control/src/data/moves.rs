@@ -6,7 +6,7 @@
 //! (`ashlar_placement::schedule`). Two nodes that both believe that they lead do no harm: the root judges each step by
 //! the epoch from which it was decided.
 //!
-//! A disk is away when its node does not say that it has it. A dead disk never returns, so it is not declared
+//! A disk is away when its node does not say that it has it. A dead disk is not read, so it is not declared
 //! dead automatically if a group would become unreadable, or if the failure looks like a network or power outage: a
 //! whole zone, or more than a quarter of all disks across several failure domains.
 
@@ -398,7 +398,7 @@ fn away(
 }
 
 /// Whether an operator has all of it stand still that would be rebuilt if these disks were dead. Then they may as well come back, as
-/// from a node that is down for some hours on purpose: a dead disk does not.
+/// from a node that is down for some hours on purpose.
 fn is_rebuild_held(
     map: &ClusterMap,
     away: &BTreeSet<DiskId>,

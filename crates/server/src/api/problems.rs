@@ -199,7 +199,9 @@ fn of_disk(disk: &DiskInfo, node: &str) -> Option<Problem> {
     let remedy = match (&*disk.state, disk.slots) {
         ("dead", 0) => format!("its data has been rebuilt; run `ashlar disk remove {id}`"),
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
-        ("dead", _) => format!("run `ashlar disk replace {id} NEW_DIRECTORY --wait`"),
+        ("dead", _) => format!(
+            "it rejoins with its data if it works again; otherwise run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
+        ),
         ("healthy" | "draining" | "full", _) if disk.free_bytes.is_some() => format!(
             "shards are repaired automatically if enough others are intact; if this persists, run `ashlar cluster audit` and list the lost objects with `ashlar cluster lost`; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
         ),

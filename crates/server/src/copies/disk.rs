@@ -135,6 +135,14 @@ impl Disk for CopyingDisk {
         self.inner().device(path)
     }
 
+    fn mount_points(&self) -> Vec<PathBuf> {
+        self.inner().mount_points()
+    }
+
+    fn boot_mount_points(&self) -> Vec<PathBuf> {
+        self.inner().boot_mount_points()
+    }
+
     fn canonical(&self, path: &Path) -> Option<PathBuf> {
         self.inner().canonical(path)
     }

@@ -6,13 +6,14 @@ use super::legacy::Marker;
 use super::location::{
     Job, Location, Site, data_dir_beside, in_parallel, is_shortage, node_dir, node_dir_beside,
 };
+use super::owners::{self, Owner, Owners};
 use super::record::{Files, IDENTITY, LocationId, Record, State, Version};
 use crate::config::layout::{Located, absolute};
 use crate::config::{Founding, NodeConfig};
 use crate::identity::Identity;
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail};
 use ashlar_host::{Disk, Host};
-use ashlar_types::{ClusterId, bug};
+use ashlar_types::bug;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,6 +31,8 @@ pub(super) struct Scan {
     /// The configured node directory comes first, whether or not it exists. Those of other nodes are left out.
     pub(super) found: Vec<Found>,
     pub(super) data_dirs: Vec<PathBuf>,
+    /// Of the configured directories, including those of other nodes.
+    pub(super) owners: Owners,
     /// The directories that could not be read, with the cause.
     pub(super) unreadable: Vec<String>,
     is_access_denied: bool,
@@ -43,6 +46,7 @@ pub(super) struct Found {
     marker: Option<Marker>,
     device: Option<u64>,
     is_formatted: bool,
+    disk_owner: Option<Owner>,
 }
 
 pub(super) enum Verdict {
@@ -74,6 +78,7 @@ impl Found {
             marker: Marker::read(disk, &inside),
             device: disk.device(&dir),
             is_formatted: disk.exists(&dir.join("ashlar.super")),
+            disk_owner: is_data_dir.then(|| owners::in_superblock(disk, &dir)).flatten(),
             location: Location::new(id, dir, is_data_dir, site),
         })
     }
@@ -87,6 +92,7 @@ impl Found {
             marker: None,
             device: None,
             is_formatted: false,
+            disk_owner: None,
         }
     }
 
@@ -107,7 +113,7 @@ impl Found {
         self.state().and_then(State::identity).or_else(|| self.identity_file()).or_else(marked)
     }
 
-    pub(super) fn owner(&self) -> Option<(ClusterId, u64)> {
+    pub(super) fn owner(&self) -> Option<Owner> {
         self.identity().map(|identity| (identity.cluster, identity.node))
     }
 }
@@ -119,6 +125,7 @@ impl Scan {
             host: host.clone(),
             found: Vec::new(),
             data_dirs: Vec::new(),
+            owners: Owners::default(),
             unreadable: Vec::new(),
             is_access_denied: false,
         };
@@ -149,7 +156,7 @@ impl Scan {
     }
 
     fn add_data_dirs(&mut self, dirs: &[PathBuf]) -> Result<()> {
-        let mut wanted = Vec::new();
+        let (mut wanted, are_configured) = (Vec::new(), self.data_dirs.is_empty());
         for dir in self.resolve(dirs) {
             if !self.data_dirs.contains(&dir) {
                 // Either spelling of the disk may have been the first directory of a command.
@@ -162,16 +169,19 @@ impl Scan {
         }
         wanted.retain(|(dir, _)| *dir != self.home().location.dir);
         self.read_all(wanted)?;
-        // A disk of another node is reported when it is opened.
+        if are_configured {
+            let disks = self.found.iter().filter(|one| one.location.is_data_dir);
+            for one in disks.chain(self.found.first()) {
+                self.owners.add(one.disk_owner.or_else(|| one.owner()), &one.location.dir);
+            }
+        }
+        // A foreign disk at a path that was added online is reported when it is opened.
         if let Some(owner) = self.home().owner() {
             self.found.retain(|one| one.owner().is_none_or(|other| other == owner));
         }
-        let owners: BTreeSet<_> = self.found.iter().filter_map(Found::owner).collect();
-        ensure!(
-            owners.len() <= 1,
-            "the data directories belong to different nodes: list only the disks of one node"
-        );
-        Ok(())
+        let mut remaining = Owners::default();
+        self.found.iter().for_each(|one| remaining.add(one.owner(), &one.location.dir));
+        remaining.check()
     }
 
     fn read_all(&mut self, dirs: Vec<(PathBuf, bool)>) -> Result<()> {

@@ -22,6 +22,7 @@ pub(super) enum Opened {
 
 pub(super) fn open(host: &Host, config: &NodeConfig) -> Result<Opened> {
     let scan = Scan::read(host, config)?;
+    scan.owners.check()?;
     // A missing external key must fail before the first write.
     config.meta.master_key.keys.open_all(&scan.files())?;
     let locks = scan.lock()?;

@@ -91,6 +91,14 @@ impl Disk for FencedDisk {
         self.inner.device(path)
     }
 
+    fn mount_points(&self) -> Vec<PathBuf> {
+        self.inner.mount_points()
+    }
+
+    fn boot_mount_points(&self) -> Vec<PathBuf> {
+        self.inner.boot_mount_points()
+    }
+
     fn canonical(&self, path: &Path) -> Option<PathBuf> {
         self.run.check(path).ok()?;
         self.inner.canonical(path)

@@ -5,6 +5,7 @@
 
 use crate::config::layout::{Located, absolute, check_not_nested};
 use crate::identity::NodeDir;
+use crate::member::mounts;
 use ashlar_client::{Client, Failure};
 use ashlar_control::ranges::await_root_version;
 use ashlar_host::{DiskUsage, Host};
@@ -170,11 +171,18 @@ impl DiskIntake {
     async fn target(&self, data: &DataNode, directory: &Path) -> Result<Target, Status> {
         let (disk, path, reports) =
             (self.host.disk.clone(), absolute(directory), data.disk_reports());
-        self.host
-            .tasks
-            .run_blocking(move || Target::of(&*disk, &path, &reports))
-            .await
-            .map_err(refused)
+        let expected = mounts::recorded(&self.client, self.node).await.map_err(refused)?;
+        let find = move || {
+            let target = Target::of(&*disk, &path, &reports)?;
+            if let Some(mount) = mounts::first_missing(&*disk, &expected, [&target.dir]) {
+                anyhow::bail!(
+                    "{} was a mount point and is not mounted: mount the disk, or use another directory",
+                    mount.display()
+                );
+            }
+            Ok(target)
+        };
+        self.host.tasks.run_blocking(find).await.map_err(refused)
     }
 
     /// Whether the next start is to open the directory, too.
@@ -236,6 +244,6 @@ mod tests {
         assert!(!is_member(&map, &elsewhere), "a copy");
         assert!(!is_member(&map, &Disk { id: DiskId(77), ..with(1) }), "a new one");
         set(&mut map, 10, DiskState::Dead);
-        assert!(!is_member(&map, &with(known.incarnation + 1)), "it never comes back as itself");
+        assert!(!is_member(&map, &with(known.incarnation + 1)), "a dead one");
     }
 }

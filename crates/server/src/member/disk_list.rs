@@ -1,10 +1,12 @@
 //! Decides which data directories a node opens when it starts.
 //!
 //! The configuration, the disks added online and the record of the last run may each spell a directory differently. A
-//! directory is formatted only if no spelling of it holds a disk or is known to have held one.
+//! directory is formatted only if no spelling of it holds a disk or is known to have held one, and if it does not
+//! look like an unmounted disk.
 
 use crate::config::layout::{Located, check_not_nested};
 use crate::identity::NodeDir;
+use crate::member::mounts::Mounts;
 use anyhow::{Context, Result};
 use ashlar_host::Disk;
 use ashlar_types::DiskId;
@@ -28,10 +30,24 @@ impl DiskList {
         let added = dir.added_disks()?;
         let listed: Vec<Located> = configured.iter().chain(&added).map(locate).collect();
         let (mut list, mut new) = (Self::default(), Vec::new());
+        let (mounts, at_boot) = (Mounts::read(disk), disk.boot_mount_points());
+        let formatted: Vec<&Path> =
+            listed.iter().flat_map(|one| &one.formatted).map(|(_, real)| &**real).collect();
+        let looks_unmounted = |dir: &Path| {
+            !known.is_empty()
+                && (mounts.is_outside(&formatted, dir) || mounts.missing(&at_boot, dir).is_some())
+        };
         for (at, one) in listed.iter().enumerate() {
             if !list.add_existing(one, &known)
                 && !listed[..at].iter().any(|other| other.is_same(one))
             {
+                if looks_unmounted(&one.real) {
+                    tracing::error!(
+                        dir = %one.path.display(),
+                        "not formatting a new directory that looks like an unmounted disk: mount it and restart the node, or run `ashlar disk add` to use it as it is"
+                    );
+                    continue;
+                }
                 list.add(&one.path, &one.real, None);
                 // A directory that was added online and is missing is not mounted.
                 new.extend((at < configured.len()).then_some(one));

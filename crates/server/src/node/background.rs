@@ -9,6 +9,7 @@ use crate::external_key;
 use crate::identity::Identity;
 use crate::member::duties::Duties;
 use crate::member::incarnation::Advance;
+use crate::member::mounts;
 use crate::member::stalls::report_stalls;
 use crate::operator::removals::Remover;
 use anyhow::Result;
@@ -171,6 +172,11 @@ fn start_data(runner: &mut Runner, duty: &Duties, data: &Arc<DataNode>) {
     let handles = || (data.clone(), duty.client.clone());
     let (data, client) = handles();
     runner.spawn_pausable("scrub", async move { data.scrub(&client).await });
+    let (data, client) = handles();
+    runner.spawn(
+        "record mount points",
+        mounts::keep_recorded(duty.host.clone(), client, data, duty.node),
+    );
     runner.spawn("report disks", duty.clone().tell_of_disks());
     runner.spawn("close removed disks", duty.clone().let_go_of_disks());
     runner.spawn_graceful("record disk progress", duty.clone().keep_disks_reached());

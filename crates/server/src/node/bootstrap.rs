@@ -9,7 +9,7 @@ use super::listeners::{dialled_address, gateway_tls, listen};
 use crate::config::{Founding, InternalConfig, NodeConfig, is_loopback};
 use crate::identity::{Identity, NodeDir, RootKey};
 use crate::member::new_node::{self, refusal};
-use crate::member::{membership, probe};
+use crate::member::{membership, mounts, probe};
 use crate::peers::protocol::{Creation, Peers};
 use crate::peers::startup::Startup;
 use anyhow::{Context, Result, ensure};
@@ -49,6 +49,15 @@ pub struct Initialised {
 /// Enforces `policy` before a node starts. A node that is to join a specific cluster joins here.
 pub async fn enforce(host: &Host, config: &NodeConfig, policy: Bootstrap) -> Result<()> {
     let mut identity = NodeDir::beside(host, &config.dir).identity()?;
+    if identity.is_none() {
+        let (disk, dirs) = (&*host.disk, config.data.disks.iter().chain([&config.dir]));
+        if let Some(mount) = mounts::first_missing(disk, &disk.boot_mount_points(), dirs) {
+            return Err(refusal(
+                config,
+                &format!("{} is listed in /etc/fstab and not mounted", mount.display()),
+            ));
+        }
+    }
     // With peers, the start enforces the policy, because it needs their answers.
     if identity.is_none() && config.meta.peers.is_empty() {
         match (policy, config.join.is_some()) {

@@ -81,8 +81,11 @@ fn was_there(disk: &Disk, directory: &str) -> Result<Addition> {
                 "disk {id} in {directory} is draining: run `ashlar disk undrain {id}` to use it again"
             )
         }
-        DiskState::Dead | DiskState::Removed => bail!(
-            "disk {id} in {directory} was declared dead and cannot rejoin: run `ashlar disk remove {id}`, empty the directory, then repeat the command"
+        DiskState::Dead => bail!(
+            "disk {id} in {directory} was declared dead: it rejoins automatically once it works and all nodes are upgraded; see `ashlar disk ls`"
+        ),
+        DiskState::Removed => bail!(
+            "disk {id} in {directory} was removed and cannot rejoin: empty the directory, then repeat the command"
         ),
     }
 }
@@ -125,7 +128,8 @@ mod tests {
         };
         assert_eq!(told(DiskState::Healthy), Ok(Addition::WasThere(DiskId(10))));
         assert!(told(DiskState::Draining).is_err_and(|why| why.contains("ashlar disk undrain")));
-        assert!(told(DiskState::Dead).is_err_and(|why| why.contains("empty the directory")));
+        assert!(told(DiskState::Dead).is_err_and(|why| why.contains("rejoins automatically")));
+        assert!(told(DiskState::Removed).is_err_and(|why| why.contains("empty the directory")));
     }
 
     #[tokio::test]

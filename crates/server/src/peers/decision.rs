@@ -75,7 +75,7 @@ pub(super) fn decide(answers: &BTreeMap<String, Answer>, own: u64) -> Result<Dec
 fn check_distinct(answers: &BTreeMap<String, Answer>) -> Result<()> {
     let mut seen = BTreeMap::new();
     for (address, answer) in answers {
-        if let Answer::Hello(Hello { process, state: State::New(_) }) = answer
+        if let Answer::Hello(Hello { process, state: State::New(_), .. }) = answer
             && let Some(other) = seen.insert(process, address)
         {
             bail!("the peers {other} and {address} are the same node: list each node once");
@@ -110,7 +110,11 @@ mod tests {
                     veto: (letter == 'v').then(|| "vetoes".to_owned()),
                 }),
             };
-            Answer::Hello(Hello { process: if letter == '=' { 0 } else { process }, state })
+            Answer::Hello(Hello {
+                process: if letter == '=' { 0 } else { process },
+                state,
+                knows_mounts: true,
+            })
         };
         let answers = (0..).zip(states.chars()).map(|peer| (format!("{}", peer.0), answer(peer)));
         match decide(&answers.collect(), own) {

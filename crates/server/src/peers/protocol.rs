@@ -9,9 +9,11 @@ use ashlar_types::{ClusterId, NodeId, Role};
 use ashlar_wire::{DialError, Dialer, PeerKey};
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
 pub(super) const HELLO_PATH: &str = "/peers/hello";
 pub(super) const ENROL_PATH: &str = "/peers/enrol";
+pub(super) const MOUNTS_PATH: &str = "/peers/mounts";
 
 /// A node's description of itself.
 #[derive(Clone, Serialize, Deserialize)]
@@ -19,6 +21,9 @@ pub(super) struct Hello {
     /// Random for each process. A node finds its own entry in the list by it.
     pub(super) process: u64,
     pub(super) state: State,
+    /// Whether its release has [`MOUNTS_PATH`].
+    #[serde(default)]
+    pub(super) knows_mounts: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -46,6 +51,13 @@ pub(crate) enum Creation {
     Allowed,
     /// `--no-bootstrap`: only if a peer requests it.
     OnRequest,
+}
+
+/// Asks for the mount points of the members with this name or address.
+#[derive(Serialize, Deserialize)]
+pub(super) struct MountsOf {
+    pub(super) name: String,
+    pub(super) address: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -128,6 +140,14 @@ impl Peers {
             Err(error) => Answer::Unreachable(error.root_cause().to_string()),
         };
         (address, answer)
+    }
+
+    pub(super) async fn mount_points(
+        &self,
+        member: &str,
+        request: &MountsOf,
+    ) -> Result<Vec<PathBuf>> {
+        json_rpc::call(&self.host, &self.dialer, member, MOUNTS_PATH, request).await
     }
 
     pub(super) async fn enrol(&self, member: &str, request: &Enrol) -> Result<Admission> {

@@ -1,11 +1,14 @@
 //! A running member's part: it admits peers, and tracks their addresses without a quorum.
 
 use super::formation;
-use super::protocol::{Admission, Answer, ENROL_PATH, Enrol, HELLO_PATH, Hello, Peers, State};
+use super::protocol::{
+    Admission, Answer, ENROL_PATH, Enrol, HELLO_PATH, Hello, MOUNTS_PATH, MountsOf, Peers, State,
+};
 use crate::identity::NodeDir;
 use crate::json_rpc::reply;
 use crate::member::address_book::AddressBook;
 use crate::member::membership::{MembershipService, NEEDS_EXTERNAL_KEY};
+use crate::member::mounts;
 use crate::member::roster::Roster;
 use anyhow::{Result, anyhow, ensure};
 use ashlar_admin::Readiness;
@@ -16,6 +19,7 @@ use axum::{Json, Router, routing::post};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,11 +37,30 @@ pub(crate) struct PeerService {
 impl PeerService {
     pub(crate) fn router(self, peers: &Peers) -> Router {
         let state = State::Member { cluster: self.roster.cluster, node: self.node };
-        let (hello, service) = (Hello { process: peers.process, state }, Arc::new(self));
-        Router::new().route(HELLO_PATH, post(|| async move { Json(hello) })).route(
-            ENROL_PATH,
-            post(|Json(request)| async move { reply(service.enrol(request).await) }),
-        )
+        let (hello, service) =
+            (Hello { process: peers.process, state, knows_mounts: true }, Arc::new(self));
+        let shared = service.clone();
+        let mounts = post(|Json(request)| async move { reply(shared.mount_points(request).await) });
+        Router::new()
+            .route(MOUNTS_PATH, mounts)
+            .route(HELLO_PATH, post(|| async move { Json(hello) }))
+            .route(
+                ENROL_PATH,
+                post(|Json(request)| async move { reply(service.enrol(request).await) }),
+            )
+    }
+
+    async fn mount_points(&self, request: MountsOf) -> Result<Vec<PathBuf>> {
+        let (map, mut found) = (self.roster.last_map().await.unwrap_or_default(), Vec::new());
+        for node in map.nodes.values() {
+            // An initial member that has never run has no record, and may be needed for the first quorum.
+            if node.incarnation > 0
+                && (node.name == request.name || node.address == request.address)
+            {
+                found.extend(mounts::recorded(&self.roster.client, node.id).await?);
+            }
+        }
+        Ok(found)
     }
 
     async fn enrol(self: Arc<Self>, request: Enrol) -> Result<Admission> {

@@ -3,11 +3,11 @@
 use super::decision::{Decision, decide};
 use super::formation;
 use super::protocol::{
-    Admission, Answer, Creation, Enrol, HELLO_PATH, Hello, NewNode, Peers, State,
+    Admission, Answer, Creation, Enrol, HELLO_PATH, Hello, MountsOf, NewNode, Peers, State,
 };
 use crate::config::NodeConfig;
 use crate::identity::{Identity, NodeDir, RootKey};
-use crate::member::membership;
+use crate::member::{membership, mounts, new_node};
 use anyhow::{Result, bail, ensure};
 use ashlar_host::{Listener, Monotonic};
 use ashlar_types::ClusterId;
@@ -17,6 +17,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ impl Startup<'_> {
                 (clock.now() - opened < LISTEN_FOR).then_some("has just started")
             };
             let new = State::New(NewNode { veto: veto.map(str::to_owned), ..new });
-            Json(Hello { process, state: member.unwrap_or(new) })
+            Json(Hello { process, state: member.unwrap_or(new), knows_mounts: true })
         };
         port.with_peers(&self.peers.key, Router::new().route(HELLO_PATH, post(hello)))
     }
@@ -159,9 +160,16 @@ impl Startup<'_> {
                         "the peers belong to cluster {cluster}, but --cluster-id is {required}: correct the peers or the ID"
                     );
                 }
-                let (dir, mut failures) = (self.open_new()?, Vec::new());
+                let mut failures = Vec::new();
                 for member in &members {
-                    match self.join(&dir, member, &address).await {
+                    match self.former_mounts(member, &answers[member], &address).await {
+                        Ok(former) => self.check_mounted(&former)?,
+                        Err(error) => {
+                            failures.push(error.to_string());
+                            continue;
+                        }
+                    }
+                    match self.join(&self.open_new()?, member, &address).await {
                         Ok(()) => return Ok(Break(Started { address, new_root_key: None })),
                         Err(error) => failures.push(error.to_string()),
                     }
@@ -171,6 +179,34 @@ impl Startup<'_> {
         }
     }
 
+    /// The mount points of the member that this node would replace. `--init` waives them.
+    async fn former_mounts(
+        &self,
+        member: &str,
+        answer: &Answer,
+        address: &str,
+    ) -> Result<Vec<PathBuf>> {
+        let is_supported = matches!(answer, Answer::Hello(Hello { knows_mounts: true, .. }));
+        if !is_supported || self.creation == Creation::Requested {
+            return Ok(Vec::new());
+        }
+        let request = MountsOf { name: self.config.name(), address: address.to_owned() };
+        self.peers.mount_points(member, &request).await
+    }
+
+    fn check_mounted(&self, former: &[PathBuf]) -> Result<()> {
+        let dirs = self.config.data.disks.iter().chain([&self.config.dir]);
+        let Some(mount) = mounts::first_missing(&*self.peers.host.disk, former, dirs) else {
+            return Ok(());
+        };
+        bail!(
+            "{} is not mounted, but was a mount point when this node last ran; refusing to join as a new node.\n\
+             - Mount the node's disks, or empty replacements, and start it again.\n\
+             - If the disks are lost and the node is to run without these mounts, use other directories, or run this command once with --init.",
+            mount.display()
+        )
+    }
+
     fn open_new(&self) -> Result<NodeDir> {
         let dir = NodeDir::open(&self.peers.host, &self.config.dir)?.with_keys_of(self.config);
         ensure!(
@@ -178,6 +214,8 @@ impl Startup<'_> {
             "{} has gained an identity while the node waited: start it again",
             self.config.dir.display()
         );
+        // A disk may have been mounted since the start.
+        new_node::check(&self.peers.host, self.config)?;
         formation::discard(&self.peers.host, &dir)?;
         Ok(dir)
     }

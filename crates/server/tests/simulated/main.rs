@@ -12,5 +12,6 @@ mod holds;
 mod proxy;
 mod range_workers;
 mod recover;
+mod rejoin;
 mod space;
 mod streams;

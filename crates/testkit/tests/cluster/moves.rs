@@ -229,7 +229,7 @@ async fn d4_a_disk_that_is_gone_is_rebuilt_elsewhere() {
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
 
-/// Its disks are dead for the cluster by then: what is on them is neither read nor taken for what is rebuilt.
+/// Its disks are dead for the cluster by then. They rejoin, and drop the slots that were rebuilt elsewhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d4_a_node_that_comes_back_while_what_it_had_is_rebuilt_is_in_nobodys_way() {
     let mut cluster = TestCluster::demo_with(|config| {
@@ -253,8 +253,8 @@ async fn d4_a_node_that_comes_back_while_what_it_had_is_rebuilt_is_in_nobodys_wa
     let map = map_of(&cluster).await;
     assert!(lost.iter().any(|disk| !is_empty(&map, *disk)), "it has come too late");
 
-    let map = settled(&cluster, |map| lost.iter().all(|disk| is_empty(map, *disk))).await;
-    assert!(lost.iter().all(|disk| map.disks[disk].state == DiskState::Dead));
+    settled(&cluster, |map| lost.iter().all(|disk| map.disks[disk].state == DiskState::Healthy))
+        .await;
     all_in_place(&cluster).await;
     cluster.power_off_one(others[0], CutStyle::DropAll).await.unwrap();
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());

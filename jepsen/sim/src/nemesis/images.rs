@@ -5,7 +5,7 @@
 
 use super::{Nemesis, SPARE_BYTES, leave_room};
 use crate::invariants::r10;
-use crate::losses::Lost;
+use crate::losses::{self, Lost};
 use crate::machines::Machine;
 use ashlar_host::{Disk as _, DiskImage, SimDisk};
 use ashlar_types::{ClusterMap, DiskId, NodeId};
@@ -47,6 +47,29 @@ impl Nemesis {
         }
         let replaced = self.replace_lost().await;
         self.recorder.healed(strike, at, &format!("its directory is empty; {replaced}"));
+    }
+
+    /// The machine that suffers is off, an operator declares its disks dead, and it returns intact.
+    pub(super) async fn dead_disks(&self) {
+        let index = self.options.sufferer();
+        let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
+        let Some(node) = self.node(index).filter(|_| !served.is_empty()) else { return };
+        let Some(mut machine) = self.world.take(index) else { return };
+        let strike = self.recorder.strike("dead-disks", Self::name(index));
+        let at = self.recorder.now_us();
+        machine.kill().await;
+        let disks = served.into_iter().map(|(_, disk)| disk).collect();
+        let asked = (index + 1) % self.world.count();
+        let are_dead = self.others_suffice(index, node).await
+            && losses::declare_dead(&self.world, asked, disks).await;
+        self.rest(0, 8_000).await;
+        self.world.start_held(index, &mut machine).await;
+        self.world.give_back(index, machine);
+        if !are_dead {
+            return self.recorder.missed(strike, "the disks could not be declared dead");
+        }
+        self.rest(0, 8_000).await;
+        self.recorder.healed(strike, at, "the dead disks are back");
     }
 
     /// Gives the directory that a new disk may have. Where it was the only disk the node cannot start without another one: then

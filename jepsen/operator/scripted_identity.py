@@ -1,0 +1,96 @@
+"""Disks that are unmounted, mixed up, or back after they were declared dead."""
+
+import contextlib
+from pathlib import Path
+
+import oracle
+import steps
+from machines import TIMEOUT_SECONDS, Disk, Node
+from model import Unavailable
+from scripted import deep, script
+from store import Store
+
+
+@script
+def a_peer_with_unmounted_disks_does_not_join_as_a_new_node(store: Store) -> None:
+    steps.deploy(store, 3, 2)
+    node = store.nodes[2]
+    store.stop([node])
+    with contextlib.ExitStack() as stack:
+        for disk in node.disks:
+            stack.enter_context(disk.unmounted())
+        expect_refusal(node, store.nodes, "was a mount point", "--no-bootstrap")
+        assert not [entry for disk in node.disks for entry in disk.path.iterdir()], "it wrote to the system disk"
+
+
+@deep
+def a_refused_peer_is_replaced_by_empty_disks(store: Store) -> None:
+    a_peer_with_unmounted_disks_does_not_join_as_a_new_node(store)
+    node = store.nodes[2]
+    steps.wipe(store, node.disks)
+    steps.replace_wiped(store)
+    oracle.expect_healthy(store)
+
+
+@script
+def a_disk_of_another_store_is_refused_in_any_position(store: Store) -> None:
+    other = store.new_node(1, store.binary)
+    store.start()
+    store.until("the other store", lambda: oracle.require(store, "ready"))
+    store.stop([store.nodes.pop()])
+    steps.deploy(store, 1, 3)
+    node, own = store.nodes[0], store.disks
+    store.stop([node])
+    before = modification_times(own + other.disks)
+    for position in range(3):
+        node.disks = own[:position] + other.disks + own[position + 1 :]
+        expect_refusal(node, [], "belong to different nodes")
+    assert modification_times(own + other.disks) == before, "a refused start changed a disk"
+    node.disks = own
+    store.start()
+    oracle.expect_healthy(store)
+
+
+@deep
+def an_unmounted_directory_is_not_formatted(store: Store) -> None:
+    steps.deploy(store, 1, 3)
+    node = store.nodes[0]
+    old, new = node.disks[2], node.new_disk()
+    node.disks.append(new)
+    with steps.impaired(store, [old, new], "unmounted"):
+        store.until("readiness", lambda: oracle.require(store, "ready"))
+        try:
+            answer = store.run("disk", "replace", old.id, str(old.path), node=node)
+        except Unavailable as refusal:
+            answer = str(refusal)
+        assert "was a mount point" in answer, answer
+        assert not [*old.path.iterdir(), *new.path.iterdir()], "the node wrote to the system disk"
+    store.start()
+    oracle.expect_healthy(store)
+
+
+@deep
+def disks_that_the_released_version_declared_dead_rejoin(store: Store) -> None:
+    steps.deploy(store, 3, 2, store.released)
+    store.stop(store.nodes[2:])
+    for disk in store.nodes[2].disks:
+        store.command("disk", "lose", disk.id)
+    oracle.expect_tolerated(store)
+    for node in store.nodes:
+        node.binary = store.binary
+    steps.restart(store, store.nodes)
+    oracle.expect_healthy(store)
+    store.stop(store.nodes[:1])
+    oracle.expect_tolerated(store)
+
+
+def expect_refusal(node: Node, peers: list[Node], reason: str, *flags: str) -> None:
+    node.start(peers, *flags)
+    assert node.process
+    assert node.process.wait(TIMEOUT_SECONDS) != 0, node.output()
+    assert reason in node.output(), node.output()
+    node.stop()
+
+
+def modification_times(disks: list[Disk]) -> dict[Path, int]:
+    return {file: file.stat().st_mtime_ns for disk in disks for file in disk.files()}
