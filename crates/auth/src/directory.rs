@@ -17,6 +17,8 @@ pub struct Directory {
     pub(crate) revision: u64,
     /// The id of the root key in this node's directory.
     pub(crate) configured_key: String,
+    /// The time of the rotation that created it, or 0.
+    rotated_ms: u64,
     records: BTreeMap<EntityKind, BTreeMap<String, Arc<Record>>>,
     index: BTreeSet<Arc<IndexEntry>>,
     pub(crate) bytes: IdentityBytes,
@@ -63,6 +65,7 @@ impl Directory {
         let mut directory = Self {
             revision: 0,
             configured_key: configured_key.to_owned(),
+            rotated_ms: 0,
             records: BTreeMap::new(),
             index: BTreeSet::new(),
             bytes: IdentityBytes::default(),
@@ -78,6 +81,10 @@ impl Directory {
             directory.apply(IdentityChange::Put(entity));
         }
         directory
+    }
+
+    pub(crate) fn rotated_at(self, rotated_ms: u64) -> Self {
+        Self { rotated_ms, ..self }
     }
 
     /// Applies a change to this copy only.
@@ -192,9 +199,20 @@ impl Directory {
         self.get("")
     }
 
+    /// Whether a recovery or restore has undone the rotation that created this node's root key.
+    pub(crate) fn lacks_own_root_key(&self) -> bool {
+        let stored = self.access().and_then(|access| access.root_key.as_ref());
+        self.restore_epoch() > 0 && stored.map_or(0, |key| key.created_ms) < self.rotated_ms
+    }
+
+    /// The stored root key, unless this node has a newer one.
+    pub fn rotated_root_key(&self) -> Option<&AccessKey> {
+        self.access()?.root_key.as_ref().filter(|_| !self.lacks_own_root_key())
+    }
+
     /// The current or previous root key with this id, after a rotation.
     pub(crate) fn root_key(&self, id: &str) -> Option<&AccessKey> {
-        let access = self.access()?;
+        let access = self.access().filter(|_| !self.lacks_own_root_key())?;
         access.root_key.iter().chain(&access.previous_root_key).find(|key| key.id == id)
     }
 

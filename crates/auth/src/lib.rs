@@ -68,6 +68,8 @@ struct Shared {
     /// Reused by every attempt to create the keyring, so that failures do not accumulate key files.
     proposed_master_key: OnceLock<ashlar_crypto::Key>,
     config: AuthConfig,
+    /// See [`Auth::with_rotated_key`].
+    rotated_ms: u64,
     mirror: RwLock<Mirror>,
     reloading: tokio::sync::Mutex<()>,
     updating: tokio::sync::Mutex<()>,
@@ -86,7 +88,19 @@ impl Auth {
         master_keys: Arc<dyn MasterKeyStore>,
         config: AuthConfig,
     ) -> Self {
-        let directory = Directory::new(&config.owner, &config.access_key);
+        Self::with_rotated_key(host, client, master_keys, config, 0)
+    }
+
+    /// Like [`Auth::new`], for a configured root key that comes from a rotation at `rotated_ms`.
+    /// It takes precedence over an earlier key that a recovery brings back.
+    pub fn with_rotated_key(
+        host: &Host,
+        client: Client,
+        master_keys: Arc<dyn MasterKeyStore>,
+        config: AuthConfig,
+        rotated_ms: u64,
+    ) -> Self {
+        let directory = Directory::new(&config.owner, &config.access_key).rotated_at(rotated_ms);
         Self(
             Arc::new(Shared {
                 host: host.clone(),
@@ -94,6 +108,7 @@ impl Auth {
                 master_keys,
                 proposed_master_key: OnceLock::new(),
                 config,
+                rotated_ms,
                 mirror: RwLock::new(Mirror::new(directory)),
                 reloading: tokio::sync::Mutex::default(),
                 updating: tokio::sync::Mutex::default(),

@@ -200,7 +200,8 @@ impl Auth {
         if self.revision() != stale {
             return Ok(());
         }
-        let mut directory = Directory::new(&self.0.config.owner, &self.0.config.access_key);
+        let mut directory = Directory::new(&self.0.config.owner, &self.0.config.access_key)
+            .rotated_at(self.0.rotated_ms);
         let mut after = None;
         loop {
             let is_first = after.is_none();

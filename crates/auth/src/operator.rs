@@ -35,7 +35,12 @@ impl Auth {
                 return Err(RotationError::KeyTaken(id.to_owned()));
             }
             let mut access = directory.access().cloned().unwrap_or_default();
-            let old = access.root_key.replace(new.clone()).unwrap_or_else(|| configured.clone());
+            let stored = directory.rotated_root_key();
+            // These times order the rotations, so they increase even if clocks differ.
+            let after_ms = stored.map_or(self.0.rotated_ms, |old| old.created_ms);
+            let created_ms = new.created_ms.max(after_ms.saturating_add(1));
+            access.root_key = Some(AccessKey { created_ms, ..new.clone() });
+            let old = stored.unwrap_or(&configured).clone();
             access.previous_root_key =
                 previous_until_ms.map(|until| AccessKey { expires_ms: Some(until), ..old });
             changes.put(access);
@@ -44,10 +49,26 @@ impl Auth {
         .await
     }
 
+    /// Stores this node's root key for all nodes, if a recovery or restore has undone its rotation.
+    pub async fn reinstate_root_key(&self) -> Result<(), Failure> {
+        if !self.last_known().lacks_own_root_key() {
+            return Ok(());
+        }
+        let (id, secret) = (&self.0.config.access_key, &self.0.config.secret_key);
+        let key = self.import_access_key(FIRST_ACCOUNT, None, id, secret).await?;
+        self.update(|directory, changes| {
+            if let Some(access) = directory.access().filter(|_| directory.lacks_own_root_key()) {
+                let root_key = Some(AccessKey { created_ms: self.0.rotated_ms, ..key.clone() });
+                changes.put(ClusterAccess { root_key, previous_root_key: None, ..access.clone() });
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// The id and secret of the root key, if it has ever been rotated.
     pub async fn rotated_root_key(&self) -> Result<Option<(String, SecretKey)>, Failure> {
-        let Some(key) = self.last_known().access().and_then(|access| access.root_key.clone())
-        else {
+        let Some(key) = self.last_known().rotated_root_key().cloned() else {
             return Ok(None);
         };
         let secret = self.open_secret(&key).await?;

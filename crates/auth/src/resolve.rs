@@ -144,7 +144,14 @@ impl Auth {
     async fn resolve_key(&self, directory: &Directory, id: &str) -> S3Result<Resolved> {
         let (key, caller) = directory.key_holder(id)?;
         let secret = match key {
-            Some(key) => self.open_secret(key).await.map_err(|failure| unavailable(&failure))?,
+            Some(key) => match self.open_secret(key).await {
+                Ok(secret) => secret,
+                // The operator needs the root key to import a missing master key.
+                Err(_) if id == directory.configured_key && key.created_ms == self.0.rotated_ms => {
+                    self.0.config.secret_key.clone()
+                }
+                Err(failure) => return Err(unavailable(&failure)),
+            },
             None => self.0.config.secret_key.clone(),
         };
         let expires_ms = key.and_then(|key| key.expires_ms);
@@ -162,8 +169,7 @@ impl Directory {
 
     /// The id of the current root key.
     pub(crate) fn root_key_id(&self) -> &str {
-        let rotated = self.access().and_then(|access| access.root_key.as_ref());
-        rotated.map_or(&self.configured_key, |key| &key.id)
+        self.rotated_root_key().map_or(&self.configured_key, |key| &key.id)
     }
 
     /// An active key and its holder. The configured root key has no row.

@@ -60,7 +60,8 @@ impl Auth {
     }
 
     /// Runs `plan` on the current identities and commits its changes atomically. If any identity
-    /// changed in between, runs it again. Returns when every node has the changes or has lost its lease.
+    /// changed in between, runs it again. Returns when every node has the changes or has lost its lease,
+    /// and changes of access are in the metadata archive.
     pub async fn update<T, E: From<Failure>>(
         &self,
         mut plan: impl FnMut(&Directory, &mut Changes) -> Result<T, E>,
@@ -87,10 +88,11 @@ impl Auth {
                 directory.check_quota(account, &changes.0).map_err(Failure::Root)?;
             }
             drop(directory);
+            let governs_access = changes.0.iter().any(|change| change.key().0.governs_access());
             if Box::pin(self.commit(base, changes)).await? {
                 drop(turn);
                 // Also without changes: this may be the retry of a change that is not acknowledged yet.
-                self.0.client.await_gateways().await?;
+                self.0.client.await_change(governs_access).await?;
                 return Ok(value);
             }
         }

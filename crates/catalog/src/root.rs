@@ -38,6 +38,7 @@ mod reconcile;
 mod removals;
 mod replicas;
 mod restored;
+mod revocations;
 mod rows;
 mod sessions;
 mod settings;

@@ -49,7 +49,7 @@ impl Archive {
         data: Option<Arc<DataNode>>,
         is_enabled: bool,
     ) -> Self {
-        Self(Arc::new(Peers {
+        let peers = Arc::new(Peers {
             host: host.clone(),
             client: client.clone(),
             dialer: dialer.clone(),
@@ -58,7 +58,17 @@ impl Archive {
             storage: data.map(|data| Arc::new(Storage::new(host, data))),
             led: Default::default(),
             root_leader: Default::default(),
-        }))
+        });
+        // `peers` owns the client.
+        let weak = Arc::downgrade(&peers);
+        client.set_archive_flush(move || {
+            let peers = weak.upgrade();
+            Box::pin(async move {
+                let peers = peers.ok_or("the node is stopping")?;
+                Box::pin(peers.await_root()).await.map_err(|fault| fault.to_string())
+            })
+        });
+        Self(peers)
     }
 
     /// Starts the background work of the node's roles.

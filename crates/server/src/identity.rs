@@ -214,6 +214,20 @@ impl NodeDir {
         self.write_private("root.json", &serde_json::to_string(key)?)
     }
 
+    /// The time of the rotation that created the root key, or 0.
+    pub(crate) fn root_key_rotated_ms(&self) -> Result<u64> {
+        let Some(text) = self.read_text("root.json")? else { return Ok(0) };
+        let file: root_key::RotatedKey =
+            serde_json::from_str(&text).with_context(|| self.damaged("root.json"))?;
+        Ok(file.rotated_ms.unwrap_or(0))
+    }
+
+    /// Stores a root key that replaces all keys from before `rotated_ms`.
+    pub(crate) fn set_rotated_root_key(&self, key: RootKey, rotated_ms: u64) -> Result<()> {
+        let file = root_key::RotatedKey { key, rotated_ms: (rotated_ms > 0).then_some(rotated_ms) };
+        self.write_private("root.json", &serde_json::to_string(&file)?)
+    }
+
     /// The cluster's authority, where this node has its key.
     pub fn authority(&self) -> Result<Option<Authority>> {
         let (Some(certificate), Some(key)) =

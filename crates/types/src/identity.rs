@@ -374,6 +374,19 @@ entities!(
 );
 
 impl EntityKind {
+    /// Whether a change to this kind can revoke access or rotate a key, and so must survive a recovery.
+    pub fn governs_access(self) -> bool {
+        !matches!(
+            self,
+            Self::KeyUse
+                | Self::AccountQuota
+                | Self::MigrationRecord
+                | Self::ImportRecord
+                | Self::Target
+                | Self::Site
+        )
+    }
+
     /// The first apply version of the root that stores this kind.
     pub fn apply_version(self) -> u32 {
         if self <= Self::NamedKey {

@@ -131,6 +131,12 @@ table! {
     Transforms(BTreeMap<String, String>) since crate::SEARCH_VERSIONS.root,
 }
 
+impl SettingKind {
+    /// The kinds whose change can revoke access, and so must survive a recovery.
+    pub const GOVERNING_ACCESS: &[Self] =
+        &[Self::Policy, Self::Acl, Self::Ownership, Self::PublicAccessBlock];
+}
+
 table! {
     /// An attribute of an object version or an open upload, stored in its row.
     Attribute, AttributeKind, AttributeChange;

@@ -171,6 +171,9 @@ fn next_steps(plan: &Plan, installed: Option<&Installed>) -> Vec<String> {
             names(&plan.absent)
         ));
     }
+    for subject in &installed.access_conflicts {
+        steps.push(format!("Review {subject}: the changes before and after the earlier recovery conflict, so repeat any revocation or rotation."));
+    }
     if installed.is_access_paused {
         steps.push(CONFIRM.to_owned());
     }

@@ -33,10 +33,10 @@ const PAGE_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Identities {
     head: JournalHead,
-    entities: BTreeMap<EntityKey, Entity>,
+    pub(super) entities: BTreeMap<EntityKey, Entity>,
     /// The encoded size of `entities`.
     bytes: usize,
-    journal: BTreeMap<u64, Changed>,
+    pub(super) journal: BTreeMap<u64, Changed>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,8 +48,8 @@ struct JournalHead {
     released: BTreeMap<NodeId, u64>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-enum Changed {
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Changed {
     Entity(EntityKey),
     Bucket(BucketId),
 }
@@ -139,8 +139,7 @@ impl Root {
         let Some(mut access) = identities.get::<ClusterAccess>("").cloned() else { return };
         access.paused = false;
         identities.put(txn, access.into());
-        identities.head.last_change = identities.head.revision;
-        identities.put_head(txn);
+        identities.end_change(txn);
     }
 
     /// A backup may contain keys, grants and lifecycle rules that were removed later. If it has any,
@@ -166,9 +165,8 @@ impl Root {
         }
         identities.head.revision = identities.head.revision.saturating_add(lost);
         identities.put(txn, access.into());
-        identities.head.last_change = identities.head.revision;
         identities.head.released.clear();
-        identities.put_head(txn);
+        identities.end_change(txn);
     }
 }
 
@@ -194,6 +192,22 @@ impl Identities {
 
     pub(super) fn get<T: Stored>(&self, id: &str) -> Option<&T> {
         self.entities.get(&(T::KIND, id.to_owned())).and_then(T::of)
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.head.revision
+    }
+
+    /// The revision at which this restore generation started; `None` if the journal may have dropped entries since.
+    pub(super) fn first_revision(&self) -> Option<u64> {
+        let entries = self.journal.len();
+        (entries < JOURNAL_ENTRIES).then(|| self.head.revision - entries as u64)
+    }
+
+    /// Invalidates the transactions that were planned before the preceding writes.
+    pub(super) fn end_change(&mut self, txn: &mut Txn<'_>) {
+        self.head.last_change = self.head.revision;
+        self.put_head(txn);
     }
 
     fn change(
@@ -246,7 +260,7 @@ impl Identities {
         }
     }
 
-    fn put(&mut self, txn: &mut Txn<'_>, entity: Entity) {
+    pub(super) fn put(&mut self, txn: &mut Txn<'_>, entity: Entity) {
         let key = entity.key();
         txn.put(entity_key(&key), &entity);
         self.bytes += size(&entity);
@@ -254,7 +268,7 @@ impl Identities {
         self.append(txn, Changed::Entity(key));
     }
 
-    fn delete(&mut self, txn: &mut Txn<'_>, key: &EntityKey) {
+    pub(super) fn delete(&mut self, txn: &mut Txn<'_>, key: &EntityKey) {
         let Some(old) = self.entities.remove(key) else { return };
         self.bytes -= size(&old);
         txn.remove(entity_key(key));

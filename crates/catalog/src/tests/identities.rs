@@ -251,3 +251,59 @@ fn bytes_of_identities() {
         ]
     );
 }
+
+/// Recovers from a source that has `common` and `unseen`, and discards a generation that has `common` and `later`.
+fn redo(
+    common: &[IdentityChange],
+    unseen: &[IdentityChange],
+    later: &[IdentityChange],
+) -> (Vec<IdentityChange>, Vec<String>) {
+    let send = |roots: &mut Roots, changes: &[IdentityChange]| {
+        for batch in changes.chunks(CHANGES_MAX) {
+            assert_eq!(roots.send(change(status(roots).revision, batch.to_vec())), done());
+        }
+    };
+    let (mut roots, mut discarded) = (upgraded(), upgraded());
+    send(&mut roots, &[common, unseen].concat());
+    send(&mut discarded, common);
+    discarded.restore();
+    send(&mut discarded, later);
+    let source = roots.root.clone();
+    roots.restore();
+    let (writes, conflicts) =
+        roots.root.keep_revocations(&roots.rows, &source, false, &[discarded.root]).unwrap();
+    roots.rows.write(&writes);
+    assert_eq!(crate::Root::load(&roots.rows).unwrap().unwrap(), roots.root);
+    let kept = entities(&roots, None).into_iter().filter(|one| ClusterAccess::of(one).is_none());
+    (kept.map(IdentityChange::Put).collect(), Vec::from_iter(conflicts))
+}
+
+#[test]
+fn o4_a_repeated_recovery_keeps_the_revocations_of_both_generations() {
+    let common = ["a", "b", "c"].map(key);
+    let (kept, conflicts) =
+        redo(&common, &[delete("a"), key("d")], &[key("a"), delete("b"), key("e")]);
+    assert_eq!(kept, ["c", "d", "e"].map(key));
+    assert_eq!(conflicts, [r#"key "a""#]);
+
+    let overflowing = [vec![delete("b")], vec![key("c"); 8192]].concat();
+    assert_eq!(redo(&common, &[delete("a")], &overflowing).0, [key("c")]);
+}
+
+#[test]
+fn a_repeated_recovery_keeps_names_unique_and_loses_no_encryption_key() {
+    let user = |id: &str| {
+        let user = User { id: id.to_owned(), name: "ann".to_owned(), ..User::default() };
+        IdentityChange::Put(user.into())
+    };
+    assert_eq!(redo(&[], &[user("1")], &[user("2")]).0, [user("1")]);
+
+    let keyring = |master: &str, count| {
+        let version = keyring::ClusterKey { master: master.to_owned(), sealed: Vec::new() };
+        let keyring = keyring::Keyring { versions: vec![version; count], ..Default::default() };
+        vec![IdentityChange::Put(keyring.into())]
+    };
+    assert_eq!(redo(&keyring("a", 1), &[], &keyring("b", 2)), (keyring("b", 2), Vec::new()));
+    let conflict = (keyring("c", 2), vec!["the master key".to_owned()]);
+    assert_eq!(redo(&keyring("a", 1), &keyring("c", 2), &keyring("b", 2)), conflict);
+}

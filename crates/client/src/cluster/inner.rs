@@ -33,6 +33,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
+type ArchiveFlush =
+    Box<dyn Fn() -> futures::future::BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// Memory is given out in pages of this size.
 const MEMORY_PAGE_BYTES: u64 = 4096;
 /// One part in so many of all memory is for shard reads that nobody waits for any more.
@@ -103,6 +106,8 @@ pub(crate) struct Inner {
     turns: Turns<DiskId>,
     /// The highest journal revision known to have reached every node.
     pub(crate) acknowledged: tokio::sync::Mutex<u64>,
+    /// Set in a node. See [`crate::Client::set_archive_flush`].
+    pub(crate) archive_flush: std::sync::OnceLock<ArchiveFlush>,
 }
 
 impl Inner {
@@ -139,6 +144,7 @@ impl Inner {
             reads: Arc::default(),
             has_bucket_profiles: AtomicBool::new(false),
             acknowledged: tokio::sync::Mutex::default(),
+            archive_flush: std::sync::OnceLock::new(),
             versions_seen: Mutex::new(ApplyVersions::FIRST),
             majority_clock_ms: AtomicU64::new(0),
             map_wanted: Notify::new(),

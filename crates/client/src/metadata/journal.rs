@@ -7,6 +7,7 @@ use ashlar_types::{
     ApplyVersions, Bucket, BucketSetting, NodeId, RootAnswer, RootOp, RootQuery, SETTINGS_VERSIONS,
     bug,
 };
+use futures::future::BoxFuture;
 use std::time::Duration;
 
 const JOURNAL_VERSIONS: ApplyVersions =
@@ -87,6 +88,28 @@ impl Client {
                 "the change is stored, but the cluster could not confirm that every gateway has it",
             )),
         }
+    }
+
+    /// Supplies the function that waits until the root's committed entries are in the metadata archive.
+    /// Only the first call has an effect.
+    pub fn set_archive_flush(
+        &self,
+        flush: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
+    ) {
+        self.0.archive_flush.get_or_init(|| Box::new(flush));
+    }
+
+    /// [`Client::await_gateways`]. If the change governs access, also waits until it would survive a recovery (O4).
+    pub async fn await_change(&self, governs_access: bool) -> Result<(), Failure> {
+        self.await_gateways().await?;
+        let Some(flush) = self.0.archive_flush.get().filter(|_| governs_access) else {
+            return Ok(());
+        };
+        flush().await.map_err(|reason| {
+            Failure::unknown(format!(
+                "the change is in effect, but a recovery could undo it until the metadata archive has it: {reason}"
+            ))
+        })
     }
 
     async fn await_acknowledgement(&self) -> Result<(), Failure> {

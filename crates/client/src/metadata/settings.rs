@@ -60,6 +60,7 @@ impl Client {
             return Ok(());
         }
         self.0.await_versions(versions_for(change.kind())).await?;
+        let governs_access = SettingKind::GOVERNING_ACCESS.contains(&change.kind());
         let enables_feed = matches!(change.value(), Some(BucketSetting::ChangeFeed(_)));
         let name = bucket.name.clone();
         self.root(RootOp::ChangeSetting { name, bucket: bucket.row.bucket, change }).await?;
@@ -71,7 +72,7 @@ impl Client {
                 ))
             })?;
         }
-        self.await_gateways().await
+        self.await_change(governs_access).await
     }
 
     /// [`Client::change_bucket_setting`] if the setting is still `expected`. Otherwise returns
@@ -87,10 +88,11 @@ impl Client {
         }
         self.0.await_versions(TENANT_VERSIONS).await?;
         self.0.await_versions(versions_for(change.kind())).await?;
+        let governs_access = SettingKind::GOVERNING_ACCESS.contains(&change.kind());
         let (name, bucket, expected) =
             (bucket.name.clone(), bucket.row.bucket, expected.map(Box::new));
         match self.root(RootOp::ReplaceSetting { name, bucket, expected, change }).await {
-            Ok(_) => self.await_gateways().await.map(|()| true),
+            Ok(_) => self.await_change(governs_access).await.map(|()| true),
             Err(conflict @ Failure::Root(RootRefusal::BucketBusy)) => {
                 self.await_gateways().await.map(|()| false).map_err(|_| conflict)
             }

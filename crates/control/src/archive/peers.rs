@@ -29,6 +29,9 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Leaves the leader time to report its own timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
+/// Allows for an election and an unresponsive disk.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(12);
+const ROOT_RETRY: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
     pub(super) host: Host,
@@ -102,6 +105,23 @@ impl Peers {
             self.flush_on_voters(find(&*self.directory().await?, RangeId::ROOT)?).await?;
         *self.root_leader.lock() = Some(leader);
         Ok(flushed)
+    }
+
+    /// Flushes the root, also across a change of leader. Succeeds if the cluster keeps no archive.
+    pub(super) async fn await_root(&self) -> Result<(), Fault> {
+        if self.client.map().wide.is_none() {
+            return Ok(());
+        }
+        let deadline = self.host.clock.now() + ROOT_TIMEOUT;
+        loop {
+            match self.flush_root().await {
+                Ok(_) | Err(Fault::Disabled | Fault::Unsupported) => return Ok(()),
+                Err(fault) if fault.is_lasting() || self.host.clock.now() >= deadline => {
+                    return Err(fault);
+                }
+                Err(_) => self.host.clock.sleep(ROOT_RETRY).await,
+            }
+        }
     }
 
     /// Fails unless the archive covers exactly the keys of this directory entry.

@@ -1,7 +1,7 @@
 //! Writes the salvaged ranges as the metadata of one node, in a new restore generation.
 
 use super::plan::Salvage;
-use super::sources::Sources;
+use super::sources::{Source, Sources};
 use super::tiling::Tile;
 use crate::backup::{BackupError, Installation, RestoreTo};
 use crate::raft::{LogId, log_id};
@@ -11,6 +11,7 @@ use ashlar_catalog::{CatalogError, KnownHolds, OrderedMap, Reconciliation, Root}
 use ashlar_host::Host;
 use ashlar_map::MemMap;
 use ashlar_types::{Epoch, LOST, RangeDescriptor, RangeId};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The result of a recovery.
@@ -21,6 +22,8 @@ pub struct Installed {
     pub created_buckets: Vec<String>,
     /// Whether access other than by the root key is paused until the operator confirms.
     pub is_access_paused: bool,
+    /// Identities, keys and permissions that both the source and a discarded generation changed.
+    pub access_conflicts: BTreeSet<String>,
 }
 
 impl Sources {
@@ -51,13 +54,23 @@ impl Sources {
             target.add(range.id, last, |writer| write_rows(&rows, &range, writer)).await?;
         }
         let newer = to.kept.as_ref().filter(|kept| kept.epoch > salvage.map.epoch);
+        let source_root = load_root()?;
         let created_buckets =
             reconciliation.finish(&root_rows, newer, owner, salvage.is_lossless())?;
+        let is_backup = matches!(salvage.ranges[&RangeId::ROOT].source, Source::Backup(_));
+        let (writes, access_conflicts) = load_root()?.keep_revocations(
+            &*root_rows.view(),
+            &source_root,
+            is_backup,
+            &self.discarded_roots,
+        )?;
+        root_rows.write(writes).map_err(CatalogError::from)?;
+        drop(source_root);
         let (root, is_access_paused) =
             (RangeDescriptor::root(Vec::new()), load_root()?.is_access_paused());
         target.add(root.id, root_last, |writer| write_rows(&root_rows, &root, writer)).await?;
         target.finish().await?;
-        Ok(Installed { created_buckets, is_access_paused })
+        Ok(Installed { created_buckets, is_access_paused, access_conflicts })
     }
 
     fn as_planned(

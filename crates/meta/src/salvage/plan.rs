@@ -87,6 +87,13 @@ impl Sources {
         Ok(Some(salvage))
     }
 
+    /// The newest state of the root, if it belongs to this restore generation.
+    pub(super) fn root_of_generation(&self, generation: u64) -> Result<Option<Root>, BackupError> {
+        let state = self.replay(RangeId::ROOT, &Splits::new(), u64::MAX)?;
+        let state = state.filter(|state| state.next() / LOST == generation);
+        Ok(state.map(|state| Root::load(&*state.rows.view())).transpose()?.flatten())
+    }
+
     fn recorded_splits(&self) -> Splits {
         let created = self.replicas.iter().flat_map(Replica::ranges);
         created

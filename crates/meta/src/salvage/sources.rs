@@ -7,6 +7,7 @@ use crate::identity::life::Life;
 use crate::raft::{LogId, log_id};
 use crate::replica::birth::Created;
 use crate::storage::snapshot::{SnapshotError, SnapshotFile};
+use ashlar_catalog::Root;
 use ashlar_host::{Host, ReadOnlyDisk};
 use ashlar_types::{ClusterId, LOST, NodeId, RangeId};
 use ashlar_wal::{Wal, WalConfig, WalError};
@@ -60,6 +61,8 @@ pub struct Sources {
     pub(super) bases: BTreeMap<RangeId, Vec<Base>>,
     /// The newest restore generation of any source, including those that are ignored.
     pub(super) generation: u64,
+    /// The last root of each ignored generation, oldest first.
+    pub(super) discarded_roots: Vec<Root>,
     problems: Mutex<BTreeSet<String>>,
 }
 
@@ -92,6 +95,7 @@ impl Sources {
             archives,
             bases: BTreeMap::new(),
             generation: 0,
+            discarded_roots: Vec::new(),
             problems,
         };
         for (dir, &current_on) in &at.replicas {
@@ -102,7 +106,13 @@ impl Sources {
             sources.add_backup(cluster, dir)?;
         }
         sources.add_bases()?;
-        sources.limit_generation(at.generation_max.unwrap_or(u64::MAX));
+        sources.generation = sources.newest_generation();
+        for kept in (at.generation_max.unwrap_or(u64::MAX)..sources.generation).rev() {
+            let root = sources.root_of_generation(kept + 1)?;
+            sources.discarded_roots.extend(root);
+            sources.limit_generation(kept);
+        }
+        sources.discarded_roots.reverse();
         Ok(sources)
     }
 
@@ -117,11 +127,12 @@ impl Sources {
         Some(replica.furthest()? / LOST)
     }
 
-    fn limit_generation(&mut self, max: u64) {
+    fn newest_generation(&self) -> u64 {
         let bases = self.bases.values().flatten().map(|base| base.index);
-        self.generation =
-            bases.chain(self.replicas.iter().filter_map(Replica::furthest)).max().unwrap_or(0)
-                / LOST;
+        bases.chain(self.replicas.iter().filter_map(Replica::furthest)).max().unwrap_or(0) / LOST
+    }
+
+    fn limit_generation(&mut self, max: u64) {
         self.replicas.retain(|replica| replica.furthest().unwrap_or(0) / LOST <= max);
         self.archives.retain(|archive| archive.stream.generation <= max);
         self.bases.values_mut().for_each(|bases| bases.retain(|base| base.index / LOST <= max));

@@ -160,6 +160,7 @@ fn disks_of(
 /// What all nodes of a cluster share, and no backup has.
 struct Keys {
     root: RootKey,
+    rotated_ms: u64,
     /// `None`: the internal port is plain.
     authority: Option<Authority>,
 }
@@ -183,7 +184,7 @@ impl Keys {
             true => Some(place.authority()?.with_context(|| lacks("tls/ca.key"))?),
             false => None,
         };
-        Ok(Self { root, authority })
+        Ok(Self { root, rotated_ms: place.root_key_rotated_ms()?, authority })
     }
 
     /// What is left of them stays: clients go on with their root key where the authority alone is lost.
@@ -200,7 +201,7 @@ impl Keys {
             dir.set_authority(&Authority::create()?)?;
         }
         if lacks_root {
-            dir.set_root_key(&RootKey::from_env_or_random(host)?)?;
+            dir.set_rotated_root_key(RootKey::from_env_or_random(host)?, host.clock.wall_ms())?;
         }
         Ok(())
     }
@@ -215,7 +216,7 @@ impl Keys {
             }
             dir.set_credentials(&authority.issue(&to.node().to_string())?)?;
         }
-        dir.set_root_key(&self.root)
+        dir.set_rotated_root_key(self.root.clone(), self.rotated_ms)
     }
 }
 

@@ -19,6 +19,15 @@ pub struct RootKey {
     pub secret_key: String,
 }
 
+/// The content of `root.json`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RotatedKey {
+    #[serde(flatten)]
+    pub(super) key: RootKey,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rotated_ms: Option<u64>,
+}
+
 impl fmt::Debug for RootKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RootKey({}, …)", self.access_key)

@@ -2,12 +2,13 @@
 
 use crate::config::NodeConfig;
 use crate::identity::{NodeDir, RootKey};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use ashlar_admin::Readiness;
 use ashlar_auth::{Auth, AuthConfig, Freshness};
 use ashlar_control::worker::runner::Runner;
 use ashlar_gateway::GatewayConfig;
 use ashlar_s3::SecretKey;
+use ashlar_types::identity::AccessKey;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ pub(crate) fn start(runner: &mut Runner, auth: &Auth, dir: &Arc<NodeDir>, readin
     runner.spawn("follow identities", auth.clone().follow());
     runner.spawn("record key use", auth.clone().record_key_use());
     runner.spawn("report identity health", report_health(auth.clone(), readiness.clone()));
+    runner.spawn("reinstate the root key", reinstate_root_key(auth.clone(), readiness.clone()));
     runner.spawn_graceful(
         "store the root key",
         follow_root_key(auth.clone(), Arc::clone(dir), readiness.clone()),
@@ -53,6 +55,16 @@ async fn report_health(auth: Auth, readiness: Readiness) {
     }
 }
 
+async fn reinstate_root_key(auth: Auth, readiness: Readiness) {
+    loop {
+        let problem = Box::pin(auth.reinstate_root_key()).await.err().map(|failure| {
+            format!("other nodes may accept an older root key than this node: {failure}")
+        });
+        readiness.remark("root key rotation", problem);
+        auth.host().clock.tick(CHECK_INTERVAL).await;
+    }
+}
+
 /// The file is what counts after a restore, and on the admin port of a node that starts without a quorum.
 async fn follow_root_key(auth: Auth, dir: Arc<NodeDir>, readiness: Readiness) {
     let (host, mut stored) = (auth.host(), None);
@@ -76,15 +88,14 @@ async fn follow_root_key(auth: Auth, dir: Arc<NodeDir>, readiness: Readiness) {
 async fn store_root_key(
     auth: &Auth,
     dir: &Arc<NodeDir>,
-    stored: &mut Option<RootKey>,
+    stored: &mut Option<AccessKey>,
 ) -> Result<()> {
-    let Some((access_key, secret)) = auth.rotated_root_key().await? else { return Ok(()) };
-    let key = RootKey { access_key, secret_key: secret.expose().to_owned() };
-    if stored.as_ref() != Some(&key) {
-        let dir = Arc::clone(dir);
-        *stored = Some(
-            auth.host().tasks.run_blocking(move || dir.set_root_key(&key).map(|()| key)).await?,
-        );
-    }
+    let rotated = auth.last_known().rotated_root_key().cloned();
+    let Some(rotated) = rotated.filter(|key| stored.as_ref() != Some(key)) else { return Ok(()) };
+    let secret = auth.secret_of(&rotated).await?.context("its secret cannot be decrypted")?;
+    let key = RootKey { access_key: rotated.id.clone(), secret_key: secret.expose().to_owned() };
+    let (dir, rotated_ms) = (Arc::clone(dir), rotated.created_ms);
+    auth.host().tasks.run_blocking(move || dir.set_rotated_root_key(key, rotated_ms)).await?;
+    *stored = Some(rotated);
     Ok(())
 }

@@ -18,6 +18,7 @@ pub(super) struct Enrolled {
     pub(super) security: Security,
     pub(super) certificate: Option<Arc<ashlar_wire::CurrentCertificate>>,
     pub(super) root_key: RootKey,
+    pub(super) root_key_rotated_ms: u64,
     pub(super) new_root_key: bool,
     pub(super) authority: Option<Authority>,
 }
@@ -91,6 +92,7 @@ pub(super) async fn enroll(
         security,
         certificate,
         root_key,
+        root_key_rotated_ms: dir.root_key_rotated_ms()?,
         new_root_key,
         authority,
     })

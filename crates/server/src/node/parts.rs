@@ -56,7 +56,13 @@ impl Parts {
         let Storage { client, dialer, data, .. } = &storage;
         let master_keys = MasterKeys::new(host, client, dialer, config, data.clone());
         let auth_config = access::auth_config(config, &enrolled.root_key);
-        let auth = Auth::new(host, client.clone(), master_keys.clone(), auth_config);
+        let auth = Auth::with_rotated_key(
+            host,
+            client.clone(),
+            master_keys.clone(),
+            auth_config,
+            enrolled.root_key_rotated_ms,
+        );
         let archive = Archive::new(host, client, dialer, node, data.clone(), config.meta.archive);
         let (auditor, work) = (Auditor::new(host, client, node), Work::default());
         let operator = Arc::new(OperatorService {

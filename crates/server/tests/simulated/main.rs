@@ -13,5 +13,6 @@ mod proxy;
 mod range_workers;
 mod recover;
 mod rejoin;
+mod revocations;
 mod space;
 mod streams;

@@ -23,7 +23,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let cluster = Cluster::start(1, None).await;
         let mut store =
             Self { bucket: cluster.create_bucket("bucket").await, cluster, keys: Vec::new() };
@@ -53,7 +53,7 @@ impl Store {
         child
     }
 
-    async fn kill(&mut self, machines: &[usize]) {
+    pub(crate) async fn kill(&mut self, machines: &[usize]) {
         for &index in machines {
             self.cluster.machines[index].kill().await;
         }
@@ -63,7 +63,7 @@ impl Store {
         self.cluster.machines[machine].hardware.disk()
     }
 
-    fn remove(&self, machine: usize, dir: &Path) {
+    pub(crate) fn remove(&self, machine: usize, dir: &Path) {
         fn files(disk: &dyn Disk, dir: &Path) {
             for path in disk.list(dir).unwrap() {
                 disk.remove_file(&path).unwrap_or_else(|_| files(disk, &path));
@@ -100,7 +100,7 @@ impl Store {
     }
 
     /// Carries the exchange directory from machine to machine.
-    async fn recover_in_turn(&self) -> Plan {
+    pub(crate) async fn recover_in_turn(&self) -> Plan {
         let exchange = |request: &mut Request| request.exchange = Some("/exchange".into());
         for machine in [0, 1] {
             assert!(matches!(self.recover(machine, exchange).await.action, Action::Contribute(_)));
@@ -157,7 +157,7 @@ pub(crate) fn name() -> BucketName {
     BucketName::parse("bucket").unwrap()
 }
 
-fn alone(request: &mut Request) {
+pub(crate) fn alone(request: &mut Request) {
     request.without = vec!["node-1".to_owned(), "node-2".to_owned()];
 }
 
