@@ -85,12 +85,26 @@ def a_hung_secondary_is_replaced(place: Site) -> None:
     replace_frozen(place, *single(place), 1)
 
 
-@check
-def the_metadata_disk_of_a_peer_is_replaced(place: Site) -> None:
+def cluster(place: Site) -> list[Node]:
     peers = "--peers", "127.0.0.{1...3}:29872"
     nodes = [Node(place, [place.disk(), place.disk()], *peers, number=number) for number in (1, 2, 3)]
-    for node in nodes:
-        node.ready()
+    return [node.ready() for node in nodes]
+
+
+@check
+def a_hung_majority_keeps_its_logs_and_no_node_is_ready(place: Site) -> None:
+    nodes = cluster(place)
+    objects = Objects(nodes[0].s3)
+    with place.frozen(nodes[1].disks[0], nodes[2].disks[0]):
+        time.sleep(STALL_SECONDS)
+        equal([node.is_ready() for node in nodes], [False] * 3, "readiness")
+    writes_resume(nodes[0], objects)
+    assert not any("restarting" in node.ready().log.read_text() for node in nodes)
+
+
+@check
+def the_metadata_disk_of_a_peer_is_replaced(place: Site) -> None:
+    nodes = cluster(place)
     replace_frozen(place, nodes[0], Objects(nodes[0].s3), 0)
 
 

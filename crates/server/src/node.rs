@@ -7,6 +7,7 @@ mod access;
 mod admin_port;
 mod background;
 pub mod bootstrap;
+mod commit_watch;
 mod enrolment;
 mod internal_port;
 mod listeners;

@@ -175,6 +175,11 @@ impl MetadataDisks {
     pub(super) fn start(self, runner: &mut Runner) {
         let data = self.data.clone();
         runner.spawn("probe the disks", async move { data.probe_disks().await });
+        if let Some(meta) = self.meta.clone() {
+            let watch =
+                super::commit_watch::run(self.host.clock.clone(), meta, self.readiness.clone());
+            runner.spawn("report stalled commits", watch);
+        }
         let shared = Arc::new(self);
         runner.spawn_graceful("probe the metadata copies", shared.clone().probe());
         runner.spawn_graceful("balance the metadata copies", shared.clone().balance());
