@@ -48,7 +48,7 @@ use std::io::Write;
 
 /// An S3-compatible object store for people who run their own storage.
 #[derive(Debug, Parser)]
-#[command(name = "ashlar", version, about)]
+#[command(name = "ashlar", version = ashlar_commit::version!(), about)]
 pub(crate) struct Cli {
     /// Log format. Set ASHLAR_LOG to choose the log level, for example ASHLAR_LOG=debug.
     #[arg(long, global = true, value_enum, default_value = "text", env = "ASHLAR_LOG_FORMAT")]

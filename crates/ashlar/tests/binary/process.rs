@@ -7,7 +7,25 @@ use std::fs::{self, File, Permissions};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
+
+/// Packaging scripts read the second word.
+#[test]
+fn the_version_is_followed_by_the_commit() {
+    let output = succeeds(&mut Machine::new().command(&["--version"]));
+    let words: Vec<_> = output.split_whitespace().collect();
+    assert_eq!(words[..2], ["ashlar", env!("CARGO_PKG_VERSION")]);
+    let git_dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.git");
+    if Path::new(git_dir).exists() {
+        // Any earlier commit is accepted, because HEAD can move during a test run.
+        let commit = words[2].strip_prefix('(').unwrap().strip_suffix(')').unwrap();
+        let mut git = Command::new("git");
+        assert_eq!(
+            succeeds(git.args(["--git-dir", git_dir, "cat-file", "-t", commit])),
+            "commit\n"
+        );
+    }
+}
 
 #[test]
 fn a_node_survives_output_that_cannot_be_written() {
