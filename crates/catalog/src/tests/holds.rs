@@ -108,5 +108,8 @@ fn the_list_is_these_bytes() {
     root.send(add(Some("n"), 1));
     root.restore();
     root.send(add(None, 2));
-    is_kept(&holds(&root), "BYTES");
+    is_kept(
+        &holds(&root),
+        "01038060016e01090080e08080808080080080e08080808080080a7265636f766572792d3102000080e0808080808008018080818080808008086261636b75702d3100090100000200000200806001808081808080800801",
+    );
 }
