@@ -76,7 +76,10 @@ def save(store: Store) -> str:
 
 
 def restore(store: Store, backup: str) -> None:
-    """Follows the manual. A node that runs from a `node-copy` thereby loses its directory, and must be adopted."""
+    """Follows the manual. A node that runs from a `node-copy` thereby loses its directory.
+
+    The restore recreates that of the first node. The others are adopted.
+    """
     keys = Path(tempfile.mkdtemp(prefix="keys-", dir=store.home / "mnt"))
     directories = [directory for disk in store.disks for directory in disk.node_directories()]
     source = next(one for one in directories if (one / "identity.json").exists() and (one / "tls/ca.key").exists())
@@ -86,7 +89,7 @@ def restore(store: Store, backup: str) -> None:
     for directory in directories:
         if (outdated := directory / "meta" if directory.name == "node" else directory).exists():
             shutil.rmtree(outdated)
-    for node in store.nodes:
+    for node in store.nodes[1:]:
         if not any(disk.path.joinpath("node/identity.json").exists() for disk in node.disks):
             note(f"ashlar cluster snapshot adopt {node}")
             detail(store.run("cluster", "snapshot", "adopt", node.name, backup, f"--keys={keys}", member(node)))

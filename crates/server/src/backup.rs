@@ -25,7 +25,7 @@ use futures::StreamExt;
 use futures::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -399,8 +399,10 @@ pub async fn restore_to(
 ) -> Result<Restored> {
     ensure!(config.has(Role::Meta), "this node lacks the role meta: restore on a metadata node");
     let manifest = verify(host, dir).await?;
+    let recreated = Box::pin(recreate_node_directory(host, config)).await?;
+    let home = recreated.as_ref().unwrap_or(&config.dir);
     // locked: a node that runs is refused
-    let node = NodeDir::open(host, &config.dir)?;
+    let node = NodeDir::open(host, home)?;
     nobody_answers(host, &node.members()?).await?;
     let identity = node.identity()?.with_context(|| {
         format!(
@@ -426,7 +428,7 @@ pub async fn restore_to(
     let to = RestoreTo {
         node: identity.node(),
         cluster: identity.cluster,
-        dir: config.meta_dir(),
+        dir: home.join("meta"),
         wal_file_bytes: config.meta.wal_file_bytes,
         kept,
         reached,
@@ -434,8 +436,32 @@ pub async fn restore_to(
     let dirs = config.data.disks.iter().chain([&config.dir]);
     let holds = hold_copies::read_all(&*host.disk, dirs, identity.cluster);
     ashlar_meta::restore_with_holds(host, dir, &to, holds).await?;
-    crate::copies::declare_current(host, config).await?;
+    if recreated.is_none() {
+        crate::copies::declare_current(host, config).await?;
+    }
     Ok(Restored { node: identity.node(), saved: manifest, newer })
+}
+
+/// Recreates the node directory from the disks' records if the configured one is gone, as it is once its disk is replaced.
+async fn recreate_node_directory(host: &Host, config: &NodeConfig) -> Result<Option<PathBuf>> {
+    ensure!(
+        !config.dir.ends_with("node-copy"),
+        "{} is a metadata copy: use the configuration or the directories that the node starts with",
+        config.dir.display()
+    );
+    if host.disk.exists(&config.dir.join("identity.json")) {
+        return Ok(None);
+    }
+    let survey = crate::copies::survey(host, config).await?;
+    let Some(identity) = survey.identity else { return Ok(None) };
+    if let Some(map) = kept_map::newest(host, config, identity.cluster).await {
+        nobody_answers(host, &crate::member::address_book::addresses_of(&map)).await?;
+    }
+    let is_in_use = |dir: &Path| dir.ends_with("meta") && host.disk.exists(dir);
+    if let Some(dir) = survey.meta_dirs.iter().find(|dir| is_in_use(dir)) {
+        bail!("{} still holds metadata: move it away first", dir.display());
+    }
+    crate::copies::reset(host, config).await.map(Some)
 }
 
 /// A cluster that lives needs no other past, and a node that lives no other machine.
