@@ -38,7 +38,7 @@ impl Rejoiner {
             match Box::pin(self.revive(&disks)).await {
                 Ok(()) => tracing::info!(?disks, "disks that were declared dead have rejoined"),
                 Err(error) => {
-                    tracing::warn!(?disks, %error, "dead disks cannot rejoin yet; will retry")
+                    tracing::warn!(?disks, %error, "dead disks cannot rejoin yet; will retry");
                 }
             }
             self.client.want_map();
@@ -135,7 +135,8 @@ impl Rejoiner {
         for &disk in disks {
             if map.is_read(disk) {
                 let found = self.data.leftovers(&map, disk, &self.client).await;
-                result = result.and(found.map(|found| slots.extend(found)));
+                let listed = found.map(|found| slots.extend(found));
+                result = result.and(listed);
             }
         }
         if !slots.is_empty() {

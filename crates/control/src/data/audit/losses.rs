@@ -151,7 +151,7 @@ async fn read(client: &Client, mut cursor: Cursor) -> Result<Pages, Failure> {
         match page.next.filter(Cursor::is_at_objects) {
             Some(next) if is_inside_object => cursor = next,
             Some(next) if pages.entries.len() < BATCH_PAGES => {
-                (start, cursor) = (next.clone(), next)
+                (start, cursor) = (next.clone(), next);
             }
             next => return Ok(Pages { next, ..pages }),
         }
