@@ -193,7 +193,10 @@ impl Plan {
         let salvage = self.salvage.as_ref().context(NO_ROOT)?;
         let maps = maps.filter(|map| map.cluster == self.nodes.cluster);
         let old = maps.chain([ClusterMap::clone(&salvage.map)]).max_by_key(|map| map.epoch);
-        Ok(old.zip(self.map.as_ref()).map(|(old, newest)| redo::map(old, newest, &salvage.holds)))
+        Ok(old.zip(self.map.as_ref()).map(|(old, newest)| {
+            let absent = self.nodes.absent_disks(host, &old);
+            redo::map(old, newest, &salvage.holds, &absent)
+        }))
     }
 
     fn reached(&self) -> Epoch {
