@@ -139,6 +139,12 @@ impl Merge<'_, '_> {
             Some(Entity::Account(account)) => {
                 self.put(Account { disabled: true, ..Account::clone(account) }.into());
             }
+            // Deleting one of these grants access.
+            Some(old @ (Entity::Disabled(_) | Entity::KeyRestriction(_)))
+                if self.is_unseen(key) =>
+            {
+                self.conflicts.insert(describe(old));
+            }
             Some(Entity::NamedKey(_)) | None => {}
             Some(old) => {
                 self.names.remove(&describe(old));
@@ -186,13 +192,18 @@ impl Merge<'_, '_> {
         let setting = |root: &Root, kind| root.settings.get(&bucket)?.get(&kind).cloned();
         for &kind in SettingKind::GOVERNING_ACCESS {
             let new = setting(later, kind);
-            if !later.bucket_ids.contains(&bucket) || new == setting(self.root, kind) {
+            if new == setting(self.root, kind) {
                 continue;
             }
             let found = self.root.buckets.values().find(|one| one.row.bucket == bucket);
             let Some(found) = found.cloned() else { return };
-            if self.unseen.contains(&Changed::Bucket(bucket)) {
+            // The last permissions of a deleted bucket are unknown.
+            let is_deleted = !later.bucket_ids.contains(&bucket);
+            if is_deleted || self.unseen.contains(&Changed::Bucket(bucket)) {
                 self.conflicts.insert(format!("the permissions of bucket {}", found.name));
+            }
+            if is_deleted {
+                return;
             }
             let before = self.root.setting_bytes(bucket);
             let change = new.map_or(SettingChange::Delete(kind), SettingChange::Put);

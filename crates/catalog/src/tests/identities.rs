@@ -24,9 +24,13 @@ pub(super) fn used(id: &str, used_ms: u64) -> RootOp {
 }
 
 fn upgraded() -> Roots {
+    upgraded_to(SETTINGS_VERSIONS)
+}
+
+fn upgraded_to(to: ApplyVersions) -> Roots {
     let mut roots = Roots::bootstrapped();
     let base = roots.root.map().epoch;
-    assert_eq!(roots.send(RootOp::RaiseApplyVersions { base, to: SETTINGS_VERSIONS }), done());
+    assert_eq!(roots.send(RootOp::RaiseApplyVersions { base, to }), done());
     roots
 }
 
@@ -263,7 +267,8 @@ fn redo(
             assert_eq!(roots.send(change(status(roots).revision, batch.to_vec())), done());
         }
     };
-    let (mut roots, mut discarded) = (upgraded(), upgraded());
+    let (mut roots, mut discarded) =
+        (upgraded_to(INCIDENT_VERSIONS), upgraded_to(INCIDENT_VERSIONS));
     send(&mut roots, &[common, unseen].concat());
     send(&mut discarded, common);
     discarded.restore();
@@ -306,4 +311,38 @@ fn a_repeated_recovery_keeps_names_unique_and_loses_no_encryption_key() {
     assert_eq!(redo(&keyring("a", 1), &[], &keyring("b", 2)), (keyring("b", 2), Vec::new()));
     let conflict = (keyring("c", 2), vec!["the master key".to_owned()]);
     assert_eq!(redo(&keyring("a", 1), &keyring("c", 2), &keyring("b", 2)), conflict);
+}
+
+#[test]
+fn o4_a_repeated_recovery_enables_a_user_only_if_that_was_its_last_change() {
+    let disable = [IdentityChange::Put(Disabled::new("ann").into())];
+    let enable = [IdentityChange::Delete((EntityKind::Disabled, "ann".to_owned()))];
+    assert_eq!(redo(&disable, &[], &enable).0, []);
+
+    let (kept, conflicts) = redo(&[key("a")], &disable, &vec![key("a"); 8192]);
+    assert!(kept.contains(&disable[0]), "{kept:?}");
+    assert_eq!(conflicts, [r#"the user or group with id "ann""#]);
+}
+
+#[test]
+fn o4_a_repeated_recovery_reports_the_permissions_of_a_deleted_bucket() {
+    let (name, bucket) = (|| BucketName::parse("abc").unwrap(), BucketId(5));
+    let [mut roots, mut discarded] = [upgraded(), upgraded()].map(|mut roots| {
+        let block = BucketSetting::PublicAccessBlock(access::PublicAccessBlock::default());
+        roots.send(create_bucket(bucket.0));
+        roots.send(RootOp::ChangeSetting {
+            name: name(),
+            bucket,
+            change: SettingChange::Put(block),
+        });
+        roots
+    });
+    discarded.restore();
+    discarded.send(RootOp::DeleteBucketBegin { name: name(), bucket });
+    discarded.send(RootOp::DeleteBucketDone { name: name(), bucket, epoch: Epoch(LOST + 2) });
+    let source = roots.root.clone();
+    roots.restore();
+    let (_, conflicts) =
+        roots.root.keep_revocations(&roots.rows, &source, false, &[discarded.root]).unwrap();
+    assert_eq!(Vec::from_iter(conflicts), ["the permissions of bucket abc"]);
 }
