@@ -197,7 +197,7 @@ fn needed(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<Str
     let group = broken_groups(map, disks, &left).next()?;
     let why = match (is_remains(group), left(group)) {
         (false, _) => format!(
-            "some {} placement groups are unreadable without these disks, and declaring a disk dead is permanent: bring one of them back first",
+            "some {} placement groups are unreadable without these disks: bring one of them back first",
             group.profile
         ),
         (true, None) => format!(
@@ -219,7 +219,7 @@ fn given_up(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<S
     let lost = broken_groups(map, disks, &|group| said.left_in(group)).count();
     (lost > 0).then(|| {
         format!(
-            "{lost} placement groups are unreadable without these disks: their data is lost permanently; `ashlar cluster lost` lists the lost objects once all slots have moved"
+            "{lost} placement groups are unreadable without these disks: their data is lost permanently unless they return before they are removed; `ashlar cluster lost` lists the lost objects once all slots have moved"
         )
     })
 }
