@@ -44,6 +44,14 @@ impl Fixture {
         disk.add(Fault::always(operation, Trouble::Device).on("/disk/seg"));
     }
 
+    /// Only a probe notices this.
+    fn fail_probes(&self, node: usize) {
+        let disk = self.cluster.machines[node].hardware.faulty().unwrap();
+        for path in ["/disk/ashlar.super", "/disk/ashlar.probe"] {
+            disk.add(Fault::always(Operation::Read, Trouble::Device).on(path));
+        }
+    }
+
     async fn destroy_shards(&self) {
         for data in self.cluster.nodes().filter_map(|node| node.data()) {
             for store in data.stores().values() {
@@ -113,6 +121,20 @@ async fn read_errors_make_objects_unreachable_and_never_lost() {
         assert!(advice.contains("unreachable") && !advice.contains(harmful), "{advice}");
     }
     assert!(!test.can_stop("node-2").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_audit_does_not_count_disks_that_failed_their_probe() {
+    let test = Fixture::new().await;
+    test.put("key").await;
+    (0..3).for_each(|node| test.fail_probes(node));
+    for data in test.cluster.nodes().filter_map(|node| node.data()) {
+        for store in data.stores().values() {
+            store.probe().await;
+        }
+    }
+    let found = test.member.audit(Duration::ZERO).await.unwrap().durability;
+    assert_eq!((found.lost.objects, found.unreachable().objects), (0, 1));
 }
 
 #[tokio::test(start_paused = true)]

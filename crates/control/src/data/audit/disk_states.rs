@@ -13,6 +13,8 @@ pub struct DiskStates {
     pub(super) working: BTreeSet<DiskId>,
     /// Disks that respond, but fail to read or write. Their shards may or may not be readable.
     pub(super) failed: BTreeSet<DiskId>,
+    /// Disks that their nodes report as hung or out of service. They may still list their shards from memory.
+    pub(super) unusable: BTreeSet<DiskId>,
     /// Disks that accept writes. Some of them may have failed to read.
     writable: BTreeSet<DiskId>,
 }
@@ -21,9 +23,12 @@ impl DiskStates {
     /// Classifies the disks by the replies of their nodes.
     pub fn new(map: &ClusterMap, pings: &[PingReply]) -> Self {
         let mut states = Self::default();
-        let all = pings.iter().flat_map(|ping| &ping.disks);
-        for status in all.filter(|status| !status.out && !status.silent) {
+        for status in pings.iter().flat_map(|ping| &ping.disks) {
             let Some(disk) = id_of(status).filter(|&disk| map.is_read(disk)) else { continue };
+            if status.out || status.silent {
+                states.unusable.insert(disk);
+                continue;
+            }
             if status.writable {
                 states.writable.insert(disk);
             }
@@ -38,7 +43,7 @@ impl DiskStates {
     /// The state in which exactly `disks` work, and all others are offline.
     pub(super) fn assuming(map: &ClusterMap, disks: impl Iterator<Item = DiskId>) -> Self {
         let working: BTreeSet<_> = disks.filter(|&disk| map.is_read(disk)).collect();
-        Self { writable: working.clone(), working, failed: BTreeSet::new() }
+        Self { writable: working.clone(), working, ..Self::default() }
     }
 
     /// The reason why the disks cannot serve the cluster as a whole. It contacts the nodes only to confirm an outage

@@ -97,13 +97,15 @@ impl Dispatch<'_> {
     fn request(&self, range: RangeId) -> Option<ScanRequest> {
         let progress = self.progress.lock();
         let cursor = progress.cursors.get(&range)?.clone();
+        let disks = &self.liveness.disks;
+        let unusable = disks.unusable.iter().filter(|disk| !progress.silent.contains_key(*disk));
         Some(ScanRequest {
             audit: progress.id,
             margins: self.liveness.metadata(&cursor.keys),
             silent: progress.silent.keys().copied().collect(),
             closed: progress.report.closed.keys().copied().collect(),
             worst_bound: progress.report.worst_bound().cloned(),
-            failed: self.liveness.disks.failed.clone(),
+            failed: disks.failed.iter().chain(unusable).copied().collect(),
             cursor,
         })
     }
