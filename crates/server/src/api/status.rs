@@ -7,7 +7,7 @@ use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
-use crate::api::{site_problems, target_problems, targets};
+use crate::api::{disk_health, site_problems, target_problems, targets};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
@@ -146,7 +146,8 @@ async fn stop_report(
     if !map.nodes.contains_key(&node) {
         return Err(ApiError::not_found(format!("there is no {node}")));
     }
-    // This makes the nodes check their disks.
+    Box::pin(disk_health::probe_all(&services, &map)).await;
+    // This makes the nodes check their mounts.
     ask_all(&services, &map, &api::NODE_HEALTH).await;
     let checked = Box::pin(services.auditor.can_stop(node, age_max)).await;
     let (CanStop { refusals, remarks, .. }, audit) = checked.map_err(ApiError::unavailable)?;

@@ -138,6 +138,15 @@ async fn an_audit_does_not_count_disks_that_failed_their_probe() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_stop_check_probes_the_disks_itself() {
+    let test = Fixture::new().await;
+    test.put("key").await;
+    assert!(test.can_stop("node-2").await);
+    test.fail_probes(0);
+    assert!(!test.can_stop("node-2").await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn losses_are_listed_in_pages_and_only_accepted_ones_leave_the_status() {
     let mut test = Fixture::new().await;
     // More than one page of the inventory, in two ranges.
