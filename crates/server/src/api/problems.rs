@@ -70,11 +70,13 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
 }
 
 fn hardware(status: &Status, evidence: &Evidence) -> Vec<Problem> {
+    // An object that was written with fewer shards becomes unreachable before its group does.
+    let needs_more_disks = |found: &Assessment| {
+        let is_uncounted = found.has_degraded_writes && evidence.unreachable_objects.is_none();
+        found.tolerance.disk < 0 && (found.has_unreachable_group || is_uncounted)
+    };
     let is_unreachable = evidence.unreachable_objects > Some(0)
-        || evidence
-            .assessment
-            .as_ref()
-            .is_some_and(|found| found.has_unreachable_group && found.tolerance.disk < 0);
+        || evidence.assessment.as_ref().is_some_and(needs_more_disks);
     // Hardware that may hold the only way back to some data must not be replaced or given up.
     let keep = |found: Problem| match is_unreachable {
         true => Problem { remedy: BRING_BACK.to_owned(), ..found },
@@ -84,7 +86,9 @@ fn hardware(status: &Status, evidence: &Evidence) -> Vec<Problem> {
         status.nodes.iter().filter(|node| !node.online).map(offline).map(keep).collect();
     for node in status.nodes.iter().filter(|node| node.online) {
         let disks = status.disks.iter().filter(|disk| disk.node == node.node);
-        problems.extend(disks.filter_map(|disk| of_disk(disk, &node.name)).map(keep));
+        problems.extend(
+            disks.filter_map(|disk| of_disk(disk, &node.name, evidence.lost_objects)).map(keep),
+        );
     }
     problems
 }
@@ -182,7 +186,7 @@ fn offline(NodeStatus { node, name, address, .. }: &NodeStatus) -> Problem {
     problem(Degraded, format!("{name} does not respond at {address}"), remedy)
 }
 
-fn of_disk(disk: &DiskInfo, node: &str) -> Option<Problem> {
+fn of_disk(disk: &DiskInfo, node: &str, lost_objects: u64) -> Option<Problem> {
     let id = &disk.disk;
     let condition = match &*disk.state {
         "draining" if disk.free_bytes.is_none() => "is offline",
@@ -197,6 +201,7 @@ fn of_disk(disk: &DiskInfo, node: &str) -> Option<Problem> {
         _ => "is offline",
     };
     let remedy = match (&*disk.state, disk.slots) {
+        ("dead", _) if lost_objects > 0 => "it may hold shards of the lost objects, and rejoins if it works again; a removed disk cannot rejoin, so remove or replace it only if it is destroyed".to_owned(),
         ("dead", 0) => format!("its data has been rebuilt; run `ashlar disk remove {id}`"),
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
         ("dead", _) => format!(
@@ -309,9 +314,8 @@ fn problem(severity: Health, summary: impl Into<String>, remedy: impl Into<Strin
 mod tests {
     use super::*;
 
-    #[test]
-    fn damaged_shards_are_not_promised_to_be_repairable() {
-        let disk = DiskInfo {
+    fn damaged_disk() -> DiskInfo {
+        DiskInfo {
             disk: "d1".to_owned(),
             node: "1".to_owned(),
             zone: String::new(),
@@ -325,8 +329,20 @@ mod tests {
             leaving: 0,
             arriving: 0,
             directory: None,
-        };
-        let found = of_disk(&disk, "one").expect("damage is a problem");
+        }
+    }
+
+    #[test]
+    fn a_dead_disk_is_not_called_rebuilt_while_objects_are_lost() {
+        let disk = DiskInfo { state: "dead".to_owned(), slots: 0, ..damaged_disk() };
+        let remedy = |lost| of_disk(&disk, "one", lost).expect("it is a problem").remedy;
+        assert!(remedy(0).contains("`ashlar disk remove d1`"));
+        assert!(remedy(1).contains("rejoins") && !remedy(1).contains("rebuilt"));
+    }
+
+    #[test]
+    fn damaged_shards_are_not_promised_to_be_repairable() {
+        let found = of_disk(&damaged_disk(), "one", 0).expect("damage is a problem");
         assert!(found.summary.ends_with("some objects may be unreadable"), "{}", found.summary);
         assert!(found.remedy.contains("`ashlar cluster lost`"), "{}", found.remedy);
     }
