@@ -211,7 +211,7 @@ fn of_disk(disk: &DiskInfo, node: &str, lost_objects: u64) -> Option<Problem> {
             "shards are repaired automatically if enough others are intact; if this persists, run `ashlar cluster audit` and list the lost objects with `ashlar cluster lost`; if damage recurs, run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
         ),
         _ => format!(
-            "check the device and its mount and restart the node, or run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
+            "check the device and its mount, and restart the node unless the device hangs; or run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
         ),
     };
     Some(problem(
