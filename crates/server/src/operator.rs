@@ -7,6 +7,7 @@ mod client;
 pub mod detach;
 pub mod disk_add;
 pub mod disk_replace;
+mod last_shards;
 pub(crate) mod link;
 mod map_json;
 pub mod node_removal;

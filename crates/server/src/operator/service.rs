@@ -150,7 +150,11 @@ impl OperatorService {
                 vec![format!("the metadata archive has not moved yet ({why}): retry in a moment")];
             return Ok(DisksChange { refusals, ..DisksChange::default() });
         }
-        let held = retention::removal_refusal(&self.client, asked).await;
+        let held = if asked.step == DiskStep::Lose {
+            Box::pin(crate::operator::last_shards::refusal(&self.client, &asked.disks)).await
+        } else {
+            retention::removal_refusal(&self.client, asked).await
+        };
         if let Some(refusal) =
             held.map_err(|failure| Status::failed_precondition(failure.to_string()))?
         {

@@ -5,6 +5,7 @@ use ashlar_api::Empty;
 use ashlar_api::losses::{ACCEPT_LOST, LIST_LOST, LostPage, SelectLost};
 use ashlar_api::status::{Health, STATUS, Status};
 use ashlar_control::data::audit::DiskStates;
+use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
 use ashlar_host::{Fault, Operation, Trouble};
 use ashlar_server::operator::{Member, stop_check};
 use ashlar_types::*;
@@ -144,6 +145,24 @@ async fn the_stop_check_probes_the_disks_itself() {
     assert!(test.can_stop("node-2").await);
     test.fail_probes(0);
     assert!(!test.can_stop("node-2").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_shards_of_a_degraded_write_are_not_given_up_silently() {
+    let test = Fixture::new().await;
+    test.put("before").await;
+    test.fail(0, Operation::Sync);
+    test.put("during").await;
+    let mut disks = Vec::new();
+    for machine in &test.cluster.machines[1..3] {
+        let data = machine.node().data().unwrap();
+        let disk = data.disks()[0].id;
+        data.put_out(disk, "unplugged").await;
+        disks.push(disk);
+    }
+    let lose = ChangeDisks { disks, step: DiskStep::Lose, dry_run: true };
+    let refusals = test.member.change_disks(&lose).await.unwrap().refusals;
+    assert!(refusals.iter().any(|why| why.contains("await repair")), "{refusals:?}");
 }
 
 #[tokio::test(start_paused = true)]
