@@ -12,6 +12,7 @@ use std::time::Duration;
 const SLOW: Duration = Duration::from_secs(1);
 /// A node reports a disk as hung before an operation reaches this age.
 const HUNG: Duration = Duration::from_secs(11);
+const BRIEF_TIMEOUT: Duration = Duration::from_millis(300);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub(super) fn add(routes: &mut Routes) {
@@ -20,6 +21,12 @@ pub(super) fn add(routes: &mut Routes) {
         let replies = ask_all(&services, &services.client.map(), &LOCAL_DISK_HEALTH).await;
         Ok(replies.into_iter().flatten().flatten().collect())
     });
+}
+
+/// Probes all disks. This reveals I/O errors, but does not wait for hung disks or offline nodes.
+pub(super) async fn probe_briefly(services: &Services) {
+    let map = services.client.map();
+    let _late = services.host.clock.timeout(BRIEF_TIMEOUT, is_any_slow(services, &map)).await;
 }
 
 /// Probes all disks, and waits until each has responded or counts as hung.

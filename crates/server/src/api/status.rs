@@ -38,6 +38,7 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 async fn status(services: Arc<Services>, review: Arc<PolicyReview>) -> Result<Status, ApiError> {
+    Box::pin(disk_health::probe_briefly(&services)).await;
     let Report { mut status, .. } = Box::pin(gather(&services)).await;
     if status.has_quorum {
         status.problems.extend(review.notes(&services).await);

@@ -139,12 +139,14 @@ async fn an_audit_does_not_count_disks_that_failed_their_probe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_stop_check_probes_the_disks_itself() {
+async fn the_stop_check_and_the_status_probe_the_disks() {
     let test = Fixture::new().await;
     test.put("key").await;
     assert!(test.can_stop("node-2").await);
     test.fail_probes(0);
     assert!(!test.can_stop("node-2").await);
+    test.fail_probes(1);
+    assert_eq!(test.status().await.health, Health::Critical);
 }
 
 #[tokio::test(start_paused = true)]
