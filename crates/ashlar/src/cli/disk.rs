@@ -53,7 +53,7 @@ enum DiskVerb {
         /// Check whether the change is allowed, without making it.
         #[arg(long)]
         dry_run: bool,
-        /// Proceed even if data is permanently lost. This cannot be undone.
+        /// Proceed even if data is lost. The loss is permanent unless the disk works again before it is removed.
         #[arg(long)]
         accept: bool,
     },

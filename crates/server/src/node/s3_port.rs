@@ -154,6 +154,7 @@ mod tests {
     #[tokio::test]
     async fn l1_streams_find_in_the_client_the_memory_that_the_s3_port_gives_them() {
         let enrolled = Enrolled {
+            root_key_rotated_ms: 0,
             identity: Identity::new(ClusterId(7), NodeId(1)),
             founding: None,
             seeds: Vec::new(),
