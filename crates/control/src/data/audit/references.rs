@@ -8,13 +8,16 @@ use std::collections::BTreeSet;
 
 const PAGE_ENTRIES: u32 = 500;
 
-/// The `candidates` that the metadata references. While garbage is held, that includes the garbage queues.
+/// The `candidates` that the metadata references. It includes those that a hold may cover.
 pub(crate) async fn referenced(
     client: &Client,
     candidates: &BTreeSet<ExtentId>,
 ) -> Result<BTreeSet<ExtentId>> {
-    let mut found = BTreeSet::new();
-    for stage in [Stage::Objects, Stage::Garbage] {
+    let held_below = client.holds().await?.sessions_below();
+    let mut found: BTreeSet<_> =
+        candidates.iter().copied().filter(|extent| extent.session < held_below).collect();
+    // References move in this order, so none can pass the scan.
+    for stage in [Stage::Parts, Stage::Objects, Stage::Garbage] {
         if stage == Stage::Garbage && client.holds().await?.all().is_empty() {
             break;
         }
