@@ -15,6 +15,7 @@ pub mod kept_map;
 pub mod membership;
 pub(crate) mod mounts;
 pub(crate) mod new_node;
+pub(crate) mod newer_source;
 pub(crate) mod outage;
 pub(crate) mod probe;
 mod range_health;

@@ -106,6 +106,11 @@ impl Plan {
         })
     }
 
+    /// Whether a redone recovery returns to an earlier cluster map, which may not locate the data of later backups. Blocks.
+    pub fn reverts_placement(&self, host: &Host) -> bool {
+        matches!(self.map_to_restore(host), Ok(Some(map)) if map.epoch < self.reached())
+    }
+
     /// Carries out the action. Returns `None` unless that is a restore.
     pub async fn execute(&self, host: &Host) -> Result<Option<Installed>> {
         match &self.action {
@@ -145,6 +150,10 @@ impl Plan {
             }
         }
         let sources = self.examine(host)?;
+        if let Some((from, salvage)) = self.request.from_generation.zip(self.salvage.as_ref()) {
+            let newest = salvage.generation;
+            ensure!(from <= newest, "--from-generation {from}: the newest generation is {newest}");
+        }
         if let Some(salvage) = self.salvage.as_ref().filter(|salvage| salvage.has_quorum())
             && running.is_none_or(|(generation, _)| generation <= salvage.generation)
         {

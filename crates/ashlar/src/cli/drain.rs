@@ -186,7 +186,7 @@ pub(crate) async fn wait(
     drop(progress);
     if !how.json {
         println!(
-            "all slots have moved: {} copied across the cluster, {} originally on the disks; the old copies are deleted within a minute",
+            "all slots have moved: {} copied across the cluster, {} originally on the disks; the old copies are deleted within a minute, unless a recovery hold keeps them",
             bytes(copied),
             bytes(change.bytes)
         );

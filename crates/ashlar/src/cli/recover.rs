@@ -57,7 +57,7 @@ pub(crate) async fn run(host: Host, args: RecoverArgs) -> Result<()> {
     request.from_generation = args.from_generation;
     let plan = recover::plan(&host, request).await?;
     plan.problems.iter().for_each(|problem| println!("Skipped: {problem}"));
-    if matches!(plan.action, Action::Restore(_) | Action::Contribute(_)) {
+    if matches!(plan.action, Action::Restore(_) | Action::Contribute(_) | Action::Refuse(_)) {
         for (node, disk) in plan.absent_disks(&host) {
             println!(
                 "Not examined: disk {disk} of {node}. Unless it is lost, mount and list it: it may hold much newer metadata."
@@ -67,6 +67,9 @@ pub(crate) async fn run(host: Host, args: RecoverArgs) -> Result<()> {
     println!("{}", describe(&plan)?);
     if plan.lacks_hold() {
         println!("{NO_HOLD}");
+    }
+    if plan.reverts_placement(&host) {
+        println!("{OLD_MAP}");
     }
     if args.dry_run || plan.action == Action::Nothing {
         println!("Nothing was changed.");
@@ -205,7 +208,9 @@ const LOSSY: &str = "A single surviving replica can lack the last acknowledged w
     Check the root's last change: if it is more than a few minutes before the failure, these sources are outdated.";
 const CONFIRM: &str = "Repeat any lost changes to keys, policies and object locks, then run `ashlar cluster confirm-restore`. \
     Until then only the root key works and lifecycle rules are paused.";
-const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, run `ashlar cluster snapshot release --recovery`. \
+const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, and `ashlar status` reports no newer metadata, run `ashlar cluster snapshot release --recovery`. \
     Until then the data from before the recovery stays on the disks, even if it is deleted or moved. Backups keep their own holds.";
 const NO_HOLD: &str = "Warning: found no hold for that generation. If it was released, objects that were deleted, overwritten, \
     re-encoded or moved since will be unreadable.";
+const OLD_MAP: &str = "Warning: disks and placement groups return to their state in that generation. Backups saved since may \
+    become unreadable despite their holds, so first copy any objects that you need from the running cluster.";

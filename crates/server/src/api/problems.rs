@@ -202,7 +202,7 @@ fn of_disk(disk: &DiskInfo, node: &str, lost_objects: u64) -> Option<Problem> {
     };
     let remedy = match (&*disk.state, disk.slots) {
         ("dead", _) if lost_objects > 0 => "it may hold shards of the lost objects, and rejoins if it works again; a removed disk cannot rejoin, so remove or replace it only if it is destroyed".to_owned(),
-        ("dead", 0) => format!("its data has been rebuilt; run `ashlar disk remove {id}`"),
+        ("dead", 0) => format!("its slots have been rebuilt; unless it may hold objects whose loss you accepted, run `ashlar disk remove {id}`"),
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
         ("dead", _) => format!(
             "it rejoins with its data if it works again; otherwise run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
@@ -286,6 +286,9 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
         let remedy = match text.split(':').next() {
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"
+            }
+            Some("newer metadata") => {
+                "stop the nodes and repeat the recovery with all disks; releasing its hold gives up the newer metadata"
             }
             Some("master key") => "run `ashlar master-key status`",
             Some("metadata copies") => {

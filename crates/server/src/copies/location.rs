@@ -226,6 +226,6 @@ pub(super) fn set_aside(disk: &dyn Disk, node_dir: &Path) -> io::Result<()> {
     let mut names = (1..=u32::MAX).map(|number| node_dir.join(format!("{REPLACED}{number}")));
     let kept = names.find(|path| !disk.exists(path)).ok_or(io::ErrorKind::AlreadyExists)?;
     disk.rename(&meta, &kept)?;
-    tracing::info!(dir = %kept.display(), "kept outdated metadata; delete it when the cluster is healthy");
+    tracing::info!(dir = %kept.display(), "set metadata aside; `ashlar recover` can use it, so keep it until the cluster is healthy and has no recovery hold");
     disk.sync_dir(node_dir)
 }

@@ -52,6 +52,15 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
     let duty = duties(parts, best_profile)?;
     start_member(runner, &duty, &setup.enrolled.identity, setup.address.clone());
     runner.spawn_graceful("copy the holds", parts.services.hold_copies.clone().run());
+    if let Some(data) = services.data.clone() {
+        let watch = crate::member::newer_source::watch(
+            host.clone(),
+            client.clone(),
+            data,
+            readiness.clone(),
+        );
+        runner.spawn("look for newer metadata", watch);
+    }
     if config.has(Role::Meta) {
         runner.start(Remover { client: client.clone(), member: services.member.clone() });
     }

@@ -151,6 +151,27 @@ async fn o4_the_newest_root_key_outlasts_a_recovery_from_an_outdated_replica() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn o1_a_node_reports_that_it_has_newer_metadata_than_the_recovery_used() {
+    let mut access = Access::start().await;
+    sleep_ms(10_000).await;
+    let store = &mut access.store;
+    store.kill(&[2, GATEWAY]).await;
+    store.cluster.machines[GATEWAY].boot().await;
+    sleep_ms(30_000).await;
+    store.kill(&[0, 1, GATEWAY]).await;
+    for index in [0, 1] {
+        store.remove(index, &store.cluster.machines[index].config.meta_dir());
+    }
+    store.recover(2, alone).await;
+    store.boot(&ALL).await;
+    let reports = |index: usize| {
+        store.cluster.machines[index].node().remarks().concat().contains("--from-generation 0")
+    };
+    until("node 1 reports its metadata", async || reports(0)).await;
+    assert!(!reports(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn o4_the_newest_root_key_outlasts_the_restore_of_a_backup() {
     let mut access = Access::start().await;
     access.rotate_root_key().await;

@@ -113,6 +113,7 @@ Next steps:
 1. On every other metadata node, move the `meta` directory away. Keep the file `meta.founded`.
 2. Start all nodes. Keep this node running until `ashlar range ls` shows that the others have resynced.
 3. Run `ashlar cluster audit` to count objects whose data was deleted after the backup.
+4. Repeat later changes to keys, policies and object locks, then run `ashlar cluster confirm-restore`.
 A backup does not contain the master key. If `ashlar master-key status` reports it missing, only the root key works,
 and SSE-S3 and SSE-KMS objects are unreadable, until you run `ashlar master-key import FILE`.
 Data written after the backup stays on the disks until you run `ashlar cluster snapshot release --recovery`.
