@@ -5,13 +5,14 @@
 
 use crate::operator::client::Member;
 use crate::operator::node_removal::{self, InTheWay, may_go_on, strike_off};
+use crate::operator::views::status_of;
 use anyhow::Result;
 use ashlar_api::topology::RemovalInfo;
 use ashlar_client::{Client, Failure};
-use ashlar_control::ops::disk_change::slots_on;
+use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep, slots_on};
 use ashlar_control::ops::replica_change::ChangeReplicas;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
-use ashlar_types::{Removal, SETTINGS_VERSIONS};
+use ashlar_types::{DiskId, DiskState, INCIDENT_VERSIONS, Removal, SETTINGS_VERSIONS};
 use std::time::Duration;
 
 /// Whether all nodes run a release that has scheduled removals.
@@ -77,7 +78,9 @@ impl Remover {
     async fn advance(&self, removal: Removal) -> Result<()> {
         use node_removal::Next::{Refuse, StrikeOffDisks, StrikeOffNode, Wait};
         let disks = match removal {
-            Removal::Disk(disk) if slots_on(&self.client.map(), disk) > 0 => return Ok(()),
+            Removal::Disk(disk) if slots_on(&self.client.map(), disk) > 0 => {
+                return self.rebuild_if_failed(disk).await;
+            }
             Removal::Disk(disk) => vec![disk],
             Removal::Node(node) => {
                 match node_removal::look(&self.member, node).await?.map(|left| left.next()) {
@@ -94,5 +97,24 @@ impl Remover {
             }
         };
         may_go_on(&strike_off(&self.member, disks).await?)
+    }
+
+    /// A drain reads from its disk, so it stops if the disk fails. A rebuild does not, and the disk rejoins if it recovers.
+    async fn rebuild_if_failed(&self, disk: DiskId) -> Result<()> {
+        let map = self.client.map();
+        let is_draining = map.disks.get(&disk).is_some_and(|it| it.state == DiskState::Draining);
+        if !is_draining || self.client.is_readable(disk) {
+            return Ok(());
+        }
+        let pings = self.client.ping_nodes(&map).await;
+        let status = pings.iter().find_map(|ping| status_of(ping, disk));
+        if status.is_some_and(|status| !status.opening && (status.out || status.silent))
+            && self.client.apply_versions().await?.root >= INCIDENT_VERSIONS.root
+        {
+            let lose = ChangeDisks { disks: vec![disk], step: DiskStep::Lose, dry_run: false };
+            let refusals = self.member.change_disks(&lose).await?.refusals.join("; ");
+            anyhow::ensure!(refusals.is_empty(), "cannot rebuild disk {disk}: {refusals}");
+        }
+        Ok(())
     }
 }
