@@ -68,6 +68,7 @@ pub(crate) async fn release(member: &Member, args: ReleaseArgs, json: bool) -> R
 }
 
 /// An operator who is finishing a recovery may not mean to give up a backup.
+#[expect(clippy::print_stderr, reason = "the question must not mix with JSON output")]
 async fn confirm_release_of_all(api: &ApiClient) -> Result<()> {
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(());
