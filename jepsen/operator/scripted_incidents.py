@@ -16,7 +16,7 @@ from store import Store
 HUNG_DISK_GAP_SECONDS_MAX = 15
 
 
-@script
+@deep
 def a_backup_stays_restorable_across_a_recovery(store: Store) -> None:
     incidents.deploy(store, 1, 3, Disk)
     with rollbacks.restored_afterwards(store):
@@ -34,7 +34,7 @@ def a_backup_stays_restorable_across_a_replacement(store: Store) -> None:
     oracle.expect_healthy(store)
 
 
-@script
+@deep
 def a_second_recovery_undoes_overwrites(store: Store) -> None:
     incidents.deploy(store, 1, 3, Disk)
     with rollbacks.recovered_twice(store):
@@ -111,7 +111,7 @@ def writes_resume_while_the_first_disk_hangs(store: Store) -> None:
     assert seconds <= HUNG_DISK_GAP_SECONDS_MAX, f"writes resumed after {seconds:.1f} s"
 
 
-@script
+@deep
 def a_root_key_revoked_while_a_node_is_stopped_stays_revoked(store: Store) -> None:
     incidents.deploy(store, 3, 1, Disk)
     revocations.revoke_and_recover(store, is_root=True, stopped=store.nodes[2:], age_seconds=steps.ARCHIVE_SECONDS)
