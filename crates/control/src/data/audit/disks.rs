@@ -16,7 +16,7 @@ const DISKS_AT_ONCE: usize = 32;
 pub(super) enum Standing {
     /// It is there.
     Present(DiskId),
-    /// Its record says that it is missing, its disk was given up, or its group was struck off.
+    /// Its record says that it is missing, its disk was given up, or its group was removed.
     Missing,
     /// Its disk is dead, but may return.
     OnDeadDisk,
