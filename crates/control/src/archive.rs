@@ -14,9 +14,8 @@ mod storage;
 mod writer;
 
 use crate::worker::runner::Runner;
-use ashlar_admin::Readiness;
 use ashlar_client::Client;
-use ashlar_host::Host;
+use ashlar_host::{Host, Readiness};
 use ashlar_meta::MetaNode;
 use ashlar_node::DataNode;
 use ashlar_types::{DiskId, DiskState, NodeId, RangeId, Versioned, decode, encode};

@@ -3,7 +3,6 @@
 pub mod archive;
 pub mod buckets;
 pub mod data;
-#[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
 pub mod ops;
 pub mod overview;

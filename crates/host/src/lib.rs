@@ -23,6 +23,7 @@ mod places;
 mod platform;
 mod random;
 mod read_only_disk;
+mod readiness;
 mod sim;
 mod sim_disk;
 mod tasks;
@@ -42,6 +43,7 @@ pub use pace::{Pace, PaceLimits, TooSlow};
 pub use places::Place;
 pub use random::{Random, RealRandom, SeededRandom};
 pub use read_only_disk::ReadOnlyDisk;
+pub use readiness::Readiness;
 pub use sim::{
     DiskConduct, DiskPace, Fabric, Life, Odds, Passage, SimHost, Traffic, WallSkew, Weather,
 };

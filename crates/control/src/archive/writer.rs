@@ -3,7 +3,7 @@
 use super::peers::Peers;
 use super::progress::{LedRange, Progress};
 use super::sender::Sender;
-use ashlar_admin::Readiness;
+use ashlar_host::Readiness;
 use ashlar_meta::MetaNode;
 use ashlar_types::{DiskId, RangeId, bug};
 use futures::StreamExt;

@@ -39,9 +39,8 @@ pub use stop::CanStop;
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use anyhow::{Context, Result};
-use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
-use ashlar_host::{Host, Monotonic};
+use ashlar_host::{Host, Monotonic, Readiness};
 use ashlar_node::DataNode;
 use ashlar_types::{Cause, ClusterMap, Interval, Job, NodeId, WorkKind, decode};
 use censuses::Censuses;

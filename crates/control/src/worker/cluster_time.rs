@@ -8,9 +8,8 @@
 
 use crate::worker::leading::Leading;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
-use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
-use ashlar_host::{Host, Monotonic};
+use ashlar_host::{Host, Monotonic, Readiness};
 use ashlar_types::{Node, Role, RootOp};
 use futures::future::join_all;
 use std::time::Duration;

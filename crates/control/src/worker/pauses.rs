@@ -2,8 +2,8 @@
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use crate::worker::work::Work;
-use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
+use ashlar_host::Readiness;
 use ashlar_node::DataNode;
 use ashlar_types::{PAUSE_APPLY_VERSION, Pause, Pauses, WorkKind};
 use std::sync::Arc;

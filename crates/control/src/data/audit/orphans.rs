@@ -7,9 +7,8 @@
 
 use super::protocol::Peers;
 use super::report::AuditReport;
-use ashlar_admin::Readiness;
 use ashlar_client::Client;
-use ashlar_host::Monotonic;
+use ashlar_host::{Monotonic, Readiness};
 use ashlar_types::{BucketId, ClusterMap, ExtentId, NodeId, Orphan, RangeDescriptor, RangeId, bug};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;

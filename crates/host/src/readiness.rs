@@ -73,7 +73,8 @@ impl Readiness {
         *self.outage.lock() = reason;
     }
 
-    pub(crate) fn outage(&self) -> Option<String> {
+    /// The reason why the cluster cannot serve objects, if any.
+    pub fn outage(&self) -> Option<String> {
         self.outage.lock().clone()
     }
 
