@@ -51,8 +51,8 @@ def parse_arguments() -> argparse.Namespace:
 
 def find_program(name: str, path: str | None) -> Path:
     if path is None:
-        subprocess.run(["cargo", "build", "--release", "--locked", "-p", name], cwd=pages.ROOT, check=True)
-        path = str(pages.ROOT / "target/release" / name)
+        subprocess.run(["cargo", "build", "--profile", "dist", "--locked", "-p", name], cwd=pages.ROOT, check=True)
+        path = str(pages.ROOT / "target/dist" / name)
     found = shutil.which(path)
     if found is None:
         raise RuntimeError(f"{path} not found; install it as docs/benchmarks.md describes, or give --{name}")

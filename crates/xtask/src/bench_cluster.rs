@@ -4,7 +4,7 @@
 use crate::bench::{append, described, facts, write_page};
 use crate::demo::Demo;
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::stages::build_release;
+use crate::stages::build_dist;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -95,7 +95,7 @@ const MOVES: [Row; 5] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    build_release(&[PROGRAM])?;
+    build_dist(&[PROGRAM])?;
     let mut line = facts()?;
     line["cluster"] = json!(true);
     for (field, arguments) in PARTS {
@@ -109,7 +109,7 @@ pub(crate) fn run() -> Result<()> {
 fn on_a_demo(arguments: &str) -> Result<Value> {
     let place = Path::new(PLACE);
     let args = ["--processes", "--no-internal-tls", "--port", "9400"];
-    let demo = Demo::start(Path::new("target/release/ashlar"), place, &args)?;
+    let demo = Demo::start(Path::new("target/dist/ashlar"), place, &args)?;
     let measured = measure(PROGRAM, &format!("{arguments} --demo-json {}", demo.json.display()));
     // its nodes are processes of their own: only a stop ends them
     let stopped = demo.stop();

@@ -36,7 +36,7 @@ const ROWS: [Row; 8] = [
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
     Program::Optimised.build()?;
-    cargo("build --release -p ashlar-check --example million")?;
+    cargo("build --profile dist -p ashlar-check --example million")?;
     let mut line = facts()?;
     line["jepsen"] = json!(true);
     let seeds: Vec<u64> = SEEDS.collect();

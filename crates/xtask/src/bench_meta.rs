@@ -3,7 +3,7 @@
 
 use crate::bench::{append, described, facts, write_page};
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::stages::build_release;
+use crate::stages::build_dist;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -152,7 +152,7 @@ const ROWS: [Row; 23] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    build_release(&["ashlar-meta-bench", "ashlar-catalog-bench", "ashlar-icount"])?;
+    build_dist(&["ashlar-meta-bench", "ashlar-catalog-bench", "ashlar-icount"])?;
     let mut line = facts()?;
     line["plane"] = json!(true);
     for (field, program, arguments) in PARTS {
@@ -165,7 +165,7 @@ pub(crate) fn run() -> Result<()> {
 impl Long {
     /// Measures, and writes both files.
     pub(crate) fn run(&self) -> Result<()> {
-        build_release(&[self.program])?;
+        build_dist(&[self.program])?;
         let mut line = facts()?;
         line[self.field] = measure(self.program, self.arguments)?;
         append(&line)?;

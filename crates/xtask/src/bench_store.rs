@@ -2,7 +2,7 @@
 
 use crate::bench::{append, described, facts, write_page};
 use crate::goals::{Goal, Row, at, measure, row, table};
-use crate::stages::build_release;
+use crate::stages::build_dist;
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -75,7 +75,7 @@ const ROWS: [Row; 21] = [
 
 /// Measures, and writes both files.
 pub(crate) fn run() -> Result<()> {
-    build_release(&[PROGRAM])?;
+    build_dist(&[PROGRAM])?;
     let mut line = facts()?;
     line["store"] = json!(true);
     for (field, arguments) in PARTS {

@@ -13,7 +13,8 @@ use std::path::Path;
 use std::process::Command;
 
 const DEV: &str = "target/debug/ashlar";
-pub(crate) const RELEASE: &str = "target/release/ashlar";
+const RELEASE: &str = "target/release/ashlar";
+pub(crate) const DIST: &str = "target/dist/ashlar";
 /// Where the program lies that stands for the next release.
 const NEXT: &str = "target/jepsen/ashlar-next";
 /// The released commits, newest first.
@@ -81,11 +82,10 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
 }
 
 /// The deep tier's rolling upgrade, from a release to the binary under test.
-pub(crate) fn upgrade_from(release: Release) -> Result<Command> {
-    build_released(release)?;
+pub(crate) fn upgrade_from(release: Release) -> Command {
     let mut harness = Command::new("target/debug/ashlar-chaos");
     harness.args(["rolling-upgrade", "--seed", "1", "--ashlar", DEV, "--from", release.binary]);
-    Ok(harness)
+    harness
 }
 
 /// What the harness is told besides what was asked; builds what that names.
@@ -96,7 +96,8 @@ pub(crate) fn besides(asked: &[&str]) -> Result<Vec<&'static str>> {
     }
     if needs_next(asked) {
         build_released(RELEASES[0])?;
-        build_next(asked.iter().chain(&more).any(|arg| arg.ends_with(DEV)))?;
+        let is_tested = |program: &&str| asked.iter().chain(&more).any(|arg| arg.ends_with(program));
+        build_next([DEV, DIST].into_iter().find(is_tested).unwrap_or(RELEASE))?;
         more.extend(["--from", RELEASES[0].binary, "--to", NEXT, "--must-raise"]);
     }
     Ok(more)
@@ -117,11 +118,11 @@ fn needs_next(asked: &[&str]) -> bool {
 }
 
 /// Builds it like the program under test and puts it aside: the build without the feature takes its place.
-fn build_next(is_dev: bool) -> Result<()> {
-    let (build, built) = match is_dev {
-        // with the features that the dependencies have already
-        true => ("build --workspace --bin ashlar --example million", DEV),
-        false => ("build --release -p ashlar", RELEASE),
+fn build_next(built: &str) -> Result<()> {
+    let build = match built {
+        DEV => "build",
+        DIST => "build --profile dist",
+        _ => "build --release",
     };
     cargo(&format!("{build} --features ashlar/next-release"))?;
     fs::create_dir_all("target/jepsen")?;
@@ -130,15 +131,17 @@ fn build_next(is_dev: bool) -> Result<()> {
 }
 
 /// Builds a release in its own directory, unless its binary exists.
-fn build_released(release: Release) -> Result<()> {
+pub(crate) fn build_released(release: Release) -> Result<()> {
     let binary = release.binary;
     if Path::new(binary).exists() {
         return Ok(());
     }
     let source = &format!("{binary}-source");
     release.export(source).with_context(|| format!("no prebuilt binary at {binary}"))?;
+    // These releases do not have the settings in their profiles.
+    let settings = "--config profile.dev.codegen-units=1 --config profile.dev.debug=false --config build.incremental=false";
     cargo(&format!(
-        "build --manifest-path {source}/Cargo.toml --target-dir {source}/target -p ashlar"
+        "build --manifest-path {source}/Cargo.toml --target-dir {source}/target -p ashlar {settings}"
     ))?;
     fs::rename(format!("{source}/{DEV}"), binary).context("cannot store the released binary")?;
     Ok(fs::remove_dir_all(source)?)

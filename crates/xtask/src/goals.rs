@@ -46,7 +46,7 @@ pub(crate) fn at(run: &Value, path: &str) -> f64 {
 /// Runs a program of a release build; what it says.
 pub(crate) fn measure(program: &str, arguments: &str) -> Result<Value> {
     println!("{program} {arguments}");
-    let output = Command::new(format!("target/release/{program}"))
+    let output = Command::new(format!("target/dist/{program}"))
         .args(arguments.split_whitespace())
         .output()
         .with_context(|| format!("starting {program}"))?;

@@ -23,6 +23,12 @@ const UNOPTIMISED: &str =
     "--config profile.dev.opt-level=0 --config profile.dev.package.\"*\".opt-level=0";
 const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow";
 
+/// Builds the tool and the cached descriptions of the releases.
+pub(crate) fn prepare(releases: &[Release]) -> Result<()> {
+    install_tool()?;
+    releases.iter().try_for_each(|&release| document_release(release).map(drop))
+}
+
 /// Fails with every breaking change that is not permitted.
 pub(crate) fn check(releases: &[Release]) -> Result<()> {
     let permitted = fs::read_to_string(PERMITTED).context(PERMITTED)?;

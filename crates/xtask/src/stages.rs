@@ -41,10 +41,10 @@ pub(crate) fn build(program: &str) -> Result<()> {
     cargo(&format!("build --workspace --bin {program} --example million"))
 }
 
-/// Builds the release, and programs that measure it. Alone these would choose other features of the dependencies: much would be
-/// built again, and measured as no release has it.
-pub(crate) fn build_release(programs: &[&str]) -> Result<()> {
-    cargo(&format!("build --release -p ashlar -p {}", programs.join(" -p ")))
+/// Builds the binary and these programs with the `dist` profile, in one command so that they share their dependencies.
+pub(crate) fn build_dist(programs: &[&str]) -> Result<()> {
+    let packages: String = programs.iter().flat_map(|program| [" -p ", program]).collect();
+    cargo(&format!("build --profile dist -p ashlar{packages}"))
 }
 
 /// Runs cargo with these arguments.
@@ -54,16 +54,12 @@ pub(crate) fn cargo(args: &str) -> Result<()> {
     Ok(())
 }
 
-/// Cargo with the settings that minimise the CPU time of a test build: one codegen unit per crate saves a third, no debug
-/// information a tenth, and the wrapper leaves most test executables unoptimised. Rustdoc warnings are errors.
+/// Cargo with a wrapper that leaves most test executables unoptimised. Rustdoc warnings are errors.
+///
+/// Nothing here may change Cargo's fingerprints, or `cargo run` and xtask would each compile everything.
 pub(crate) fn cargo_command(args: &str) -> Command {
     let mut command = Command::new("cargo");
-    command.args(args.split(' ')).envs([
-        ("RUSTDOCFLAGS", "-D warnings"),
-        ("CARGO_INCREMENTAL", "0"),
-        ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
-        ("CARGO_PROFILE_DEV_DEBUG", "false"),
-    ]);
+    command.args(args.split(' ')).env("RUSTDOCFLAGS", "-D warnings");
     // `cargo run` sets these for xtask. The build script of `ring` watches them, so they would invalidate other builds.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -71,10 +67,10 @@ pub(crate) fn cargo_command(args: &str) -> Command {
             command.env_remove(&name);
         }
     }
-    if !args.contains("--release")
+    if std::env::var_os("RUSTC_WRAPPER").is_none()
         && let Ok(wrapper) = std::path::absolute(".ci/rustc")
     {
-        command.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
+        command.env("RUSTC_WRAPPER", wrapper);
     }
     command
 }

@@ -1,11 +1,11 @@
 //! House rules that no compiler knows.
 //!
-//! Every crate has a README; no file in the repository exceeds 1 MiB, but for histories of the last full run, which have a
+//! Every crate has a README; no file in the repository exceeds 1 MiB, but for histories of the last chaos run, which have a
 //! bound together; nothing is left to do in code; every format page is named by the code that tests its bytes; no path
 //! of one particular machine is written down; every page of the book is in its summary; no debug assertion is written where
 //! the profiles leave it out.
 
-use crate::full_run::{KEPT, KEPT_BYTES_MAX};
+use crate::verify::histories::{BYTES_MAX as KEPT_BYTES_MAX, DIR as KEPT};
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::{MetadataCommand, Package};
 use std::fs;
