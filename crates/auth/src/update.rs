@@ -2,13 +2,16 @@
 
 use crate::{Auth, Directory};
 use ashlar_client::Failure;
+use ashlar_host::Monotonic;
 use ashlar_s3::SecretKey;
 use ashlar_s3::access::Caller;
 use ashlar_types::identity::{AccessKey, Account, Entity, EntityKind, IdentityChange};
 use ashlar_types::journal::{CHANGE_BYTES_MAX, CHANGES_MAX, IdentityOp};
 use ashlar_types::{RootRefusal, encode};
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{MutexGuard, OwnedSemaphorePermit};
 
 /// How long a transaction may queue and retry after conflicts.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -49,6 +52,14 @@ impl IntoIterator for Changes {
     }
 }
 
+/// The right to run a transaction on this node.
+struct Turn<'a> {
+    deadline: Monotonic,
+    /// Released at the commit, while the account's permit is held until the changes take effect.
+    node: Option<MutexGuard<'a, ()>>,
+    _account: Option<OwnedSemaphorePermit>,
+}
+
 impl Auth {
     /// A handle whose updates cannot grow the caller's account beyond its quota.
     ///
@@ -66,37 +77,72 @@ impl Auth {
         &self,
         mut plan: impl FnMut(&Directory, &mut Changes) -> Result<T, E>,
     ) -> Result<T, E> {
-        let clock = &self.0.host.clock;
-        let deadline = clock.now() + CONFLICT_TIMEOUT;
-        Box::pin(self.0.client.await_journal()).await?;
-        // An account has at most one transaction in the queue below, so it cannot delay the others for long.
-        let account = self.1.as_deref();
-        let _account_turn = match account.map(|id| self.0.updating_accounts.of(id)) {
-            Some(queue) => Some(
-                clock.timeout(CONFLICT_TIMEOUT, queue.acquire_owned()).await.map_err(|_| busy())?,
-            ),
-            None => None,
-        };
-        // Local transactions take turns, so that only different nodes conflict.
-        let turn =
-            clock.timeout(CONFLICT_TIMEOUT, self.0.updating.lock()).await.map_err(|_| busy())?;
-        while clock.now() < deadline {
-            Box::pin(self.catch_up()).await?;
-            let (directory, mut changes) = (self.last_known(), Changes::default());
-            let (base, value) = (directory.revision, plan(&directory, &mut changes)?);
-            if let Some(account) = account {
-                directory.check_quota(account, &changes.0).map_err(Failure::Root)?;
-            }
-            drop(directory);
-            let governs_access = changes.0.iter().any(|change| change.key().0.governs_access());
-            if Box::pin(self.commit(base, changes)).await? {
-                drop(turn);
-                // Also without changes: this may be the retry of a change that is not acknowledged yet.
-                self.0.client.await_change(governs_access).await?;
+        // Every caller instantiates this function, so the work is in boxed, non-generic steps.
+        let mut turn = self.await_turn().await?;
+        loop {
+            let (directory, mut changes) = (self.begin(&turn).await?, Changes::default());
+            let value = plan(&directory, &mut changes)?;
+            if self.finish(&mut turn, directory, changes).await? {
                 return Ok(value);
             }
         }
-        Err(busy().into())
+    }
+
+    fn await_turn(&self) -> BoxFuture<'_, Result<Turn<'_>, Failure>> {
+        Box::pin(async move {
+            let clock = &self.0.host.clock;
+            let deadline = clock.now() + CONFLICT_TIMEOUT;
+            self.0.client.await_journal().await?;
+            // An account has at most one transaction in the queue below, so it cannot delay the others for long.
+            let account = match self.1.as_deref().map(|id| self.0.updating_accounts.of(id)) {
+                Some(queue) => clock
+                    .timeout(CONFLICT_TIMEOUT, queue.acquire_owned())
+                    .await
+                    .map_err(|_| busy())?
+                    .ok(),
+                None => None,
+            };
+            // Local transactions take turns, so that only different nodes conflict.
+            let node = clock
+                .timeout(CONFLICT_TIMEOUT, self.0.updating.lock())
+                .await
+                .map_err(|_| busy())?;
+            Ok(Turn { deadline, node: Some(node), _account: account })
+        })
+    }
+
+    fn begin<'a>(&'a self, turn: &'a Turn<'_>) -> BoxFuture<'a, Result<Arc<Directory>, Failure>> {
+        Box::pin(async move {
+            if self.0.host.clock.now() >= turn.deadline {
+                return Err(busy());
+            }
+            self.catch_up().await?;
+            Ok(self.last_known())
+        })
+    }
+
+    /// Commits the changes and waits until they take effect. Returns `false` after a conflict.
+    fn finish<'a>(
+        &'a self,
+        turn: &'a mut Turn<'_>,
+        directory: Arc<Directory>,
+        changes: Changes,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            if let Some(account) = self.1.as_deref() {
+                directory.check_quota(account, &changes.0).map_err(Failure::Root)?;
+            }
+            let base = directory.revision;
+            drop(directory);
+            let governs_access = changes.0.iter().any(|change| change.key().0.governs_access());
+            if !self.commit(base, changes).await? {
+                return Ok(false);
+            }
+            drop(turn.node.take());
+            // Also without changes: this may be the retry of a change that is not acknowledged yet.
+            self.0.client.await_change(governs_access).await?;
+            Ok(true)
+        })
     }
 
     /// Returns `false` after a conflict.

@@ -149,45 +149,47 @@ pub async fn serve(
 }
 
 /// Like [`serve`], with a certificate that can be replaced while the port is open.
-pub async fn serve_reloadable(
+pub fn serve_reloadable(
     host: Host,
     listener: Box<dyn Listener>,
     tls: Option<ReloadableTls>,
     gateway: Gateway,
-) {
-    let port = port(gateway.slow, gateway.connections_max);
-    let tls_buffers = gateway.connections_max as usize / CONNECTIONS_PER_TLS_BUFFER;
-    let tls = tls.map(|tls| (tls, Arc::new(Semaphore::new(tls_buffers))));
-    let gateway = Arc::new(gateway);
-    let clock = Arc::clone(&host.clock);
-    let greet = move |stream, place: Place| {
-        let (gateway, clock, tls) = (Arc::clone(&gateway), Arc::clone(&clock), tls.clone());
-        let (unread, admission) = (Unread::default(), Arc::clone(&gateway.admission));
-        let stream = Lingering::new(stream, place.clone(), unread.clone());
-        let greeting: BoxFuture<'static, _> = Box::pin(async move {
-            let (stream, tls_version) = decrypt(Box::new(stream), tls).await?;
-            let stream = ShortReads::new(stream, Arc::clone(&clock), admission);
-            let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
-                if let Some(peer) = place.peer() {
-                    request.extensions_mut().insert(peer);
-                }
-                if let Some(version) = tls_version {
-                    request.extensions_mut().insert(version);
-                    request.extensions_mut().insert(http::uri::Scheme::HTTPS);
-                }
-                answer(
-                    Arc::clone(&gateway),
-                    Arc::clone(&clock),
-                    Some(place.clone()),
-                    unread.clone(),
-                    request,
-                )
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let port = port(gateway.slow, gateway.connections_max);
+        let tls_buffers = gateway.connections_max as usize / CONNECTIONS_PER_TLS_BUFFER;
+        let tls = tls.map(|tls| (tls, Arc::new(Semaphore::new(tls_buffers))));
+        let gateway = Arc::new(gateway);
+        let clock = Arc::clone(&host.clock);
+        let greet = move |stream, place: Place| {
+            let (gateway, clock, tls) = (Arc::clone(&gateway), Arc::clone(&clock), tls.clone());
+            let (unread, admission) = (Unread::default(), Arc::clone(&gateway.admission));
+            let stream = Lingering::new(stream, place.clone(), unread.clone());
+            let greeting: BoxFuture<'static, _> = Box::pin(async move {
+                let (stream, tls_version) = decrypt(Box::new(stream), tls).await?;
+                let stream = ShortReads::new(stream, Arc::clone(&clock), admission);
+                let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+                    if let Some(peer) = place.peer() {
+                        request.extensions_mut().insert(peer);
+                    }
+                    if let Some(version) = tls_version {
+                        request.extensions_mut().insert(version);
+                        request.extensions_mut().insert(http::uri::Scheme::HTTPS);
+                    }
+                    answer(
+                        Arc::clone(&gateway),
+                        Arc::clone(&clock),
+                        Some(place.clone()),
+                        unread.clone(),
+                        request,
+                    )
+                });
+                Ok(Greeted { stream, service, life: None })
             });
-            Ok(Greeted { stream, service, life: None })
-        });
-        greeting
-    };
-    serve_http(host, listener, port, greet).await;
+            greeting
+        };
+        serve_http(host, listener, port, greet).await;
+    })
 }
 
 impl Gateway {

@@ -32,6 +32,7 @@ use crate::signature::{Authenticated, Scope, Signature, session_token};
 use crate::storage::failure::done;
 use crate::storage::{Storage, response_memory};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Method, Response};
 use http_body::Frame;
@@ -250,7 +251,7 @@ impl S3Service {
             source: origin.source,
             ..RequestRecord::default()
         };
-        let answering = Box::pin(self.answer(parts, body, origin, &request_id, &mut record));
+        let answering = self.answer(parts, body, origin, &request_id, &mut record);
         let result = answering.instrument(span.clone()).await;
         let is_read =
             if record.api == "s3" { is_safe } else { query_api::is_read(record.operation) };
@@ -278,39 +279,43 @@ impl S3Service {
         answer.map(|body| Spanned { body, span, recorder }.boxed_unsync())
     }
 
-    async fn answer(
-        &self,
+    fn answer<'a>(
+        &'a self,
         mut parts: Parts,
         body: RequestBody,
         origin: Origin,
-        request_id: &str,
-        record: &mut RequestRecord,
-    ) -> S3Result<Answer> {
-        check_head(&parts)?;
-        if parts.method == Method::OPTIONS || self.is_website(&parts) {
-            return Box::pin(self.answer_browser(&parts, origin, record)).await;
-        }
-        let domains = &self.0.config.domains;
-        if let Some(api) = self.other_api(&parts).await {
-            let (body, _share) = query_api::read(body, &*self.0.authority.storage).await?;
-            parts.extensions.insert(Region { name: Arc::clone(&self.0.authority.region) });
-            let noted = NoteOnDrop(self.0.throttle.as_deref(), record, parts.extensions.clone());
-            let answer = api.call(parts, body, origin, request_id, noted.1).await;
-            return Ok(answer.map(|body| Full::new(body).map_err(Into::into).boxed_unsync()));
-        }
-        let query = query_of(&parts.uri)?;
-        let mut request = Request::parse(parts, query, domains)?;
-        request.id = u64::from_str_radix(request_id, 16).unwrap_or_default();
-        (record.bucket, record.key) = (request.bucket.clone(), request.key.clone());
-        record.version = request.query.get("versionId").map(str::to_owned);
-        if form::is_form(&request) && Signature::parse(&request.headers, &request.query)?.is_none()
-        {
-            let result = Box::pin(self.post_object(request, body, origin, record)).await;
-            record.operation = form::OPERATION;
-            return result;
-        }
-        let call = self.authenticate(request, origin, record).await?;
-        self.run(call, body, record).await
+        request_id: &'a str,
+        record: &'a mut RequestRecord,
+    ) -> BoxFuture<'a, S3Result<Answer>> {
+        Box::pin(async move {
+            check_head(&parts)?;
+            if parts.method == Method::OPTIONS || self.is_website(&parts) {
+                return Box::pin(self.answer_browser(&parts, origin, record)).await;
+            }
+            let domains = &self.0.config.domains;
+            if let Some(api) = self.other_api(&parts).await {
+                let (body, _share) = query_api::read(body, &*self.0.authority.storage).await?;
+                parts.extensions.insert(Region { name: Arc::clone(&self.0.authority.region) });
+                let noted =
+                    NoteOnDrop(self.0.throttle.as_deref(), record, parts.extensions.clone());
+                let answer = api.call(parts, body, origin, request_id, noted.1).await;
+                return Ok(answer.map(|body| Full::new(body).map_err(Into::into).boxed_unsync()));
+            }
+            let query = query_of(&parts.uri)?;
+            let mut request = Request::parse(parts, query, domains)?;
+            request.id = u64::from_str_radix(request_id, 16).unwrap_or_default();
+            (record.bucket, record.key) = (request.bucket.clone(), request.key.clone());
+            record.version = request.query.get("versionId").map(str::to_owned);
+            if form::is_form(&request)
+                && Signature::parse(&request.headers, &request.query)?.is_none()
+            {
+                let result = Box::pin(self.post_object(request, body, origin, record)).await;
+                record.operation = form::OPERATION;
+                return result;
+            }
+            let call = self.authenticate(request, origin, record).await?;
+            self.run(call, body, record).await
+        })
     }
 
     /// The API that a request is for, unless that is S3.

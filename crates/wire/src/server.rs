@@ -101,35 +101,42 @@ impl Port {
     }
 
     /// Serves until shutdown is requested.
-    pub async fn serve(mut self, host: Host, listener: Box<dyn Listener>) {
-        self.host = Some(host.clone());
-        let (port, failures) =
-            (Arc::new(self), Arc::new(HandshakeFailures::new(host.clock.clone())));
-        let own = host.clone();
-        let greet = move |stream, place: Place| {
-            let (port, failures, host) = (port.clone(), failures.clone(), own.clone());
-            let greeting: BoxFuture<'static, _> = Box::pin(async move {
-                let (stream, router) =
-                    port.accept(stream).await.inspect_err(|error| failures.report(error))?;
-                let (member, node) = (stream.peer_is_member(), stream.peer_node());
-                let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-                    let (port, router, request) =
-                        (port.clone(), router.clone(), request.map(Body::new));
-                    if !member || request.uri().path() != multiplex::PATH {
-                        return Either::Left(port.answer(router, member, node, request));
-                    }
-                    let handle =
-                        move |request| port.clone().answer(router.clone(), member, node, request);
-                    let response =
-                        multiplex::server::upgrade(host.clone(), place.clone(), request, handle);
-                    Either::Right(std::future::ready(Ok::<_, Infallible>(response)))
+    pub fn serve(mut self, host: Host, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.host = Some(host.clone());
+            let (port, failures) =
+                (Arc::new(self), Arc::new(HandshakeFailures::new(host.clock.clone())));
+            let own = host.clone();
+            let greet = move |stream, place: Place| {
+                let (port, failures, host) = (port.clone(), failures.clone(), own.clone());
+                let greeting: BoxFuture<'static, _> = Box::pin(async move {
+                    let (stream, router) =
+                        port.accept(stream).await.inspect_err(|error| failures.report(error))?;
+                    let (member, node) = (stream.peer_is_member(), stream.peer_node());
+                    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+                        let (port, router, request) =
+                            (port.clone(), router.clone(), request.map(Body::new));
+                        if !member || request.uri().path() != multiplex::PATH {
+                            return Either::Left(port.answer(router, member, node, request));
+                        }
+                        let handle = move |request| {
+                            port.clone().answer(router.clone(), member, node, request)
+                        };
+                        let response = multiplex::server::upgrade(
+                            host.clone(),
+                            place.clone(),
+                            request,
+                            handle,
+                        );
+                        Either::Right(std::future::ready(Ok::<_, Infallible>(response)))
+                    });
+                    Ok(Greeted { stream, service, life: (!member).then_some(STRANGER_LIFE) })
                 });
-                Ok(Greeted { stream, service, life: (!member).then_some(STRANGER_LIFE) })
-            });
-            greeting
-        };
-        let connections_max = PORT.connections_max * u32::from(host.network.lanes().get());
-        serve_http(host, listener, HttpPort { connections_max, ..PORT }, greet).await;
+                greeting
+            };
+            let connections_max = PORT.connections_max * u32::from(host.network.lanes().get());
+            serve_http(host, listener, HttpPort { connections_max, ..PORT }, greet).await;
+        })
     }
 
     async fn accept(&self, stream: Box<dyn Connection>) -> io::Result<(InternalStream, Router)> {

@@ -96,7 +96,8 @@ pub(crate) fn besides(asked: &[&str]) -> Result<Vec<&'static str>> {
     }
     if needs_next(asked) {
         build_released(RELEASES[0])?;
-        let is_tested = |program: &&str| asked.iter().chain(&more).any(|arg| arg.ends_with(program));
+        let is_tested =
+            |program: &&str| asked.iter().chain(&more).any(|arg| arg.ends_with(program));
         build_next([DEV, DIST].into_iter().find(is_tested).unwrap_or(RELEASE))?;
         more.extend(["--from", RELEASES[0].binary, "--to", NEXT, "--must-raise"]);
     }

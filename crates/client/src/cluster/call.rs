@@ -33,6 +33,7 @@ use ashlar_wire::proto::{MetadataReply, MetadataRequest};
 use ashlar_wire::relay::{self, never_connected};
 use ashlar_wire::{Class, METADATA_REPLY_BYTES_MAX};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -214,71 +215,77 @@ impl Inner {
     }
 
     /// Sends `body` until it is answered.
-    pub(crate) async fn call(
-        &self,
-        target: Target<'_>,
+    pub(crate) fn call<'a>(
+        &'a self,
+        target: Target<'a>,
         verb: Verb,
         body: Bytes,
-        attempt: &mut Attempt,
-    ) -> Result<Answered, Unanswered> {
-        let mut reason = String::from("timed out waiting for the cluster");
-        loop {
-            let range = match target {
-                Target::Root => None,
-                Target::At(point) | Target::In(point, _) => {
-                    Some(self.range_at(point, attempt.deadline).await?)
-                }
-            };
-            if let (Target::In(_, meant), Some(range)) = (target, &range)
-                && range.id != meant
-            {
-                return Err(Unanswered::Moved);
-            }
-            // A try without time for an answer would only make the outcome unknown.
-            if attempt.deadline - self.host.clock.now() < TRY_MIN.min(self.config.patience / 10) {
-                return Err(reason.into());
-            }
-            let slot = match verb {
-                Verb::Query => Some(self.query_slot(range.as_deref(), attempt.deadline).await?),
-                Verb::Execute => None,
-            };
-            let next = self.try_once(range.as_deref(), verb, body.clone(), attempt).await;
-            drop(slot);
-            let pause = match next {
-                Next::Done(body) => return Ok(Answered { body, range }),
-                Next::Again => Duration::ZERO,
-                Next::Full(why) => {
-                    attempt.has_no_room = true;
-                    return Err(why.into());
-                }
-                Next::Wait(pause, why) => {
-                    if verb == Verb::Execute
-                        && attempt.maybe_received
-                        && attempt.first_doubt.is_none()
-                    {
-                        tracing::debug!(why, "resending a command whose outcome is unknown");
-                        attempt.first_doubt = Some(why.clone());
+        attempt: &'a mut Attempt,
+    ) -> BoxFuture<'a, Result<Answered, Unanswered>> {
+        Box::pin(async move {
+            let mut reason = String::from("timed out waiting for the cluster");
+            loop {
+                let range = match target {
+                    Target::Root => None,
+                    Target::At(point) | Target::In(point, _) => {
+                        Some(self.range_at(point, attempt.deadline).await?)
                     }
-                    reason = why;
-                    if range.as_deref().is_some_and(|range| attempt.in_vain > range.voters.len()) {
-                        attempt.in_vain = 0;
-                        self.look_for_others(attempt.deadline).await;
-                    }
-                    if !attempt.pause(self, pause).await {
-                        return Err(reason.into());
-                    }
-                    Duration::ZERO
+                };
+                if let (Target::In(_, meant), Some(range)) = (target, &range)
+                    && range.id != meant
+                {
+                    return Err(Unanswered::Moved);
                 }
-                Next::Refresh(seen) => {
-                    Box::pin(self.refresh_directory(seen, attempt.deadline)).await?;
-                    "the metadata range has changed".clone_into(&mut reason);
-                    WAIT_MIN
+                // A try without time for an answer would only make the outcome unknown.
+                if attempt.deadline - self.host.clock.now() < TRY_MIN.min(self.config.patience / 10)
+                {
+                    return Err(reason.into());
                 }
-            };
-            if !pause.is_zero() && !attempt.pause(self, pause).await {
-                return Err(reason.into());
+                let slot = match verb {
+                    Verb::Query => Some(self.query_slot(range.as_deref(), attempt.deadline).await?),
+                    Verb::Execute => None,
+                };
+                let next = self.try_once(range.as_deref(), verb, body.clone(), attempt).await;
+                drop(slot);
+                let pause = match next {
+                    Next::Done(body) => return Ok(Answered { body, range }),
+                    Next::Again => Duration::ZERO,
+                    Next::Full(why) => {
+                        attempt.has_no_room = true;
+                        return Err(why.into());
+                    }
+                    Next::Wait(pause, why) => {
+                        if verb == Verb::Execute
+                            && attempt.maybe_received
+                            && attempt.first_doubt.is_none()
+                        {
+                            tracing::debug!(why, "resending a command whose outcome is unknown");
+                            attempt.first_doubt = Some(why.clone());
+                        }
+                        reason = why;
+                        if range
+                            .as_deref()
+                            .is_some_and(|range| attempt.in_vain > range.voters.len())
+                        {
+                            attempt.in_vain = 0;
+                            self.look_for_others(attempt.deadline).await;
+                        }
+                        if !attempt.pause(self, pause).await {
+                            return Err(reason.into());
+                        }
+                        Duration::ZERO
+                    }
+                    Next::Refresh(seen) => {
+                        Box::pin(self.refresh_directory(seen, attempt.deadline)).await?;
+                        "the metadata range has changed".clone_into(&mut reason);
+                        WAIT_MIN
+                    }
+                };
+                if !pause.is_zero() && !attempt.pause(self, pause).await {
+                    return Err(reason.into());
+                }
             }
-        }
+        })
     }
 
     /// Waits for a turn to read, leaving time for one full try before `deadline`.

@@ -27,6 +27,7 @@ use ashlar_types::{
 use ashlar_wire::metadata_stream::MetadataStreams;
 use ashlar_wire::{Dialer, Multiplexer};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -206,8 +207,8 @@ impl Inner {
     }
 
     /// A command to the root, until it is answered.
-    pub(crate) async fn root(&self, op: RootOp) -> Result<RootOutcome, Failure> {
-        self.send_root(&self.root_command(op)).await
+    pub(crate) fn root(&self, op: RootOp) -> BoxFuture<'_, Result<RootOutcome, Failure>> {
+        Box::pin(async move { self.send_root(&self.root_command(op)).await })
     }
 
     /// The nonce makes resends recognisable.
@@ -231,7 +232,7 @@ impl Inner {
             && bug!("made-again-under-another-nonce")
         {
             let anew = Bytes::from(encode(&self.root_command(command.op.clone())));
-            answered = Box::pin(self.call(Target::Root, Verb::Execute, anew, &mut attempt)).await;
+            answered = self.call(Target::Root, Verb::Execute, anew, &mut attempt).await;
         }
         let answered = answered.map_err(|unanswered| attempt.give_up(unanswered.to_string()))?;
         match decode::<RootOutcome>(&answered.body) {
@@ -241,8 +242,11 @@ impl Inner {
         }
     }
 
-    pub(crate) async fn root_query(&self, query: RootQuery) -> Result<RootAnswer, Failure> {
-        self.ask_root(&query, &mut Attempt::new(self)).await
+    pub(crate) fn root_query(
+        &self,
+        query: RootQuery,
+    ) -> BoxFuture<'_, Result<RootAnswer, Failure>> {
+        Box::pin(async move { self.ask_root(&query, &mut Attempt::new(self)).await })
     }
 
     pub(crate) async fn ask_root(

@@ -11,6 +11,7 @@ use ashlar_wire::shard::{
 use ashlar_wire::{DialError, Multiplexer, ShardBody};
 use axum::body::Body as ResponseBody;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
@@ -205,42 +206,44 @@ pub(crate) enum Reader {
 
 impl Inner {
     /// Sends a shard and waits until it is on stable storage. Gives back the CRC of what the node received.
-    pub(crate) async fn put_shard(
-        &self,
-        home: &Home,
+    pub(crate) fn put_shard<'a>(
+        &'a self,
+        home: &'a Home,
         path: ShardPath,
         facts: ShardFacts,
         crc: ShardCrc,
         body: ShardBody,
-    ) -> Result<u32, ShardError> {
-        let request = Request::builder()
-            .method(Method::PUT)
-            .uri(format!("{path}?{facts}"))
-            .header(header::HOST, &home.address);
-        let request = match &crc {
-            ShardCrc::InHead(crc) => mark_if_small(request, facts.length)
-                .header(header::CONTENT_LENGTH, facts.length)
-                .header(CRC_HEADER, format_crc(*crc)),
-            // answered when the node first reads the body, which does not wait for that
-            ShardCrc::InTrailer(_) => {
-                request.header(header::TRAILER, CRC_HEADER).header(header::EXPECT, "100-continue")
+    ) -> BoxFuture<'a, Result<u32, ShardError>> {
+        Box::pin(async move {
+            let request = Request::builder()
+                .method(Method::PUT)
+                .uri(format!("{path}?{facts}"))
+                .header(header::HOST, &home.address);
+            let request = match &crc {
+                ShardCrc::InHead(crc) => mark_if_small(request, facts.length)
+                    .header(header::CONTENT_LENGTH, facts.length)
+                    .header(CRC_HEADER, format_crc(*crc)),
+                // answered when the node first reads the body, which does not wait for that
+                ShardCrc::InTrailer(_) => request
+                    .header(header::TRAILER, CRC_HEADER)
+                    .header(header::EXPECT, "100-continue"),
+            };
+            let mut request =
+                request.body(body).map_err(|error| ShardError::Broken(error.to_string()))?;
+            if let ShardCrc::InTrailer(progress) = crc {
+                request.extensions_mut().insert(progress.clone());
+                hyper::ext::on_informational(&mut request, move |_| progress.accept());
             }
-        };
-        let mut request =
-            request.body(body).map_err(|error| ShardError::Broken(error.to_string()))?;
-        if let ShardCrc::InTrailer(progress) = crc {
-            request.extensions_mut().insert(progress.clone());
-            hyper::ext::on_informational(&mut request, move |_| progress.accept());
-        }
-        let response = self.ask(home, request).await.inspect_err(|error| {
-            if matches!(error, ShardError::Refused(ShardRefusal::Full)) {
-                self.health.filled(home.disk, facts.length);
-            }
-        })?;
-        let crc = response.headers().get(CRC_HEADER).and_then(|value| value.to_str().ok());
-        let crc = crc.and_then(|text| parse_crc(text).ok());
-        drain(response).await;
-        crc.ok_or_else(|| ShardError::Broken("the response has no checksum".to_owned()))
+            let response = self.ask(home, request).await.inspect_err(|error| {
+                if matches!(error, ShardError::Refused(ShardRefusal::Full)) {
+                    self.health.filled(home.disk, facts.length);
+                }
+            })?;
+            let crc = response.headers().get(CRC_HEADER).and_then(|value| value.to_str().ok());
+            let crc = crc.and_then(|text| parse_crc(text).ok());
+            drain(response).await;
+            crc.ok_or_else(|| ShardError::Broken("the response has no checksum".to_owned()))
+        })
     }
 
     /// Reads the bytes `from .. to` of a shard. The node has verified them, and exactly these come back. It always ends.

@@ -235,7 +235,7 @@ impl Client {
             Ok::<_, ShardError>(())
         };
         let crc_follows = ShardCrc::InTrailer(progress);
-        let storing = Box::pin(self.0.put_shard(&home, path, facts, crc_follows, body.boxed()));
+        let storing = self.0.put_shard(&home, path, facts, crc_follows, body.boxed());
         let both = async { futures::try_join!(sending, storing) };
         let ended = clock.timeout(HAND_PATIENCE, both).await;
         match ended.map_err(|late| ShardError::Broken(format!("no response: {late}")))?? {

@@ -19,6 +19,7 @@ use ashlar_types::{
     encode,
 };
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -230,46 +231,50 @@ impl Inner {
 
     /// A command that is idempotent by what it says, so that it needs no session. Gives back also the descriptor of the
     /// range that did it.
-    pub(crate) async fn execute_duty(
-        &self,
-        at: &KeyPoint,
+    pub(crate) fn execute_duty<'a>(
+        &'a self,
+        at: &'a KeyPoint,
         op: RangeOp,
-    ) -> Result<(Applied, Arc<RangeDescriptor>), Failure> {
-        let body = Bytes::from(encode(&Command { caller: None, op }));
-        let mut attempt = Attempt::new(self);
-        loop {
-            let sent = self.host.clock.now();
-            let call = self.call(Target::At(at), Verb::Execute, body.clone(), &mut attempt);
-            let answered = match call.await {
-                Ok(answered) => answered,
-                Err(unanswered) => return Err(attempt.give_up(unanswered.to_string())),
-            };
-            let (reply, range) = self.read_reply(&answered)?;
-            match reply.outcome {
-                Outcome::Applied(applied) => {
-                    note_progress();
-                    return Ok((applied, range));
+    ) -> BoxFuture<'a, Result<(Applied, Arc<RangeDescriptor>), Failure>> {
+        Box::pin(async move {
+            let body = Bytes::from(encode(&Command { caller: None, op }));
+            let mut attempt = Attempt::new(self);
+            loop {
+                let sent = self.host.clock.now();
+                let call = self.call(Target::At(at), Verb::Execute, body.clone(), &mut attempt);
+                let answered = match call.await {
+                    Ok(answered) => answered,
+                    Err(unanswered) => return Err(attempt.give_up(unanswered.to_string())),
+                };
+                let (reply, range) = self.read_reply(&answered)?;
+                match reply.outcome {
+                    Outcome::Applied(applied) => {
+                        note_progress();
+                        return Ok((applied, range));
+                    }
+                    Outcome::Refused(Refusal::OutsideRange) => {
+                        self.follow_range(sent, &mut attempt).await?;
+                    }
+                    Outcome::Refused(refusal) => return Err(Failure::Refused(refusal)),
                 }
-                Outcome::Refused(Refusal::OutsideRange) => {
-                    self.follow_range(sent, &mut attempt).await?;
-                }
-                Outcome::Refused(refusal) => return Err(Failure::Refused(refusal)),
             }
-        }
+        })
     }
 
     /// After a range said that the key is not its: reads the directory again, and waits where that is no newer.
-    pub(crate) async fn follow_range(
-        &self,
+    pub(crate) fn follow_range<'a>(
+        &'a self,
         seen: ashlar_host::Monotonic,
-        attempt: &mut Attempt,
-    ) -> Result<(), Failure> {
-        let refreshed = self.refresh_directory(seen, attempt.deadline).await;
-        refreshed.map_err(|reason| attempt.give_up(reason))?;
-        if attempt.pause(self, Duration::ZERO).await {
-            return Ok(());
-        }
-        Err(attempt.give_up("no metadata range accepts the key".to_owned()))
+        attempt: &'a mut Attempt,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let refreshed = self.refresh_directory(seen, attempt.deadline).await;
+            refreshed.map_err(|reason| attempt.give_up(reason))?;
+            if attempt.pause(self, Duration::ZERO).await {
+                return Ok(());
+            }
+            Err(attempt.give_up("no metadata range accepts the key".to_owned()))
+        })
     }
 }
 
@@ -329,126 +334,136 @@ impl Client {
     }
 
     /// What apply has made of the command. A failure: it has not judged it, or nobody knows.
-    async fn execute_claimed(
-        &self,
-        guard: &mut Ticket,
-        at: &KeyPoint,
+    fn execute_claimed<'a>(
+        &'a self,
+        guard: &'a mut Ticket,
+        at: &'a KeyPoint,
         mut op: RangeOp,
         mut requester: Option<Box<Requester>>,
-    ) -> Result<CommandReply, Failure> {
-        let inner = &*self.0;
-        let mut attempt = Attempt::new(inner);
-        let (mut agreements, mut had_no_room) = (0, false);
-        let (mut cancelled_for, mut frozen_since) = (None, None);
-        loop {
-            let claim =
-                guard.0.as_mut().expect("the guard keeps its claim until the command has ended");
-            let sent = inner.host.clock.now();
-            let Claim { seq, base, .. } = claim;
-            let (reply, base, sent_op) =
-                inner.send_command(seq, at, op, base, &mut attempt).await?;
-            op = sent_op;
-            let is_delete_in_doubt = attempt.maybe_received && matches!(op, RangeOp::Delete(_));
-            let refusal = match reply.outcome {
-                Outcome::Applied(_) if is_delete_in_doubt && bug!("deleted-again-to-be-sure") => {
-                    (claim.seq, attempt.maybe_received) = (claim.seq.session.open_seq(), false);
-                    continue;
-                }
-                // the log does not know this one: an earlier send may still arrive, and write again what was deleted since (C6)
-                Outcome::Applied(_) if reply.index == 0 && attempt.maybe_received => {
-                    let why = "an identical request was applied earlier, and this one may also be applied";
-                    return Err(attempt.give_up(why.to_owned()));
-                }
-                Outcome::Applied(_) => return Ok(reply),
-                Outcome::Refused(refusal) => refusal,
-            };
-            match refusal {
-                Refusal::SessionFenced => {
-                    claim.seq.session.fence();
-                    let ended = "the gateway session has ended".to_owned();
-                    if attempt.maybe_received || !claim.content.extents.is_empty() {
-                        return Err(attempt.give_up(ended));
+    ) -> BoxFuture<'a, Result<CommandReply, Failure>> {
+        Box::pin(async move {
+            let inner = &*self.0;
+            let mut attempt = Attempt::new(inner);
+            let (mut agreements, mut had_no_room) = (0, false);
+            let (mut cancelled_for, mut frozen_since) = (None, None);
+            loop {
+                let claim = guard
+                    .0
+                    .as_mut()
+                    .expect("the guard keeps its claim until the command has ended");
+                let sent = inner.host.clock.now();
+                let Claim { seq, base, .. } = claim;
+                let (reply, base, sent_op) =
+                    inner.send_command(seq, at, op, base, &mut attempt).await?;
+                op = sent_op;
+                let is_delete_in_doubt = attempt.maybe_received && matches!(op, RangeOp::Delete(_));
+                let refusal = match reply.outcome {
+                    Outcome::Applied(_)
+                        if is_delete_in_doubt && bug!("deleted-again-to-be-sure") =>
+                    {
+                        (claim.seq, attempt.maybe_received) = (claim.seq.session.open_seq(), false);
+                        continue;
                     }
-                    claim.seq = inner.session().await?.open_seq();
-                    claim.base = None;
-                    if !attempt.pause(inner, Duration::ZERO).await {
-                        return Err(attempt.give_up(ended));
+                    // the log does not know this one: an earlier send may still arrive, and write again what was deleted since (C6)
+                    Outcome::Applied(_) if reply.index == 0 && attempt.maybe_received => {
+                        let why = "an identical request was applied earlier, and this one may also be applied";
+                        return Err(attempt.give_up(why.to_owned()));
                     }
-                }
-                Refusal::Forgotten => {
-                    // a first send can only have been too far behind the range's log: it is told where that is
-                    if attempt.maybe_received || base.index == reply.index {
-                        return Err(attempt.give_up(Refusal::Forgotten.to_string()));
-                    }
-                    claim.base = Some(Base { index: reply.index, ..base });
-                }
-                // this refusal is not remembered by the range: an earlier send may still arrive, and be applied (C7)
-                Refusal::BucketEpoch { .. } if agreements == BUCKET_AGREEMENTS_MAX => {
-                    return Err(attempt
-                        .give_up("the bucket changed repeatedly during the request".to_owned()));
-                }
-                Refusal::BucketEpoch { known } => {
-                    agreements += 1;
-                    let agreed = inner.agree_on_bucket(at, known).await;
-                    match agreed.map_err(|failure| attempt.give_up(failure.to_string()))? {
-                        Some(epoch) => op.set_bucket_epoch(epoch),
-                        None if attempt.maybe_received => {
-                            return Err(attempt.give_up(Refusal::BucketFenced.to_string()));
+                    Outcome::Applied(_) => return Ok(reply),
+                    Outcome::Refused(refusal) => refusal,
+                };
+                match refusal {
+                    Refusal::SessionFenced => {
+                        claim.seq.session.fence();
+                        let ended = "the gateway session has ended".to_owned();
+                        if attempt.maybe_received || !claim.content.extents.is_empty() {
+                            return Err(attempt.give_up(ended));
                         }
-                        // the root's word, not that of apply: what was written is still to be abandoned
-                        None => return Err(Failure::Refused(Refusal::BucketFenced)),
-                    }
-                }
-                // not remembered either, and its extents are named again
-                Refusal::NoRoom { growth, lacking } => {
-                    let needed = (growth, lacking);
-                    let found = inner.find_room(at, needed, sent, !had_no_room).await;
-                    had_no_room = true;
-                    let found = found.map_err(|failure| attempt.give_up(failure.to_string()))?;
-                    if !found && !attempt.maybe_received {
-                        return Err(Failure::Refused(refusal));
-                    }
-                    if !found {
-                        Box::pin(claim.cancel(&mut attempt)).await?;
-                        cancelled_for = Some(refusal.clone());
-                    }
-                    if !attempt.pause(inner, Duration::ZERO).await {
-                        return Err(attempt.give_up(refusal.to_string()));
-                    }
-                }
-                Refusal::RequesterRequired if !matches!(op, RangeOp::Attributed(..)) => {
-                    inner.feeds.attributed.insert(at.bucket, inner.host.clock.now());
-                    let requester = requester.take().unwrap_or_else(|| self.own_requester());
-                    op = RangeOp::Attributed(requester, Box::new(op));
-                }
-                Refusal::Frozen(number)
-                    if sent - *frozen_since.get_or_insert(sent) >= FREEZE_MAX =>
-                {
-                    let interrupted = Box::pin(self.interrupt_snapshot(at, number)).await;
-                    interrupted.map_err(|failure| attempt.give_up(failure.to_string()))?;
-                }
-                Refusal::Frozen(_) => {
-                    if !attempt.pause(inner, Duration::ZERO).await {
-                        return Err(attempt.give_up(refusal.to_string()));
-                    }
-                }
-                Refusal::Abandoned => {
-                    let outcome = Outcome::Refused(cancelled_for.unwrap_or(refusal));
-                    return Ok(CommandReply { index: reply.index, outcome });
-                }
-                Refusal::OutsideRange => inner.follow_range(sent, &mut attempt).await?,
-                _ => {
-                    return match refusal.class() {
-                        RefusalClass::Final | RefusalClass::Abandoned | RefusalClass::Foreign => {
-                            let outcome = Outcome::Refused(refusal);
-                            Ok(CommandReply { index: reply.index, outcome })
+                        claim.seq = inner.session().await?.open_seq();
+                        claim.base = None;
+                        if !attempt.pause(inner, Duration::ZERO).await {
+                            return Err(attempt.give_up(ended));
                         }
-                        RefusalClass::Retryable | RefusalClass::Indeterminate => {
-                            Err(attempt.give_up(refusal.to_string()))
+                    }
+                    Refusal::Forgotten => {
+                        // a first send can only have been too far behind the range's log: it is told where that is
+                        if attempt.maybe_received || base.index == reply.index {
+                            return Err(attempt.give_up(Refusal::Forgotten.to_string()));
                         }
-                    };
+                        claim.base = Some(Base { index: reply.index, ..base });
+                    }
+                    // this refusal is not remembered by the range: an earlier send may still arrive, and be applied (C7)
+                    Refusal::BucketEpoch { .. } if agreements == BUCKET_AGREEMENTS_MAX => {
+                        return Err(attempt.give_up(
+                            "the bucket changed repeatedly during the request".to_owned(),
+                        ));
+                    }
+                    Refusal::BucketEpoch { known } => {
+                        agreements += 1;
+                        let agreed = inner.agree_on_bucket(at, known).await;
+                        match agreed.map_err(|failure| attempt.give_up(failure.to_string()))? {
+                            Some(epoch) => op.set_bucket_epoch(epoch),
+                            None if attempt.maybe_received => {
+                                return Err(attempt.give_up(Refusal::BucketFenced.to_string()));
+                            }
+                            // the root's word, not that of apply: what was written is still to be abandoned
+                            None => return Err(Failure::Refused(Refusal::BucketFenced)),
+                        }
+                    }
+                    // not remembered either, and its extents are named again
+                    Refusal::NoRoom { growth, lacking } => {
+                        let needed = (growth, lacking);
+                        let found = inner.find_room(at, needed, sent, !had_no_room).await;
+                        had_no_room = true;
+                        let found =
+                            found.map_err(|failure| attempt.give_up(failure.to_string()))?;
+                        if !found && !attempt.maybe_received {
+                            return Err(Failure::Refused(refusal));
+                        }
+                        if !found {
+                            Box::pin(claim.cancel(&mut attempt)).await?;
+                            cancelled_for = Some(refusal.clone());
+                        }
+                        if !attempt.pause(inner, Duration::ZERO).await {
+                            return Err(attempt.give_up(refusal.to_string()));
+                        }
+                    }
+                    Refusal::RequesterRequired if !matches!(op, RangeOp::Attributed(..)) => {
+                        inner.feeds.attributed.insert(at.bucket, inner.host.clock.now());
+                        let requester = requester.take().unwrap_or_else(|| self.own_requester());
+                        op = RangeOp::Attributed(requester, Box::new(op));
+                    }
+                    Refusal::Frozen(number)
+                        if sent - *frozen_since.get_or_insert(sent) >= FREEZE_MAX =>
+                    {
+                        let interrupted = Box::pin(self.interrupt_snapshot(at, number)).await;
+                        interrupted.map_err(|failure| attempt.give_up(failure.to_string()))?;
+                    }
+                    Refusal::Frozen(_) => {
+                        if !attempt.pause(inner, Duration::ZERO).await {
+                            return Err(attempt.give_up(refusal.to_string()));
+                        }
+                    }
+                    Refusal::Abandoned => {
+                        let outcome = Outcome::Refused(cancelled_for.unwrap_or(refusal));
+                        return Ok(CommandReply { index: reply.index, outcome });
+                    }
+                    Refusal::OutsideRange => inner.follow_range(sent, &mut attempt).await?,
+                    _ => {
+                        return match refusal.class() {
+                            RefusalClass::Final
+                            | RefusalClass::Abandoned
+                            | RefusalClass::Foreign => {
+                                let outcome = Outcome::Refused(refusal);
+                                Ok(CommandReply { index: reply.index, outcome })
+                            }
+                            RefusalClass::Retryable | RefusalClass::Indeterminate => {
+                                Err(attempt.give_up(refusal.to_string()))
+                            }
+                        };
+                    }
                 }
             }
-        }
+        })
     }
 }

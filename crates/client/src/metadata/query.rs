@@ -11,6 +11,7 @@ use ashlar_types::{
     encode,
 };
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::sync::Arc;
 
 /// How often one read follows a change of its bucket's row.
@@ -18,60 +19,63 @@ const BUCKET_AGREEMENTS_MAX: u32 = 4;
 
 impl Inner {
     /// A read of the range that holds `at`, and which range that was.
-    pub(crate) async fn query(
-        &self,
-        at: &KeyPoint,
+    pub(crate) fn query<'a>(
+        &'a self,
+        at: &'a KeyPoint,
         mut query: RangeQuery,
-    ) -> Result<(RangeAnswer, Arc<RangeDescriptor>), Failure> {
-        let mut attempt = Attempt::new(self);
-        let mut agreements = 0;
-        loop {
-            let sent = self.host.clock.now();
-            let body = Bytes::from(encode(&query));
-            let answered = self.call(Target::At(at), Verb::Query, body, &mut attempt).await;
-            if answered.is_err()
-                && matches!(
-                    query,
-                    RangeQuery::Object { .. }
-                        | RangeQuery::ObjectSpan { .. }
-                        | RangeQuery::Version { .. }
-                )
-                && bug!("unanswered-is-no-such-key")
-            {
-                return Err(Failure::Query(QueryRefusal::NoSuchKey));
-            }
-            let answered =
-                answered.map_err(|unanswered| Failure::unavailable(unanswered.to_string()))?;
-            // a read has no effect that could be unknown
-            attempt.maybe_received = false;
-            let refusal = match decode::<RangeAnswer>(&answered.body)? {
-                RangeAnswer::Refused(refusal) => refusal,
-                RangeAnswer::Migration(MigrationAnswer::Unsettled) => {
-                    return Err(Failure::Refused(Refusal::Unsettled));
+    ) -> BoxFuture<'a, Result<(RangeAnswer, Arc<RangeDescriptor>), Failure>> {
+        Box::pin(async move {
+            let mut attempt = Attempt::new(self);
+            let mut agreements = 0;
+            loop {
+                let sent = self.host.clock.now();
+                let body = Bytes::from(encode(&query));
+                let answered = self.call(Target::At(at), Verb::Query, body, &mut attempt).await;
+                if answered.is_err()
+                    && matches!(
+                        query,
+                        RangeQuery::Object { .. }
+                            | RangeQuery::ObjectSpan { .. }
+                            | RangeQuery::Version { .. }
+                    )
+                    && bug!("unanswered-is-no-such-key")
+                {
+                    return Err(Failure::Query(QueryRefusal::NoSuchKey));
                 }
-                answer => {
-                    let range = answered.range.ok_or_else(|| Failure::other_answer("a read"))?;
-                    note_progress();
-                    return Ok((answer, range));
-                }
-            };
-            match refusal {
-                QueryRefusal::BucketEpoch { known } if agreements < BUCKET_AGREEMENTS_MAX => {
-                    agreements += 1;
-                    let agreed = self.agree_on_bucket(at, known).await;
-                    match agreed.map_err(|failure| attempt.give_up(failure.to_string()))? {
-                        Some(epoch) => set_bucket_epoch(&mut query, epoch),
-                        None => return Err(Failure::Query(QueryRefusal::BucketFenced)),
+                let answered =
+                    answered.map_err(|unanswered| Failure::unavailable(unanswered.to_string()))?;
+                // a read has no effect that could be unknown
+                attempt.maybe_received = false;
+                let refusal = match decode::<RangeAnswer>(&answered.body)? {
+                    RangeAnswer::Refused(refusal) => refusal,
+                    RangeAnswer::Migration(MigrationAnswer::Unsettled) => {
+                        return Err(Failure::Refused(Refusal::Unsettled));
                     }
+                    answer => {
+                        let range =
+                            answered.range.ok_or_else(|| Failure::other_answer("a read"))?;
+                        note_progress();
+                        return Ok((answer, range));
+                    }
+                };
+                match refusal {
+                    QueryRefusal::BucketEpoch { known } if agreements < BUCKET_AGREEMENTS_MAX => {
+                        agreements += 1;
+                        let agreed = self.agree_on_bucket(at, known).await;
+                        match agreed.map_err(|failure| attempt.give_up(failure.to_string()))? {
+                            Some(epoch) => set_bucket_epoch(&mut query, epoch),
+                            None => return Err(Failure::Query(QueryRefusal::BucketFenced)),
+                        }
+                    }
+                    QueryRefusal::SnapshotsChanged if agreements < BUCKET_AGREEMENTS_MAX => {
+                        agreements += 1;
+                        Box::pin(self.confirm_snapshots(at.bucket, &mut query)).await?;
+                    }
+                    QueryRefusal::OutsideRange => self.follow_range(sent, &mut attempt).await?,
+                    other => return Err(Failure::Query(other)),
                 }
-                QueryRefusal::SnapshotsChanged if agreements < BUCKET_AGREEMENTS_MAX => {
-                    agreements += 1;
-                    Box::pin(self.confirm_snapshots(at.bucket, &mut query)).await?;
-                }
-                QueryRefusal::OutsideRange => self.follow_range(sent, &mut attempt).await?,
-                other => return Err(Failure::Query(other)),
             }
-        }
+        })
     }
 }
 

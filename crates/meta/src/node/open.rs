@@ -31,6 +31,7 @@ use ashlar_map::{Engine, StallTimer};
 use ashlar_types::{ClusterId, RangeDescriptor, RangeId, bug};
 use ashlar_wal::{GroupHealth, Record, Wal, WalConfig};
 use ashlar_wire::Dialer;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -344,54 +345,58 @@ impl Opening {
         Ok(())
     }
 
-    pub(super) async fn start_group(
-        &self,
-        sender: &Sender,
-        created: &Created,
+    pub(super) fn start_group<'a>(
+        &'a self,
+        sender: &'a Sender,
+        created: &'a Created,
         state: Arc<State>,
-        runs: &(dyn Fn(RangeId) -> bool + Sync),
-    ) -> Result<Arc<Group>, MetaError> {
-        let range = created.range();
-        let refused = |why: String| MetaError::Group(range, why);
-        let stored = self.wal.state(range);
-        if stored.installing.is_some() {
-            state.forget_applied().map_err(|error| refused(error.to_string()))?;
-        }
-        let applied = state.applied().map_err(|error| refused(error.to_string()))?;
-        if state.newest().is_some_and(|file| !file.is_verified && applied < file.contents.last) {
-            // It is about to be installed.
-            let state = state.clone();
-            let verified = self.host.tasks.run_blocking(move || state.verify_snapshot()).await;
-            verified.map_err(|error| unusable(&error))?;
-        }
-        if applied.is_none() {
-            self.forget_descendants(&*state.map, created, runs)?;
-        }
-        self.note_parted(range, applied).await?;
-        self.check_beginning(created, &state)?;
-        let library =
-            library_config(range.to_string(), self.config.timing).map_err(MetaError::Settings)?;
-        let clock = self.host.clock.clone();
-        let log = LogStore::new(self.wal.clone(), range, created.first(), clock);
-        let births = self.births(created.cluster());
-        let machine = Machine::new(state.clone(), births, created.anew_at());
-        let machine = machine.map_err(|error| unopened(&state, &error))?;
-        let peers = Peers::new(sender.clone(), range);
-        let read_quorum = peers.read_quorum.clone();
-        let raft = Raft::build(self.config.node.0, library, peers, log, machine).await;
-        // it installs and applies what is stored
-        let raft = raft.map_err(|error| unopened(&state, &error))?;
-        read_quorum.follow_membership(&raft);
-        let lease = self.config.lease_reads.then_some(self.config.timing.election_max);
-        let past = (stored.health, created.anew_at());
-        let group = Group::start(&self.host, raft, state, past, lease);
-        group.raft.run();
-        if created.first().is_some() && group.state.newest().is_none() {
-            let replica = Arc::downgrade(&group.state);
-            let writing = Box::pin(write_first(replica, group.closed.clone()));
-            let _writing = self.host.tasks.spawn(TaskKind::Background("first snapshot"), writing);
-        }
-        Ok(group)
+        runs: &'a (dyn Fn(RangeId) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<Arc<Group>, MetaError>> {
+        Box::pin(async move {
+            let range = created.range();
+            let refused = |why: String| MetaError::Group(range, why);
+            let stored = self.wal.state(range);
+            if stored.installing.is_some() {
+                state.forget_applied().map_err(|error| refused(error.to_string()))?;
+            }
+            let applied = state.applied().map_err(|error| refused(error.to_string()))?;
+            if state.newest().is_some_and(|file| !file.is_verified && applied < file.contents.last)
+            {
+                // It is about to be installed.
+                let state = state.clone();
+                let verified = self.host.tasks.run_blocking(move || state.verify_snapshot()).await;
+                verified.map_err(|error| unusable(&error))?;
+            }
+            if applied.is_none() {
+                self.forget_descendants(&*state.map, created, runs)?;
+            }
+            self.note_parted(range, applied).await?;
+            self.check_beginning(created, &state)?;
+            let library = library_config(range.to_string(), self.config.timing)
+                .map_err(MetaError::Settings)?;
+            let clock = self.host.clock.clone();
+            let log = LogStore::new(self.wal.clone(), range, created.first(), clock);
+            let births = self.births(created.cluster());
+            let machine = Machine::new(state.clone(), births, created.anew_at());
+            let machine = machine.map_err(|error| unopened(&state, &error))?;
+            let peers = Peers::new(sender.clone(), range);
+            let read_quorum = peers.read_quorum.clone();
+            let raft = Raft::build(self.config.node.0, library, peers, log, machine).await;
+            // it installs and applies what is stored
+            let raft = raft.map_err(|error| unopened(&state, &error))?;
+            read_quorum.follow_membership(&raft);
+            let lease = self.config.lease_reads.then_some(self.config.timing.election_max);
+            let past = (stored.health, created.anew_at());
+            let group = Group::start(&self.host, raft, state, past, lease);
+            group.raft.run();
+            if created.first().is_some() && group.state.newest().is_none() {
+                let replica = Arc::downgrade(&group.state);
+                let writing = Box::pin(write_first(replica, group.closed.clone()));
+                let _writing =
+                    self.host.tasks.spawn(TaskKind::Background("first snapshot"), writing);
+            }
+            Ok(group)
+        })
     }
 
     /// What a range has made here by a split, or what has come here beside it, says how far it was applied then: so much is

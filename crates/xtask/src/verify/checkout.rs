@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn dependencies_and_tests_are_code_and_results_are_not() {
         assert!(["Cargo.lock", "jepsen/known-failures.txt", ".ci/run"].into_iter().all(is_code));
-        let others = ["docs/reliability/runs.jsonl", "crates/s3/README.md", "benches/history.jsonl"];
+        let others =
+            ["docs/reliability/runs.jsonl", "crates/s3/README.md", "benches/history.jsonl"];
         assert!(!others.into_iter().any(is_code));
     }
 

@@ -23,7 +23,13 @@ impl fmt::Display for Inconclusive {
     }
 }
 
-pub(super) fn sweep(program: Program, base: u64, count: u64, minutes: Option<u64>, figures: &mut Value) -> Result<()> {
+pub(super) fn sweep(
+    program: Program,
+    base: u64,
+    count: u64,
+    minutes: Option<u64>,
+    figures: &mut Value,
+) -> Result<()> {
     let seeds: Vec<u64> = (base..base.saturating_add(count)).collect();
     let until = |minutes| Length::Until(Instant::now() + Duration::from_mins(minutes));
     let sweep = sim::sweep(program, &seeds, &[], minutes.map_or(Length::Whole, until))?;
@@ -48,7 +54,12 @@ pub(super) fn build_chaos(schedule: &str) -> Result<Command> {
     Ok(command)
 }
 
-pub(super) fn chaos(schedule: &str, seed: u64, minutes: Option<u64>, figures: &mut Value) -> Result<()> {
+pub(super) fn chaos(
+    schedule: &str,
+    seed: u64,
+    minutes: Option<u64>,
+    figures: &mut Value,
+) -> Result<()> {
     let mut command = build_chaos(schedule)?;
     command.arg(format!("--seed={seed}")).args(minutes.map(|count| format!("--minutes={count}")));
     let (passed, lines) = capture(&mut command)?;
@@ -68,8 +79,7 @@ fn chaos_figures(verdict: &Value) -> Value {
     let list = |path: &str| verdict.pointer(path).and_then(Value::as_array).into_iter().flatten();
     let (mut kills, mut power_cuts, mut partitions) = (0, 0, 0);
     let mut gaps_ms: BTreeMap<&str, u64> = BTreeMap::new();
-    for gap in list("/availability/gaps")
-    {
+    for gap in list("/availability/gaps") {
         // the fault, then its nodes
         let mut words = gap["fault"].as_str().unwrap_or_default().split_whitespace();
         let fault = words.next().unwrap_or_default();

@@ -64,5 +64,4 @@ mod tests {
         files.insert(history.clone(), BYTES_MAX);
         assert_eq!(obsolete(&files, "2-zone"), [old, history]);
     }
-
 }

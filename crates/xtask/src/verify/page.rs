@@ -78,9 +78,7 @@ mod tests {
 
     #[test]
     fn results_on_older_code_are_shown_but_not_counted() {
-        let run = |piece, code, result| {
-            json!({ "piece": piece, "tree": code, "commit": code, "result": result, "count": 70, "command": piece })
-        };
+        let run = |piece, code, result| json!({ "piece": piece, "tree": code, "commit": code, "result": result, "count": 70, "command": piece });
         let records = Records(vec![
             run("semver", "old", "passed"),
             run("sim", "new", "passed"),

@@ -78,7 +78,8 @@ fn piece(name: impl Into<String>, minutes: u64, kind: Kind) -> Piece {
 
 /// What the deep tier adds to the cluster tier.
 fn deep() -> Vec<Piece> {
-    let mut pieces = vec![piece("rust-tests", 40, Kind::RustTests), piece("seeds", 20, Kind::Seeds)];
+    let mut pieces =
+        vec![piece("rust-tests", 40, Kind::RustTests), piece("seeds", 20, Kind::Seeds)];
     for group in e2e::groups() {
         pieces.push(piece(format!("e2e-{group}"), 25, Kind::Suites(group)));
     }
