@@ -3,11 +3,12 @@
 //! Every crate has a README; no file in the repository exceeds 1 MiB, but for histories of the last chaos run, which have a
 //! bound together; nothing is left to do in code; every format page is named by the code that tests its bytes; no path
 //! of one particular machine is written down; every page of the book is in its summary; no debug assertion is written where
-//! the profiles leave it out.
+//! the profiles leave it out; the binary and the tests use the same features of each dependency.
 
 use crate::verify::histories::{BYTES_MAX as KEPT_BYTES_MAX, DIR as KEPT};
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::{MetadataCommand, Package};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -34,6 +35,7 @@ pub(crate) fn check() -> Result<()> {
     findings.extend(formats_without_test(&files));
     findings.extend(pages_without_summary(&files));
     findings.extend(assertions_left_out(&files)?);
+    findings.extend(packages_compiled_twice()?);
     ensure!(findings.is_empty(), "{}", findings.join("; "));
     Ok(())
 }
@@ -75,6 +77,19 @@ fn too_many_histories(files: &[String]) -> Option<String> {
     let bytes: u64 = kept.filter_map(|file| fs::metadata(file).ok()).map(|facts| facts.len()).sum();
     (bytes > KEPT_BYTES_MAX)
         .then(|| format!("{KEPT} has {bytes} bytes, {KEPT_BYTES_MAX} are allowed"))
+}
+
+fn packages_compiled_twice() -> Result<Vec<String>> {
+    let features = |selection: &str| -> Result<BTreeSet<String>> {
+        let args = format!("tree {selection} --prefix none --format {{p}}[{{f}}]");
+        let output = crate::stages::cargo_command(&args).output()?;
+        ensure!(output.status.success(), "cargo {args} failed");
+        let text = String::from_utf8(output.stdout)?;
+        Ok(text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
+    };
+    let binary = features("--package ashlar --edges normal,no-proc-macro")?;
+    let tests = features("--workspace --edges normal,dev,no-proc-macro")?;
+    Ok(binary.difference(&tests).map(|line| format!("the tests enable more than {line}")).collect())
 }
 
 fn crates_without_readme(files: &[String]) -> Vec<String> {
