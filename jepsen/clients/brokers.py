@@ -18,7 +18,7 @@ import nats
 import pg8000.native
 import pika
 import redis
-from deployment import run, wait
+from launcher import run, wait
 
 HOST = "127.0.0.1"
 TOOLS = Path(__file__).resolve().parents[2] / "target/tools-brokers/usr"

@@ -1,47 +1,25 @@
-"""What the tests that start their own servers share."""
+"""The workload, certificates, images and runner of the tests that start their own servers."""
 
 import contextlib
 import os
 import random
-import secrets
-import subprocess
 import sys
 import threading
 import time
 import traceback
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-import boto3
-from botocore.client import BaseClient, Config
+from botocore.client import BaseClient
+from launcher import SEPARATE_DEVICES, run
 from suite import CHECKS, content
 
-KEYS = {
-    "ASHLAR_ROOT_ACCESS_KEY": "admin",
-    "ASHLAR_ROOT_SECRET_KEY": secrets.token_hex(20),
-    "ASHLAR_CLUSTER_SECRET": secrets.token_hex(32),
-}
-# The tests keep all data directories on one file system.
-SEPARATE_DEVICES = {"ASHLAR_ASSUME_SEPARATE_DEVICES": "1"}
+# The tests of systemd and Kubernetes pass it on.
 os.environ.update(SEPARATE_DEVICES)
 BUCKET = "deployment"
 # Inline, replicated and erasure-coded.
 SIZES = [100, 20_000, 300_000]
-TIMEOUT_SECONDS = 300
-
-
-def run(*command, timeout=TIMEOUT_SECONDS, **options):
-    done = subprocess.run(
-        command, capture_output=True, text=True, timeout=timeout, check=False, **options
-    )
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout
-
-
-def succeeds(*command: str | Path) -> bool:
-    return subprocess.run(command, capture_output=True, timeout=TIMEOUT_SECONDS, check=False).returncode == 0
 
 
 def certificate(stem: Path, ip: str) -> tuple[Path, Path]:
@@ -60,37 +38,6 @@ def images(name: str) -> Iterator[None]:
         yield
     finally:
         run("docker", "image", "rm", name, f"{name}-root")
-
-
-def wait(what, condition):
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.5)
-
-
-def is_ready(admin):
-    connection = HTTPConnection(admin, timeout=10)
-    try:
-        connection.request("GET", "/health/ready")
-        return connection.getresponse().status == 200
-    except (OSError, HTTPException):
-        return False
-    finally:
-        connection.close()
-
-
-def client(address, trusted=None):
-    """An S3 client that never retries. With a `trusted` certificate, it uses HTTPS."""
-    return boto3.client(
-        "s3",
-        endpoint_url=f"{'https' if trusted else 'http'}://{address}",
-        verify=trusted and str(trusted),
-        aws_access_key_id=KEYS["ASHLAR_ROOT_ACCESS_KEY"],
-        aws_secret_access_key=KEYS["ASHLAR_ROOT_SECRET_KEY"],
-        region_name="us-east-1",
-        config=Config(retries={"total_max_attempts": 1}, proxies={}),
-    )
 
 
 class Objects:

@@ -11,7 +11,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from deployment import run, wait
+from launcher import run, wait
 from sources import TARGET, free_ports
 
 SLAPD = TARGET / "tools-slapd"

@@ -17,7 +17,8 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from deployment import certificate, run, succeeds, wait
+from deployment import certificate
+from launcher import run, succeeds, wait
 
 ADDRESS = "10.200.0.1"
 API = f"https://{ADDRESS}:6443"

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from deployment import KEYS, TIMEOUT_SECONDS, client, is_ready, run, wait
+from launcher import ENV, SINGLE_ENV, TIMEOUT_SECONDS, Server, run
 
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
@@ -57,29 +57,15 @@ class Site:
             yield
 
 
-class Node:
+class Node(Server):
     def __init__(self, site: Site, disks: list[Path], *flags: str, number: int = 1) -> None:
-        self.site, self.disks, self.flags, self.name = site, disks, flags, f"n{number}"
-        self.address, self.admin, self.internal = (f"127.0.0.{number}:{port}" for port in (29870, 29871, 29872))
-        self.s3, self.log = client(self.address), site.root / f"{self.name}.log"
+        self.disks, self.flags, self.name = disks, flags, f"n{number}"
+        super().__init__(site.root / f"{self.name}.log", f"127.0.0.{number}")
+        site.processes.callback(self.kill)
         self.start()
 
     def start(self) -> None:
-        ports = "--listen", self.address, "--admin-listen", self.admin, "--internal-listen", self.internal
-        command = sys.argv[1], "server", *self.disks, "--name", self.name, *ports, *self.flags
-        keys = {name: value for name, value in KEYS.items() if "ROOT" in name or "--peers" in self.flags}
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(command, env=os.environ | keys, stdout=log, stderr=log)
-        self.site.processes.enter_context(self.process)
-        self.site.processes.callback(self.process.kill)
-
-    def is_ready(self) -> bool:
-        assert self.process.poll() is None, "the node has exited"
-        return is_ready(self.admin)
-
-    def ready(self) -> "Node":
-        wait("readiness", self.is_ready)
-        return self
+        self.spawn(*self.disks, "--name", self.name, *self.flags, env=ENV if "--peers" in self.flags else SINGLE_ENV)
 
     def command(self, *words: str | Path) -> list[str | Path]:
         return [sys.argv[1], *words, "--member", self.disks[-1]]

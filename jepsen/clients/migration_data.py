@@ -13,8 +13,7 @@ from email.utils import formatdate
 from http.client import HTTPConnection
 
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import wait
-from nodes import ASHLAR, ENV
+from launcher import ASHLAR, ENV, wait
 from suite import content, equal
 
 ODD_KEYS = ["a b", "a+b", "100%", "%2F", "q?x=1&y#z", "<&>\"'", "ünï/日本/🙂", "tab\there", "x" * 200, "end.", "~=;,:@$"]

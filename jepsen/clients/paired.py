@@ -9,7 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import KEYS
+from launcher import KEYS
 from replicas import DEADLINE_SECONDS, SIZES, Bucket, eventually, start
 from suite import equal
 from tenants import SharedSite

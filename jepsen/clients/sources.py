@@ -11,7 +11,7 @@ from pathlib import Path
 import boto3
 from botocore.client import Config
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import run, wait
+from launcher import run, wait
 
 TARGET = Path(__file__).resolve().parents[2] / "target"
 

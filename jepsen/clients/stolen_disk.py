@@ -8,11 +8,9 @@ import subprocess
 
 import boto3
 from botocore.client import Config
-from deployment import BUCKET, KEYS, SIZES, TIMEOUT_SECONDS, Objects
-from nodes import ASHLAR, ENV, Node
+from deployment import BUCKET, SIZES, Objects
+from launcher import ASHLAR, ENV, KEYS, TIMEOUT_SECONDS
 from suite import content, equal
-
-Node.FIRST_PORT = 23900
 
 
 def client(node, service, *credentials):

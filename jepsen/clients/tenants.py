@@ -13,17 +13,18 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import boto3
-import nodes
+import launcher
 import raw
 import urllib3
 from botocore.client import Config
-from deployment import KEYS, TIMEOUT_SECONDS
+from launcher import KEYS, TIMEOUT_SECONDS
 from suite import CHECKS
 
 ROOT = KEYS["ASHLAR_ROOT_ACCESS_KEY"], KEYS["ASHLAR_ROOT_SECRET_KEY"]
 CHECKS_AT_ONCE = 3
 # boto3's default session and the addresses of nodes are not thread-safe.
 SETUP = threading.Lock()
+wait = functools.partial(launcher.wait, interval=0.3)
 
 
 class Tenant:
@@ -50,8 +51,8 @@ class Tenant:
 
     def run(self, *words, stdout=subprocess.PIPE, **environment):
         environment |= {"ASHLAR_ACCESS_KEY": self.keys[0], "ASHLAR_SECRET_KEY": self.keys[1]}
-        command = [nodes.ASHLAR, *words, "--endpoint", f"http://{self.node.admin}"]
-        return subprocess.run(command, env=nodes.ENV | environment, stdout=stdout, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        command = [launcher.ASHLAR, *words, "--endpoint", f"http://{self.node.admin}"]
+        return subprocess.run(command, env=launcher.ENV | environment, stdout=stdout, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS, check=False)
 
     def command(self, *words, fails=None, **environment):
         """The output of a command that succeeds, or else of one whose error contains `fails`."""
@@ -85,7 +86,7 @@ class SharedSite:
 
     def __init__(self, shared_nodes, stack):
         self.shared_nodes, self.stack = shared_nodes, stack
-        self.create_node = stack.enter_context(nodes.site())
+        self.create_node = stack.enter_context(launcher.site())
 
     def new_node(self):
         with SETUP:
@@ -116,14 +117,6 @@ def policy(*statements):
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-def wait(what, probe, interval=0.3):
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (found := probe()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(interval)
-    return found
-
-
 def metrics(node):
     lines = urllib3.request("GET", f"http://{node.admin}/metrics", timeout=30).data.decode().splitlines()
     return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if line.startswith("ashlar_"))}
@@ -145,7 +138,7 @@ def main(site, starters):
     """Runs the checks whose names contain the second argument. Each of `starters` starts a shared node, and returns it."""
     # The slowest checks are the last.
     chosen = [one for one in reversed(CHECKS) if "".join(sys.argv[2:3]) in one.__name__]
-    with nodes.site() as new_node, ThreadPoolExecutor(CHECKS_AT_ONCE) as pool:
+    with launcher.site() as new_node, ThreadPoolExecutor(CHECKS_AT_ONCE) as pool:
         shared = [new_node() for _ in starters]
         starting = [pool.submit(start, node) for start, node in zip(starters, shared, strict=True)]
         failed = list(pool.map(functools.partial(passes, site, starting), chosen)).count(False)

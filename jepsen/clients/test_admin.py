@@ -12,7 +12,7 @@ from pathlib import Path
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from private_demo import running, until
+from launcher import Demo, until
 from suite import Cluster, check, content, equal, main
 
 BINARY = os.path.abspath(sys.argv[1])
@@ -223,5 +223,6 @@ def status_explains_an_outage(cluster):
 
 
 if __name__ == "__main__":
-    with running(BINARY, 28910) as sys.argv[1]:
+    with Demo(28910, "--processes") as DEMO:
+        sys.argv[1] = str(DEMO.dir / "demo.json")
         main()

@@ -9,10 +9,11 @@ from pathlib import Path
 from urllib.parse import quote, unquote_plus
 
 import confluent_kafka
-import nodes
+import launcher
 from brokers import Nats, Postgres, RabbitMq, Redis
-from deployment import TIMEOUT_SECONDS, main, wait
+from deployment import main
 from kafka_cluster import MESSAGE_TOO_LARGE, Kafka
+from launcher import TIMEOUT_SECONDS, wait
 from suite import check, equal
 
 BUCKET = "bucket"
@@ -31,8 +32,8 @@ class Site:
         return self.stack.enter_context(kind(Path(self.stack.enter_context(tempfile.TemporaryDirectory()))))
 
     def target(self, *words, password=None):
-        command = [nodes.ASHLAR, "target", *words, "--member", self.node.disks]
-        env = nodes.ENV | ({"ASHLAR_TARGET_PASSWORD": password} if password else {})
+        command = [launcher.ASHLAR, "target", *words, "--member", self.node.disks]
+        env = launcher.ENV | ({"ASHLAR_TARGET_PASSWORD": password} if password else {})
         return subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
 
     def add(self, broker, name, url, *flags, topic=None, password=None):
@@ -77,7 +78,7 @@ class Site:
 
 @contextlib.contextmanager
 def site():
-    with nodes.site() as new_node, contextlib.ExitStack() as stack:
+    with launcher.site() as new_node, contextlib.ExitStack() as stack:
         yield Site(new_node(), stack)
 
 

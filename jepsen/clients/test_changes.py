@@ -8,12 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from urllib.parse import quote, urlencode
 
+import launcher
 import minio
-import nodes
 import raw
 import urllib3
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import KEYS, main, wait
+from deployment import main
+from launcher import KEYS, wait
 from suite import check, equal, refused
 
 B = {"Bucket": "bucket"}
@@ -129,7 +130,7 @@ def every_kind_of_change_is_reported_once_and_refused_writes_are_not(new_node):
 @check
 def a_cursor_survives_splits_and_the_loss_of_each_node(new_node):
     cluster = [new_node() for _ in range(3)]
-    nodes.start_all(cluster)
+    launcher.start_all(cluster)
     cluster[0].s3.create_bucket(**B)
     cluster[0].ask("bucket", "feed", "bucket", "--keep", "2h")
     first = cursor = page(cluster[0])["cursor"]
@@ -149,7 +150,7 @@ def a_cursor_survives_splits_and_the_loss_of_each_node(new_node):
             victim.kill()
         more, cursor = drain(other, cursor, limit=7)
         changes += more
-        victim.start(nodes.peers(cluster)).ready()
+        victim.start(launcher.peers(cluster)).ready()
     changes += drain(cluster[0], cursor)[0]
     keys = [change["key"] for change in changes]
     assert len(acknowledged) > 300 and acknowledged <= set(keys), f"{len(acknowledged)} writes, missing {acknowledged - set(keys)}"
@@ -278,8 +279,8 @@ def watch_resumes_from_its_file_and_outlasts_a_restart(new_node):
     node.s3.put_object(**B, Key=ODD_KEY)
     [line] = node.ask(*once).splitlines()
     assert "ObjectCreated:Put" in line and line.isprintable(), line
-    command = [nodes.ASHLAR, "watch", "bucket", "--json", "--cursor-file", "cursor", "--member", node.disks]
-    with subprocess.Popen(command, cwd=node.dir, env=nodes.ENV, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as watch:
+    command = [launcher.ASHLAR, "watch", "bucket", "--json", "--cursor-file", "cursor", "--member", node.disks]
+    with subprocess.Popen(command, cwd=node.dir, env=launcher.ENV, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as watch:
         try:
             for key in ["before", "after"]:
                 node.s3.put_object(**B, Key=key)
@@ -291,4 +292,4 @@ def watch_resumes_from_its_file_and_outlasts_a_restart(new_node):
 
 
 if __name__ == "__main__":
-    main(nodes.site)
+    main(launcher.site)

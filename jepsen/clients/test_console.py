@@ -9,8 +9,8 @@ from pathlib import Path
 
 import browser
 from console import HEADER, MARKUP, click, sign_in, submit, visit, watched_page
+from launcher import Demo, until
 from playwright.sync_api import expect
-from private_demo import running, until
 from suite import check, content, equal, main, refused
 
 SCRIPT = "<script>alert(1)</script>"
@@ -249,5 +249,6 @@ def sign_in_and_overview_work_without_a_quorum(cluster, page):
 
 
 if __name__ == "__main__":
-    with running(sys.argv[1], 28920) as sys.argv[1], browser.page() as PAGE:
+    with Demo(28920, "--processes") as DEMO, browser.page() as PAGE:
+        sys.argv[1] = str(DEMO.dir / "demo.json")
         main()

@@ -9,11 +9,10 @@ from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import browser
-import nodes
+import launcher
 from console import MARKUP, click, sign_in, submit, visit, watched_page
-from deployment import KEYS
+from launcher import KEYS, until
 from playwright.sync_api import expect
-from private_demo import until
 from sources import free_ports
 from suite import check, equal, main
 
@@ -245,7 +244,7 @@ def a_key_without_history_actions_gets_no_errors_on_other_pages(_):
 
 
 if __name__ == "__main__":
-    with nodes.site() as NEW_NODE, browser.page() as PAGE:
+    with launcher.site() as NEW_NODE, browser.page() as PAGE:
         NODE = NEW_NODE()
         NODE.admin = f"127.0.0.1:{free_ports(1)[0]}"  # The only address that the browser can reach.
         NODE.start().ready()

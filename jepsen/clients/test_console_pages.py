@@ -14,11 +14,10 @@ import zipfile
 from datetime import UTC, datetime
 
 import browser
-import nodes
+import launcher
 from console import HEADER, MARKUP, click, sign_in, submit, visit, watched_page
-from deployment import KEYS
+from launcher import KEYS, until
 from playwright.sync_api import expect
-from private_demo import until
 from sources import Minio, free_ports
 from suite import allow_everyone, check, content, equal, main, refused
 
@@ -407,7 +406,7 @@ def trace_follows_all_gateways_through_a_restart(_):
     (other.dir / "token").write_text(NODE.token())
     other.start("--join", NODE.internal, "--token-file", "token").ready()
     create("followed", {})
-    command = [nodes.ASHLAR, "trace", "--follow", "--json", "--bucket", "followed", "--member", NODE.disks]
+    command = [launcher.ASHLAR, "trace", "--follow", "--json", "--bucket", "followed", "--member", NODE.disks]
     output, warnings = NODE.dir / "trace.out", NODE.dir / "trace.err"
 
     def keys():
@@ -431,7 +430,7 @@ def trace_follows_all_gateways_through_a_restart(_):
 
 
 if __name__ == "__main__":
-    with nodes.site() as NEW_NODE, browser.page() as PAGE:
+    with launcher.site() as NEW_NODE, browser.page() as PAGE:
         NODE = NEW_NODE()
         NODE.admin = f"127.0.0.1:{free_ports(1)[0]}"  # The only address that the browser can reach.
         NODE.start().ready()

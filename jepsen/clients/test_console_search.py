@@ -1,7 +1,7 @@
 """Search in the console, on one node: test_console_search.py BINARY."""
 
 import browser
-import nodes
+import launcher
 from console import MARKUP, click, sign_in, visit, watched_page
 from playwright.sync_api import expect
 from sources import free_ports
@@ -33,7 +33,7 @@ def search(page, s3):
 
 
 if __name__ == "__main__":
-    with nodes.site() as new_node, browser.page() as first, watched_page(first.context.browser, "UTC") as page:
+    with launcher.site() as new_node, browser.page() as first, watched_page(first.context.browser, "UTC") as page:
         node = new_node()
         node.admin = f"127.0.0.1:{free_ports(1)[0]}"  # The only address that the browser can reach.
         node.start().ready()

@@ -10,11 +10,10 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import browser
-import nodes
+import launcher
 from console import HEADER, MARKUP, click, sign_in, submit, visit, watched_page
-from deployment import KEYS
+from launcher import KEYS, until
 from playwright.sync_api import expect
-from private_demo import until
 from sources import free_ports
 from suite import check, equal, main
 
@@ -59,8 +58,8 @@ def add_target(name, url, *flags):
 
 
 def failure(*words):
-    command = [nodes.ASHLAR, *words, "--member", NODE.disks]
-    done = subprocess.run(command, env=nodes.ENV, capture_output=True, text=True, timeout=120, check=False)
+    command = [launcher.ASHLAR, *words, "--member", NODE.disks]
+    done = subprocess.run(command, env=launcher.ENV, capture_output=True, text=True, timeout=120, check=False)
     equal(done.returncode, 1)
     return done.stderr
 
@@ -221,7 +220,7 @@ def the_command_reads_secrets_from_files_and_reports_failures(_):
 
 
 if __name__ == "__main__":
-    with nodes.site() as NEW_NODE, browser.page() as PAGE:
+    with launcher.site() as NEW_NODE, browser.page() as PAGE:
         NODE = NEW_NODE()
         NODE.admin = f"127.0.0.1:{free_ports(1)[0]}"  # The only address that the browser can reach.
         NODE.start().ready()

@@ -11,18 +11,8 @@ from functools import partial
 from pathlib import Path
 
 import yaml
-from deployment import (
-    KEYS,
-    Objects,
-    client,
-    images,
-    is_ready,
-    load,
-    main,
-    run,
-    succeeds,
-    wait,
-)
+from deployment import Objects, images, load, main
+from launcher import KEYS, client, is_ready, run, succeeds, wait
 from suite import check, equal
 
 CLUSTER = Path(__file__).resolve().parents[2] / "cluster"

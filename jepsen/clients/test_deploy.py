@@ -9,8 +9,8 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
-from deployment import BUCKET, KEYS, Objects, main, run, wait
-from nodes import ASHLAR, ENV, peers, site, start_all
+from deployment import BUCKET, Objects, main
+from launcher import ASHLAR, ENV, KEYS, peers, run, site, start_all, wait
 from suite import check, equal
 
 

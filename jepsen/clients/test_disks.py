@@ -6,8 +6,8 @@ import re
 from http.client import HTTPConnection
 
 from botocore.exceptions import ClientError
-from deployment import BUCKET, SIZES, Objects, is_ready, main, wait
-from nodes import peers, site, start_all
+from deployment import BUCKET, SIZES, Objects, main
+from launcher import is_ready, peers, site, start_all, wait
 from suite import check, equal
 
 

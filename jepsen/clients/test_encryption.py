@@ -10,11 +10,10 @@ from functools import partial
 
 import single_node
 import urllib3
-from deployment import client, main, run, wait
-from nodes import ASHLAR, Node, peers, site, start_all
+from deployment import main
+from launcher import ASHLAR, client, peers, run, site, start_all, wait
 from suite import allow_everyone, check, content, equal, md5, refused
 
-Node.FIRST_PORT = 26900
 BUCKET = "secrets"
 FRAME = 65_504
 MARKER = b"a marker that must reach no disk"

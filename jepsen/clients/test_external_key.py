@@ -5,8 +5,8 @@ import shutil
 import subprocess
 import time
 
-from deployment import BUCKET, KEYS, main, run, wait
-from nodes import ASHLAR, ENV, peers, site, start_all
+from deployment import BUCKET, main
+from launcher import ASHLAR, ENV, KEYS, peers, run, site, start_all, wait
 from stolen_disk import (
     Secrets,
     client,

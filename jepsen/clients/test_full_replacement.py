@@ -3,7 +3,8 @@
 import subprocess
 
 from botocore.exceptions import ClientError
-from deployment import Objects, main, run, wait
+from deployment import Objects, main
+from launcher import run, wait
 from loop_disks import Node, Site, site
 from suite import check, equal
 

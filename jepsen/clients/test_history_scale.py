@@ -11,11 +11,12 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
-import nodes
+import launcher
 import obstore
 import pyarrow
 from deltalake import DeltaTable, write_deltalake
-from deployment import TIMEOUT_SECONDS, main, wait
+from deployment import main
+from launcher import TIMEOUT_SECONDS, wait
 from obstore.store import S3Store
 from suite import check, content, equal, refused
 from tenants import Tenant, started
@@ -105,10 +106,10 @@ def one_command_restores_every_object_across_a_crash(new_node):
     moment = datetime.now(UTC).isoformat()
     destroy(owner)
 
-    command = [nodes.ASHLAR, "bucket", "restore", owner.bucket, "--at", moment, "--json", f"--endpoint=http://{node.admin}"]
+    command = [launcher.ASHLAR, "bucket", "restore", owner.bucket, "--at", moment, "--json", f"--endpoint=http://{node.admin}"]
     keys = {"ASHLAR_ACCESS_KEY": owner.keys[0], "ASHLAR_SECRET_KEY": owner.keys[1]}
     began = time.monotonic()
-    with subprocess.Popen(command, env=nodes.ENV | keys, stdout=subprocess.PIPE) as restore:
+    with subprocess.Popen(command, env=launcher.ENV | keys, stdout=subprocess.PIPE) as restore:
         try:
             while not has_object(owner, OBJECTS // 3):
                 assert restore.poll() is None and time.monotonic() - began < RESTORE_SECONDS_MAX, "the restore has stopped"
@@ -220,4 +221,4 @@ def a_version_that_leaves_the_window_is_freed_unless_a_snapshot_shows_it(new_nod
 
 
 if __name__ == "__main__":
-    main(nodes.site)
+    main(launcher.site)

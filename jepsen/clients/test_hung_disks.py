@@ -4,7 +4,8 @@ import signal
 import time
 
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import Objects, main, run, wait
+from deployment import Objects, main
+from launcher import FIRST_PORT, run, wait
 from loop_disks import Node, Site, site
 from suite import check, equal
 
@@ -36,11 +37,10 @@ def writes_resume(node: Node, objects: Objects, size: int = 300_000) -> None:
 
 def survives_a_crash(node: Node, objects: Objects) -> None:
     objects.add(node.s3)
-    node.process.kill()
-    node.process.wait()
+    node.kill()
     node.start()
     objects.verify(node.ready().s3)
-    assert "panicked" not in node.log.read_text()
+    assert "panicked" not in node.log()
 
 
 @check
@@ -86,7 +86,7 @@ def a_hung_secondary_is_replaced(place: Site) -> None:
 
 
 def cluster(place: Site) -> list[Node]:
-    peers = "--peers", "127.0.0.{1...3}:29872"
+    peers = "--peers", f"127.0.0.{{1...3}}:{FIRST_PORT + 1}"
     nodes = [Node(place, [place.disk(), place.disk()], *peers, number=number) for number in (1, 2, 3)]
     return [node.ready() for node in nodes]
 
@@ -99,7 +99,7 @@ def a_hung_majority_keeps_its_logs_and_no_node_is_ready(place: Site) -> None:
         time.sleep(STALL_SECONDS)
         equal([node.is_ready() for node in nodes], [False] * 3, "readiness")
     writes_resume(nodes[0], objects)
-    assert not any("restarting" in node.ready().log.read_text() for node in nodes)
+    assert not any("restarting" in node.ready().log() for node in nodes)
 
 
 @check
@@ -128,7 +128,7 @@ def a_pause_or_a_stall_of_all_disks_fails_none(place: Site) -> None:
         assert not node.is_ready()
     writes_resume(node, objects)
     equal({node.ready().listed(disk)["state"] for disk in node.disks}, {"healthy"}, "states")
-    assert "restarting" not in node.log.read_text()
+    assert "restarting" not in node.log()
 
 
 if __name__ == "__main__":

@@ -12,19 +12,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from deployment import (
-    KEYS,
-    Objects,
-    certificate,
-    client,
-    images,
-    load,
-    main,
-    run,
-    succeeds,
-    wait,
-)
+from deployment import Objects, certificate, images, load, main
 from kubernetes_cluster import Kubernetes, run_isolated
+from launcher import KEYS, client, run, succeeds, wait
 from suite import check, equal
 from test_manual import BLOCK
 

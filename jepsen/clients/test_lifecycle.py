@@ -8,8 +8,9 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from deployment import main, wait
-from single_node import ROOT, ashlar, client, server
+from deployment import main
+from launcher import server, wait
+from single_node import ROOT, ashlar, client
 from suite import check, equal, refused
 
 s3 = client(ROOT)

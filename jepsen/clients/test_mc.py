@@ -6,9 +6,10 @@ import os
 import shlex
 import subprocess
 
-import nodes
+import launcher
 import urllib3
-from deployment import KEYS, TIMEOUT_SECONDS, main, wait
+from deployment import main
+from launcher import KEYS, TIMEOUT_SECONDS, wait
 from sources import TARGET, Minio
 from suite import check, equal
 from webhooks import Webhook
@@ -172,7 +173,7 @@ def bucket_settings(mc):
 @check
 def health_and_info_follow_the_cluster(new_node):
     cluster = [new_node() for _ in range(3)]
-    nodes.start_all(cluster)
+    launcher.start_all(cluster)
     mc = mc_of(cluster[0])
 
     def becomes(probe, status):
@@ -284,4 +285,4 @@ def two_mirrors_do_not_copy_their_copies_back(new_node):
 
 
 if __name__ == "__main__":
-    main(nodes.site)
+    main(launcher.site)

@@ -9,7 +9,8 @@ from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from deployment import KEYS, main
+from deployment import main
+from launcher import KEYS, peers, site, start_all
 from migration_data import (
     Application,
     Migration,
@@ -20,7 +21,6 @@ from migration_data import (
     populate,
     read_numbered,
 )
-from nodes import peers, site, start_all
 from sources import Minio, SeaweedFs
 from suite import check, content, equal, refused
 

@@ -6,8 +6,8 @@ import shutil
 import subprocess
 
 from botocore import UNSIGNED
-from deployment import KEYS, TIMEOUT_SECONDS, main, run, wait
-from nodes import ASHLAR, ENV, site
+from deployment import main
+from launcher import ASHLAR, ENV, KEYS, TIMEOUT_SECONDS, run, site, wait
 from single_node import client
 from sources import Minio
 from suite import allow_everyone, check, content, equal, refused

@@ -5,9 +5,9 @@ import secrets
 from contextlib import contextmanager
 from types import SimpleNamespace
 
-from deployment import KEYS, main
+from deployment import main
+from launcher import KEYS, site
 from migration_data import Migration, compare, enable_versioning, put_parts
-from nodes import site
 from sources import Minio, SeaweedFs
 from suite import check, content, equal, refused
 

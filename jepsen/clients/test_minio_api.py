@@ -7,12 +7,13 @@ from functools import partial
 from unittest import mock
 
 import boto3
-import nodes
+import launcher
 import urllib3
 from botocore.client import Config
 from botocore.exceptions import ClientError
 from Crypto.Cipher import AES, ChaCha20_Poly1305
-from deployment import KEYS, main, run
+from deployment import main
+from launcher import KEYS, run
 from minio import MinioAdmin, crypto
 from minio.credentials import AssumeRoleProvider, StaticProvider
 from minio.error import MinioAdminException
@@ -56,7 +57,7 @@ class Key(MinioAdmin):
 
     def ashlar(self, line):
         keys = {"ASHLAR_ACCESS_KEY": self.keys[0], "ASHLAR_SECRET_KEY": self.keys[1]}
-        return run(nodes.ASHLAR, *line.split(), "--endpoint", f"http://{self.node.admin}", env=nodes.ENV | keys)
+        return run(launcher.ASHLAR, *line.split(), "--endpoint", f"http://{self.node.admin}", env=launcher.ENV | keys)
 
     def user(self, name, policy):
         self.user_add(name, SECRET)
@@ -88,7 +89,7 @@ class Key(MinioAdmin):
 
 @contextlib.contextmanager
 def site():
-    with nodes.site() as new_node:
+    with launcher.site() as new_node:
         node = new_node().start()
         node.ready()
         node.s3.create_bucket(Bucket="data")
@@ -186,7 +187,7 @@ def a_denial_limits_a_built_in_policy(root):
 def the_policy_checker_knows_the_migration_actions(root):
     file = root.node.dir / "policy.json"
     file.write_text(json.dumps(document(["admin:Migrate", "admin:ViewMigration"])))
-    assert "invalid action" not in run("sh", "-c", '"$0" policy check "$1" 2>&1', nodes.ASHLAR, file)
+    assert "invalid action" not in run("sh", "-c", '"$0" policy check "$1" 2>&1', launcher.ASHLAR, file)
 
 
 @check

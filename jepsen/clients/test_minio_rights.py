@@ -10,9 +10,9 @@ from zipfile import ZipFile
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from deployment import KEYS, main, run
+from deployment import main
+from launcher import KEYS, run, site
 from migration_data import Migration
-from nodes import site
 from sources import TARGET, Minio, SeaweedFs
 from suite import check, equal, refused
 

@@ -2,8 +2,8 @@
 
 from http.client import HTTPConnection
 
-from deployment import KEYS, certificate, client, main
-from nodes import ENV, site
+from deployment import certificate, main
+from launcher import ENV, KEYS, client, site
 from suite import check, equal, refused
 
 ROOT = {"MINIO_ROOT_USER": ENV.pop("ASHLAR_ROOT_ACCESS_KEY"), "MINIO_ROOT_PASSWORD": ENV.pop("ASHLAR_ROOT_SECRET_KEY")}

@@ -15,13 +15,13 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
-import nodes
+import launcher
 import raw
 import urllib3
 from aws_lambda_powertools.utilities.data_classes import S3Event
 from aws_lambda_powertools.utilities.parser.models import S3Model
 from botocore.exceptions import BotoCoreError, ClientError
-from deployment import wait
+from launcher import wait
 from standardwebhooks import Webhook as Verifier
 from standardwebhooks import WebhookVerificationError
 from stolen_disk import written_ranges
@@ -527,7 +527,7 @@ def every_acknowledged_write_has_an_event_after_a_kill(site):
 @check
 def the_other_nodes_deliver_the_backlog_of_a_dead_leader(site):
     cluster, hook = [site.new_node() for _ in range(3)], site.dead_webhook()
-    nodes.start_all(cluster)
+    launcher.start_all(cluster)
     account = Account(cluster[0]).with_bucket()
     account.notify(rule(account.add("hook", hook).arn))
     for size, key in itertools.product(range(5), "az"):

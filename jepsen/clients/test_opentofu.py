@@ -11,8 +11,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from deployment import main, run
-from single_node import ROOT, S3, client, server
+from deployment import main
+from launcher import S3, run, server
+from single_node import ROOT, client
 from suite import check, equal
 
 HERE = Path(__file__).resolve().parent

@@ -11,8 +11,9 @@ import tempfile
 from pathlib import Path
 
 import yaml
-from deployment import Objects, main, run
-from single_node import ROOT, client, server
+from deployment import Objects, main
+from launcher import run, server
+from single_node import ROOT, client
 from suite import check, equal
 
 MONITORING = Path("cluster/monitoring")

@@ -14,8 +14,9 @@ from pathlib import Path
 
 import boto3
 import raw
-from deployment import main, run
-from single_node import ADMIN, ROOT, S3, ashlar, client, server
+from deployment import main
+from launcher import ADMIN, S3, run, server
+from single_node import ROOT, ashlar, client
 from suite import CHECKS, Cluster, check, equal, refused
 from test_access import (
     Account,

@@ -9,8 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 
 from botocore.exceptions import ClientError
-from deployment import main, wait
-from single_node import ADMIN, ROOT, S3, ashlar, client, server
+from deployment import main
+from launcher import ADMIN, S3, server, wait
+from single_node import ROOT, ashlar, client
 from suite import check, equal, refused
 
 

@@ -4,7 +4,7 @@ import contextlib
 import json
 from concurrent.futures import ThreadPoolExecutor
 
-import nodes
+import launcher
 from botocore.exceptions import BotoCoreError, ClientError
 from replicas import (
     MIB,
@@ -85,7 +85,7 @@ def no_secret_key_of_a_target_is_shown_logged_or_stored(sites):
 @check
 def the_other_nodes_send_the_backlog_of_a_dead_leader(sites):
     cluster, destination = [sites.new_node() for _ in range(3)], Bucket(start(sites.new_node())).versioned()
-    nodes.start_all(cluster)
+    launcher.start_all(cluster)
     source = Bucket(cluster[0]).versioned()
     source.replicate(destination)
     destination.node.kill()

@@ -1,74 +1,35 @@
-"""Revocation, root key rotation, outages and restores: test_revocation.py BINARY [PORT].
+"""Revocation, root key rotation, outages and restores: test_revocation.py BINARY [WORD].
 
 The checks run in order on one demo of their own, because they change its root key and kill nodes.
 """
 
 import base64
+import contextlib
 import json
-import os
 import re
 import shutil
-import signal
-import subprocess
-import sys
-import tempfile
 import time
-import traceback
-from pathlib import Path
 
 import boto3
+import launcher
 from botocore.client import Config
-from botocore.exceptions import ClientError
-from suite import CHECKS, check, equal, refused
+from deployment import main
+from suite import check, equal, refused
 
 LEASE_SECONDS = 10
 METADATA_NODES = ["node-1", "node-3", "node-5"]
 
 
-class Demo:
+class Demo(launcher.Demo):
     """A demo with one process per node. Credentials are tuples of key id, secret and token."""
 
-    def __init__(self, binary, directory, port):
-        self.binary, self.base, self.port = binary, directory, port
-        self.dir = directory / "demo"
-        self.environment = os.environ | {
-            "TMPDIR": str(directory),
-        }
-        self.process = None
-        self.facts = {}
-
-    def start(self):
-        command = [
-            self.binary,
-            "demo",
-            "--processes",
-            "--json",
-            "--port",
-            self.port,
-            "--dir",
-            self.dir,
-        ]
-        self.process = subprocess.Popen(
-            command, stdout=subprocess.PIPE, env=self.environment
-        )
-        self.facts = json.loads(self.process.stdout.readline())
-
-    def stop(self):
-        self.process.terminate()
-        self.process.communicate(timeout=120)
-
-    def run(self, *words):
-        return subprocess.check_output(
-            [self.binary, *words], env=self.environment, timeout=120
-        )
-
     def cluster(self, *words):
-        return self.run(
+        return self.ashlar(
             "cluster", *words, "--json", "--member", self.dir / "node-1/node.toml"
         )
 
     def node(self, verb, name):
-        self.run("demo", verb, name, "--dir", self.dir)
+        self.ashlar("demo", verb, name, "--dir", self.dir)
 
     def root(self, node="node-1"):
         return pair(json.loads((self.dir / node / "node/root.json").read_bytes()))
@@ -124,10 +85,7 @@ def pair(key):
 
 
 def eventually(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.1)
+    launcher.until(condition, 60)
 
 
 @check
@@ -236,30 +194,6 @@ def keys_outlast_an_outage_and_are_paused_after_a_restore(demo):
     demo.rejects(session, status=400, code="InvalidToken")
 
 
-def main():
-    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    binary, port, *_ = [*sys.argv[1:], "21900"]
-    failed = 0
-    with tempfile.TemporaryDirectory(prefix="ashlar-revocation-") as directory:
-        demo = Demo(Path(binary).resolve(), Path(directory), port)
-        try:
-            demo.start()
-            for function in CHECKS:
-                name, began = function.__name__.replace("_", " "), time.monotonic()
-                try:
-                    function(demo)
-                    print(
-                        f"PASS {name} in {time.monotonic() - began:.1f} s", flush=True
-                    )
-                except (AssertionError, ClientError, subprocess.SubprocessError):
-                    failed += 1
-                    print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
-        finally:
-            demo.stop()
-    print(f"{len(CHECKS) - failed} passed, {failed} failed")
-    sys.exit(1 if failed else 0)
-
-
 if __name__ == "__main__":
-    main()
+    with Demo(21900, "--processes") as shared:
+        main(lambda: contextlib.nullcontext(shared))

@@ -20,11 +20,11 @@ import boto3
 import browser
 import console
 from botocore.client import Config
-from deployment import TIMEOUT_SECONDS, main, wait
+from deployment import main
 from identity_providers import BASE, ODD_NAME, PASSWORD, SECRET, OpenId, Slapd
+from launcher import TIMEOUT_SECONDS, peers, site, wait
 from minio import Minio
 from minio.credentials import LdapIdentityProvider, WebIdentityProvider
-from nodes import peers, site
 from playwright.sync_api import expect
 from single_node import ROOT, client
 from sources import free_ports

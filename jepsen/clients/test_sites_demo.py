@@ -1,13 +1,11 @@
 """Site failover in `ashlar demo --sites 2`, and of sites that are restored from a backup. Run: test_sites_demo.py BINARY [WORD]"""
 
 import json
-import subprocess
-import tempfile
 from functools import partial
 from types import SimpleNamespace
 
-import nodes
-from deployment import TIMEOUT_SECONDS, main, run
+import launcher
+from deployment import main
 from paired import EVERYTHING, Load, Record, Site, application, own_clusters
 from replicas import SIZES
 from suite import check, equal, refused
@@ -15,22 +13,7 @@ from suite import check, equal, refused
 PORT = 27800
 
 
-class Demo:
-    """Commands without --member find the demo through a file in TMPDIR."""
-
-    def __init__(self, stack):
-        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="ashlar-sites-"))
-        self.environment = nodes.ENV | {"TMPDIR": directory}
-        self.command = [nodes.ASHLAR, "demo", "--sites", "2", "--json", "--port", str(PORT), "--dir", f"{directory}/demo"]
-        self.process = stack.enter_context(subprocess.Popen(self.command, stdout=subprocess.PIPE, env=self.environment))
-        stack.callback(self.process.terminate)
-        line = self.process.stdout.readline()
-        assert line, "the demo did not start"
-        self.sites = [site_of(facts) for facts in json.loads(line)["sites"]]
-
-    def ashlar(self, *words):
-        return run(nodes.ASHLAR, *words, env=self.environment)
-
+class Demo(launcher.Demo):
     def running(self):
         """The number of running nodes in each site."""
         return [sum(node["pid"] != 0 for node in site["nodes"]) for site in json.loads(self.ashlar("demo", "ls", "--json"))["sites"]]
@@ -52,8 +35,8 @@ def restore(site):
 
 @check
 def the_demo_fails_over_under_load_and_hands_back(clusters):
-    demo = Demo(clusters.stack)
-    first, second = demo.sites
+    demo = clusters.stack.enter_context(Demo(PORT, "--sites", "2", **launcher.KEYS))
+    first, second = map(site_of, demo.facts["sites"])
     equal([first.keys, demo.running(), first.roles()], [second.keys, [6, 6], ("primary", "secondary", 1)])
     records = application(first.new_account())
     first.sync()
@@ -82,8 +65,7 @@ def the_demo_fails_over_under_load_and_hands_back(clusters):
     assert "The other site is the secondary" in demo.ashlar("site", "promote")
     first.sync()
     equal([second.roles(), second.compare()], [("secondary", "primary", 3), first.compare()])
-    demo.process.terminate()
-    equal([demo.process.wait(TIMEOUT_SECONDS), demo.running()], [0, [0, 0]])
+    equal([demo.stop(), demo.running()], [0, [0, 0]])
 
 
 def back_up_and_change(primary, site):

@@ -3,9 +3,7 @@
 import base64
 import hmac
 import os
-import socket
 import subprocess
-import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,25 +12,21 @@ from email.utils import formatdate
 from http.client import HTTPConnection
 from pathlib import Path
 
-from deployment import BUCKET, KEYS, Objects, client, is_ready, main, run, wait
+from deployment import BUCKET, Objects, main
+from launcher import ENV, KEYS, Server, run, wait
 from suite import check
 
 WRITERS = 16
 
 
-def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
-class Node:
+class Node(Server):
     def __init__(self, stack):
         self.stack, self.root = (
             stack,
             Path(stack.enter_context(tempfile.TemporaryDirectory())),
         )
-        self.address, self.internal, self.admin = (free_address() for _ in range(3))
-        self.s3, self.disks = client(self.address), []
+        self.disks = []
+        super().__init__()
 
     def add_disk(self, *mount):
         disk = self.root / f"d{len(self.disks)}"
@@ -43,25 +37,8 @@ class Node:
             self.stack.callback(run, "umount", disk)
 
     def start(self):
-        ports = [
-            "--listen",
-            self.address,
-            "--internal-listen",
-            self.internal,
-            "--admin-listen",
-            self.admin,
-        ]
-        environment = {"ASHLAR_LOG": "error", **os.environ, **KEYS}
-        command = [sys.argv[1], "server", *self.disks, *ports]
-        self.process = self.stack.enter_context(
-            subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL)
-        )
-        self.stack.callback(self.process.kill)
-        wait("the node", lambda: self.is_running() and is_ready(self.admin))
-
-    def is_running(self):
-        assert self.process.poll() is None, "the node has exited"
-        return True
+        self.stack.callback(self.kill)
+        self.spawn(*self.disks, env=ENV | {"ASHLAR_LOG": "error"}).ready()
 
     def used_mib(self):
         # Files may vanish during the count.
@@ -74,7 +51,7 @@ class Node:
         """Writes until the disk is full, and returns the stored keys. boto3 is too slow for so many requests."""
 
         def write(share):
-            with closing(HTTPConnection(self.address, timeout=120)) as connection:
+            with closing(HTTPConnection(self.public, timeout=120)) as connection:
                 for count, number in enumerate(share):
                     if not put(connection, f"/{BUCKET}/{number}", body):
                         return share[:count]
@@ -153,7 +130,8 @@ def deleted_inline_objects_free_their_space(node):
     node.delete(keys)
     began = time.monotonic()
     try:
-        wait("free space", lambda: node.is_running() and node.used_mib() < 100)
+        wait("free space", lambda: not node.is_running() or node.used_mib() < 100)
+        assert node.is_running(), "the node has exited"
     finally:
         print(f"{node.used_mib()} MiB after {time.monotonic() - began:.0f} s")
 
@@ -169,8 +147,7 @@ def a_node_starts_after_a_compaction_has_filled_its_disk(node):
     node.add_disk("-t", "tmpfs", "-o", "size=256M", "tmpfs")
     node.start()
     objects = Objects(node.s3)
-    node.process.kill()
-    node.process.wait()
+    node.kill()
     unfinished = node.disks[0] / "node/meta/map/keyspaces/1/tables/999"
     with suppress(OSError):
         unfinished.write_bytes(bytes(256 << 20))

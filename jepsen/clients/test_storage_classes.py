@@ -4,8 +4,9 @@ import json
 import random
 import tempfile
 
-from deployment import main, wait
-from single_node import ROOT, ashlar, client, server
+from deployment import main
+from launcher import server, wait
+from single_node import ROOT, ashlar, client
 from suite import check, equal
 
 s3 = client(ROOT)

@@ -3,8 +3,9 @@
 import sys
 import tempfile
 
-from deployment import main, wait
-from single_node import ashlar, server
+from deployment import main
+from launcher import server, wait
+from single_node import ashlar
 from suite import CHECKS, check
 from test_access import allow, anonymous, denied, deny, with_object
 from test_policies import Node, assume, role, service, trust

@@ -12,17 +12,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from deployment import (
-    KEYS,
-    Objects,
-    certificate,
-    client,
-    is_ready,
-    main,
-    run,
-    succeeds,
-    wait,
-)
+from deployment import Objects, certificate, main
+from launcher import KEYS, client, is_ready, run, succeeds, wait
 from suite import check, equal
 from test_manual import BLOCK
 

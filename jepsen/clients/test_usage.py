@@ -8,7 +8,8 @@ from pathlib import Path
 
 from botocore import UNSIGNED
 from deployment import main
-from single_node import ROOT, ashlar, client, server
+from launcher import server
+from single_node import ROOT, ashlar, client
 from suite import check, equal, refused
 
 

@@ -9,8 +9,8 @@ import subprocess
 from http.client import HTTPSConnection
 from pathlib import Path
 
-from deployment import main, run, wait
-from nodes import ASHLAR, ENV, site
+from deployment import main
+from launcher import ASHLAR, ENV, run, site, wait
 from stolen_disk import Secrets, client, key_file, refuses_to_start, restart
 from suite import check, equal
 

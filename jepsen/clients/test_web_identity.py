@@ -1,4 +1,4 @@
-"""AssumeRoleWithWebIdentity with an HTTPS issuer on loopback. Run: test_web_identity.py BINARY [PORT]"""
+"""AssumeRoleWithWebIdentity with an HTTPS issuer on loopback. Run: test_web_identity.py BINARY [WORD]"""
 
 import base64
 import contextlib
@@ -6,8 +6,6 @@ import functools
 import hmac
 import http.server
 import json
-import os
-import secrets
 import ssl
 import subprocess
 import sys
@@ -17,11 +15,13 @@ import time
 from pathlib import Path
 
 import boto3
+import launcher
 from botocore.client import Config
+from single_node import ROOT
 from suite import check, equal, main, refused
 
-PORT = int(sys.argv[2]) if len(sys.argv) > 2 else 9470
-PROVIDER = f"127.0.0.1:{PORT + 3}"
+PORT = 9473
+PROVIDER = f"127.0.0.1:{PORT}"
 ISSUER = f"https://{PROVIDER}"
 ROLE = "arn:aws:iam::000000000000:role/pod"
 SUBJECT = "system:serviceaccount:ml:trainer"
@@ -149,38 +149,20 @@ def start_issuer():
     )
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain("cert.pem", "key.pem")
-    server = http.server.HTTPServer(("127.0.0.1", PORT + 3), Issuer)
+    server = http.server.HTTPServer(("127.0.0.1", PORT), Issuer)
     server.socket = tls.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
 
 
-def run_on_node(binary):
-    Path("node.toml").write_text(f"""
-        dir = "node"
-        data.disks = ["disk"]
-        s3.listen = "127.0.0.1:{PORT}"
-        s3.outbound_allow = ["127.0.0.1"]
-        s3.outbound_ca_file = "cert.pem"
-        internal.listen = "127.0.0.1:{PORT + 1}"
-        admin.listen = "127.0.0.1:{PORT + 2}"
-    """)
-    key = {"access_key": "admin", "secret_key": secrets.token_hex(16)}
-    facts = key | {"endpoints": [f"http://127.0.0.1:{PORT}"], "region": "us-east-1", "nodes": []}
+def run_on_node(directory):
+    facts = ROOT | {"endpoints": [f"http://{launcher.S3}"], "region": "us-east-1", "nodes": []}
     Path("facts.json").write_text(json.dumps(facts))
-    environment = os.environ | {f"ASHLAR_ROOT_{name.upper()}": value for name, value in key.items()}
-    command = [binary, "server", "--config", "node.toml"]
-    with subprocess.Popen(command, env=environment | {"ASHLAR_LOG": "error"}, stdout=subprocess.PIPE) as node:
-        try:
-            assert node.stdout.readline(), "the node did not start"
-            sys.argv[1:] = ["facts.json"]
-            main()
-        finally:
-            node.terminate()
-            node.communicate()
+    with launcher.server(directory, settings='s3.outbound_allow = ["127.0.0.1"]\ns3.outbound_ca_file = "cert.pem"'):
+        sys.argv[1] = "facts.json"
+        main()
 
 
 if __name__ == "__main__":
-    ashlar = Path(sys.argv[1]).resolve()
     with tempfile.TemporaryDirectory(prefix="ashlar-oidc-") as directory, contextlib.chdir(directory):
         start_issuer()
-        run_on_node(ashlar)
+        run_on_node(directory)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote_plus
 
-from deployment import run
+from launcher import run
 
 ADDRESS = "127.0.0.1"
 

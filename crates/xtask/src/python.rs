@@ -57,7 +57,7 @@ pub(crate) fn for_delta_lake() -> Result<PathBuf> {
     environment(Path::new("target/e2e/venv-delta-lake"), &[&CLIENTS[..], &DELTA_LAKE[..]].concat())
 }
 
-/// Runs ruff on the Python files, and mypy on those outside the client tests.
+/// Runs ruff on the Python files, and mypy on the launcher and those outside the client tests.
 pub(crate) fn lint() -> Result<()> {
     let python = environment(Path::new("target/lint/venv"), &LINTERS)?;
     let check = |tool: &str, files: &[String]| match files {
@@ -69,7 +69,10 @@ pub(crate) fn lint() -> Result<()> {
     files.retain(|file| file.ends_with(".py") && !exempt.contains(file));
     check("ruff check --no-cache", &files)?;
     files.retain(|file| !file.starts_with("jepsen/clients/"));
-    check("mypy --strict --ignore-missing-imports --cache-dir target/lint/mypy", &files)
+    let mypy = "mypy --strict --ignore-missing-imports --cache-dir target/lint/mypy";
+    check(mypy, &files)?;
+    // In the same run, mypy would follow the operator test's imports into untyped client tests.
+    check(mypy, &["launcher", "on_demo"].map(|name| format!("jepsen/clients/{name}.py")))
 }
 
 /// Creates a virtual environment, unless it has these packages already.
