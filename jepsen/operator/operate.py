@@ -46,6 +46,7 @@ def parse_arguments() -> tuple[argparse.Namespace, list[str]]:
     parser.add_argument("--seeds", type=seeds, default=[], help="random sequences, such as 1-200 or 3,17")
     parser.add_argument("--scripted", nargs="*", metavar="WORD", help="scripted sequences: those of CI, or any with a WORD")
     parser.add_argument("--deep", action="store_true", help="the scripted sequences that CI does not run")
+    parser.add_argument("--part", type=part, default=slice(None), metavar="K/N", help="every Nth sequence, from the Kth")
     parser.add_argument("--jobs", type=int, default=8, help="sequences that run at once (default 8)")
     parser.add_argument("--keep", action="store_true", help="also keep the logs of sequences that pass")
     options = parser.parse_args()
@@ -59,6 +60,7 @@ def parse_arguments() -> tuple[argparse.Namespace, list[str]]:
 
     names = list(filter(is_chosen, scripted.SCRIPTS))
     names += [f"seed_{seed}" for seed in options.seeds]
+    names = names[options.part]
     if not names or options.jobs < 1:
         parser.error("nothing to run: choose sequences with --seeds, --scripted or --deep, and at least one job")
     return options, names
@@ -105,6 +107,13 @@ def executable(text: str) -> Path:
     if not shutil.which(path):
         raise argparse.ArgumentTypeError(f"{text} is not an executable file")
     return path
+
+
+def part(text: str) -> slice:
+    number, count = map(int, text.split("/"))
+    if not 1 <= number <= count:
+        raise argparse.ArgumentTypeError("K must be between 1 and N")
+    return slice(number - 1, None, count)
 
 
 def seeds(text: str) -> list[int]:

@@ -57,19 +57,25 @@ impl Counts {
     }
 }
 
-/// Runs a suite whose last line is `N passed, N failed`, optionally followed by `, N skipped`.
+/// Runs a suite and counts its results.
 pub(crate) fn of_suite(command: &mut Command) -> Result<Counts> {
     let (success, lines) = run(command)?;
-    let mut counts = Counts::of_notes(&lines);
-    let total = |label| number(lines.last()?, label);
+    Ok(of_output(&format!("{command:?}"), success, &lines))
+}
+
+/// Reads a suite's last line of the form `N passed, N failed`, optionally followed by `, N skipped`.
+pub(crate) fn of_output(suite: &str, success: bool, lines: &[String]) -> Counts {
+    let mut counts = Counts::of_notes(lines);
+    let totals = lines.iter().rfind(|line| number(line, "passed").is_some());
+    let total = |label| number(totals?, label);
     match total("passed").zip(total("failed")) {
         Some((passed, failed)) if success == (failed == 0) => {
             (counts.passed, counts.failed) = (passed, failed);
             counts.skipped = counts.skipped.max(total("skipped").unwrap_or(0));
         }
-        _ => counts.fail(&format!("{command:?} ended without totals that match its exit status")),
+        _ => counts.fail(&format!("{suite} ended without totals that match its exit status")),
     }
-    Ok(counts)
+    counts
 }
 
 /// Runs `cargo test`, and sums the results of all its executables.

@@ -16,8 +16,6 @@ pub(crate) struct Demo {
     child: Child,
     /// The file that holds the line it printed.
     pub(crate) json: PathBuf,
-    /// How long it took until it was ready.
-    pub(crate) ready_in: Duration,
 }
 
 impl Demo {
@@ -27,7 +25,6 @@ impl Demo {
         let _unless_none = fs::remove_dir_all(dir);
         fs::create_dir_all(dir)?;
         let log = File::create(dir.join("demo.log"))?;
-        let began = Instant::now();
         let mut child = Command::new(binary)
             .args(["demo", "--json", "--dir"])
             .arg(dir.join("data"))
@@ -46,7 +43,7 @@ impl Demo {
         }
         let json = dir.join("demo.json");
         fs::write(&json, &line)?;
-        Ok(Self { child, json, ready_in: began.elapsed() })
+        Ok(Self { child, json })
     }
 
     /// Stops it as Control-C does; anything but a clean end is an error.

@@ -67,7 +67,10 @@ pub(crate) fn run(args: TestArgs, stages: &mut Stages) -> Result<()> {
     };
     // Real clusters mostly wait, so the simulation runs beside them at idle priority.
     let mut counts = simulation.behind(|| {
-        let mut counts = stages.run("Rust tests", || rust_tests(tier, &targets, fresh_seed))?;
+        let mut counts = stages.run("Rust tests", || match fresh_seed {
+            Some(seed) => deep_rust_tests(seed),
+            None => rust_tests(tier, &targets, None),
+        })?;
         counts.add(stages.run("end to end", || e2e::run(tier))?);
         Ok(counts)
     })?;
@@ -90,6 +93,12 @@ pub(crate) fn run(args: TestArgs, stages: &mut Stages) -> Result<()> {
     counts.report()?;
     ensure!(tier < Tier::Deep || counts.skipped == 0, "the deep tier must not skip any test");
     Ok(())
+}
+
+/// Builds and runs all Rust tests, including the deep and ignored ones. Property tests use `seed`.
+pub(crate) fn deep_rust_tests(seed: u64) -> Result<Counts> {
+    cargo("build --workspace --all-targets")?;
+    rust_tests(Tier::Deep, &targets(Tier::Deep)?, Some(seed))
 }
 
 /// Selects targets under `--workspace`: `-p` would change the features of dependencies and rebuild them.
