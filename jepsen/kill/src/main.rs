@@ -33,9 +33,6 @@ struct Args {
     /// The first of two ports for the gateways.
     #[arg(long, default_value_t = 9300)]
     port: u16,
-    /// Omit this scenario; may be repeated.
-    #[arg(long, value_name = "SCENARIO")]
-    skip: Vec<String>,
     /// Only these scenarios.
     scenario: Vec<String>,
 }
@@ -43,11 +40,8 @@ struct Args {
 #[tokio::main]
 async fn main() -> Result<()> {
     let args = Args::parse();
-    let unknown = args
-        .scenario
-        .iter()
-        .chain(&args.skip)
-        .find(|name| !SCENARIOS.iter().any(|scenario| scenario.name == *name));
+    let unknown =
+        args.scenario.iter().find(|name| !SCENARIOS.iter().any(|scenario| scenario.name == *name));
     if let Some(name) = unknown {
         let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
         bail!("no scenario {name:?}; there are {}", names.join(", "));
@@ -60,7 +54,6 @@ async fn main() -> Result<()> {
     for scenario in SCENARIOS
         .iter()
         .filter(|s| args.scenario.is_empty() || args.scenario.iter().any(|name| name == s.name))
-        .filter(|s| args.skip.iter().all(|name| name != s.name))
     {
         let ground =
             Ground { binary: binary.clone(), dir: args.dir.join(scenario.name), port: args.port };

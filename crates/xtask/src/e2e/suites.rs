@@ -115,7 +115,7 @@ const QUICK: &[Suite] = &[
     on_demo("web", "test_web.py", 5),
     on_demo("access", "test_access.py", 10),
     on_demo("iam", "test_iam.py", 15),
-    script("web-identity", 10, Load(70)),
+    script("web-identity", 10, Load(40)),
 ];
 
 const CLUSTER: &[Suite] = &[
@@ -125,43 +125,31 @@ const CLUSTER: &[Suite] = &[
     on_demo("cli", "cli.py", 30),
     // Last, because it verifies the metadata that the others have written, and adds a disk.
     on_demo("commands", "commands.py", 30),
-    // These two scenarios limit the write gap.
-    harness(
-        "kill-gaps",
-        "ashlar-kill any-one-node-may-die ranges-split-while-voters-die",
-        110,
-        IdleMachine,
-    ),
-    harness(
-        "kill",
-        "ashlar-kill --skip any-one-node-may-die --skip ranges-split-while-voters-die",
-        180,
-        Load(130),
-    ),
-    operator("operator", "--scripted --seeds 3,73,93,120", 13, 150, Load(20)),
-    script("access-logs", 15, Load(40)),
-    script("admin", 40, Load(40)),
-    script("changes", 60, Load(50)),
-    script("console", 60, Load(100)),
-    script("deploy", 120, Load(20)),
-    script("disks", 120, Load(20)),
-    script("encryption", 60, Load(30)),
-    script("history", 90, Load(60)),
+    harness("kill", "ashlar-kill", 300, IdleMachine),
+    operator("operator", "--scripted --seeds 3,73,93,120", 13, 150, Load(25)),
+    script("access-logs", 10, Load(30)),
+    script("admin", 40, Load(80)),
+    script("changes", 50, Load(60)),
+    script("console", 70, Load(130)),
+    script("deploy", 100, Load(35)),
+    script("disks", 100, Load(30)),
+    script("encryption", 50, Load(50)),
+    script("history", 60, Load(30)),
     script("inventory", 30, Load(40)),
     script("lifecycle", 40, Load(20)),
-    script("manual", 200, Load(60)),
+    script("manual", 200, Load(90)),
     script("minio-api", 30, Load(60)),
     script("minio-settings", 15, Load(30)),
     script("notifications", 60, Load(60)),
-    script("policies", 20, Load(60)),
-    script("quotas", 40, Load(40)),
+    script("policies", 20, Load(40)),
+    script("quotas", 30, Load(20)),
     script("replication", 60, Load(80)),
-    script("replication-faults", 60, Load(60)),
-    script("revocation", 60, Load(30)),
-    script("search", 15, Load(70)),
-    script("sites", 90, Load(80)),
+    script("replication-faults", 50, Load(90)),
+    script("revocation", 60, Load(70)),
+    script("search", 10, Load(40)),
+    script("sites", 80, Load(100)),
     script("storage-classes", 30, Load(20)),
-    script("transforms", 10, Load(50)),
+    script("transforms", 10, Load(40)),
     script("usage", 20, Load(20)),
 ];
 
@@ -169,8 +157,9 @@ const fn deep(name: &'static str, suites: &'static [Suite]) -> Group {
     Group { name, tier: Tier::Deep, suites }
 }
 
+/// The demo's six nodes share the threads of one process, and lose their leaders if other jobs starve it.
 const fn on_demo(name: &'static str, file: &'static str, seconds: u32) -> Suite {
-    Suite { name, program: Program::OnDemo(file), seconds, needs: Load(90) }
+    Suite { name, program: Program::OnDemo(file), seconds, needs: IdleMachine }
 }
 
 const fn script(name: &'static str, seconds: u32, needs: Needs) -> Suite {

@@ -59,7 +59,7 @@ impl Job {
             success: output.status.success(),
             lines: String::from_utf8_lossy(&fs::read(log)?).lines().map(str::to_owned).collect(),
             wall: began.elapsed(),
-            // A program that could not be started has no time; the log has the reason.
+            // A supervisor that fails reports no time; the log has the reason.
             cpu_seconds: String::from_utf8(output.stdout)?.parse().unwrap_or(0.0),
         })
     }
