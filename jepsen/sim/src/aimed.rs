@@ -1,5 +1,4 @@
-//! Faults that are aimed: each meets a kind of mistake that those that a seed draws hardly ever meet. No seed draws them;
-//! they are asked for by name.
+//! Faults that are timed to a step of a protocol, which faults at random times hardly ever hit.
 //!
 //! | fault | what it meets |
 //! |---|---|
@@ -101,23 +100,25 @@ const TOLD_AFTER: Duration = Duration::from_millis(50);
 /// Whether every process goes on, hears all others and has its disks: then no read fails, and nothing is left over. A rare
 /// turn may take an answer for lost, and then somebody asks again.
 pub(crate) fn is_calm(options: &Options) -> bool {
-    let is_harmless = |fault: &Fault| {
-        matches!(
-            fault,
-            Fault::ClockJump
-                | Fault::SlowDisk
-                | Fault::Drain
-                | Fault::Split
-                | Fault::Merge
-                | Fault::SlowReader
-                | Fault::Lister
-                | Fault::Racers
-                | Fault::HangUp
-                | Fault::WaitingGarbage
-                | Fault::RareTurns
-        )
-    };
     options.faults.iter().all(is_harmless)
+}
+
+/// Whether a run with this fault can be [calm](is_calm).
+pub(crate) fn is_harmless(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::ClockJump
+            | Fault::SlowDisk
+            | Fault::Drain
+            | Fault::Split
+            | Fault::Merge
+            | Fault::SlowReader
+            | Fault::Lister
+            | Fault::Racers
+            | Fault::HangUp
+            | Fault::WaitingGarbage
+            | Fault::RareTurns
+    )
 }
 
 /// Flips a byte of each page of every segment, but for their headers; how many segments there are.

@@ -1,6 +1,6 @@
 //! The machines of a run, and the nodes that live on them.
 
-use crate::options::{Options, Work};
+use crate::options::{Feature, Options, Work};
 use anyhow::{Context, Result};
 use ashlar::config::{
     AdminConfig, AuditSection, DataSection, Founder, Founding, InternalConfig, JoinConfig,
@@ -189,7 +189,7 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
         },
         admin: AdminConfig { serve: false, ..AdminConfig::default() },
         meta: MetaSection {
-            engine: if options.keeps_maps { "journal" } else { "memory" }.to_owned(),
+            engine: if options.has(Feature::KeptMaps) { "journal" } else { "memory" }.to_owned(),
             wal_file_bytes: WAL_FILE_BYTES,
             snapshot_log_bytes: options.snapshot_log_bytes,
             reserve_bytes: RESERVE_BYTES,

@@ -1,9 +1,6 @@
-//! `ashlar-sim`: a cluster's bad years in seconds. One seed is one process is one whole run: real nodes, gateways from
-//! the S3 backend down, and clients, on virtual time, simulated disks and a simulated network.
+//! `ashlar-sim` runs real nodes and clients in one process, on virtual time with simulated disks and network.
 //!
-//! `ashlar-sim --seed N [--faults LIST] [--versions] [--kept-maps] [--work LIST] [--without LIST] [--no-losses | --no-spares]
-//! [--trace FILE] [--history FILE] [--lie wal|shards] [--bug ID]`; exit code 0: nothing was found, 3: something was.
-//! `ashlar-sim scale` measures large idle clusters instead.
+//! The seed determines the whole run. The exit code is 0 if nothing was found, and 3 after a finding.
 
 #![expect(clippy::print_stdout, reason = "a command-line tool reports to its terminal")]
 
@@ -15,21 +12,24 @@ mod losses;
 mod machines;
 #[cfg(test)]
 mod migration;
+mod models;
 mod nemesis;
 mod options;
 mod record;
 mod run;
 mod scale;
 mod second_site;
+mod selection;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod standstill;
+mod swarm;
 mod webhook;
 mod world;
 
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
-use options::{Fault, Options, Part, Work};
 use run::{Lie, Outcome};
+use selection::Selection;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tokio::runtime::{Builder, RngSeed, Runtime};
@@ -52,27 +52,8 @@ struct Args {
     /// Decides everything.
     #[arg(long, required = true)]
     seed: Option<u64>,
-    /// What may strike, instead of what the seed draws.
-    #[arg(long, value_delimiter = ',')]
-    faults: Vec<Fault>,
-    /// The bucket keeps versions, whatever the seed draws.
-    #[arg(long)]
-    versions: bool,
-    /// Ordered maps outlive a crash up to some batch, as they do on disks. No seed draws it.
-    #[arg(long)]
-    kept_maps: bool,
-    /// What some clients do beside reading and writing objects, instead of what the seed draws.
-    #[arg(long, value_delimiter = ',')]
-    work: Vec<Work>,
-    /// Faults and work that are left out, while all else stays as it is.
-    #[arg(long, value_delimiter = ',', value_parser = Part::parse)]
-    without: Vec<Part>,
-    /// Leaves out lost disks and all that came with them: what a seed meant before there were any.
-    #[arg(long)]
-    no_losses: bool,
-    /// Leaves out the nodes that join, too: what a seed meant before there were any.
-    #[arg(long)]
-    no_spares: bool,
+    #[command(flatten)]
+    selection: Selection,
     /// Where the trace goes: the same seed, the same bytes.
     #[arg(long)]
     trace: Option<PathBuf>,
@@ -94,6 +75,8 @@ struct Args {
 enum Command {
     /// Measures the idle control plane at several cluster sizes.
     Scale(scale::ScaleArgs),
+    /// Lists the pairs of faults, workloads and features, with the reason if no seed combines them.
+    Pairs,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -116,25 +99,15 @@ fn main() -> Result<ExitCode> {
     if let Some(Command::Scale(sizes)) = &args.command {
         return Ok(if scale::run(sizes)? { ExitCode::SUCCESS } else { ExitCode::from(FOUND) });
     }
+    if matches!(args.command, Some(Command::Pairs)) {
+        swarm::print_pairs();
+        return Ok(ExitCode::SUCCESS);
+    }
     let seed = args.seed.context("--seed is required")?;
-    let mut options = Options::of(seed);
-    if !args.faults.is_empty() {
-        options.under(&args.faults);
-    }
-    if args.no_losses {
-        options.without_losses();
-    }
-    if args.no_spares {
-        options.without_spares();
-    }
-    options.keeps_versions |= args.versions;
-    options.keeps_maps |= args.kept_maps;
-    if !args.work.is_empty() {
-        options.with_work(&args.work);
-    }
-    options.without(&args.without);
+    let selection = args.selection.complete(seed);
+    let options = selection.options(seed);
     // first, because one that aborts or hangs says nothing more
-    println!("{options}\nthis run: {}", this_run());
+    println!("{options}\nthis run: {}\nas a scenario: --seed {seed}{selection}", this_run());
     let lie = args.lie.map(|about| match about {
         About::Wal => Lie("wal"),
         About::Shards => Lie("seg"),

@@ -12,7 +12,7 @@ mod overload;
 use crate::aimed;
 use crate::client::bucket;
 use crate::machines::{Machine, ZONES};
-use crate::options::{DRAINS, Dice, Fault, Options};
+use crate::options::{Dice, Fault, Options};
 use crate::record::{Recorder, Strike};
 use crate::world::World;
 use ashlar::node::RunningNode;
@@ -166,7 +166,7 @@ impl Nemesis {
             (Field::Machines, 0x5555),
             (Field::Machines, 0x3333),
             (Field::Surroundings, 0xaaaa),
-            (Field::Cluster, DRAINS),
+            (Field::Cluster, 0x00d2_a115),
         ];
         parts.map(|(own, salt)| {
             let faults = options.faults.iter().copied();

@@ -1,7 +1,8 @@
-//! What a run is: everything that its seed decides before it begins.
+//! The options of a run: its faults, workloads and features, and the topology that its seed determines.
 
 use ashlar_host::{Random, SeededRandom, Weather};
 use clap::ValueEnum;
+use md5::{Digest as _, Md5};
 use std::fmt;
 use std::time::Duration;
 
@@ -26,46 +27,45 @@ pub(crate) enum Fault {
     Storm,
     /// A disk takes its time.
     SlowDisk,
-    /// Clients open objects, and read them much later. No seed draws it.
+    /// Clients open objects, and read them much later.
     SlowReader,
-    /// Clients list all the time. No seed draws it.
+    /// Clients list all the time.
     Lister,
-    /// Clients create the same objects at the same moments. No seed draws it.
+    /// Clients create the same objects at the same moments.
     Racers,
-    /// Clients go away in the middle of a request. No seed draws it.
+    /// Clients go away in the middle of a request.
     HangUp,
-    /// All that one machine has stored of shards rots at once. No seed draws it.
+    /// All that one machine has stored of shards rots at once.
     RotAll,
-    /// A machine loses its power as soon as it has voted. No seed draws it.
+    /// A machine loses its power as soon as it has voted.
     CutVoter,
-    /// A machine loses its power, and its map the last batch. No seed draws it.
+    /// A machine loses its power, and its map the last batch.
     CutMap,
-    /// Whoever has just written a snapshot is killed, while its range goes on. No seed draws it.
+    /// Whoever has just written a snapshot is killed, while its range goes on.
     KillBuilder,
-    /// Whoever has just been filled by a snapshot is killed. No seed draws it.
+    /// Whoever has just been filled by a snapshot is killed.
     KillFilled,
-    /// The same, but it loses its power. No seed draws it.
+    /// The same, but it loses its power.
     CutFilled,
-    /// All others of a range die, and come back to its leader, which has commands in its log. No seed draws it.
+    /// All others of a range die, and come back to its leader, which has commands in its log.
     LoneLeader,
-    /// All others of a range die, and have another leader when the old one comes back with commands in its log. No seed draws it.
+    /// All others of a range die, and have another leader when the old one comes back with commands in its log.
     LateLeader,
-    /// The logs of all voters end in half a batch, one after another. No seed draws it.
+    /// The logs of all voters end in half a batch, one after another.
     TearTails,
-    /// A move of replicas is given up when they have moved, and then nobody hears anybody. No seed draws it.
+    /// A move of replicas is given up when they have moved, and then nobody hears anybody.
     GiveUpMove,
     /// Whoever leads a range is killed while it cannot get rid of another one, which has ended, and whose keys it is to take.
-    /// No seed draws it.
     KillHeir,
-    /// All disks but one fail to sync shards. No seed draws it.
+    /// All disks but one fail to sync shards.
     LoneDisk,
-    /// All machines lose their power, and once more right behind the first write that follows. No seed draws it.
+    /// All machines lose their power, and once more right behind the first write that follows.
     CutTwice,
-    /// The same as with `RotAll`, where long objects lie there that nobody overwrites. No seed draws it.
+    /// The same as with `RotAll`, where long objects lie there that nobody overwrites.
     RotKept,
-    /// Garbage has to wait for a read, and meanwhile slots move, and its range is asked to end. No seed draws it.
+    /// Garbage has to wait for a read, and meanwhile slots move, and its range is asked to end.
     WaitingGarbage,
-    /// A range is to split while two of its three replicas change places. No seed draws it.
+    /// A range is to split while two of its three replicas change places.
     SplitMoving,
     /// A sync fails; the process is restarted later.
     FailedSync,
@@ -79,9 +79,9 @@ pub(crate) enum Fault {
     FullDisk,
     /// An operator lets a disk be emptied, and mostly uses it again later: slots move meanwhile.
     Drain,
-    /// All slots of a disk move to another one at once, while clients write. No seed draws it.
+    /// All slots of a disk move to another one at once, while clients write.
     MoveSlots,
-    /// Slots come back to a disk just when it drops what it has left of them. No seed draws it.
+    /// Slots come back to a disk just when it drops what it has left of them.
     ReturnSlots,
     /// An operator lets a range be split.
     Split,
@@ -135,18 +135,18 @@ pub(crate) enum Fault {
     HangingDisk,
     /// A machine has hardly any processor: whatever it does takes many times as long.
     SlowNode,
-    /// An access key is revoked while a node is cut off. No seed draws it.
+    /// An access key is revoked while a node is cut off.
     Revoke,
-    /// Bridge, ring and one-way partitions in turn, with a limit on stalls. No seed draws it.
+    /// Bridge, ring and one-way partitions in turn, with a limit on stalls.
     PartialPartitions,
-    /// Only the root range loses its quorum, with a limit on stalls. No seed draws it.
+    /// Only the root range loses its quorum, with a limit on stalls.
     RootOutage,
-    /// Each kind of node failure in turn, on a leader and on a follower, with a limit on stalls. No seed draws it.
+    /// Each kind of node failure in turn, on a leader and on a follower, with a limit on stalls.
     NodeFailures,
 }
 
 impl Fault {
-    fn needs_spares(&self) -> bool {
+    pub(crate) fn needs_spares(&self) -> bool {
         matches!(
             self,
             Self::MoveReplica
@@ -245,21 +245,21 @@ pub(crate) enum Work {
     Versions,
     /// They make, fill and delete the same buckets.
     Buckets,
-    /// They overwrite or untag objects that are due to expire. No seed draws it.
+    /// They overwrite or untag objects that are due to expire.
     Expiry,
-    /// They lock versions that are due to expire, and try to delete them. No seed draws it.
+    /// They lock versions that are due to expire, and try to delete them.
     Locks,
-    /// They write and read objects of 1 to 12 MiB, on six nodes with direct I/O. No seed draws it.
+    /// They write and read objects of 1 to 12 MiB, on six nodes with direct I/O.
     Large,
-    /// They read the bucket's change feed. It cannot be combined with `uploads` or `versions`. No seed draws it.
+    /// They read the bucket's change feed.
     Feed,
-    /// Two webhooks receive the bucket's notifications. It has the restrictions of `feed`.
+    /// Two webhooks receive the bucket's notifications.
     Notify,
-    /// Buckets replicate to and from a second cluster. No seed draws it.
+    /// Buckets replicate to and from a second cluster.
     Replicate,
-    /// A second cluster is paired as a site, and both are promoted at random. It allows no other work, and no quota.
+    /// A second cluster is paired as a site, and both are promoted at random.
     Failover,
-    /// They write to a bucket whose snapshots are taken, read, restored and removed. No seed draws it.
+    /// They write to a bucket whose snapshots are taken, read, restored and removed.
     History,
 }
 
@@ -269,76 +269,56 @@ impl Work {
     }
 }
 
-/// Something that a run may be without.
+/// A setting that applies to all workloads of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Feature {
+    /// Buckets keep versions.
+    Versioning,
+    /// The key-value store keeps a prefix of its batches after a crash, instead of none.
+    KeptMaps,
+    /// Buckets encrypt objects by default, and their keys are rotated.
+    Encryption,
+    /// A share of the clients sends signed requests to the S3 port.
+    Http,
+}
+
+/// Anything that a seed can switch on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     Fault(Fault),
     Work(Work),
+    Feature(Feature),
 }
 
 impl Part {
-    /// Reads its name.
-    pub(crate) fn parse(name: &str) -> Result<Self, String> {
-        let fault = Fault::from_str(name, false).map(Self::Fault);
-        fault.or_else(|_| Work::from_str(name, false).map(Self::Work))
+    pub(crate) fn all() -> Vec<Self> {
+        Self::list(Fault::value_variants(), Work::value_variants(), Feature::value_variants())
     }
 
-    /// Its name, as it is read.
-    fn name(self) -> String {
+    pub(crate) fn list(faults: &[Fault], work: &[Work], features: &[Feature]) -> Vec<Self> {
+        let faults = faults.iter().copied().map(Self::Fault);
+        let work = work.iter().copied().map(Self::Work);
+        faults.chain(work).chain(features.iter().copied().map(Self::Feature)).collect()
+    }
+
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
+        let found = Self::all().into_iter().find(|part| part.name() == name);
+        found.ok_or_else(|| format!("{name} is not a fault, workload or feature"))
+    }
+
+    /// The name on the command line.
+    pub(crate) fn name(self) -> String {
         let value = match self {
             Self::Fault(fault) => fault.to_possible_value(),
             Self::Work(work) => work.to_possible_value(),
+            Self::Feature(feature) => feature.to_possible_value(),
         };
         value.map_or_else(String::new, |value| value.get_name().to_owned())
     }
 }
 
-/// Makes the dice of drains other than all else.
-pub(crate) const DRAINS: u64 = 0x00d2_a115;
-/// And those of splits.
-const SPLITS: u64 = 0x0051_7117;
-/// And those of merges.
-const MERGES: u64 = 0x03e2_6e5a;
-/// And those of machines that may take over what others hold of the metadata.
+/// Separates the generator of the spare nodes from that of the other topology.
 const SPARES: u64 = 0x05ba_4e50;
-/// And those of whether the bucket keeps versions.
-const VERSIONS: u64 = 0x0e25_1055;
-/// And those of what came later still.
-const LATER: u64 = 0x1a7e_2b0b;
-/// And those of what was thought of last.
-const LAST: u64 = 0x4a4e_0dd5;
-/// Drawn by them.
-const LAST_FAULTS: [Fault; 2] = [Fault::RareTurns, Fault::PartitionLeader];
-/// And those of what came after that.
-const MORE: u64 = 0x0a0d_1706;
-/// Drawn by them. A run `--without` these is what its seed meant before.
-const MORE_FAULTS: [Fault; 8] = [
-    Fault::PowerZone,
-    Fault::HandOver,
-    Fault::SwapDisks,
-    Fault::CloneNode,
-    Fault::WriteErrors,
-    Fault::HangingDisk,
-    Fault::SlowNode,
-    Fault::DeadDisks,
-];
-
-const FAULTS: [Fault; 14] = [
-    Fault::Kill,
-    Fault::PowerOne,
-    Fault::PowerSome,
-    Fault::PowerAll,
-    Fault::PowerMidWrite,
-    Fault::Pause,
-    Fault::Partition,
-    Fault::Storm,
-    Fault::SlowDisk,
-    Fault::FailedSync,
-    Fault::ClockJump,
-    Fault::Rot,
-    Fault::RotLog,
-    Fault::FullDisk,
-];
 
 /// What product code takes rarely, by the names that it has there.
 const RARE_TURNS: [&str; 10] = [
@@ -354,22 +334,6 @@ const RARE_TURNS: [&str; 10] = [
     "snapshot-early",
 ];
 
-/// Each strikes in some runs only: together they would leave nothing that works.
-const LATER_FAULTS: [Fault; 12] = [
-    Fault::LoseDisk,
-    Fault::OldDisk,
-    Fault::ForeignDisk,
-    Fault::OldNode,
-    Fault::WipeMeta,
-    Fault::StrayWrite,
-    Fault::ReadErrors,
-    Fault::Overload,
-    Fault::DrainNode,
-    Fault::Quota,
-    Fault::Backup,
-    Fault::JoinNode,
-];
-
 /// The options of a run.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
@@ -381,10 +345,6 @@ pub(crate) struct Options {
     pub(crate) voters: u8,
     /// Nodes that join before anything strikes, with the role meta and no other.
     pub(crate) spares: u8,
-    /// The bucket keeps versions: what a key has now must not show it.
-    pub(crate) keeps_versions: bool,
-    /// What a node has of its ordered map outlives a crash up to some batch, as on a disk; else it is empty then.
-    pub(crate) keeps_maps: bool,
     /// A node that is silent for so long is lost to the metadata.
     pub(crate) node_lost_after_seconds: u64,
     pub(crate) ranges: u64,
@@ -398,6 +358,7 @@ pub(crate) struct Options {
     pub(crate) scrub_cycle_seconds: u64,
     pub(crate) faults: Vec<Fault>,
     pub(crate) work: Vec<Work>,
+    pub(crate) features: Vec<Feature>,
     /// Before the audit the power of all machines is cut, and nothing un-synced survives.
     pub(crate) last_cut: bool,
     pub(crate) weather: Weather,
@@ -409,6 +370,12 @@ pub(crate) struct Dice(SeededRandom);
 impl Dice {
     pub(crate) fn new(seed: u64) -> Self {
         Self(SeededRandom::new(seed))
+    }
+
+    /// A generator that is independent of those with other names.
+    pub(crate) fn named(seed: u64, name: &str) -> Self {
+        let digest = Md5::new().chain_update(seed.to_le_bytes()).chain_update(name).finalize();
+        Self::new(digest.iter().fold(0, |word, &byte| (word << 8) | u64::from(byte)))
     }
 
     /// Below `end`, which is not 0.
@@ -443,51 +410,25 @@ impl Dice {
 }
 
 impl Options {
-    /// What `seed` decides.
+    /// The topology and timing of `seed`, without faults, workloads or features.
     pub(crate) fn of(seed: u64) -> Self {
         let dice = Dice::new(seed);
         let nodes = dice.pick(&[3, 3, 3, 4, 5, 6]);
         let voters = if nodes >= 5 && dice.percent(30) { 5 } else { 3 };
-        let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| dice.percent(30)).collect();
-        if faults.is_empty() {
-            faults.push(dice.pick(&FAULTS));
-        }
-        // drawn apart, so that nothing else of a seed depends on it
-        if Dice::new(seed ^ DRAINS).percent(40) {
-            faults.push(Fault::Drain);
-        }
-        if Dice::new(seed ^ SPLITS).percent(50) {
-            faults.push(Fault::Split);
-        }
-        if Dice::new(seed ^ MERGES).percent(50) {
-            faults.push(Fault::Merge);
+        // The topologies of the scenarios and of the seeded bugs depend on these draws being skipped.
+        if (0..14).filter(|_| dice.percent(30)).count() == 0 {
+            dice.u64();
         }
         let spare_dice = Dice::new(seed ^ SPARES);
         let spares = spare_dice.pick(&[0, 0, 1, 1, 2]);
         let node_lost_after_seconds = spare_dice.pick(&[3, 8, 300]);
-        if spares > 0 {
-            let both = [Fault::MoveReplica, Fault::LoseNode];
-            faults.extend(both.into_iter().filter(|_| spare_dice.percent(60)));
-        }
-        let keeps_versions = Dice::new(seed ^ VERSIONS).percent(40);
-        let later = Dice::new(seed ^ LATER);
-        let drawn = LATER_FAULTS.into_iter().filter(|_| later.percent(15));
-        faults.extend(drawn.filter(|fault| spares > 0 || !fault.needs_spares()));
-        let last = Dice::new(seed ^ LAST);
-        faults.extend(LAST_FAULTS.into_iter().filter(|_| last.percent(30)));
-        let mut work = vec![Work::Uploads, Work::Buckets];
-        work.retain(|_| later.percent(40));
-        if keeps_versions && later.percent(75) {
-            work.push(Work::Versions);
-        }
-        let mut options = Self {
+        Self {
             seed,
             address_offset: 0,
             nodes,
             spares,
-            keeps_versions,
-            keeps_maps: false,
-            work,
+            work: Vec::new(),
+            features: Vec::new(),
             node_lost_after_seconds,
             disks: dice.pick(&[1, 1, 2]),
             voters,
@@ -500,29 +441,19 @@ impl Options {
             snapshot_log_bytes: dice.pick(&[32 << 10, 256 << 10, 4 << 20]),
             small_segment_bytes: dice.pick(&[256 << 10, 512 << 10, 1 << 20]),
             scrub_cycle_seconds: dice.pick(&[10, 600]),
-            faults,
+            faults: Vec::new(),
             last_cut: dice.percent(50),
             weather: Weather {
                 latency: Duration::from_micros(dice.pick(&[300, 1_000, 5_000])),
                 jitter: Duration::from_micros(dice.pick(&[400, 3_000])),
                 ..Weather::default()
             },
-        };
-        let more = Dice::new(seed ^ MORE);
-        options.faults.extend(MORE_FAULTS.into_iter().filter(|_| more.percent(20)));
-        // one has nothing to change places with
-        options.faults.retain(|fault| options.disks > 1 || *fault != Fault::SwapDisks);
-        options
+        }
     }
-}
 
-impl Options {
-    /// Other faults than those that were drawn. Where they need no spare nodes there are none, so that the run is the one
-    /// that the seed meant before there were any.
+    /// Sets the faults, and the topology that they need.
     pub(crate) fn under(&mut self, faults: &[Fault]) {
         self.faults = faults.to_vec();
-        self.work.clear();
-        self.keeps_versions = false;
         if !faults.iter().any(Fault::needs_spares) {
             self.spares = 0;
         }
@@ -557,7 +488,9 @@ impl Options {
             (self.nodes, self.voters, self.spares) = (3, 3, 2);
             self.measure_stalls();
         }
-        self.keeps_maps = faults.contains(&Fault::CutMap);
+        if faults.contains(&Fault::CutMap) {
+            self.enable(Feature::KeptMaps);
+        }
         if faults.contains(&Fault::GiveUpMove) {
             // all replicas of a range but one have another node to go to
             (self.voters, self.spares) = (3, 2);
@@ -582,32 +515,32 @@ impl Options {
         self.seed.is_multiple_of(2) && !self.faults.contains(&Fault::RootOutage)
     }
 
-    /// No more nodes than those that found the cluster, and no versions: what a seed meant before there were any.
-    pub(crate) fn without_spares(&mut self) {
-        self.without_losses();
-        self.faults.retain(|fault| !fault.needs_spares());
-        self.spares = 0;
-        self.keeps_versions = false;
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
     }
 
-    /// No lost disks and whatever came with them, and nobody who does more than read and write objects: what a seed meant
-    /// before there was that.
-    pub(crate) fn without_losses(&mut self) {
-        let later = [&LATER_FAULTS[..], &LAST_FAULTS[..], &MORE_FAULTS[..]].concat();
-        self.faults.retain(|fault| !later.contains(fault));
-        self.work.clear();
+    pub(crate) fn enable(&mut self, feature: Feature) {
+        if !self.has(feature) {
+            self.features.push(feature);
+        }
     }
 
     /// Everything as it is, but for these.
     pub(crate) fn without(&mut self, parts: &[Part]) {
         self.faults.retain(|fault| !parts.contains(&Part::Fault(*fault)));
         self.work.retain(|work| !parts.contains(&Part::Work(*work)));
+        self.features.retain(|feature| !parts.contains(&Part::Feature(*feature)));
+        if !self.has(Feature::Versioning) {
+            self.work.retain(|work| *work != Work::Versions);
+        }
     }
 
-    /// Other work than was drawn.
+    /// Sets the workloads, and the topology and features that they need.
     pub(crate) fn with_work(&mut self, work: &[Work]) {
         self.work = work.to_vec();
-        self.keeps_versions |= work.contains(&Work::Versions);
+        if work.contains(&Work::Versions) {
+            self.enable(Feature::Versioning);
+        }
         if work.contains(&Work::Large) {
             // Enough for 4+2.
             self.nodes = 6;
@@ -623,19 +556,19 @@ impl Options {
 
     /// What is to strike, by the names under which it is counted.
     pub(crate) fn strikes(&self) -> Vec<String> {
-        // clients hang up by themselves
-        let faults = self.faults.iter().filter(|fault| **fault != Fault::HangUp);
-        let mut all: Vec<String> = faults.map(|fault| Part::Fault(*fault).name()).collect();
+        let mut all = self.names();
         if self.faults.contains(&Fault::RareTurns) {
             all.extend(RARE_TURNS.map(|turn| format!("turn {turn}")));
         }
         all
     }
 
+    fn names(&self) -> Vec<String> {
+        Part::list(&self.faults, &self.work, &self.features).into_iter().map(Part::name).collect()
+    }
+
     fn parts(&self) -> String {
-        let faults = self.faults.iter().map(|fault| Part::Fault(*fault));
-        let all = faults.chain(self.work.iter().map(|work| Part::Work(*work)));
-        all.map(Part::name).collect::<Vec<_>>().join(", ")
+        self.names().join(", ")
     }
 }
 
@@ -649,8 +582,6 @@ impl fmt::Display for Options {
             disks,
             voters,
             spares,
-            keeps_versions,
-            keeps_maps,
             node_lost_after_seconds,
             ranges,
             gateways,
@@ -663,15 +594,14 @@ impl fmt::Display for Options {
             scrub_cycle_seconds,
             faults: _,
             work: _,
+            features: _,
             last_cut,
             weather: Weather { latency, jitter, .. },
         } = self;
-        let versions = if *keeps_versions { " with versions" } else { "" };
-        let maps = if *keeps_maps { ", kept maps" } else { "" };
         let last_cut = if *last_cut { ", a last cut" } else { "" };
         write!(
             f,
-            "seed {seed}: {nodes} nodes with {disks} disks, {voters} voters, {spares} spares, {ranges} ranges, {clients} clients on {keys} keys{versions}{maps}, {} s of [{}]{last_cut}; \
+            "seed {seed}: {nodes} nodes with {disks} disks, {voters} voters, {spares} spares, {ranges} ranges, {clients} clients on {keys} keys, {} s of [{}]{last_cut}; \
              {gateways} gateways, up to {think_ms_max} ms between calls, {latency:?} and up to {jitter:?} more from node to node, a snapshot after {} KiB of log, small segments of {} KiB, \
              a scrub in {scrub_cycle_seconds} s, a node lost after {node_lost_after_seconds} s",
             safety.as_secs(),
@@ -689,12 +619,13 @@ mod tests {
     #[test]
     fn what_a_seed_has_drawn_is_printed_and_faults_and_work_alone_stand_in_brackets() {
         let mut options = Options::of(7);
+        options.under(&[super::Fault::Kill, super::Fault::CutMap]);
         (options.scrub_cycle_seconds, options.snapshot_log_bytes) = (123, 45 << 10);
         let printed = options.to_string();
         for part in ["seed 7: ", " 45 KiB of log, ", " a scrub in 123 s, "] {
             assert!(printed.contains(part), "{part} is missing in {printed}");
         }
         let (_, behind) = printed.split_once('[').expect("a list");
-        assert_eq!(behind.split_once(']').map(|(list, _)| list), Some(options.parts().as_str()));
+        assert_eq!(behind.split_once(']').map(|(list, _)| list), Some("kill, cut-map, kept-maps"));
     }
 }

@@ -1,5 +1,6 @@
 //! What clients did and saw, what struck, and what was found: the history of a run, which is also its trace.
 
+use crate::options::Part;
 use ashlar_check::{Action, Event, Fault, History, Kind, Why};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -37,6 +38,8 @@ struct Told {
     next_value: u64,
     /// Facts beside the history that must repeat too.
     notes: Vec<String>,
+    /// How often each part without events of its own took effect.
+    effects: BTreeMap<String, usize>,
 }
 
 /// How an operation ended.
@@ -170,9 +173,14 @@ impl Recorder {
         History { events: self.told().events.clone() }
     }
 
-    /// How often each fault has struck.
+    /// Counts checked results of a workload or feature. A sweep regards only counted parts as covered.
+    pub(crate) fn took_effect(&self, part: Part, count: usize) {
+        *self.told().effects.entry(part.name()).or_default() += count;
+    }
+
+    /// How often each fault, workload and feature took effect.
     pub(crate) fn struck(&self) -> BTreeMap<String, usize> {
-        let mut struck = BTreeMap::new();
+        let mut struck = self.told().effects.clone();
         for event in self.told().events.iter().filter(|event| event.kind == Kind::Ok) {
             if let Action::Fault(fault) = &event.action {
                 *struck.entry(fault.fault.clone()).or_default() += 1;

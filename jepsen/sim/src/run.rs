@@ -1,13 +1,12 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
-use crate::invariants::{
-    Seen, arrived, c13, c14, c15, c16, c17, d1, d3, d4, d7, l1, r4, watch, whole,
-};
+use crate::invariants::{Seen, arrived, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
+use crate::models::Models;
 use crate::nemesis::Nemesis;
-use crate::options::{Fault, Options, Work};
+use crate::options::{Fault, Feature, Options, Work};
 use crate::record::{Finding, Recorder};
 use crate::world::World;
 use anyhow::{Result, bail};
@@ -67,26 +66,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         }
     }
     create_buckets(&world, options.clone()).await?;
-    let readers = match options.work.contains(&Work::Feed) {
-        true => Some(c13::Readers::start(&world, &options).await?),
-        false => None,
-    };
-    let targets = match options.work.contains(&Work::Notify) {
-        true => Some(c14::Targets::start(&world, &options).await?),
-        false => None,
-    };
-    let links = match options.work.contains(&Work::Replicate) {
-        true => Some(c15::Links::start(&world, &options).await?),
-        false => None,
-    };
-    let failovers = match options.work.contains(&Work::Failover) {
-        true => Some(c16::Failovers::start(&world, &recorder, &options).await?),
-        false => None,
-    };
-    let snapshots = match options.work.contains(&Work::History) {
-        true => Some(c17::Snapshots::start(&world, &recorder, &options).await?),
-        false => None,
-    };
+    let models = Models::start(&world, &recorder, &options).await?;
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -116,21 +96,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
             recorder.find("L1", format!("a lost disk cannot be replaced: {why}"));
         }
         audit(&recorder, &mut auditor, &options).await;
-        if let Some(readers) = readers {
-            readers.check(&recorder, &options).await?;
-        }
-        if let Some(targets) = targets {
-            targets.check(&recorder, &options).await;
-        }
-        if let Some(links) = links {
-            links.check(&recorder).await?;
-        }
-        if let Some(failovers) = failovers {
-            failovers.check(&recorder).await?;
-        }
-        if let Some(snapshots) = snapshots {
-            deeds.extend(snapshots.check().await?);
-        }
+        deeds.extend(models.check(&recorder, &options).await?);
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
         r4::check(&world, &recorder, &options).await;
@@ -188,7 +154,7 @@ async fn create_buckets(world: &World, options: Options) -> Result<()> {
     let backend = door.backend;
     let made = door.life.spawn(async move {
         backend.create_bucket(&bucket(), "ashlar").await?;
-        if options.keeps_versions {
+        if options.has(Feature::Versioning) {
             let name = bucket();
             once_supported(|| backend.set_versioning(&name, Versioning::On)).await?;
         }

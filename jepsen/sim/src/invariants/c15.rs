@@ -9,7 +9,7 @@ pub(super) mod writer;
 
 use super::c14::eventually;
 use crate::client::BUCKET;
-use crate::options::{Dice, Options, Work};
+use crate::options::{Dice, Feature, Options, Work};
 use crate::record::Recorder;
 use crate::second_site::SecondSite;
 use crate::world::World;
@@ -38,7 +38,7 @@ impl Links {
     /// Starts the second site, its faults and the writers.
     pub(crate) async fn start(first: &World, options: &Options) -> Result<Self> {
         let mut site = SecondSite::start(first, options).await?;
-        let (second, is_versioned) = (&site.world, options.keeps_versions);
+        let (second, is_versioned) = (&site.world, options.has(Feature::Versioning));
         let source = Side::new(first, BUCKET);
         let one_way = [source.clone(), setup::create(second, "copy", is_versioned).await?];
         let mirror = [source, setup::create(second, "mirror", false).await?];

@@ -12,7 +12,7 @@ use super::c13::ask;
 use super::c14::eventually;
 use super::c15::setup;
 use super::c15::state::Side;
-use crate::options::Options;
+use crate::options::{Feature, Options};
 use crate::record::Recorder;
 use crate::run::once_supported;
 use crate::world::World;
@@ -63,7 +63,7 @@ impl Snapshots {
         recorder: &Recorder,
         options: &Options,
     ) -> Result<Self> {
-        let is_versioned = options.keeps_versions || options.seed.is_multiple_of(3);
+        let is_versioned = options.has(Feature::Versioning) || options.seed.is_multiple_of(3);
         let shared = Arc::new(Shared {
             side: setup::create(world, BUCKET, is_versioned).await?,
             options: options.clone(),
