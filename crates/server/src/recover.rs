@@ -20,6 +20,7 @@ use ashlar_gateway::GatewayConfig;
 use ashlar_host::Host;
 use ashlar_meta::RestoreTo;
 use ashlar_meta::salvage::{Locations, Sources};
+use ashlar_types::holds::HoldKind;
 use ashlar_types::{ClusterMap, DiskId, DiskState, Epoch, NodeId, Role, bug};
 use exchange::Exchange;
 use nodes::Nodes;
@@ -185,6 +186,9 @@ impl Plan {
         if let Some(salvage) = &mut self.salvage {
             let dirs = [self.nodes.map_directories(), locations.data].concat();
             salvage.holds = hold_copies::read_all(&*host.disk, &dirs, self.nodes.cluster);
+            if bug!("recovery-replaces-backup-holds") {
+                salvage.holds.release(|hold| hold.kind != HoldKind::Recovery);
+            }
         }
         self.consider(self.salvage.as_ref().map(|salvage| ClusterMap::clone(&salvage.map)));
         self.problems.extend(sources.problems());

@@ -909,6 +909,41 @@ pub const CATALOGUE: &[Bug] = &[
         faults: "split,merge --work history",
         seed: Seed::Known(26),
     },
+    Bug {
+        id: "recovery-replaces-backup-holds",
+        what: "a recovery releases the holds of backups",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "collector-ignores-backup-holds",
+        what: "garbage collection frees deleted and re-encoded data that a backup holds",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "collector-ignores-recovery-holds",
+        what: "garbage collection frees deleted and re-encoded data that a recovery holds",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "audit-ignores-holds",
+        what: "an audit queues held extents for deletion",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(1),
+    },
+    Bug {
+        id: "archive-lags",
+        what: "the archive collects entries for 30 s, so a recovery loses more than 10 s",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(1),
+    },
 ];
 
 /// The bug of this name.

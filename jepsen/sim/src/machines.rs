@@ -1,6 +1,6 @@
 //! The machines of a run, and the nodes that live on them.
 
-use crate::options::{Feature, Options, Work};
+use crate::options::{Fault, Feature, Options, Work};
 use anyhow::{Context, Result};
 use ashlar::config::{
     AdminConfig, AuditSection, DataSection, Founder, Founding, InternalConfig, JoinConfig,
@@ -12,7 +12,7 @@ use ashlar::node::RunningNode;
 use ashlar_host::{CutStyle, Disk, DiskImage, Fabric, Host, Life, SimDisk, SimHost};
 use ashlar_node::DiskCondition;
 use ashlar_s3::Backend;
-use ashlar_types::{ClusterId, DiskId, Role};
+use ashlar_types::{ClusterId, DiskId, NodeId, Role};
 use ashlar_wire::Security;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -28,6 +28,8 @@ const RESERVE_BYTES: u64 = 2 << 20;
 pub(crate) const ZONES: usize = 3;
 /// The last part of the address of a machine that is a copy: there is one at a time.
 const COPY: u8 = 200;
+/// How many data nodes a run can add.
+const RESERVE_MACHINES: u8 = 3;
 /// Where a node that joins finds its token.
 const TOKEN: &str = "/token";
 /// How long a token is valid: no run takes so long.
@@ -39,6 +41,8 @@ pub(crate) struct Machine {
     config: NodeConfig,
     /// Whether its node belongs to the cluster: one that does not cannot start by itself.
     is_member: bool,
+    /// The ID of its node, once that has started.
+    id: Option<NodeId>,
     /// How many places were made for new disks.
     places: usize,
     /// The process, from the beginning of its start.
@@ -51,6 +55,8 @@ pub(crate) struct Machine {
 pub(crate) struct Machines {
     pub(crate) fabric: Fabric,
     pub(crate) all: Vec<Machine>,
+    /// How many of the last machines stay unused until the cluster expands.
+    pub(crate) reserve: usize,
 }
 
 /// What a client needs of a gateway.
@@ -106,15 +112,18 @@ impl Machines {
             let (booted, life) = host.boot();
             NodeDir::open(&booted, &config.dir)?.set_root_key(&root_key)?;
             drop((booted, life));
-            all.push(Machine { host, config, is_member: true, places: 0, life: None, node: None });
+            all.push(Machine::new(host, config, true));
         }
-        for id in options.nodes + 1..=options.nodes + options.spares {
+        let expands =
+            options.faults.iter().any(|it| matches!(it, Fault::AddNode | Fault::RemoveNode));
+        let reserve = if expands { RESERVE_MACHINES } else { 0 };
+        for id in options.nodes + 1..=options.nodes + options.spares + reserve {
             let seed = options.seed.wrapping_mul(64).wrapping_add(id.into());
             let host = SimHost::new(&fabric, address(options.address_offset + id), seed);
             let config = spare(options, id, &founding);
-            all.push(Machine { host, config, is_member: false, places: 0, life: None, node: None });
+            all.push(Machine::new(host, config, false));
         }
-        Ok(Self { fabric, all })
+        Ok(Self { fabric, all, reserve: reserve.into() })
     }
 
     /// The nodes that have yet to join get the roles and disks of the first node.
@@ -127,14 +136,21 @@ impl Machines {
     }
 }
 
-/// A node that joins the cluster of the founders, and holds metadata only.
+/// A node that joins the cluster of the founders. A spare holds metadata only, and a reserve machine has data disks.
 fn spare(options: &Options, id: u8, founding: &Founding) -> NodeConfig {
-    let founder = Founder { roles: vec![Role::Meta], ..founder(options, id) };
-    let config = config(options, &founder, founding);
+    let roles = match (id > options.nodes + options.spares, id.is_multiple_of(2)) {
+        (false, _) => vec![Role::Meta],
+        (true, false) => vec![Role::Data],
+        (true, true) => vec![Role::Data, Role::Meta],
+    };
+    let founder = Founder { roles, ..founder(options, id) };
+    let mut config = config(options, &founder, founding);
     let seed = founding.nodes.first().map_or_else(String::new, |first| first.address.clone());
     let join = JoinConfig { seed, token_file: PathBuf::from(TOKEN) };
-    let data = DataSection { disks: Vec::new(), ..config.data };
-    NodeConfig { data, founding: None, join: Some(join), ..config }
+    if !config.roles.contains(&Role::Data) {
+        config.data.disks.clear();
+    }
+    NodeConfig { founding: None, join: Some(join), ..config }
 }
 
 fn roles(options: &Options, id: u8) -> Vec<Role> {
@@ -219,6 +235,18 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
 }
 
 impl Machine {
+    fn new(host: SimHost, config: NodeConfig, is_member: bool) -> Self {
+        Self { host, config, is_member, id: None, places: 0, life: None, node: None }
+    }
+
+    pub(crate) fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
+    pub(crate) fn id(&self) -> Option<NodeId> {
+        self.id
+    }
+
     pub(crate) fn name(&self) -> String {
         self.config.name()
     }
@@ -234,7 +262,7 @@ impl Machine {
         config.s3.listen = format!("{address}:9000");
         let host = SimHost::new(fabric, address, seed);
         host.disk().put_image(Path::new("/"), image);
-        Self { host, config, is_member: true, places: 0, life: None, node: None }
+        Self::new(host, config, true)
     }
 
     /// Whether a process is there, be it only starting.
@@ -248,6 +276,17 @@ impl Machine {
 
     pub(crate) fn has_joined(&mut self) {
         self.is_member = true;
+    }
+
+    /// Switches the machine off for good.
+    pub(crate) async fn retire(&mut self) {
+        self.kill().await;
+        self.is_member = false;
+    }
+
+    /// Whether it was a member once.
+    pub(crate) fn is_retired(&self) -> bool {
+        !self.is_member && self.id.is_some()
     }
 
     /// The node, where it has started.
@@ -287,6 +326,7 @@ impl Machine {
     }
 
     pub(crate) fn started(&mut self, node: RunningNode) {
+        self.id = Some(node.node());
         self.node = Some(node);
     }
 
@@ -344,6 +384,33 @@ impl Machine {
         if !disks.iter().any(|known| known == disk) {
             disks.push(disk.to_owned());
         }
+    }
+
+    /// Kills the node, destroys one of its disks, and lists the others in its configuration.
+    pub(crate) async fn destroy_disk(&mut self, dir: &Path) -> Result<()> {
+        for (served, _) in self.served_disks() {
+            self.add_to_config(&served);
+        }
+        self.config.data.disks.retain(|other| other != dir);
+        self.kill().await;
+        self.destroy(dir)
+    }
+
+    /// Deletes the metadata of a stopped node, and its copies on the data disks.
+    pub(crate) fn destroy_metadata(&self) -> Result<()> {
+        let disk = self.host.disk();
+        for copy in disk.list(Path::new("/"))?.iter().map(|dir| dir.join("node-copy")) {
+            if disk.exists(&copy) {
+                self.destroy(&copy)?;
+            }
+        }
+        self.destroy(&self.meta_dir())
+    }
+
+    fn destroy(&self, dir: &Path) -> Result<()> {
+        // Unlike a removal, this is durable at once.
+        self.host.disk().put_image(dir, &DiskImage::default());
+        Ok(self.host.disk().remove_dir_all(dir)?)
     }
 
     /// Where its metadata is.

@@ -14,6 +14,7 @@ mod machines;
 mod migration;
 mod models;
 mod nemesis;
+mod operations;
 mod options;
 mod record;
 mod run;

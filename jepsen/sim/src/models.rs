@@ -1,6 +1,7 @@
 //! Starts and checks the workloads that have a model of their own, in addition to the clients' history.
 
 use crate::invariants::{c13, c14, c15, c16, c17};
+use crate::operations::migrate::Migration;
 use crate::options::{Options, Work};
 use crate::record::Recorder;
 use crate::world::World;
@@ -13,6 +14,7 @@ pub(crate) struct Models {
     links: Option<c15::Links>,
     failovers: Option<c16::Failovers>,
     snapshots: Option<c17::Snapshots>,
+    migration: Option<Migration>,
 }
 
 impl Models {
@@ -42,7 +44,11 @@ impl Models {
             true => Some(c17::Snapshots::start(world, recorder, options).await?),
             false => None,
         };
-        Ok(Self { readers, targets, links, failovers, snapshots })
+        let migration = match options.work.contains(&Work::Migrate) {
+            true => Some(Migration::start(world, recorder, options).await?),
+            false => None,
+        };
+        Ok(Self { readers, targets, links, failovers, snapshots, migration })
     }
 
     /// Runs once the cluster serves again. Returns counts of what was verified.
@@ -51,7 +57,7 @@ impl Models {
         recorder: &Recorder,
         options: &Options,
     ) -> Result<BTreeMap<String, usize>> {
-        let Self { readers, targets, links, failovers, snapshots } = self;
+        let Self { readers, targets, links, failovers, snapshots, migration } = self;
         let mut deeds = BTreeMap::new();
         if let Some(readers) = readers {
             readers.check(recorder, options).await?;
@@ -67,6 +73,9 @@ impl Models {
         }
         if let Some(snapshots) = snapshots {
             deeds.extend(snapshots.check().await?);
+        }
+        if let Some(migration) = migration {
+            migration.check(recorder).await;
         }
         Ok(deeds)
     }

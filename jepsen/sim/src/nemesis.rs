@@ -112,6 +112,9 @@ fn field(fault: Fault) -> Field {
         | Fault::RotKept
         | Fault::WaitingGarbage
         | Fault::SplitMoving
+        | Fault::AddDisk
+        | Fault::AddNode
+        | Fault::RemoveNode
         | Fault::HandOver => Field::Cluster,
         Fault::HangUp => Field::Clients,
         Fault::Kill
@@ -295,6 +298,9 @@ impl Nemesis {
             Fault::Quota => self.quota(index).await,
             Fault::Backup => self.backup(index).await,
             Fault::JoinNode => self.join_node(index).await,
+            Fault::AddDisk | Fault::AddNode | Fault::RemoveNode => {
+                self.change_topology(fault).await
+            }
             Fault::RareTurns => self.rare_turns(index).await,
             Fault::PartitionLeader => self.partition_leader().await,
             Fault::PowerZone => {

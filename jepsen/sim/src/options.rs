@@ -143,6 +143,12 @@ pub(crate) enum Fault {
     RootOutage,
     /// Each kind of node failure in turn, on a leader and on a follower, with a limit on stalls.
     NodeFailures,
+    /// An operator adds a disk to a running node.
+    AddDisk,
+    /// An operator adds a data node, up to three times.
+    AddNode,
+    /// An operator drains and removes a node.
+    RemoveNode,
 }
 
 impl Fault {
@@ -231,6 +237,9 @@ impl Fault {
             | Self::CloneNode
             | Self::WriteErrors
             | Self::HangingDisk
+            | Self::AddDisk
+            | Self::AddNode
+            | Self::RemoveNode
             | Self::SlowNode => false,
         }
     }
@@ -261,6 +270,12 @@ pub(crate) enum Work {
     Failover,
     /// They write to a bucket whose snapshots are taken, read, restored and removed.
     History,
+    /// A bucket is migrated from another store.
+    Migrate,
+    /// After the other checks, backups are restored and lost metadata is recovered, repeatedly.
+    Recovery,
+    /// After the other checks, nodes and disks are taken away as far as the cluster's advice allows.
+    Advice,
 }
 
 impl Work {

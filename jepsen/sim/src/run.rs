@@ -6,6 +6,7 @@ use crate::losses;
 use crate::machines::Machines;
 use crate::models::Models;
 use crate::nemesis::Nemesis;
+use crate::operations::{self, Admin, topology};
 use crate::options::{Fault, Feature, Options, Work};
 use crate::record::{Finding, Recorder};
 use crate::world::World;
@@ -95,6 +96,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         {
             recorder.find("L1", format!("a lost disk cannot be replaced: {why}"));
         }
+        if let Err(why) = topology::finish_removal(&Admin::new(&world, options.seed)).await {
+            recorder.find("L1", format!("a node cannot be removed: {why:#}"));
+        }
         audit(&recorder, &mut auditor, &options).await;
         deeds.extend(models.check(&recorder, &options).await?);
         d1::check(&world, &recorder).await;
@@ -109,6 +113,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     if serves {
         d7::check(&world, &recorder);
         seen.check(&world, &recorder, &options);
+        deeds.extend(Box::pin(operations::run(&world, &recorder, &options)).await);
         end(&world, &recorder).await;
     }
     recorder.note(&format!("{} sends", world.fabric().sends()));
@@ -224,7 +229,14 @@ fn hands(work: Work) -> Range<u64> {
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
         Work::Large => 24..26,
-        Work::Feed | Work::Notify | Work::Replicate | Work::Failover | Work::History => 0..0,
+        Work::Feed
+        | Work::Notify
+        | Work::Replicate
+        | Work::Failover
+        | Work::History
+        | Work::Migrate
+        | Work::Recovery
+        | Work::Advice => 0..0,
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 const NODES: u8 = 3;
 const SEED_SALT: u64 = 0x2_517e;
 /// The faults of the run that also affect this cluster. They need no operator afterwards.
-const FAULTS: [Fault; 15] = [
+pub(crate) const FAULTS: [Fault; 15] = [
     Fault::Kill,
     Fault::PowerOne,
     Fault::PowerSome,

@@ -12,11 +12,11 @@ use anyhow::{Context, Result, anyhow, bail};
 use ashlar::node::RunningNode;
 use ashlar_client::Client;
 use ashlar_host::{CutStyle, DiskConduct, Fabric, Odds, SimDisk, WallSkew};
-use ashlar_types::ClusterMap;
+use ashlar_types::{ClusterMap, NodeId, Role};
 use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::RwLock;
 use tokio::task::{JoinError, JoinHandle};
@@ -35,6 +35,11 @@ struct Inner {
     addresses: Vec<IpAddr>,
     machines: Vec<Mutex<Option<Machine>>>,
     hardware: Vec<Hardware>,
+    /// The number of machines in use. The others are a reserve for expansions.
+    count: AtomicUsize,
+    roles: Vec<Vec<Role>>,
+    /// The node whose removal was requested.
+    leaving: Mutex<Option<NodeId>>,
     recorder: Recorder,
     safety_is_over: AtomicBool,
     /// Whether the bucket had a quota at any time.
@@ -65,11 +70,14 @@ impl Hardware {
 
 impl World {
     pub(crate) fn new(machines: Machines, recorder: &Recorder) -> Self {
-        let Machines { fabric, all } = machines;
+        let Machines { fabric, all, reserve } = machines;
         Self(Arc::new(Inner {
             fabric,
             addresses: all.iter().map(Machine::address).collect(),
             hardware: all.iter().map(Hardware::of).collect(),
+            count: AtomicUsize::new(all.len() - reserve),
+            roles: all.iter().map(|machine| machine.config().roles.clone()).collect(),
+            leaving: Mutex::default(),
             machines: all.into_iter().map(|machine| Mutex::new(Some(machine))).collect(),
             recorder: recorder.clone(),
             safety_is_over: AtomicBool::new(false),
@@ -85,11 +93,67 @@ impl World {
     }
 
     pub(crate) fn addresses(&self) -> &[IpAddr] {
-        &self.0.addresses
+        &self.0.addresses[..self.count()]
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.0.machines.len()
+        self.0.count.load(Ordering::Relaxed)
+    }
+
+    /// The number of gateways, which are the first machines.
+    pub(crate) fn gateways(&self) -> usize {
+        self.0.roles.iter().take_while(|roles| roles.contains(&Role::Gateway)).count()
+    }
+
+    /// Takes a machine from the reserve. Its node has yet to join.
+    pub(crate) fn grow(&self) -> Option<usize> {
+        (self.count() < self.0.machines.len()).then(|| self.0.count.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// The machines that belong to the cluster, and any that a fault has taken.
+    pub(crate) fn members(&self) -> Vec<usize> {
+        (0..self.count()).filter(|&it| self.look(it, Machine::is_member) != Some(false)).collect()
+    }
+
+    pub(crate) fn with_role(&self, role: Role) -> Vec<usize> {
+        self.members().into_iter().filter(|&index| self.0.roles[index].contains(&role)).collect()
+    }
+
+    pub(crate) fn node_id(&self, index: usize) -> Option<NodeId> {
+        self.look(index, Machine::id).flatten()
+    }
+
+    pub(crate) fn index_of(&self, node: NodeId) -> Option<usize> {
+        (0..self.count()).find(|&index| self.node_id(index) == Some(node))
+    }
+
+    pub(crate) fn leaving(&self) -> Option<NodeId> {
+        *self.0.leaving.lock()
+    }
+
+    pub(crate) fn set_leaving(&self, node: Option<NodeId>) {
+        *self.0.leaving.lock() = node;
+    }
+
+    /// Whether a machine's node was removed, or may be at any moment.
+    pub(crate) fn has_left(&self, index: usize) -> bool {
+        self.look(index, Machine::is_retired) == Some(true)
+            || self.leaving().is_some_and(|node| self.node_id(index) == Some(node))
+    }
+
+    /// Switches off the machine of a removed node. `None` if a fault has taken it.
+    pub(crate) async fn retire(&self, node: NodeId) -> Option<()> {
+        let index = self.index_of(node)?;
+        let mut machine = self.take(index)?;
+        machine.retire().await;
+        self.give_back(index, machine);
+        self.set_leaving(None);
+        Some(())
+    }
+
+    /// Lets new nemeses run until the next [`World::end_safety`].
+    pub(crate) fn resume_faults(&self) {
+        self.0.safety_is_over.store(false, Ordering::Relaxed);
     }
 
     pub(crate) fn end_safety(&self) {
@@ -286,7 +350,7 @@ impl World {
 
     /// A machine whose node is no member yet.
     pub(crate) fn outsider(&self) -> Option<usize> {
-        let is_outside = |machine: &Machine| !machine.is_member();
+        let is_outside = |machine: &Machine| !machine.is_member() && !machine.is_retired();
         (0..self.count()).find(|&index| self.look(index, is_outside) == Some(true))
     }
 
@@ -332,7 +396,7 @@ impl World {
 
     /// Whether the first nodes do.
     pub(crate) async fn first_ready(&self, count: usize) -> Result<()> {
-        for index in 0..count {
+        for index in (0..count).filter(|&index| !self.has_left(index)) {
             let state = self.look(index, |machine| machine.node().map(RunningNode::not_ready));
             match state.flatten() {
                 Some(reasons) if reasons.is_empty() => {}

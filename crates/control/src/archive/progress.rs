@@ -5,7 +5,7 @@ use super::protocol::Fault;
 use ashlar_host::Monotonic;
 use ashlar_meta::archive::Source;
 use ashlar_placement::Devices;
-use ashlar_types::{ClusterMap, DiskId, Epoch, RangeId};
+use ashlar_types::{ClusterMap, DiskId, Epoch, RangeId, bug};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -187,7 +187,8 @@ impl Progress {
         }
         let is_suspended = self.is_suspended();
         self.pending.retain(|(index, _)| *index > self.furthest && !is_suspended);
-        if self.requested == 0 || self.pending.is_empty() || self.age(now) >= BATCH_DELAY {
+        let delay = if bug!("archive-lags") { 15 * BATCH_DELAY } else { BATCH_DELAY };
+        if self.requested == 0 || self.pending.is_empty() || self.age(now) >= delay {
             self.requested = self.requested.max(applied);
         }
     }

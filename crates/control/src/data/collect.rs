@@ -21,7 +21,7 @@ use crate::worker::work::Work;
 use anyhow::Result;
 use ashlar_client::{Client, GarbagePage, GatewayReads};
 use ashlar_host::{Host, Monotonic};
-use ashlar_types::holds::HeldGarbage;
+use ashlar_types::holds::{HeldGarbage, HoldKind};
 use ashlar_types::{
     COLLECT_SHARDS_MAX, Cause, ClusterMap, CollectOutcome, DiskId, Extent, ExtentId, Generation,
     Job, KeyPoint, NodeId, RangeDescriptor, RangeId, RangeQuery, Role, ShardName, Slot, WorkKind,
@@ -195,7 +195,13 @@ impl Collector {
             return Ok(Vec::new());
         }
         // after all generations: what was freed up to them was freed before any backup that is not known yet
-        let holds = self.client.holds().await?;
+        let mut holds = self.client.holds().await?;
+        if bug!("collector-ignores-backup-holds") {
+            holds.release(|hold| hold.kind != HoldKind::Recovery);
+        }
+        if bug!("collector-ignores-recovery-holds") {
+            holds.release(|hold| hold.kind == HoldKind::Recovery);
+        }
         let queue = |(range, head): (RangeDescriptor, GarbagePage)| {
             let (at, held) = (range.interval.start.clone(), holds.garbage(&range.interval));
             (range, Queue { at, upto: head.generation, held, map: None })

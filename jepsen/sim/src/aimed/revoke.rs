@@ -115,7 +115,7 @@ impl Grant {
 async fn serving(world: &World, grant: &Grant) -> Vec<usize> {
     let probe = |index| on(world, index, PROBE_TIMEOUT, |auth| grant.clone().probe(auth));
     let answers = join_all((0..world.count()).map(probe)).await;
-    (0..world.count()).filter(|&index| answers[index] == Some(true)).collect()
+    (0..answers.len()).filter(|&index| answers[index] == Some(true)).collect()
 }
 
 /// Runs a task in a node's process. `None` if the node is down or the task fails or times out.

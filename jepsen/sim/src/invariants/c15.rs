@@ -3,8 +3,8 @@
 //! The run's bucket has a mirror from the start, and gets a one-way destination during the faults. Another pair of buckets
 //! replicates both ways while both sites write.
 
-pub(super) mod setup;
-pub(super) mod state;
+pub(crate) mod setup;
+pub(crate) mod state;
 pub(super) mod writer;
 
 use super::c14::eventually;

@@ -286,7 +286,7 @@ impl Nemesis {
 
     /// Whether all nodes say within a while that they are ready.
     async fn all_get_ready(&self) -> bool {
-        for index in 0..self.world.count() {
+        for index in (0..self.world.count()).filter(|&index| !self.world.has_left(index)) {
             if !self.gets_ready(index).await {
                 return false;
             }

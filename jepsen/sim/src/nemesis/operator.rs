@@ -4,6 +4,8 @@ use super::Nemesis;
 use crate::client::bucket;
 use crate::losses;
 use crate::machines::{Machine, Process};
+use crate::operations::{Admin, topology};
+use crate::options::{Fault, Part};
 use crate::world::within;
 use ashlar::backup;
 use ashlar::disk_change::{ChangeDisks, DiskStep};
@@ -76,6 +78,16 @@ impl Nemesis {
         match self.world.join(outsider, through).await {
             Ok(()) => self.recorder.healed(strike, at, "it is a member"),
             Err(why) => self.recorder.missed(strike, &format!("{why:#}")),
+        }
+    }
+
+    pub(super) async fn change_topology(&self, fault: Fault) {
+        let strike = self.recorder.strike(&Part::Fault(fault).name(), "the cluster".to_owned());
+        let (at, admin) = (self.recorder.now_us(), Admin::new(&self.world, self.dice.u64()));
+        match topology::change(&admin, &self.options, fault).await {
+            Ok(true) => self.recorder.healed(strike, at, "the cluster has accepted it"),
+            Ok(false) => self.recorder.missed(strike, "the topology does not allow it"),
+            Err(error) => self.recorder.missed(strike, &format!("{error:#}")),
         }
     }
 

@@ -7,7 +7,7 @@ use super::protocol::{CensusReply, CensusStep, Peers, Token};
 use super::remote_disk::{INDEX_SCANS_MAX, RemoteDisk};
 use ashlar_client::Client;
 use ashlar_types::{
-    BucketId, ClusterMap, DiskId, ExtentId, HeldShard, KeyPoint, Orphan, SessionId,
+    BucketId, ClusterMap, DiskId, ExtentId, HeldShard, KeyPoint, Orphan, SessionId, bug,
 };
 use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +49,7 @@ pub(super) async fn run(
         tracing::info!(%failure, "cannot read the holds; this audit deletes no orphans");
         SessionId(u64::MAX)
     });
+    let held_below = if bug!("audit-ignores-holds") { SessionId(0) } else { held_below };
     let swept = tokio::sync::Mutex::new(Swept::default());
     let mut sweeps = Vec::new();
     for (&disk, &token) in &progress.tokens {

@@ -1,0 +1,140 @@
+//! Destroys the metadata, and brings it back with `ashlar recover` or from a backup (`docs/operate/backup.md`).
+
+use super::Operator;
+use super::admin::retry;
+use super::holds::{Generation, State};
+use crate::machines::Machine;
+use anyhow::{Context as _, Result, bail, ensure};
+use ashlar::backup::restore_to;
+use ashlar_api::Empty;
+use ashlar_api::access::CONFIRM_RESTORE;
+use ashlar_host::{CutStyle, DiskImage};
+use ashlar_server::recover::{self, Action, Plan, Request};
+use ashlar_types::{ClusterMap, Role};
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A recovery from the archive may lose the writes of this interval.
+const LOSS_MAX: Duration = Duration::from_secs(10);
+const EXCHANGE: &str = "/exchange";
+const BACKUP: &str = "/backup";
+
+impl Operator {
+    pub(super) async fn recover(&mut self) -> Result<bool> {
+        let ended = self.outage(self.dice.pick(&[0, 0, 0, 1, 2])).await?;
+        let is_lossless = self.recover_in_turn(None).await?;
+        let mut state = ended.state.clone();
+        if is_lossless {
+            state.writes = self.writes.possible(Instant::now());
+        }
+        self.resume(ended, state, is_lossless).await
+    }
+
+    /// Repeats an earlier recovery with `--from-generation`.
+    pub(super) async fn redo(&mut self) -> Result<bool> {
+        let from = self.holds.generations[self.dice.index(self.holds.generations.len())].clone();
+        let ended = self.outage(self.dice.pick(&[0, usize::MAX])).await?;
+        self.recover_in_turn(Some(from.number)).await?;
+        let resumed = self.resume(ended, from.state, false).await;
+        resumed.with_context(|| format!("from generation {}", from.number))
+    }
+
+    pub(super) async fn restore(&mut self) -> Result<bool> {
+        let backup = self.holds.backups[self.dice.index(self.holds.backups.len())].clone();
+        let ended = self.outage(0).await?;
+        let index = self.dice.pick(&self.world.with_role(Role::Meta));
+        let machine = self.world.take(index).context("the machine is in use")?;
+        machine.host.disk().put_image(Path::new(BACKUP), &backup.files);
+        let (host, life) = machine.host.boot();
+        let restored = Box::pin(restore_to(&host, Path::new(BACKUP), machine.config(), None)).await;
+        machine.host.cut_power(&life, CutStyle::DropAll).await;
+        self.world.give_back(index, machine);
+        restored?;
+        self.access.restore(&backup.access);
+        self.resume(ended, backup.state, false).await
+    }
+
+    /// Cuts the power of all nodes during writes, and deletes the metadata of all but `survivors` of them.
+    async fn outage(&mut self, survivors: usize) -> Result<Generation> {
+        let number = ClusterMap::restorations_at(retry(|| self.admin.map()).await?.epoch);
+        let writer = self.writes.start();
+        // The earlier steps are then outside the interval that may be lost.
+        tokio::time::sleep(LOSS_MAX + self.dice.millis(0, 4_000)).await;
+        if self.dice.percent(50) {
+            self.access.change(&self.admin, &self.dice).await?;
+        }
+        let since = Instant::now() - LOSS_MAX;
+        let styles =
+            [CutStyle::KeepAll, CutStyle::DropAll, CutStyle::Torn { seed: self.dice.u64() }];
+        for index in self.world.members() {
+            self.world.cut(index, self.dice.pick(&styles)).await;
+        }
+        writer.stop().await;
+        let mut intact = self.world.with_role(Role::Meta);
+        while intact.len() > survivors {
+            let index = intact.swap_remove(self.dice.index(intact.len()));
+            self.world
+                .look(index, Machine::destroy_metadata)
+                .context("the machine is in use")??;
+        }
+        let state = State { contents: self.contents.clone(), writes: self.writes.possible(since) };
+        Ok(Generation { number, state })
+    }
+
+    /// Carries an exchange directory to the machines that the command names. Returns whether it claims to have lost nothing.
+    async fn recover_in_turn(&self, from_generation: Option<u64>) -> Result<bool> {
+        let (mut waiting, mut exchange) = (self.world.members(), DiskImage::default());
+        for _ in 0..=self.world.count() {
+            let index = self.dice.pick(&waiting);
+            let machine = self.world.take(index).context("the machine is in use")?;
+            let plan = Box::pin(recover_on(&machine, from_generation, &mut exchange)).await;
+            self.world.give_back(index, machine);
+            let plan = plan.with_context(|| format!("recover fails on node-{}", index + 1))?;
+            match &plan.action {
+                Action::Contribute(nodes) => {
+                    waiting = nodes.iter().filter_map(|&node| self.world.index_of(node)).collect();
+                    ensure!(!waiting.is_empty(), "recover waits for unknown nodes: {nodes:?}");
+                }
+                Action::Restore(_) => {
+                    ensure!(!plan.lacks_hold(), "recover finds no hold for the generation");
+                    return Ok(plan.salvage.as_ref().is_some_and(|it| it.is_lossless()));
+                }
+                other => bail!("recover on node-{} decides on {other:?}", index + 1),
+            }
+        }
+        bail!("no machine finishes the recovery")
+    }
+
+    /// Starts the nodes, which must serve `state`.
+    async fn resume(&mut self, ended: Generation, state: State, is_lossless: bool) -> Result<bool> {
+        self.world.start_all().await;
+        self.admin.await_ready().await?;
+        retry(|| self.admin.call(CONFIRM_RESTORE, Empty {})).await?;
+        self.access.check(&self.admin).await?;
+        self.check_holds(ended, is_lossless).await?;
+        let orphans = self.audit().await?.orphans;
+        ensure!(is_lossless || orphans == 0, "the audit frees {orphans} extents that are held");
+        self.writes.roll_back(&state.writes).await?;
+        self.contents = state.contents;
+        self.check_data().await.map(|()| true)
+    }
+}
+
+async fn recover_on(
+    machine: &Machine,
+    from: Option<u64>,
+    exchange: &mut DiskImage,
+) -> Result<Plan> {
+    let (disk, dir, mut request) = (machine.host.disk(), Path::new(EXCHANGE), Request::default());
+    request.nodes.push(machine.config().clone());
+    (request.exchange, request.from_generation) = (Some(dir.to_owned()), from);
+    disk.put_image(dir, exchange);
+    let (host, life) = machine.host.boot();
+    let plan = recover::plan(&host, request).await?;
+    plan.execute(&host).await?;
+    *exchange = disk.image(dir);
+    disk.put_image(dir, &DiskImage::default());
+    machine.host.cut_power(&life, CutStyle::DropAll).await;
+    Ok(plan)
+}
