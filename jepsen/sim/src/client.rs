@@ -15,7 +15,7 @@ pub(crate) use uploads::completed;
 
 use crate::content::{LENGTH_MIN, claimed, content_of};
 use crate::machines::Door;
-use crate::options::{Dice, Fault, Options, Work};
+use crate::options::{Dice, Fault, Feature, Options, Part, Work};
 use crate::record::{End, Recorder};
 use crate::world::World;
 use ashlar_check::{Action, Kind, Piece, Why};
@@ -68,6 +68,8 @@ pub(crate) struct Client {
     seen: BTreeMap<String, u64>,
     /// It goes away in the middle of some requests.
     hangs_up: bool,
+    /// The workload for which its successful requests count.
+    workload: Option<Work>,
 }
 
 /// What a request came to, for a client that may have lost its gateway.
@@ -90,7 +92,7 @@ impl Client {
         let dice = Dice::new(seed ^ (number + 1) << 40);
         let (world, recorder, etags) = (world.clone(), recorder.clone(), etags.clone());
         let (seen, hangs_up) = (BTreeMap::new(), false);
-        Self { number, world, recorder, etags, dice, seen, hangs_up }
+        Self { number, world, recorder, etags, dice, seen, hangs_up, workload: None }
     }
 
     /// Works until it is told to end.
@@ -114,7 +116,8 @@ impl Client {
     }
 
     /// Does something beside what the others do, until it is told to end.
-    pub(crate) async fn do_beside(self, work: Work, options: Options) {
+    pub(crate) async fn do_beside(mut self, work: Work, options: Options) {
+        self.workload = Some(work);
         match work {
             Work::Uploads => self.upload_in_parts(options).await,
             Work::Versions => self.keep_versions(options).await,
@@ -158,10 +161,18 @@ impl Client {
         let task = life.spawn(deadline.scope(work(backend)));
         let abort = task.abort_handle();
         match tokio::time::timeout(self.patience(), task).await {
-            Ok(Ok(answer)) => Reply::Answer(answer),
+            Ok(Ok(answer)) => {
+                if let Some(work) = self.workload {
+                    self.recorder.took_effect(Part::Work(work), answer.is_ok().into());
+                }
+                Reply::Answer(answer)
+            }
             Ok(Err(_dropped)) => Reply::Nothing,
             Err(_late) => {
                 abort.abort();
+                if self.hangs_up {
+                    self.recorder.took_effect(Part::Fault(Fault::HangUp), 1);
+                }
                 Reply::Nothing
             }
         }
@@ -234,7 +245,10 @@ impl Client {
         let number = Self::gateway_number(gateway);
         let operation = self.recorder.invoke(self.number, number, &action);
         let reply = self.send(gateway, key, value, condition).await;
-        if let Reply::Answer(Ok(Written { etag, .. })) = &reply {
+        if let Reply::Answer(Ok(Written { etag, version, .. })) = &reply {
+            if version.is_some() {
+                self.recorder.took_effect(Part::Feature(Feature::Versioning), 1);
+            }
             self.etags.learn(value, *etag);
             self.seen.insert(key.to_owned(), value);
         }

@@ -18,6 +18,7 @@ pub(crate) mod d7;
 mod deeds;
 pub(crate) mod l1;
 pub(crate) mod named;
+pub(crate) mod o4;
 pub(crate) mod r1;
 pub(crate) mod r10;
 pub(crate) mod r12;

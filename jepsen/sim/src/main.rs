@@ -17,6 +17,7 @@ mod nemesis;
 mod options;
 mod record;
 mod run;
+mod s3_port;
 mod scale;
 mod second_site;
 mod selection;

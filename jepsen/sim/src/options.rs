@@ -276,9 +276,9 @@ pub(crate) enum Feature {
     Versioning,
     /// The key-value store keeps a prefix of its batches after a crash, instead of none.
     KeptMaps,
-    /// Buckets encrypt objects by default, and their keys are rotated.
+    /// Clients request SSE-S3 or SSE-KMS through the S3 port, and the keys are rotated.
     Encryption,
-    /// A share of the clients sends signed requests to the S3 port.
+    /// A share of the requests is signed and sent to the S3 port.
     Http,
 }
 

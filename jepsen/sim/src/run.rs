@@ -6,8 +6,9 @@ use crate::losses;
 use crate::machines::Machines;
 use crate::models::Models;
 use crate::nemesis::Nemesis;
-use crate::options::{Fault, Feature, Options, Work};
+use crate::options::{Fault, Feature, Options, Part, Work};
 use crate::record::{Finding, Recorder};
+use crate::s3_port::Routing;
 use crate::world::World;
 use anyhow::{Result, bail};
 use ashlar_check::{History, Report, Verdict, judge};
@@ -66,7 +67,8 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         }
     }
     create_buckets(&world, options.clone()).await?;
-    let models = Models::start(&world, &recorder, &options).await?;
+    world.set_routing(Routing::new(&options, &recorder));
+    let mut models = Models::start(&world, &recorder, &options).await?;
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -78,6 +80,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     heal(&world, &options).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let supervisor = tokio::spawn(supervise(world.clone(), is_over.clone()));
+    models.recover(&world, &recorder, &options).await?;
     if world.had_quota() && !world.lift_quota(RECOVERY_MAX).await {
         recorder.find("L1", format!("a quota cannot be taken back within {RECOVERY_MAX:?}"));
     }
@@ -96,7 +99,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
             recorder.find("L1", format!("a lost disk cannot be replaced: {why}"));
         }
         audit(&recorder, &mut auditor, &options).await;
-        deeds.extend(models.check(&recorder, &options).await?);
+        deeds.extend(models.check(&world, &recorder, &options).await?);
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
         r4::check(&world, &recorder, &options).await;
@@ -112,6 +115,9 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         end(&world, &recorder).await;
     }
     recorder.note(&format!("{} sends", world.fabric().sends()));
+    if options.has(Feature::KeptMaps) {
+        recorder.took_effect(Part::Feature(Feature::KeptMaps), crashes(&recorder, &options));
+    }
     let to_strike = options.strikes().into_iter().map(|name| (name, 0));
     let history = recorder.history();
     Ok(Outcome {
@@ -126,6 +132,13 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
             .collect(),
         virtual_time: began.elapsed(),
     })
+}
+
+/// How many kills and power cuts have made a node reopen its key-value store.
+fn crashes(recorder: &Recorder, options: &Options) -> usize {
+    let mut faults = recorder.struck();
+    faults.retain(|name, _| ["kill", "power-", "cut-"].iter().any(|kind| name.starts_with(kind)));
+    faults.values().sum::<usize>() + usize::from(options.last_cut)
 }
 
 /// Those of all machines together.

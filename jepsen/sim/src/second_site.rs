@@ -1,11 +1,12 @@
 //! A second cluster on the network of a run. It has its own faults, and the link between the clusters fails at random.
 
-use crate::invariants::d4;
+use crate::invariants::{d4, o4};
 use crate::machines::Machines;
 use crate::nemesis::Nemesis;
-use crate::options::{Dice, Fault, Options};
+use crate::options::{Dice, Fault, Feature, Options, Work};
 use crate::record::Recorder;
 use crate::run::{end, found, heal, supervise};
+use crate::s3_port::Routing;
 use crate::world::World;
 use anyhow::Result;
 use ashlar_host::Passage;
@@ -39,27 +40,45 @@ pub(crate) struct SecondSite {
     options: Options,
     recorder: Recorder,
     tasks: Vec<JoinHandle<()>>,
+    is_healed: bool,
     is_over: Arc<AtomicBool>,
 }
 
 impl SecondSite {
-    /// Starts the cluster beside `first`.
-    pub(crate) async fn start(first: &World, options: &Options) -> Result<Self> {
+    /// Starts the cluster beside `first`. The clusters of a run have consecutive numbers from 0.
+    pub(crate) async fn start(first: &World, number: u8, options: &Options) -> Result<Self> {
         let options = Options {
-            seed: options.seed ^ SEED_SALT,
-            address_offset: 100,
+            seed: options.seed ^ (SEED_SALT << number),
+            address_offset: 100 + 10 * number,
             nodes: NODES,
             voters: NODES,
             gateways: NODES,
             spares: 0,
             faults: FAULTS.into_iter().filter(|fault| options.faults.contains(fault)).collect(),
-            work: Vec::new(),
+            // These set the length of a lifecycle day.
+            work: options
+                .work
+                .iter()
+                .copied()
+                .filter(|work| work.has_lifecycle() || *work == Work::History)
+                .collect(),
             ..options.clone()
         };
         let recorder = Recorder::begin();
         let world = World::new(Machines::lay_out_on(first.fabric().clone(), &options)?, &recorder);
         found(&world, NODES.into()).await?;
-        Ok(Self { world, options, recorder, tasks: Vec::new(), is_over: Arc::default() })
+        world.set_routing(Routing::new(&options, &recorder));
+        if options.has(Feature::Encryption) {
+            o4::save_master_key(&world).await?;
+        }
+        Ok(Self {
+            world,
+            options,
+            recorder,
+            tasks: Vec::new(),
+            is_healed: false,
+            is_over: Arc::default(),
+        })
     }
 
     /// Injects faults for as long as `first` has them.
@@ -78,6 +97,9 @@ impl SecondSite {
 
     /// Waits for the last fault, restarts the nodes, and corrects the clocks of both sites, because signatures expire.
     pub(crate) async fn heal(&mut self, first: &World) -> Result<()> {
+        if std::mem::replace(&mut self.is_healed, true) {
+            return Ok(());
+        }
         for task in self.tasks.drain(..) {
             task.await?;
         }

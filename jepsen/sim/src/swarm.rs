@@ -16,15 +16,31 @@ struct Exclusion {
     reason: &'static str,
 }
 
-const EXCLUSIONS: &[Exclusion] = &[Exclusion {
-    parts: &[
-        Part::Fault(Fault::PartialPartitions),
-        Part::Fault(Fault::RootOutage),
-        Part::Fault(Fault::NodeFailures),
-    ],
-    excludes: |other| !matches!(other, Part::Feature(_)),
-    reason: "the limits on stalls hold for a single fault, on a fixed topology with one data range",
-}];
+const STALL_LIMITS: &[Part] = &[
+    Part::Fault(Fault::PartialPartitions),
+    Part::Fault(Fault::RootOutage),
+    Part::Fault(Fault::NodeFailures),
+];
+
+const EXCLUSIONS: &[Exclusion] = &[
+    Exclusion {
+        parts: STALL_LIMITS,
+        excludes: |other| {
+            matches!(other, Part::Fault(_) | Part::Work(Work::Replicate | Work::Failover))
+        },
+        reason: "the limits on stalls hold for a single fault, and a second cluster adds its own",
+    },
+    Exclusion {
+        parts: STALL_LIMITS,
+        excludes: |other| matches!(other, Part::Work(Work::History | Work::Large)),
+        reason: "stalls are measured on a fixed topology with one data range",
+    },
+    Exclusion {
+        parts: &[Part::Work(Work::Failover)],
+        excludes: |other| matches!(other, Part::Work(Work::Buckets) | Part::Fault(Fault::Revoke)),
+        reason: "a forced promotion may undo the deletion of a bucket or a key; C16 checks what must remain",
+    },
+];
 
 /// The chance that a seed draws a part, in percent. It is lower for parts that need much CPU time.
 fn percent(part: Part) -> u64 {

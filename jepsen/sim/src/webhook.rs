@@ -3,8 +3,8 @@
 use crate::options::Dice;
 use anyhow::{Context as _, Result, bail, ensure};
 use ashlar_host::{Connection, Fabric, Life, SimHost};
+use ashlar_types::Generation;
 use ashlar_types::feed::{Current, Event, EventKind, EventVersion, Source};
-use ashlar_types::{Etag, Generation};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -38,8 +38,8 @@ struct Received {
     is_open: bool,
     /// The body of each `webhook-id`.
     bodies: BTreeMap<Vec<u8>, Value>,
-    /// Without repetitions.
-    events: Vec<Event>,
+    /// By bucket, without repetitions.
+    events: BTreeMap<String, Vec<Event>>,
 }
 
 impl Webhook {
@@ -67,9 +67,21 @@ impl Webhook {
         self.state.received.lock().is_open = true;
     }
 
-    /// The events that it has stored, in the order of their first arrival.
-    pub(crate) fn events(&self) -> Vec<Event> {
-        self.state.received.lock().events.clone()
+    /// The events of a bucket, in the order of their first arrival. Messages do not name the key's current object, so this
+    /// derives it from the earlier events.
+    pub(crate) fn events(&self, bucket: &str) -> Vec<Event> {
+        let mut events = self.state.received.lock().events.get(bucket).cloned().unwrap_or_default();
+        let mut keys = BTreeMap::<Vec<u8>, Vec<EventVersion>>::new();
+        for event in &mut events {
+            let versions = keys.entry(event.key.clone()).or_default();
+            versions.retain(|version| version.name != event.version.name);
+            if event.kind != EventKind::Removed {
+                versions.push(event.version.clone());
+            }
+            let current = versions.last().filter(|version| version.content.is_some());
+            event.current = current.cloned().map_or(Current::Absent, Current::Other);
+        }
+        events
     }
 }
 
@@ -107,8 +119,10 @@ impl State {
         match received.bodies.get(&id) {
             Some(earlier) => ensure!(*earlier == body, "two events have one id"),
             None => {
+                let bucket =
+                    body["Records"][0]["s3"]["bucket"]["name"].as_str().context("no bucket")?;
+                received.events.entry(bucket.to_owned()).or_default().push(event);
                 received.bodies.insert(id, body);
-                received.events.push(event);
             }
         }
         Ok(())
@@ -119,17 +133,15 @@ impl State {
 fn event_of(message: &Value) -> Option<Event> {
     let record = &message["Records"][0];
     let object = &record["s3"]["object"];
-    let (kind, current, content) = match record["eventName"].as_str()? {
-        "ObjectCreated:Put" => {
-            let md5 = u128::from_str_radix(object["eTag"].as_str()?, 16).ok()?.to_be_bytes();
-            (
-                EventKind::Written,
-                Current::Same,
-                Some((object["size"].as_u64()?, Etag { md5, parts: 0 })),
-            )
-        }
-        _ => (EventKind::Removed, Current::Absent, None),
+    let (kind, content) = match record["eventName"].as_str()?.split_once(':')? {
+        ("ObjectCreated", _) => (
+            EventKind::Written,
+            Some((object["size"].as_u64()?, object["eTag"].as_str()?.parse().ok()?)),
+        ),
+        (_, "DeleteMarkerCreated") => (EventKind::Marked, None),
+        _ => (EventKind::Removed, None),
     };
+    let name = Some(object["versionId"].as_str().unwrap_or("null").parse().ok()?);
     Some(Event {
         sequencer: Generation(
             u64::from_str_radix(object["sequencer"].as_str()?.get(12..)?, 16).ok()?,
@@ -137,8 +149,8 @@ fn event_of(message: &Value) -> Option<Event> {
         key: percent_decode_str(&object["key"].as_str()?.replace('+', " ")).collect(),
         kind,
         source: Source::Import(0),
-        version: EventVersion { name: None, foreign_id: None, content },
-        current,
+        version: EventVersion { name, foreign_id: None, content },
+        current: Current::Absent,
         mirror_time: None,
     })
 }

@@ -8,6 +8,7 @@ use crate::client::lifecycle::Expectation;
 use crate::losses::Lost;
 use crate::machines::{Door, Machine, Machines, Process};
 use crate::record::Recorder;
+use crate::s3_port::Routing;
 use anyhow::{Context, Result, anyhow, bail};
 use ashlar::node::RunningNode;
 use ashlar_client::Client;
@@ -36,6 +37,7 @@ struct Inner {
     machines: Vec<Mutex<Option<Machine>>>,
     hardware: Vec<Hardware>,
     recorder: Recorder,
+    routing: Mutex<Option<Routing>>,
     safety_is_over: AtomicBool,
     /// Whether the bucket had a quota at any time.
     had_quota: AtomicBool,
@@ -72,6 +74,7 @@ impl World {
             hardware: all.iter().map(Hardware::of).collect(),
             machines: all.into_iter().map(|machine| Mutex::new(Some(machine))).collect(),
             recorder: recorder.clone(),
+            routing: Mutex::default(),
             safety_is_over: AtomicBool::new(false),
             had_quota: AtomicBool::new(false),
             lost: Mutex::default(),
@@ -165,7 +168,16 @@ impl World {
 
     /// A gateway's door, where it serves.
     pub(crate) fn door(&self, index: usize) -> Option<Door> {
-        self.look(index, Machine::door).flatten()
+        let mut door = self.look(index, Machine::door).flatten()?;
+        if let Some(routing) = &*self.0.routing.lock() {
+            door.backend =
+                routing.choose(door.backend, self.process(index)?.host, self.addresses()[index]);
+        }
+        Some(door)
+    }
+
+    pub(crate) fn set_routing(&self, routing: Routing) {
+        *self.0.routing.lock() = Some(routing);
     }
 
     /// The client that a node's own duties use, where it serves.

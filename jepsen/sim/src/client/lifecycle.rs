@@ -15,6 +15,8 @@ use ashlar_types::{
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 
+pub(crate) const EXPIRING: &str = "expiring";
+pub(crate) const LOCKED: &str = "locked";
 /// An hour after the simulated clocks start: later than any run, but within reach of a wrong clock.
 const RETENTION: Retention = Retention { mode: LockMode::Compliance, until_ms: 1_767_229_200_000 };
 
@@ -30,6 +32,15 @@ struct Stored {
 pub(crate) struct Expectation {
     stored: Stored,
     survives: bool,
+}
+
+impl Expectation {
+    /// The key and the version id, if the object is in `bucket`.
+    pub(crate) fn version_in(&self, bucket: &BucketName) -> Option<(String, String)> {
+        let Stored { place, version, .. } = &self.stored;
+        let id = version.unwrap_or(VersionName::Null).to_string();
+        (place.bucket == *bucket).then(|| (place.key.as_str().to_owned(), id))
+    }
 }
 
 /// Creates the bucket of a workload, with its rule.
@@ -54,9 +65,12 @@ impl Client {
             round += 1;
             let key = ObjectKey::parse(&format!("{}-{round}", self.number)).expect("a short key");
             let gateway = self.dice.index(options.gateways.into());
-            if let Some(expected) =
-                self.race(gateway, work, Place { bucket: bucket(work), key }).await
-            {
+            let place = Place { bucket: bucket(work), key };
+            let expected = match options.work.contains(&Work::Failover) {
+                true => self.race_other_site(gateway, work, place).await,
+                false => self.race(gateway, work, place).await,
+            };
+            if let Some(expected) = expected {
                 survivors.extend(expected.survives.then(|| expected.stored.clone()));
                 self.world.expectations().push(expected);
             }
@@ -98,11 +112,35 @@ impl Client {
             .then_some(Expectation { stored: due, survives: true })
     }
 
+    /// A paired site can expire a version before a later lock or tag change reaches it. So this locks in the write itself, or
+    /// overwrites the object.
+    async fn race_other_site(
+        &self,
+        gateway: usize,
+        work: Work,
+        place: Place,
+    ) -> Option<Expectation> {
+        let survives = self.dice.percent(75);
+        let is_locked = survives && work == Work::Locks;
+        let lock = if self.dice.percent(70) {
+            Attribute::Retention(RETENTION)
+        } else {
+            Attribute::LegalHold(true)
+        };
+        let attributes = is_locked.then_some(lock).into_iter().chain([Attribute::Tags(expiring())]);
+        let mut stored = self.store(gateway, &place, attributes).await?;
+        tokio::time::sleep(self.dice.millis(0, 200)).await;
+        if survives && !is_locked {
+            stored = self.store(gateway, &place, None).await?;
+        }
+        Some(Expectation { stored, survives })
+    }
+
     async fn store(
         &self,
         gateway: usize,
         place: &Place,
-        attribute: Option<Attribute>,
+        attributes: impl IntoIterator<Item = Attribute>,
     ) -> Option<Stored> {
         let content = content_of(self.dice.u64(), if self.dice.percent(5) { 30_000 } else { 64 });
         let put = PutObject {
@@ -111,9 +149,9 @@ impl Client {
             description: Description::default(),
             token: None,
         };
-        let sent = content.clone();
+        let (sent, attributes) = (content.clone(), Attributes::from_iter(attributes));
         let reply = self.ask(gateway, move |backend| async move {
-            backend.put_with(put, Attributes::from_iter(attribute), body(&sent)).await
+            backend.put_with(put, attributes, body(&sent)).await
         });
         let Reply::Answer(Ok(written)) = reply.await else { return None };
         Some(Stored { place: place.clone(), version: written.version, content })
@@ -168,8 +206,7 @@ impl Client {
 }
 
 fn bucket(work: Work) -> BucketName {
-    BucketName::parse(if work == Work::Locks { "locked" } else { "expiring" })
-        .expect("a valid name")
+    BucketName::parse(if work == Work::Locks { LOCKED } else { EXPIRING }).expect("a valid name")
 }
 
 fn expiring() -> Tags {

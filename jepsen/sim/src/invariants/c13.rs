@@ -2,17 +2,23 @@
 //!
 //! One reader follows the bucket throughout. Another takes its cursor at the start and reads only at the end, after all
 //! splits and trims. Either may meet a gap only in a run whose feeds are small enough to be trimmed.
+//!
+//! The history has only the writes of the main bucket. In the others, the events must be in order and reproduce the listing.
 
-use crate::client::bucket;
+use crate::client::BUCKET;
 use crate::content::content_of;
-use crate::options::{Dice, Options};
+use crate::options::{Dice, Options, Part, Work};
 use crate::record::Recorder;
 use crate::world::{World, within};
 use anyhow::{Context as _, Result};
 use ashlar_check::{Action, Kind};
 use ashlar_client::{Client, Failure};
-use ashlar_types::feed::{Event, FeedCursor, FeedPage, FeedRequest, FeedSetting, FeedStart};
-use ashlar_types::{Bucket, BucketSetting, Etag, ListEntry, ListObjects, Refusal, SettingChange};
+use ashlar_types::feed::{
+    Event, EventKind, FeedCursor, FeedPage, FeedRequest, FeedSetting, FeedStart,
+};
+use ashlar_types::{
+    Bucket, BucketName, BucketSetting, Etag, ListEntry, ListObjects, Refusal, SettingChange,
+};
 use md5::{Digest as _, Md5};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +30,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The two readers of a run.
+/// The two readers of a bucket.
 pub(crate) struct Readers {
     follower: JoinHandle<Reader>,
     late: Reader,
@@ -42,8 +48,10 @@ struct Reader {
 /// A client's write. `end_us` is set if it was acknowledged.
 pub(super) struct Write {
     key: Vec<u8>,
-    /// `None` for a delete.
+    /// The digest in the ETag, or `None` for a delete.
     md5: Option<[u8; 16]>,
+    /// The version that it deletes by id.
+    removes: Option<String>,
     invoke_us: u64,
     end_us: Option<u64>,
     is_refused: bool,
@@ -51,9 +59,10 @@ pub(super) struct Write {
 
 impl Readers {
     /// Enables the feed of the empty bucket.
-    pub(crate) async fn start(world: &World, options: &Options) -> Result<Self> {
+    pub(crate) async fn start(world: &World, name: &str, options: &Options) -> Result<Self> {
+        let name = BucketName::parse(name)?;
         let enabling = ask(world, 0, |client| async move {
-            let bucket = client.bucket_now(&bucket()).await?.expect("the bucket was created");
+            let bucket = client.bucket_now(&name).await?.expect("the bucket was created");
             let setting = SettingChange::Put(BucketSetting::ChangeFeed(FeedSetting::DEFAULT));
             client.change_bucket_setting(&bucket, setting).await?;
             let page =
@@ -69,7 +78,7 @@ impl Readers {
 
     /// Reads to the end of the feed, after the faults are over.
     pub(crate) async fn check(self, recorder: &Recorder, options: &Options) -> Result<()> {
-        let writes = writes(recorder);
+        let writes = writes(recorder, &self.late.bucket);
         for (name, mut reader) in [("following", self.follower.await?), ("late", self.late)] {
             let listing = reader.drain().await;
             recorder.note(&format!(
@@ -77,6 +86,7 @@ impl Readers {
                 reader.events.len(),
                 reader.cursor.is_none()
             ));
+            recorder.took_effect(Part::Work(Work::Feed), reader.events.len());
             let mut problems = wrong_events(&reader.events, &writes);
             match listing {
                 Some(listing) => problems.extend(missing_events(&reader.events, &writes, &listing)),
@@ -87,7 +97,8 @@ impl Readers {
                 None => problems.push("met a gap although nothing was trimmed".into()),
             }
             if let Some(problem) = problems.first() {
-                recorder.find(ID, format!("the {name} reader: {problem}"));
+                recorder
+                    .find(ID, format!("the {name} reader of {}: {problem}", reader.bucket.name));
             }
         }
         Ok(())
@@ -187,29 +198,64 @@ where
     within(CALL_TIMEOUT, process.life.spawn(call(client))).await
 }
 
-pub(super) fn writes(recorder: &Recorder) -> Vec<Write> {
+/// All attempts to complete one upload are one write.
+pub(super) fn writes(recorder: &Recorder, bucket: &Bucket) -> Vec<Write> {
+    if bucket.name.as_str() != BUCKET {
+        return Vec::new();
+    }
     let mut writes = BTreeMap::new();
     for event in recorder.history().events {
-        let (key, value) = match event.action {
+        let (key, content, removes) = match event.action {
             Action::Put { key, value, .. }
             | Action::Create { key, value, .. }
-            | Action::Swap { key, value, .. } => (key, Some(value)),
-            Action::Delete { key, version: _ } => (key, None),
+            | Action::Swap { key, value, .. } => (key, Some((value, 0)), None),
+            Action::Complete { key, value, parts, .. } => (key, Some((value, parts.len())), None),
+            Action::Delete { key, version: _ } => (key, None, None),
+            Action::DeleteVersion { key, version } => (key, None, Some(version)),
             _ => continue,
         };
-        let write = writes.entry(event.operation).or_insert_with(|| {
-            let content = value.and_then(|value| Some(content_of(value, recorder.length(value)?)));
-            let md5 = content.map(|content| Md5::digest(content).into());
-            Write { key: key.into(), md5, invoke_us: event.at_us, end_us: None, is_refused: false }
+        let (write, attempts) = writes.entry(content.ok_or(event.operation)).or_insert_with(|| {
+            let md5 = content.and_then(|(value, parts)| {
+                Some(etag_digest(&content_of(value, recorder.length(value)?), parts))
+            });
+            (
+                Write {
+                    key: key.into(),
+                    md5,
+                    removes,
+                    invoke_us: event.at_us,
+                    end_us: None,
+                    is_refused: false,
+                },
+                0,
+            )
         });
-        write.end_us = (event.kind == Kind::Ok).then_some(event.at_us);
-        write.is_refused = event.kind == Kind::Fail;
+        match event.kind {
+            Kind::Invoke => *attempts += 1,
+            Kind::Fail => *attempts -= 1,
+            Kind::Ok => write.end_us = write.end_us.or(Some(event.at_us)),
+            Kind::Info => {}
+        }
+        write.is_refused = *attempts == 0;
     }
-    writes.into_values().collect()
+    writes.into_values().map(|(write, _)| write).collect()
+}
+
+/// `parts` is 0 for a single PUT.
+fn etag_digest(content: &[u8], parts: usize) -> [u8; 16] {
+    if parts == 0 {
+        return Md5::digest(content).into();
+    }
+    let digests = content.chunks(content.len().div_ceil(parts)).map(Md5::digest);
+    digests.fold(Md5::new(), Md5::chain_update).finalize().into()
+}
+
+fn creates_object(event: &Event) -> bool {
+    matches!(event.kind, EventKind::Written | EventKind::Completed)
 }
 
 fn written_by<'w>(event: &Event, writes: &'w [Write]) -> Option<&'w Write> {
-    let (_, etag) = event.current_object()?.content?;
+    let (_, etag) = event.version.content.filter(|_| creates_object(event))?;
     writes.iter().find(|write| write.key == event.key && write.md5 == Some(etag.md5))
 }
 
@@ -228,9 +274,7 @@ pub(super) fn wrong_events(events: &[Event], writes: &[Write]) -> Vec<String> {
             *count += 1;
             let deletes = of_key().filter(|write| write.md5.is_none() && !write.is_refused);
             // Some faults write keys of their own, outside the history.
-            if of_key().next().is_some()
-                && (event.current_object().is_some() || *count > deletes.count())
-            {
+            if of_key().next().is_some() && (creates_object(event) || *count > deletes.count()) {
                 report("no request explains the event");
             }
             continue;
@@ -260,7 +304,9 @@ pub(super) fn missing_events(
         let is_between = |write: &Write| {
             write.invoke_us > from_us && write.end_us.is_some_and(|end| end < to_us)
         };
-        writes.iter().any(|write| write.md5.is_none() && write.key == key && is_between(write))
+        writes.iter().any(|write| {
+            write.md5.is_none() && write.removes.is_none() && write.key == key && is_between(write)
+        })
     };
     for event in events {
         match event.current_object().and_then(|object| object.content) {
@@ -280,8 +326,21 @@ pub(super) fn missing_events(
     problems.extend(
         lost.map(|write| format!("the write that began at {} us has no event", write.invoke_us)),
     );
-    if replayed != *listing {
-        problems.push(format!("replaying gives {replayed:?}, but the listing is {listing:?}"));
+    let removals = events.iter().filter(|event| event.kind == EventKind::Removed);
+    let removed: BTreeSet<_> =
+        removals.filter_map(|event| Some(event.version.name?.to_string())).collect();
+    for write in writes.iter().filter(|write| write.end_us.is_some()) {
+        if let Some(version) = write.removes.as_ref().filter(|it| !removed.contains(*it)) {
+            problems.push(format!("the delete of the version {version} is missing"));
+        }
+    }
+    let differs = |key: &&Vec<u8>| replayed.get(*key) != listing.get(*key);
+    if let Some(key) = replayed.keys().chain(listing.keys()).find(differs) {
+        let (name, replayed, listed) =
+            (String::from_utf8_lossy(key), replayed.get(key), listing.get(key));
+        problems.push(format!(
+            "replaying gives {replayed:?} for {name}, but the listing has {listed:?}"
+        ));
     }
     problems
 }

@@ -4,8 +4,9 @@
 //! lose events only in a run whose feeds are small enough to be trimmed.
 
 use super::c13::{ask, listing, missing_events, writes, wrong_events};
-use crate::client::bucket;
-use crate::options::Options;
+use crate::client::BUCKET;
+use crate::models::other_buckets;
+use crate::options::{Options, Part, Work};
 use crate::record::Recorder;
 use crate::webhook::Webhook;
 use crate::world::{World, within};
@@ -15,7 +16,7 @@ use ashlar_api::iam::Secret;
 use ashlar_api::targets::{ADD_TARGET, ALL_TARGETS, AddTarget, Backlog};
 use ashlar_api::{ApiClient, ApiError, Empty};
 use ashlar_types::notification::{EventType, Notifications, Rule};
-use ashlar_types::{Bucket, BucketSetting, Etag, SettingChange};
+use ashlar_types::{Bucket, BucketName, BucketSetting, Etag, SettingChange};
 use ashlar_wire::Security;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,19 +27,38 @@ const NAMES: [&str; 2] = ["down", "flaky"];
 const DRAIN_MAX: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
+type Listing = BTreeMap<Vec<u8>, Etag>;
+
 /// The targets of a run, in the order of [`NAMES`].
 pub(crate) struct Targets {
     world: World,
-    bucket: Bucket,
+    buckets: Vec<Bucket>,
+    types: Vec<EventType>,
     webhooks: Vec<Webhook>,
 }
 
 impl Targets {
-    /// Adds the targets and their rules to the empty bucket.
+    /// Adds the targets and their rules to the empty buckets.
     pub(crate) async fn start(world: &World, options: &Options) -> Result<Self> {
-        let found = ask(world, 0, |client| async move { client.bucket_now(&bucket()).await });
-        let bucket =
-            found.await.context("the first node does not answer")??.context("no bucket")?;
+        // Each of two paired sites reports its own expirations, and the two streams have no common order.
+        let others = other_buckets(options).filter(|_| !options.work.contains(&Work::Failover));
+        let mut buckets = Vec::new();
+        for name in others.chain([BUCKET]) {
+            let name = BucketName::parse(name)?;
+            let found = ask(world, 0, |client| async move { client.bucket_now(&name).await });
+            buckets.push(
+                found.await.context("the first node does not answer")??.context("no bucket")?,
+            );
+        }
+        let mut types = vec![EventType::Put, EventType::Delete, EventType::DeleteMarker];
+        if options.work.len() > 1 {
+            types.extend([
+                EventType::Copy,
+                EventType::Complete,
+                EventType::Expiration,
+                EventType::ExpirationMarker,
+            ]);
+        }
         let mut webhooks = Vec::new();
         for (name, number) in NAMES.into_iter().zip(0..) {
             let webhook = Webhook::start(world.fabric(), number, options.seed).await?;
@@ -53,7 +73,7 @@ impl Targets {
             webhooks.push(webhook);
         }
         webhooks[1].open();
-        let targets = Self { world: world.clone(), bucket, webhooks };
+        let targets = Self { world: world.clone(), buckets, types, webhooks };
         targets.set_rules(&NAMES).await.context("cannot set the notification rules")?;
         Ok(targets)
     }
@@ -64,16 +84,21 @@ impl Targets {
             return recorder.find(ID, "cannot remove a rule".to_owned());
         }
         self.webhooks[0].open();
-        let Some((objects, backlogs)) = eventually(|| self.drained()).await else {
+        let Some((listings, backlogs)) = eventually(|| self.drained()).await else {
             return recorder
                 .find(ID, format!("the backlogs do not drain: {:?}", self.backlogs().await));
         };
-        let writes = writes(recorder);
+        let writes: Vec<_> = self.buckets.iter().map(|bucket| writes(recorder, bucket)).collect();
         for ((name, webhook), backlog) in NAMES.iter().zip(&self.webhooks).zip(backlogs) {
-            let (events, lost) = (webhook.events(), backlog.lost_events);
-            recorder.note(&format!("the {name} webhook has {} events; lost: {lost}", events.len()));
-            let mut problems = wrong_events(&events, &writes);
-            let missing = missing_events(&events, &writes, &objects);
+            let (mut problems, mut missing, lost) = (Vec::new(), Vec::new(), backlog.lost_events);
+            for ((bucket, objects), writes) in self.buckets.iter().zip(&listings).zip(&writes) {
+                let events = webhook.events(bucket.name.as_str());
+                recorder
+                    .note(&format!("the {name} webhook has {} events; lost: {lost}", events.len()));
+                recorder.took_effect(Part::Work(Work::Notify), events.len());
+                problems.extend(wrong_events(&events, writes));
+                missing.extend(missing_events(&events, writes, objects));
+            }
             let missing_writes =
                 missing.iter().filter(|text| text.ends_with("has no event")).count();
             match lost {
@@ -98,29 +123,39 @@ impl Targets {
         let rule = |name: &&str| {
             let mut rule = Rule::default();
             rule.target = (*name).to_owned();
-            rule.types =
-                [EventType::Put, EventType::Delete, EventType::DeleteMarker].into_iter().collect();
+            rule.types = self.types.iter().copied().collect();
             rule
         };
         let setting =
             BucketSetting::Notifications(Notifications::new(0, names.iter().map(rule).collect()));
-        eventually(|| async {
-            let (bucket, change) = (self.bucket.clone(), SettingChange::Put(setting.clone()));
-            let set = ask(&self.world, 0, |client| async move {
-                client.change_bucket_setting(&bucket, change).await
-            });
-            set.await?.ok()
-        })
-        .await
+        for bucket in &self.buckets {
+            eventually(|| async {
+                let (bucket, change) = (bucket.clone(), SettingChange::Put(setting.clone()));
+                let set = ask(&self.world, 0, |client| async move {
+                    client.change_bucket_setting(&bucket, change).await
+                });
+                set.await?.ok()
+            })
+            .await?;
+        }
+        Some(())
+    }
+
+    async fn listings(&self) -> Option<Vec<Listing>> {
+        let mut all = Vec::new();
+        for bucket in &self.buckets {
+            all.push(listing(&self.world, bucket).await?);
+        }
+        Some(all)
     }
 
     /// The listing and the backlogs at a moment when nothing awaits delivery.
-    async fn drained(&self) -> Option<(BTreeMap<Vec<u8>, Etag>, Vec<Backlog>)> {
-        let before = listing(&self.world, &self.bucket).await?;
+    async fn drained(&self) -> Option<(Vec<Listing>, Vec<Backlog>)> {
+        let before = self.listings().await?;
         let backlogs = self.backlogs().await?;
         let is_drained = backlogs.iter().all(|backlog| backlog.events == 0)
             && backlogs[0].buckets.is_empty()
-            && listing(&self.world, &self.bucket).await? == before;
+            && self.listings().await? == before;
         is_drained.then_some((before, backlogs))
     }
 
@@ -137,7 +172,19 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, ApiError>> + Send + 'static,
 {
-    let process = world.process(0)?;
+    call_on(world, 0, request).await
+}
+
+pub(super) async fn call_on<T, F>(
+    world: &World,
+    node: usize,
+    request: impl FnOnce(ApiClient) -> F,
+) -> Option<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ApiError>> + Send + 'static,
+{
+    let process = world.process(node)?;
     let api = Member::at(&process.host, &process.address, &Security::Plain).api();
     within(DRAIN_MAX, process.life.spawn(request(api))).await?.ok()
 }

@@ -3,13 +3,16 @@
 //! The run's bucket has a mirror from the start, and gets a one-way destination during the faults. Another pair of buckets
 //! replicates both ways while both sites write.
 
+mod copies;
 pub(super) mod setup;
 pub(super) mod state;
 pub(super) mod writer;
 
 use super::c14::eventually;
+use super::o4;
 use crate::client::BUCKET;
-use crate::options::{Dice, Feature, Options, Work};
+use crate::models::other_buckets;
+use crate::options::{Dice, Feature, Options, Part, Work};
 use crate::record::Recorder;
 use crate::second_site::SecondSite;
 use crate::world::World;
@@ -30,6 +33,7 @@ pub(crate) struct Links {
     /// `None` if objects have parts that are too small for S3.
     mirror: Option<[Side; 2]>,
     two_way: [Side; 2],
+    copies: Vec<[Side; 2]>,
     late_link: JoinHandle<Option<()>>,
     writers: Vec<JoinHandle<Writes>>,
 }
@@ -37,14 +41,22 @@ pub(crate) struct Links {
 impl Links {
     /// Starts the second site, its faults and the writers.
     pub(crate) async fn start(first: &World, options: &Options) -> Result<Self> {
-        let mut site = SecondSite::start(first, options).await?;
+        let mut site = SecondSite::start(first, 0, options).await?;
+        if options.has(Feature::Encryption) {
+            o4::create_named_key(&site.world).await?;
+        }
         let (second, is_versioned) = (&site.world, options.has(Feature::Versioning));
         let source = Side::new(first, BUCKET);
         let one_way = [source.clone(), setup::create(second, "copy", is_versioned).await?];
         let mirror = [source, setup::create(second, "mirror", false).await?];
         // Each site splits the bucket that has the name of the run's.
         let two_way = [
-            setup::create(first, "shared", is_versioned).await?,
+            setup::create(
+                first,
+                if options.work.contains(&Work::Failover) { "linked" } else { "shared" },
+                is_versioned,
+            )
+            .await?,
             setup::create(second, BUCKET, is_versioned).await?,
         ];
         let [near, far] = &two_way;
@@ -56,6 +68,10 @@ impl Links {
         if let Some([from, to]) = &mirror {
             setup::mirror(from, to).await.context("cannot add a mirror")?;
         }
+        let mut copies = Vec::new();
+        for bucket in other_buckets(options) {
+            copies.push(copies::link(first, second, bucket).await?);
+        }
         site.start_faults(first);
         let ([from, to], delay) = (one_way.clone(), Dice::new(options.seed).millis(0, 10_000));
         let late_link = tokio::spawn(async move {
@@ -66,7 +82,25 @@ impl Links {
             let side = two_way[number % 2].clone();
             tokio::spawn(writer::write(side, number as u64, options.clone()))
         });
-        Ok(Self { writers: writers.collect(), site, one_way, mirror, two_way, late_link })
+        Ok(Self { writers: writers.collect(), site, one_way, mirror, two_way, copies, late_link })
+    }
+
+    /// Waits until replication no longer holds back the lifecycle rules.
+    pub(crate) async fn await_expiring(
+        &mut self,
+        recorder: &Recorder,
+        options: &Options,
+    ) -> Result<()> {
+        self.site.heal(&self.one_way[0].world).await?;
+        if options.work.contains(&Work::Failover) {
+            // A paired site expires versions without regard to this site's destinations.
+            tokio::time::sleep(LATE_REQUESTS).await;
+            return Ok(());
+        }
+        for sides in &self.copies {
+            copies::await_expiring(sides, recorder).await;
+        }
+        Ok(())
     }
 
     /// Compares the buckets after the faults are over.
@@ -77,7 +111,11 @@ impl Links {
         }
         let writes = futures::future::try_join_all(self.writers).await?;
         tokio::time::sleep(LATE_REQUESTS).await;
-        converged("one-way", &self.one_way, Side::versions, recorder).await;
+        let copied = converged("one-way", &self.one_way, Side::versions, recorder).await;
+        recorder.took_effect(Part::Work(Work::Replicate), copied.map_or(0, |all| all.len()));
+        for sides in &self.copies {
+            copies::check(sides, recorder).await;
+        }
         if let Some(mirror) = &self.mirror {
             converged("mirror", mirror, Side::current_objects, recorder).await;
         }

@@ -12,7 +12,7 @@ use super::c15::state::{Side, Versions};
 use super::c15::writer::{self, Writes};
 use super::c15::{converged, setup};
 use crate::machines::root_key;
-use crate::options::{Dice, Options};
+use crate::options::{Dice, Options, Part, Work};
 use crate::record::Recorder;
 use crate::second_site::SecondSite;
 use crate::world::World;
@@ -24,6 +24,7 @@ use ashlar_api::sites::{
     Force, MERGE, MergeBucket, PAIR, PROMOTE, Pair, Role, STATUS, SiteStatus, UNPAIR,
 };
 use ashlar_types::{SettingKind, Versioning};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinHandle;
 
@@ -51,7 +52,8 @@ impl Failovers {
         recorder: &Recorder,
         options: &Options,
     ) -> Result<Self> {
-        let mut second = SecondSite::start(first, options).await?;
+        let number = options.work.contains(&Work::Replicate).into();
+        let mut second = SecondSite::start(first, number, options).await?;
         let sites = [first.clone(), second.world.clone()];
         setup::create(first, SHARED, true).await?;
         setup::create(first, order::BUCKET, false).await?;
@@ -77,6 +79,32 @@ impl Failovers {
             recorder.clone(),
         ));
         Ok(Self { second, sites, promoter, writers, admins, watchers })
+    }
+
+    /// Makes the first site the primary, so that it accepts configuration changes and applies lifecycle rules.
+    pub(crate) async fn fail_back(&mut self, recorder: &Recorder) -> Result<()> {
+        self.second.heal(&self.sites[0]).await?;
+        let (handovers, done) = (&mut self.promoter).await?;
+        let (handovers, [first, second]) = (Mutex::new(handovers), &self.sites);
+        let attempt = || async {
+            // Without contact, the promotion would not be a handover.
+            let both = [status(first).await?, status(second).await?];
+            if both[0].role == Role::Primary {
+                return (both[1].role == Role::Secondary && both[0].term == both[1].term)
+                    .then_some(());
+            }
+            let promotion =
+                call(first, |api| async move { api.call(&PROMOTE, &forced(false)).await }).await?;
+            if !promotion.was_primary && promotion.handover_error.is_none() {
+                handovers.lock().insert(promotion.term);
+            }
+            None
+        };
+        if eventually(attempt).await.is_none() {
+            recorder.find(ID, "the first site cannot become the primary again".to_owned());
+        }
+        self.promoter = tokio::spawn(std::future::ready((handovers.into_inner(), done)));
+        Ok(())
     }
 
     /// Compares the sites after the faults are over, and unpairs them.
@@ -150,6 +178,7 @@ async fn promote(sites: [World; 2], dice: Dice, recorder: Recorder) -> (BTreeSet
             futures::future::join(promoting, done.burst(&sites[1 - next], &dice, &recorder)).await;
         recorder.note(&format!("promotion of site {next}: {result:?}"));
         let Some(Ok(promotion)) = result else { continue };
+        recorder.took_effect(Part::Work(Work::Failover), (!promotion.was_primary).into());
         if !promotion.was_primary && promotion.handover_error.is_none() {
             handovers.insert(promotion.term);
         }

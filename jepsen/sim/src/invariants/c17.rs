@@ -5,6 +5,7 @@
 
 mod model;
 mod operator;
+mod others;
 mod reader;
 mod writer;
 
@@ -12,7 +13,8 @@ use super::c13::ask;
 use super::c14::eventually;
 use super::c15::setup;
 use super::c15::state::Side;
-use crate::options::{Feature, Options};
+use crate::models::other_buckets;
+use crate::options::{Feature, Options, Part, Work};
 use crate::record::Recorder;
 use crate::run::once_supported;
 use crate::world::World;
@@ -29,7 +31,7 @@ use tokio::task::JoinHandle;
 use writer::Writer;
 
 const ID: &str = "C17";
-const BUCKET: &str = "recorded";
+pub(crate) const BUCKET: &str = "recorded";
 const WRITERS: u64 = 3;
 /// A lifecycle rule expires these keys at once.
 const EXPIRING_PREFIX: &str = "m";
@@ -54,25 +56,24 @@ pub(crate) struct Snapshots {
     shared: Arc<Shared>,
     operator: JoinHandle<Operator>,
     writers: Vec<JoinHandle<()>>,
+    others: Vec<JoinHandle<Result<others::Taken, String>>>,
 }
 
 impl Snapshots {
-    /// Creates and fills the bucket, takes a snapshot that is kept through all faults, and starts the clients.
+    /// Fills the bucket, takes a snapshot that is kept through all faults, and starts the clients.
     pub(crate) async fn start(
         world: &World,
         recorder: &Recorder,
         options: &Options,
     ) -> Result<Self> {
-        let is_versioned = options.has(Feature::Versioning) || options.seed.is_multiple_of(3);
         let shared = Arc::new(Shared {
-            side: setup::create(world, BUCKET, is_versioned).await?,
+            side: Side::new(world, BUCKET),
             options: options.clone(),
             recorder: recorder.clone(),
             model: Mutex::default(),
             is_restoring: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
         });
-        add_lifecycle_rule(&shared.side).await.context("cannot add a lifecycle rule")?;
         for key in ["k", "y"] {
             eventually(|| split(&shared.side, key)).await.context("cannot split the bucket")?;
         }
@@ -81,7 +82,12 @@ impl Snapshots {
         let mut operator = Operator::new(&shared);
         operator.begin().await.context("cannot start the bucket's history")?;
         let writers = writers.into_iter().map(|writer| tokio::spawn(writer.run())).collect();
-        Ok(Self { shared, operator: tokio::spawn(operator.run()), writers })
+        let main = (options.work.len() > 1).then_some(crate::client::BUCKET);
+        let buckets = other_buckets(options).filter(|bucket| *bucket != BUCKET).chain(main);
+        let others = buckets
+            .map(|bucket| tokio::spawn(others::take(world.clone(), bucket, options.clone())))
+            .collect();
+        Ok(Self { others, shared, operator: tokio::spawn(operator.run()), writers })
     }
 
     /// Reads the remaining snapshots after the faults, and removes the history. Returns how much was verified.
@@ -89,8 +95,26 @@ impl Snapshots {
         let operator = self.operator.await?;
         self.shared.is_over.store(true, Ordering::Relaxed);
         futures::future::try_join_all(self.writers).await?;
-        Ok(operator.finish().await)
+        let counts = operator.finish().await;
+        let Shared { side, recorder, .. } = &*self.shared;
+        recorder.took_effect(
+            Part::Work(Work::History),
+            counts.get(operator::RESTORES).copied().unwrap_or(0),
+        );
+        for taking in self.others {
+            match taking.await? {
+                Ok(taken) => taken.check(&side.world, recorder).await,
+                Err(problem) => recorder.find(ID, problem),
+            }
+        }
+        Ok(counts)
     }
+}
+
+pub(crate) async fn create_bucket(world: &World, options: &Options) -> Result<()> {
+    let is_versioned = options.has(Feature::Versioning) || options.seed.is_multiple_of(3);
+    let side = setup::create(world, BUCKET, is_versioned).await?;
+    add_lifecycle_rule(&side).await.context("cannot add a lifecycle rule")
 }
 
 async fn add_lifecycle_rule(side: &Side) -> Option<()> {

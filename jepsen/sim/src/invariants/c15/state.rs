@@ -30,6 +30,7 @@ pub(crate) struct Version {
     /// The size and the ETag, unless it is a delete marker.
     pub(crate) object: Option<(u64, Option<Etag>)>,
     tags: Option<Attribute>,
+    locks: [Option<Attribute>; 2],
 }
 
 /// A bucket in one of the sites.
@@ -123,6 +124,8 @@ fn summary(version: &ReplicaVersion) -> Version {
         modified_ms: version.modified_ms,
         object: version.object.as_ref().map(|object| (object.size, Some(object.etag))),
         tags: version.attributes.get(AttributeKind::Tags).cloned(),
+        locks: [AttributeKind::Retention, AttributeKind::LegalHold]
+            .map(|kind| version.attributes.get(kind).cloned()),
     }
 }
 

@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(300);
 const WINDOW_SECONDS: u64 = 4;
 const SNAPSHOTS_KEPT: usize = 4;
 const ROUNDS_PER_RESTORE: u64 = 8;
-const RESTORES: &str = "restores verified";
+pub(super) const RESTORES: &str = "restores verified";
 
 /// A snapshot, and what its first read returned.
 struct Snapshot {

@@ -3,21 +3,23 @@
 use super::model::{MARKER, Values, version_name};
 use super::writer::value_of;
 use super::{BUCKET, PURGED_KEY};
-use crate::machines::{Process, root_key};
+use crate::machines::Process;
+use crate::s3_port::root_credentials;
 use crate::world::{World, within};
 use ashlar_flow::remote::Remote;
 use ashlar_flow::source::{Entry, ListQuery, Read, Source as _, SourceError};
 use ashlar_outbound::{AddressGuard, Outbound};
 use ashlar_s3::AccessRules;
-use ashlar_sign::Credentials;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
+use md5::{Digest as _, Md5};
 use std::sync::Arc;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 /// Small, so that pages end inside ranges and inside the versions of a key.
 const PAGE_ENTRIES: u32 = 11;
+const SAMPLED_VERSIONS: usize = 40;
 const READS_AT_ONCE: usize = 8;
 
 /// Everything that a snapshot shows, except for [`PURGED_KEY`].
@@ -56,19 +58,48 @@ impl Contents {
     }
 }
 
-/// The client runs on the gateway's machine, so that a wrong clock does not invalidate its signatures.
 pub(super) async fn read(world: &World, gateway: usize, name: &str) -> Result<Contents, ReadError> {
+    let bucket = format!("{BUCKET}--at--{name}");
+    through(world, gateway, |remote| async move { read_all(&remote, &bucket).await }).await
+}
+
+/// All versions of any bucket, with the MD5 digests of evenly spaced ones.
+pub(super) async fn sample(
+    world: &World,
+    bucket: String,
+) -> Result<Vec<(Entry, Option<[u8; 16]>)>, ReadError> {
+    through(world, 0, |remote| async move {
+        let mut versions: Vec<_> =
+            list(&remote, &bucket, true).await?.into_iter().map(|it| (it, None)).collect();
+        let step = 1 + versions.len() / SAMPLED_VERSIONS;
+        for (entry, digest) in versions.iter_mut().step_by(step) {
+            if !entry.is_marker {
+                *digest = Some(Md5::digest(content(&remote, &bucket, entry).await?).into());
+            }
+        }
+        Ok(versions)
+    })
+    .await
+}
+
+/// The client runs on the gateway's machine, so that a wrong clock does not invalidate its signatures.
+async fn through<T, F>(
+    world: &World,
+    gateway: usize,
+    requests: impl FnOnce(Remote) -> F,
+) -> Result<T, ReadError>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ReadError>> + Send + 'static,
+{
     let no_answer = || ReadError::Failed(format!("node-{} does not answer", gateway + 1));
     let Process { host, life, .. } = world.process(gateway).ok_or_else(no_answer)?;
-    let (address, key) = (world.addresses()[gateway], root_key());
+    let address = world.addresses()[gateway];
     let allowed = AccessRules::parse_proxy(&format!("{address}/32"));
     let outbound = Outbound::new(host, AddressGuard::new(Vec::from_iter(allowed), Vec::new()));
-    let region = "us-east-1".to_owned();
-    let credentials =
-        Credentials { access_key: key.access_key, secret_key: key.secret_key, region };
-    let remote = Remote::new(Arc::new(outbound), &format!("http://{address}:9000"), credentials)?;
-    let bucket = format!("{BUCKET}--at--{name}");
-    let reading = life.spawn(async move { read_all(&remote, &bucket).await });
+    let remote =
+        Remote::new(Arc::new(outbound), &format!("http://{address}:9000"), root_credentials())?;
+    let reading = life.spawn(requests(remote));
     within(TIMEOUT, reading).await.ok_or_else(no_answer)?
 }
 
@@ -118,6 +149,12 @@ async fn get(remote: &Remote, bucket: &str, entry: &Entry) -> Result<u64, ReadEr
     if entry.is_marker {
         return Ok(MARKER);
     }
+    let bytes = content(remote, bucket, entry).await?;
+    let value = value_of(&bytes).filter(|_| bytes.len() as u64 == entry.size);
+    value.ok_or_else(|| ReadError::Wrong(format!("{entry:?} has the bytes of no write")))
+}
+
+async fn content(remote: &Remote, bucket: &str, entry: &Entry) -> Result<Vec<u8>, ReadError> {
     let mut read = Read::default();
     (read.bucket, read.key, read.if_match) = (bucket, &entry.key, Some(&*entry.etag));
     read.version = (!entry.is_latest).then_some(&entry.version);
@@ -127,7 +164,5 @@ async fn get(remote: &Remote, bucket: &str, entry: &Entry) -> Result<u64, ReadEr
         }
         _ => ReadError::Failed(format!("{}: {error}", entry.key)),
     })?;
-    let bytes = body.try_collect::<Vec<_>>().await?.concat();
-    let value = value_of(&bytes).filter(|_| bytes.len() as u64 == entry.size);
-    value.ok_or_else(|| ReadError::Wrong(format!("{entry:?} has the bytes of no write")))
+    Ok(body.try_collect::<Vec<_>>().await?.concat())
 }
