@@ -18,6 +18,7 @@ mod operations;
 mod options;
 mod record;
 mod run;
+mod s3_port;
 mod scale;
 mod second_site;
 mod selection;
