@@ -40,6 +40,11 @@ const EXCLUSIONS: &[Exclusion] = &[
         excludes: |other| matches!(other, Part::Work(Work::Buckets) | Part::Fault(Fault::Revoke)),
         reason: "a forced promotion may undo the deletion of a bucket or a key; C16 checks what must remain",
     },
+    Exclusion {
+        parts: &[Part::Work(Work::Failover)],
+        excludes: |other| other == Part::Work(Work::Migrate),
+        reason: "a bucket that is being migrated is not sent to the other site, which a handover waits for",
+    },
 ];
 
 /// The chance that a seed draws a part, in percent. It is lower for parts that need much CPU time.
