@@ -10,6 +10,7 @@ pub struct Bug {
     /// The promise that it breaks (`docs/guarantees.md`).
     pub breaks: &'static str,
     /// The faults that reach it soonest, as `ashlar-sim --faults` reads them, and perhaps further options.
+    /// If empty, the seed draws everything.
     pub faults: &'static str,
     /// Which seed finds it under these faults.
     pub seed: Seed,

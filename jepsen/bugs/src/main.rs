@@ -198,7 +198,7 @@ fn tell(hunts: &[Hunt], all: bool) -> Result<()> {
     }
     let mut unclean: BTreeSet<String> = BTreeSet::new();
     for Hunt { bug, unclean: seeds, .. } in hunts {
-        unclean.extend(seeds.iter().map(|seed| format!("--seed {seed} --faults {}", bug.faults)));
+        unclean.extend(seeds.iter().map(|seed| format!("--seed {seed}{}", options(bug))));
     }
     for run in &unclean {
         println!("found without any bug: {run}");
@@ -292,10 +292,10 @@ impl Hunt {
     }
 
     fn end(&mut self, end: End) {
-        let Bug { id, breaks, faults, what, .. } = self.bug;
+        let (Bug { id, breaks, what, .. }, options) = (self.bug, options(self.bug));
         match end {
             End::By(seed) => println!(
-                "{id} ({breaks}): found by --seed {seed} --faults {faults} --bug {id}, the {}. try",
+                "{id} ({breaks}): found by --seed {seed}{options} --bug {id}, the {}. try",
                 self.tried
             ),
             End::NotFound => println!("{id} ({breaks}): NOT FOUND by {}: {what}", self.so_far()),
@@ -306,6 +306,11 @@ impl Hunt {
     fn so_far(&self) -> String {
         format!("{} seeds, of which {} made the mistake", self.tried, self.unseen)
     }
+}
+
+/// The options after the seed, with a leading space.
+fn options(bug: &Bug) -> String {
+    if bug.faults.is_empty() { String::new() } else { format!(" --faults {}", bug.faults) }
 }
 
 /// Where a run says what it found.
@@ -323,8 +328,8 @@ impl Run {
     fn start(program: &Path, hunt: usize, bug: &'static Bug, step: Step) -> Result<Self> {
         let file = fs::File::create(output(bug, step))?;
         let mut command = Command::new(program);
-        command.args(["--seed", &step.seed.to_string(), "--faults"]);
-        command.args(bug.faults.split_whitespace());
+        command.args(["--seed", &step.seed.to_string()]);
+        command.args(options(bug).split_whitespace());
         if step.with_bug {
             command.args(["--bug", bug.id]);
         }

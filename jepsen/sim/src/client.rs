@@ -124,7 +124,14 @@ impl Client {
             Work::Buckets => self.race_for_buckets(options).await,
             Work::Expiry | Work::Locks => self.race_lifecycle(work, options).await,
             Work::Large => self.stream_large_objects(options).await,
-            Work::Feed | Work::Notify | Work::Replicate | Work::Failover | Work::History => {
+            Work::Feed
+            | Work::Notify
+            | Work::Replicate
+            | Work::Failover
+            | Work::History
+            | Work::Migrate
+            | Work::Recovery
+            | Work::Advice => {
                 unreachable!("this work has no clients in the history")
             }
         }
@@ -140,7 +147,10 @@ impl Client {
             | Work::Notify
             | Work::Replicate
             | Work::Failover
-            | Work::History => true,
+            | Work::History
+            | Work::Migrate
+            | Work::Recovery
+            | Work::Advice => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,
