@@ -5,8 +5,12 @@
 //! until that is done. Those that find something print what and the line that replays it; with `--shrink`, also the smallest
 //! run that still finds the same.
 
+mod known_failures;
+mod pairs;
+mod scenarios;
+
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,11 +28,8 @@ const MANY_SEEDS: usize = 200;
 /// in all of these once in 100,000 sweeps.
 const SURE_RUNS: u64 = 40;
 
-/// Seeds that found a bug once: all of them run in CI. They lie with the harness, so that one more begins no new full
-/// run.
-const FIXED: &str = "jepsen/sim/seeds.txt";
-/// Run twice in CI: one with a few faults, and one with many.
-const REPEATED: [u64; 2] = [1, 51_000_022];
+/// CI runs these scenarios twice, and compares their traces.
+const REPEATED: [&str; 2] = ["swarm-1", "encrypted-feed"];
 /// Asks for [`Program::Optimised`].
 pub(crate) const OPTIMISED: &str = "--optimised";
 
@@ -61,21 +62,63 @@ impl Program {
     }
 
     pub(crate) fn start(self, seed: u64, more: &[&str]) -> Result<Running> {
-        self.start_by(Command::new(self.path()), seed, more)
+        self.start_job(&Job::new(seed, more))
     }
 
-    fn start_by(self, mut command: Command, seed: u64, more: &[&str]) -> Result<Running> {
+    fn start_job(self, job: &Job) -> Result<Running> {
+        self.start_by(Command::new(self.path()), job)
+    }
+
+    fn start_by(self, mut command: Command, job: &Job) -> Result<Running> {
         fs::create_dir_all(DIR)?;
-        let file = fs::File::create(output(seed))?;
+        let file = fs::File::create(job.output())?;
         let child = command
-            .args(["--seed", &seed.to_string()])
-            .args(more)
+            .args(["--seed", &job.seed.to_string()])
+            .args(&job.more)
             .env_remove("ASHLAR_SEEDED_BUG")
             .stdout(Stdio::from(file.try_clone()?))
             .stderr(Stdio::from(file))
             .spawn()
             .with_context(|| format!("{}: build it first", self.path()))?;
-        Ok(Running { seed, child, began: Instant::now(), is_behind: false, cpu_seconds: 0.0 })
+        Ok(Running {
+            job: job.clone(),
+            child,
+            began: Instant::now(),
+            is_behind: false,
+            cpu_seconds: 0.0,
+        })
+    }
+}
+
+/// The command line of one run.
+#[derive(Clone)]
+struct Job {
+    /// The name of its scenario, or its seed.
+    name: String,
+    seed: u64,
+    more: Vec<String>,
+}
+
+impl Job {
+    fn new(seed: u64, more: &[&str]) -> Self {
+        Self {
+            name: seed.to_string(),
+            seed,
+            more: more.iter().map(|&word| word.to_owned()).collect(),
+        }
+    }
+
+    fn parse(name: &str, arguments: &str) -> Result<Self> {
+        let words: Vec<_> = arguments.split_whitespace().collect();
+        let ["--seed", seed, more @ ..] = &words[..] else {
+            bail!("the options of {name} must start with --seed")
+        };
+        let seed = seed.parse().with_context(|| format!("the seed of {name}"))?;
+        Ok(Self { name: name.to_owned(), ..Self::new(seed, more) })
+    }
+
+    fn output(&self) -> String {
+        format!("{DIR}/{}.txt", self.name)
     }
 }
 
@@ -91,6 +134,13 @@ pub(crate) struct SimArgs {
     /// The first seed (default: from the clock)
     #[arg(long)]
     base: Option<u64>,
+    /// Run all scenarios, or those whose name contains WORD
+    #[arg(long, value_name = "WORD", num_args = 0..=1, default_missing_value = "")]
+    #[arg(conflicts_with_all = ["seed", "seeds", "base", "shrink", "run_options"])]
+    scenarios: Option<String>,
+    /// Check that the known failures still fail as listed
+    #[arg(long, conflicts_with_all = ["scenarios", "seed", "seeds", "base", "shrink", "run_options"])]
+    known_failures: bool,
     /// Use the optimised build
     #[arg(long)]
     optimised: bool,
@@ -110,6 +160,8 @@ impl SimArgs {
             run_options.push(self.run_options.remove(0));
             let rest = <Self as clap::Parser>::try_parse_from(&self.run_options)?;
             self = Self {
+                scenarios: rest.scenarios.or(self.scenarios),
+                known_failures: rest.known_failures || self.known_failures,
                 seed: rest.seed.or(self.seed),
                 seeds: rest.seeds.or(self.seeds),
                 base: rest.base.or(self.base),
@@ -127,6 +179,15 @@ pub(crate) fn run(args: SimArgs) -> Result<()> {
     let args = args.in_any_order()?;
     let program = if args.optimised { Program::Optimised } else { Program::OfTests };
     program.build()?;
+    if args.known_failures {
+        return known_failures::check(program);
+    }
+    if let Some(word) = &args.scenarios {
+        let mut jobs = scenarios::load()?;
+        jobs.retain(|job| job.name.contains(word));
+        ensure!(!jobs.is_empty(), "no scenario has {word} in its name");
+        return judge(&run_jobs(program, &jobs, Length::Whole)?);
+    }
     let seeds = match args.seed {
         Some(seed) => vec![seed],
         None => {
@@ -144,77 +205,47 @@ pub(crate) fn run(args: SimArgs) -> Result<()> {
     judge(&found)
 }
 
-/// How many regression seeds the quick tier runs.
+/// How many scenarios the quick tier runs.
 const QUICK: usize = 10;
 /// How many fresh seeds the deep tier runs: some minutes of two cores.
-const FRESH: u64 = 200;
-/// And so many more whose nodes keep their maps, as on disks: no seed draws that.
-const FRESH_WITH_MAPS: u64 = 40;
+const FRESH: u64 = 240;
 
 /// The simulated runs of a test tier.
 pub(crate) struct Simulation {
-    groups: Vec<Group>,
-    /// Also check that runs are deterministic, and that lost syncs are detected.
+    jobs: Vec<Job>,
+    sweep: Sweep,
+    /// The output of the runs that found something.
+    failures: String,
+    /// Also run the known failures, and check that runs are deterministic and that lost syncs are detected.
     checks_itself: bool,
 }
 
-/// Seeds whose runs have the same arguments, and what those have come to so far.
-#[derive(Default)]
-struct Group {
-    seeds: Vec<u64>,
-    more: Vec<String>,
-    sweep: Sweep,
-    /// What those have said that found something: the same seed in another group writes over it.
-    said: String,
-}
-
-impl Group {
-    /// Reads a line of [`FIXED`]: seeds, and behind them the arguments of their runs.
-    fn parse(line: &str) -> Result<Self> {
-        let words = line.split_whitespace();
-        let seeds: Vec<u64> = words.clone().map_while(|word| word.parse().ok()).collect();
-        let more: Vec<String> = words.skip(seeds.len()).map(str::to_owned).collect();
-        let is_good = !seeds.is_empty() && more.first().is_none_or(|word| word.starts_with("--"));
-        ensure!(is_good, "a line of {FIXED} has seeds, then options; this has not: {line}");
-        Ok(Self { seeds, more, ..Self::default() })
-    }
-
-    fn go_on(&mut self, length: Length<'_>) -> Result<()> {
-        let more: Vec<&str> = self.more.iter().map(String::as_str).collect();
-        self.sweep.go_on(&self.seeds, &more, length, |said| self.said.push_str(said))
-    }
-}
-
-/// The groups that the text of [`FIXED`] names.
-fn fixed(text: &str) -> Result<Vec<Group>> {
-    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(Group::parse).collect()
-}
-
 impl Simulation {
-    /// The first few regression seeds, without the checks of the simulator itself.
+    /// The first few scenarios, without the checks of the simulator itself.
     pub(crate) fn quick() -> Result<Self> {
-        let mut groups = Self::regressions()?.groups;
-        groups.truncate(1);
-        groups.iter_mut().for_each(|group| group.seeds.truncate(QUICK));
-        Ok(Self { groups, checks_itself: false })
+        let mut quick = Self { checks_itself: false, ..Self::regressions()? };
+        quick.jobs.truncate(QUICK);
+        Ok(quick)
     }
 
-    /// All regression seeds.
+    /// All scenarios and known failures.
     pub(crate) fn regressions() -> Result<Self> {
-        Ok(Self { groups: fixed(&fs::read_to_string(FIXED).context(FIXED)?)?, checks_itself: true })
+        Ok(Self {
+            jobs: scenarios::load()?,
+            sweep: Sweep::default(),
+            failures: String::new(),
+            checks_itself: true,
+        })
     }
 
     /// Adds consecutive seeds from `base`.
     pub(crate) fn with_fresh_seeds(mut self, base: u64) -> Self {
-        let fresh = |from: u64, count: u64, more: &[&str]| Group {
-            seeds: (from..from + count).collect(),
-            more: more.iter().map(|&word| word.to_owned()).collect(),
-            ..Group::default()
-        };
-        self.groups.push(fresh(base, FRESH, &[]));
-        self.groups.push(fresh(base + FRESH, FRESH_WITH_MAPS, &["--kept-maps"]));
+        self.jobs.extend((base..base + FRESH).map(|seed| Job::new(seed, &[])));
         self
+    }
+
+    fn go_on(&mut self, length: Length<'_>) -> Result<()> {
+        self.sweep.go_on(&self.jobs, length, |output| self.failures.push_str(output))
     }
 
     /// Does something else, and runs seeds behind it where this machine can. Only [`Self::finish`] tells what they come to.
@@ -222,31 +253,26 @@ impl Simulation {
         if !can_stand_behind() {
             return work();
         }
-        let (done, seeds) = beside(work, |length| {
-            for group in &mut self.groups {
-                if !length.is_over() {
-                    group.go_on(length)?;
-                }
-            }
-            Ok(())
-        });
+        let (done, seeds) = beside(work, |length| self.go_on(length));
         let done = done?;
         seeds?;
         Ok(done)
     }
 
     /// Runs what is left, and tells what all have come to.
-    pub(crate) fn finish(self) -> Result<()> {
-        for mut group in self.groups {
-            group.go_on(Length::Whole)?;
-            print!("{}", group.said);
-            group.sweep.tell();
-            judge(&group.sweep)?;
-        }
+    pub(crate) fn finish(mut self) -> Result<()> {
+        self.go_on(Length::Whole)?;
+        print!("{}", self.failures);
+        self.sweep.tell()?;
+        judge(&self.sweep)?;
         if !self.checks_itself {
             return Ok(());
         }
-        REPEATED.into_iter().try_for_each(repeats)?;
+        known_failures::check(Program::OfTests)?;
+        for name in REPEATED {
+            let job = self.jobs.iter().find(|job| job.name == name);
+            repeats(job.with_context(|| format!("no scenario is named {name}"))?)?;
+        }
         finds_lies()
     }
 }
@@ -261,7 +287,7 @@ pub(crate) fn fresh_base() -> u64 {
 
 /// A run that goes on.
 pub(crate) struct Running {
-    seed: u64,
+    job: Job,
     child: Child,
     began: Instant,
     /// It stands behind all other processes, and may take any time.
@@ -271,7 +297,7 @@ pub(crate) struct Running {
 }
 
 pub(crate) fn output(seed: u64) -> String {
-    format!("{DIR}/{seed}.txt")
+    Job::new(seed, &[]).output()
 }
 
 /// Begins a program behind all other processes: it gets what these leave of the processors.
@@ -311,17 +337,17 @@ impl Running {
         if self.began.elapsed() > PATIENCE && !self.is_behind {
             self.child.kill()?;
             self.child.wait()?;
-            println!("seed {} hangs: ended after {PATIENCE:?}", self.seed);
+            println!("run {} hangs: ended after {PATIENCE:?}", self.job.name);
             return Ok(Some(End::Hung));
         }
         Ok(None)
     }
 
     /// Begins it again, no more behind others: from now on it has to end in time.
-    fn begin_again(self, program: Program, more: &[&str]) -> Result<Self> {
-        let seed = self.seed;
+    fn begin_again(self, program: Program) -> Result<Self> {
+        let job = self.job.clone();
         drop(self);
-        program.start(seed, more)
+        program.start_job(&job)
     }
 
     /// Waits for its end.
@@ -336,9 +362,9 @@ impl Running {
 
     /// Waits for its end. An error says what it has found.
     fn wait_clean(self) -> Result<()> {
-        let seed = self.seed;
+        let output = self.job.output();
         let end = self.wait()?;
-        ensure!(end == End::Clean, "{}", fs::read_to_string(output(seed))?);
+        ensure!(end == End::Clean, "{}", fs::read_to_string(output)?);
         Ok(())
     }
 }
@@ -372,14 +398,14 @@ impl Length<'_> {
     }
 
     /// Begins a seed as it is to be begun now.
-    fn start(self, program: Program, seed: u64, more: &[&str]) -> Result<Running> {
+    fn start(self, program: Program, job: &Job) -> Result<Running> {
         match self {
             Self::Beside(_) if !self.is_over() => {
-                let mut run = program.start_by(behind(program.path()), seed, more)?;
+                let mut run = program.start_by(behind(program.path()), job)?;
                 run.is_behind = true;
                 Ok(run)
             }
-            Self::Whole | Self::Until(_) | Self::Beside(_) => program.start(seed, more),
+            Self::Whole | Self::Until(_) | Self::Beside(_) => program.start_job(job),
         }
     }
 }
@@ -423,14 +449,15 @@ pub(crate) struct Sweep {
     pub(crate) struck: BTreeMap<String, u64>,
     /// In how many runs it was to.
     drawn: BTreeMap<String, u64>,
+    /// For each run, the names of what took effect.
+    effective: Vec<BTreeSet<String>>,
 }
 
 impl Sweep {
     /// Runs those of the seeds that have not been run yet, and hands over what each says that finds something.
     fn go_on(
         &mut self,
-        seeds: &[u64],
-        more: &[&str],
+        jobs: &[Job],
         length: Length<'_>,
         mut found: impl FnMut(&str),
     ) -> Result<()> {
@@ -438,10 +465,10 @@ impl Sweep {
         loop {
             let is_over = length.is_over();
             while running.len() < AT_ONCE
-                && let Some(&seed) = seeds.get(self.seeds)
+                && let Some(job) = jobs.get(self.seeds)
                 && is_time_for(self.seeds, is_over)
             {
-                running.push(length.start(self.program, seed, more)?);
+                running.push(length.start(self.program, job)?);
                 self.seeds += 1;
             }
             if running.is_empty() {
@@ -452,35 +479,49 @@ impl Sweep {
                 let end = run.poll()?;
                 if end.is_some() {
                     self.cpu_seconds += run.cpu_seconds;
+                    self.count(&fs::read_to_string(run.job.output())?);
                 }
                 match end {
                     // whether it would ever have ended is only seen where it need not wait for others
                     None if run.is_behind && is_over => {
-                        going.push(run.begin_again(self.program, more)?);
+                        going.push(run.begin_again(self.program)?);
                     }
                     None => going.push(run),
                     Some(End::Clean) => {}
                     Some(End::Found | End::Hung) => {
-                        found(&fs::read_to_string(output(run.seed))?);
-                        self.bad.push(run.seed);
+                        let output = fs::read_to_string(run.job.output())?;
+                        found(&format!("run {} failed:\n{output}", run.job.name));
+                        self.bad.push(run.job.seed);
                     }
                 }
             }
             running = going;
             std::thread::sleep(LOOK_EVERY);
         }
-        let seeds = seeds.get(..self.seeds).unwrap_or(seeds);
-        (self.struck, self.drawn) = struck(seeds);
-        self.simulated_seconds = seeds.iter().map(|&seed| simulated_seconds(seed)).sum();
         self.real_seconds += began.elapsed().as_secs_f64();
         Ok(())
+    }
+
+    /// Adds the totals that a run has printed.
+    fn count(&mut self, output: &str) {
+        let line =
+            output.lines().find_map(|line| line.strip_prefix("struck: ")).unwrap_or_default();
+        let mut effective = BTreeSet::new();
+        for (name, count) in line.split(", ").filter_map(|one| one.rsplit_once(' ')) {
+            let count: u64 = count.parse().unwrap_or(0);
+            *self.struck.entry(name.to_owned()).or_default() += count;
+            *self.drawn.entry(name.to_owned()).or_default() += 1;
+            effective.extend((count > 0).then(|| name.to_owned()));
+        }
+        self.effective.push(effective);
+        self.simulated_seconds += simulated_seconds(output);
     }
 
     pub(crate) fn seeds_a_minute(&self) -> f64 {
         self.seeds as f64 * 60.0 / self.real_seconds
     }
 
-    fn tell(&self) {
+    fn tell(&self) -> Result<()> {
         println!(
             "{} seeds, {} found something; {:.0} seeds a minute, {:.0} simulated s a real second, {:.1} cpu-s a seed",
             self.seeds,
@@ -495,6 +536,7 @@ impl Sweep {
         if !idle.is_empty() {
             println!("never struck: {}", idle.join(", "));
         }
+        pairs::report(self.program, &self.effective)
     }
 
     /// What was to strike in so many runs or more, and did in none; nothing, where there are too few seeds to say so.
@@ -523,29 +565,20 @@ pub(crate) fn sweep(
     more: &[&str],
     length: Length<'_>,
 ) -> Result<Sweep> {
+    let jobs: Vec<_> = seeds.iter().map(|&seed| Job::new(seed, more)).collect();
+    run_jobs(program, &jobs, length)
+}
+
+fn run_jobs(program: Program, jobs: &[Job], length: Length<'_>) -> Result<Sweep> {
     let mut sweep = Sweep { program, ..Sweep::default() };
-    sweep.go_on(seeds, more, length, |said| println!("{said}"))?;
-    sweep.tell();
+    sweep.go_on(jobs, length, |said| println!("{said}"))?;
+    sweep.tell()?;
     Ok(sweep)
 }
 
 /// Whether one more seed may begin. The first one always does: a sweep of none says nothing.
 fn is_time_for(begun: usize, is_over: bool) -> bool {
     begun == 0 || !is_over
-}
-
-/// How often each fault has struck in all of these runs, and how many of them name it: those in which it was to.
-fn struck(seeds: &[u64]) -> (BTreeMap<String, u64>, BTreeMap<String, u64>) {
-    let (mut all, mut drawn) = (BTreeMap::new(), BTreeMap::new());
-    for &seed in seeds {
-        let text = fs::read_to_string(output(seed)).unwrap_or_default();
-        let line = text.lines().find_map(|line| line.strip_prefix("struck: ")).unwrap_or_default();
-        for (name, count) in line.split(", ").filter_map(|one| one.rsplit_once(' ')) {
-            *all.entry(name.to_owned()).or_default() += count.parse::<u64>().unwrap_or(0);
-            *drawn.entry(name.to_owned()).or_default() += 1;
-        }
-    }
-    (all, drawn)
 }
 
 /// CPU time of a child, also of one that has ended, until somebody waits for it. The kernel counts hundredths of a second;
@@ -556,25 +589,24 @@ fn cpu_seconds_of(pid: u32) -> f64 {
 }
 
 /// What the last line of a run says.
-fn simulated_seconds(seed: u64) -> f64 {
-    let text = fs::read_to_string(output(seed)).unwrap_or_default();
+fn simulated_seconds(text: &str) -> f64 {
     let before = text.split(" simulated s").next().unwrap_or_default();
     before.rsplit(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0.0)
 }
 
 /// The same seed in two processes leaves the same trace, byte for byte.
-fn repeats(seed: u64) -> Result<()> {
-    let traces = ["first", "second"].map(|name| format!("{DIR}/{seed}-{name}.trace"));
+fn repeats(job: &Job) -> Result<()> {
+    let name = &job.name;
+    let traces = ["first", "second"].map(|run| format!("{DIR}/{name}-{run}.trace"));
     for trace in &traces {
-        Program::OfTests
-            .start(seed, &["--trace", trace])?
-            .wait_clean()
-            .with_context(|| trace.clone())?;
+        let mut job = job.clone();
+        job.more.extend(["--trace".to_owned(), trace.clone()]);
+        Program::OfTests.start_job(&job)?.wait_clean().with_context(|| trace.clone())?;
     }
     let [first, second] = traces.map(fs::read);
     let (first, second) = (first?, second?);
-    ensure!(!first.is_empty() && first == second, "seed {seed} is not the same run twice");
-    println!("seed {seed} twice: the same {} bytes", first.len());
+    ensure!(!first.is_empty() && first == second, "{name} is not the same run twice");
+    println!("{name} twice: the same {} bytes", first.len());
     Ok(())
 }
 
@@ -583,7 +615,9 @@ fn finds_lies() -> Result<()> {
     for lie in ["wal", "shards"] {
         let mut found = None;
         for seed in LIE_SEEDS {
-            if Program::OfTests.start(seed, &["--lie", lie, "--no-spares"])?.wait()? == End::Found {
+            if Program::OfTests.start(seed, &["--lie", lie, "--faults", "power-all"])?.wait()?
+                == End::Found
+            {
                 found = Some(seed);
                 break;
             }
@@ -596,8 +630,7 @@ fn finds_lies() -> Result<()> {
     Ok(())
 }
 
-/// Runs in which the power of all machines is cut, as they were before nodes joined; the likeliest first.
-const LIE_SEEDS: [u64; 5] = [9, 16, 7, 5, 2];
+const LIE_SEEDS: [u64; 5] = [2, 1, 3, 4, 5];
 
 #[cfg(test)]
 mod tests {
@@ -619,7 +652,11 @@ mod tests {
     fn a_sweep_goes_on_behind_the_seeds_that_have_been_run() {
         let mut sweep = Sweep { seeds: 2, bad: vec![8], real_seconds: 1.0, ..Sweep::default() };
         // there is no program here: to begin a seed would be an error
-        sweep.go_on(&[7, 8], &[], Length::Whole, |said| panic!("again: {said}")).unwrap();
+        sweep
+            .go_on(&[7, 8].map(|seed| Job::new(seed, &[])), Length::Whole, |said| {
+                panic!("again: {said}")
+            })
+            .unwrap();
         assert_eq!((sweep.seeds, &sweep.bad[..]), (2, &[8][..]));
         assert!(sweep.real_seconds >= 1.0);
     }
@@ -628,7 +665,8 @@ mod tests {
     fn a_run_behind_others_may_take_any_time_and_no_other_may() {
         let child = Command::new("sleep").arg("600").spawn().unwrap();
         let began = Instant::now().checked_sub(2 * PATIENCE).unwrap();
-        let mut starved = Running { seed: 7, child, began, is_behind: true, cpu_seconds: 0.0 };
+        let mut starved =
+            Running { job: Job::new(7, &[]), child, began, is_behind: true, cpu_seconds: 0.0 };
         assert_eq!(starved.poll().unwrap(), None);
         starved.is_behind = false;
         assert_eq!(starved.poll().unwrap(), Some(End::Hung));
@@ -638,7 +676,13 @@ mod tests {
     fn only_a_run_that_found_nothing_is_clean() {
         let run = |program: &str| {
             let child = Command::new(program).spawn().unwrap();
-            Running { seed: 7, child, began: Instant::now(), is_behind: false, cpu_seconds: 0.0 }
+            Running {
+                job: Job::new(7, &[]),
+                child,
+                began: Instant::now(),
+                is_behind: false,
+                cpu_seconds: 0.0,
+            }
         };
         run("true").wait_clean().unwrap();
         assert!(run("false").wait_clean().is_err());
@@ -659,16 +703,6 @@ mod tests {
             })
         });
         assert!(end.is_err() && was_told.load(Ordering::Relaxed));
-    }
-
-    #[test]
-    fn a_line_of_fixed_seeds_has_their_options_behind_them() {
-        let groups = fixed("# why\n\n7 8 --faults kill\n9\n").unwrap();
-        let read: Vec<_> = groups.iter().map(|one| (&one.seeds[..], one.more.join(" "))).collect();
-        assert_eq!(read, [(&[7, 8][..], "--faults kill".to_owned()), (&[9], String::new())]);
-        for line in ["--faults kill", "7 8x 9"] {
-            assert!(fixed(line).is_err(), "{line}");
-        }
     }
 
     #[test]
@@ -693,6 +727,7 @@ mod tests {
             real_seconds: 1.0,
             simulated_seconds: 1.0,
             cpu_seconds: 1.0,
+            effective: Vec::new(),
             struck: of(0, 0, 0),
             drawn: of(SURE_RUNS - 1, SURE_RUNS, SURE_RUNS),
         };
