@@ -505,6 +505,11 @@ impl Options {
         (self.safety, self.node_lost_after_seconds) = (Duration::from_secs(5), 300);
     }
 
+    /// Added to the pauses of workloads with their own pace, if the other clients are slower than any topology makes them.
+    pub(crate) fn extra_pause_ms(&self) -> u64 {
+        self.think_ms_max.saturating_sub(200)
+    }
+
     /// Whether change feeds are so small that they lose events during the run.
     pub(crate) fn trims_feeds(&self) -> bool {
         self.seed % 4 == 3

@@ -29,6 +29,9 @@ pub(crate) struct Selection {
     /// The number of data disks per node.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
     disks: Option<u8>,
+    /// The longest pause of a client between two requests, in milliseconds.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=60_000))]
+    think_ms: Option<u64>,
     /// Omit these faults, workloads and features, but keep the topology.
     #[arg(long, value_delimiter = ',', value_parser = Part::parse)]
     without: Vec<Part>,
@@ -76,6 +79,9 @@ impl Selection {
         if faults.iter().any(Fault::needs_spares) && self.options(seed).spares == 0 {
             self.spares.get_or_insert(1);
         }
+        // Requests take most of the CPU time, so each further workload slows all clients down.
+        let think_ms = self.options(seed).think_ms_max + 150 * self.work.len() as u64;
+        self.think_ms.get_or_insert(think_ms);
     }
 
     /// The options of a [complete](Self::complete) selection.
@@ -86,6 +92,7 @@ impl Selection {
         self.features.iter().for_each(|&feature| options.enable(feature));
         options.spares = self.spares.unwrap_or(options.spares);
         options.disks = self.disks.map_or(options.disks, usize::from);
+        options.think_ms_max = self.think_ms.unwrap_or(options.think_ms_max);
         options.without(&self.without);
         options
     }
@@ -109,7 +116,11 @@ impl fmt::Display for Selection {
                 write!(f, " --{flag} {}", names.join(","))?;
             }
         }
-        for (flag, count) in [("spares", self.spares), ("disks", self.disks)] {
+        for (flag, count) in [
+            ("spares", self.spares.map(u64::from)),
+            ("disks", self.disks.map(u64::from)),
+            ("think-ms", self.think_ms),
+        ] {
             if let Some(count) = count {
                 write!(f, " --{flag} {count}")?;
             }

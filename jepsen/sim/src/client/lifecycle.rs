@@ -78,7 +78,7 @@ impl Client {
                 self.try_removal(gateway, survivors[self.dice.index(survivors.len())].clone())
                     .await;
             }
-            tokio::time::sleep(self.dice.millis(1, 40)).await;
+            tokio::time::sleep(self.dice.millis(1, 40 + 2 * options.extra_pause_ms())).await;
         }
         self.recorder
             .note(&format!("{work:?}: {} of {round} objects must survive", survivors.len()));

@@ -70,7 +70,9 @@ impl Writer {
                 self.delete_version(&key, version).await;
             }
             let is_restoring = self.shared.is_restoring.load(Ordering::Relaxed);
-            tokio::time::sleep(self.dice.millis(1, if is_restoring { 1_500 } else { 150 })).await;
+            let pause_ms =
+                if is_restoring { 1_500 } else { 150 + self.shared.options.extra_pause_ms() };
+            tokio::time::sleep(self.dice.millis(1, pause_ms)).await;
         }
     }
 
