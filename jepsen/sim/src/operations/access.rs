@@ -86,8 +86,12 @@ impl Access {
 
     async fn create_key(&mut self, admin: &Admin) -> Result<()> {
         let user = Some(format!("user-{}", admin.dice.u64()));
-        let request =
-            CreateKey { user, buckets: vec![BUCKET.to_owned()], read: true, ..CreateKey::default() };
+        let request = CreateKey {
+            user,
+            buckets: vec![BUCKET.to_owned()],
+            read: true,
+            ..CreateKey::default()
+        };
         let created = retry(|| admin.call(CREATE_KEY, request.clone())).await?;
         self.keys.insert(created.key.access_key, true);
         Ok(())
