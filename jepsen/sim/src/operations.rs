@@ -61,7 +61,9 @@ struct Operator {
     admin: Admin,
     recorder: Recorder,
     options: Options,
+    /// Each step has its own, so that a change of timing leaves the later steps alone.
     dice: Dice,
+    steps: usize,
     /// Every bucket except [`BUCKET`].
     contents: Contents,
     writes: Writes,
@@ -108,7 +110,8 @@ impl Operator {
             world: world.clone(),
             recorder: recorder.clone(),
             options: Options { last_cut: false, ..options.clone() },
-            dice: Dice::named(options.seed, "operator steps"),
+            dice: Dice::new(options.seed),
+steps: 0,
             holds: Holds::default(),
             done: Vec::new(),
             admin,
@@ -119,38 +122,41 @@ impl Operator {
 
     /// `None` after a finding.
     async fn run(&mut self) -> Option<()> {
+        let dice = Dice::named(self.options.seed, "operator steps");
         let [recovers, takes_advice] =
             [Work::Recovery, Work::Advice].map(|work| self.options.work.contains(&work));
         let mut changes =
             vec![Step::ChangeObjects, Step::ChangeProfile, Step::ChangeAccess, Step::Snapshot];
         let topology = self.options.faults.iter().filter(|it| topology::FAULTS.contains(it));
         changes.extend(topology.copied().map(Step::Topology));
-        for _ in 0..self.dice.between(2, 3) {
+        for _ in 0..dice.between(2, 3) {
             for (step, percent) in [(Step::Save, 65), (Step::Release, 25)] {
-                if recovers && self.dice.percent(percent) {
+                if recovers && dice.percent(percent) {
                     self.step(step).await?;
                 }
             }
-            for _ in 0..self.dice.between(1, 2) {
-                self.step(self.dice.pick(&changes)).await?;
+            for _ in 0..dice.between(1, 2) {
+                self.step(dice.pick(&changes)).await?;
             }
             if takes_advice {
-                self.step(self.dice.pick(&[Step::CanStop, Step::Tolerate, Step::Detach])).await?;
+                self.step(dice.pick(&[Step::CanStop, Step::Tolerate, Step::Detach])).await?;
             }
             if recovers {
                 let mut rollbacks = vec![Step::Recover];
                 rollbacks.extend(self.holds.backups.iter().map(|_| Step::Restore));
                 rollbacks.extend(self.holds.generations.iter().map(|_| Step::Redo));
-                self.step(self.dice.pick(&rollbacks)).await?;
+                self.step(dice.pick(&rollbacks)).await?;
             }
         }
-        if recovers && self.dice.percent(30) {
+        if recovers && dice.percent(30) {
             self.step(Step::ReleaseAll).await?;
         }
         Some(())
     }
 
     async fn step(&mut self, step: Step) -> Option<()> {
+        self.steps += 1;
+        self.dice = Dice::named(self.options.seed, &format!("operator step {}", self.steps));
         self.recorder.note(&format!("operator: {}", step.name()));
         let result = match step.allows_faults() && self.dice.percent(35) {
             true => self.under_faults(step).await,

@@ -63,7 +63,7 @@ impl Operator {
     pub(super) async fn take_snapshot(&mut self) -> Result<bool> {
         let (all, mut request) = (self.other_buckets().await?, SelectSnapshot::default());
         request.bucket = all[self.dice.index(all.len())].name.to_string();
-        request.name = format!("step-{}", self.done.len());
+        request.name = format!("step-{}", self.steps);
         let snapshot = retry(|| self.admin.call(CREATE_SNAPSHOT, request.clone())).await?;
         // The history is one of the bucket's settings.
         self.contents.allow_change(&request.bucket, Some(""));

@@ -59,7 +59,7 @@ impl Generation {
 impl Operator {
     /// Saves a backup with `--hold` or `--keep-deleted`.
     pub(super) async fn save(&mut self) -> Result<bool> {
-        let name = self.dice.percent(60).then(|| format!("step-{}", self.done.len()));
+        let name = self.dice.percent(60).then(|| format!("step-{}", self.steps));
         if let Some(name) = &name {
             let mut request = AddHold::default();
             request.name.clone_from(name);
