@@ -111,7 +111,7 @@ impl Operator {
             recorder: recorder.clone(),
             options: Options { last_cut: false, ..options.clone() },
             dice: Dice::new(options.seed),
-steps: 0,
+            steps: 0,
             holds: Holds::default(),
             done: Vec::new(),
             admin,
