@@ -129,8 +129,10 @@ impl Operator {
             vec![Step::ChangeObjects, Step::ChangeProfile, Step::ChangeAccess, Step::Snapshot];
         let topology = self.options.faults.iter().filter(|it| topology::FAULTS.contains(it));
         changes.extend(topology.copied().map(Step::Topology));
+        // The hold of a backup would hide a failure of a recovery's hold.
+        let saves = if self.options.seed.is_multiple_of(4) { 0 } else { 65 };
         for _ in 0..dice.between(2, 3) {
-            for (step, percent) in [(Step::Save, 65), (Step::Release, 25)] {
+            for (step, percent) in [(Step::Save, saves), (Step::Release, 25)] {
                 if recovers && dice.percent(percent) {
                     self.step(step).await?;
                 }

@@ -58,7 +58,8 @@ impl Operator {
     /// Cuts the power of all nodes during writes, and deletes the metadata of all but `survivors` of them.
     async fn outage(&mut self, survivors: usize) -> Result<Generation> {
         let number = ClusterMap::restorations_at(retry(|| self.admin.map()).await?.epoch);
-        let writer = self.writes.start();
+        let writer =
+            if self.dice.percent(35) { self.writes.start_inline() } else { self.writes.start() };
         // The earlier steps are then outside the interval that may be lost.
         tokio::time::sleep(LOSS_MAX + self.dice.millis(0, 4_000)).await;
         if self.dice.percent(50) {

@@ -17,6 +17,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 const KEYS: usize = 12;
+/// The first keys always have inline objects.
+const INLINE_KEYS: usize = 3;
 /// Inline, replicated and erasure-coded objects.
 const LENGTHS: [usize; 4] = [64, 9_000, 12_000, 70_000];
 
@@ -63,16 +65,26 @@ impl Writes {
     pub(super) async fn fill(&self) {
         for key in 0..KEYS {
             // The log records a failure.
-            drop(self.write(key, Some(self.admin.dice.u64())).await);
+            drop(self.write(key, Some(self.new_value(key))).await);
         }
     }
 
     pub(super) fn start(&self) -> Writer {
+        self.start_on(KEYS)
+    }
+
+    /// This writer leaves no garbage, whose collection would flush the archive.
+    pub(super) fn start_inline(&self) -> Writer {
+        self.start_on(INLINE_KEYS)
+    }
+
+    fn start_on(&self, keys: usize) -> Writer {
         let (writes, (stop, mut stopped)) = (self.clone(), oneshot::channel());
         let task = tokio::spawn(async move {
             let dice = &writes.admin.dice;
             while tokio::time::timeout(dice.millis(50, 600), &mut stopped).await.is_err() {
-                drop(writes.write(dice.index(KEYS), dice.percent(80).then(|| dice.u64())).await);
+                let key = dice.index(keys);
+                drop(writes.write(key, dice.percent(80).then(|| writes.new_value(key))).await);
             }
         });
         Writer { stop, task }
@@ -80,8 +92,8 @@ impl Writes {
 
     /// Writes an object of each size.
     pub(super) async fn check_writable(&self) -> Result<()> {
-        for (key, size) in (0..LENGTHS.len()).zip(0..) {
-            let value = (self.admin.dice.u64() >> 8) * LENGTHS.len() as u64 + size;
+        for (key, size) in (INLINE_KEYS..).zip(0..LENGTHS.len()) {
+            let value = self.value_with_length(size);
             retry(|| self.write(key, Some(value))).await.context("no write succeeds")?;
         }
         Ok(())
@@ -116,6 +128,19 @@ impl Writes {
             self.log.lock()[key] = known(value);
         }
         Ok(())
+    }
+
+    fn new_value(&self, key: usize) -> u64 {
+        self.value_with_length(if key < INLINE_KEYS {
+            0
+        } else {
+            self.admin.dice.index(LENGTHS.len())
+        })
+    }
+
+    /// The last byte of a value selects one of [`LENGTHS`].
+    fn value_with_length(&self, index: usize) -> u64 {
+        (self.admin.dice.u64() << 8) | index as u64
     }
 
     fn compare_since(&self, key: usize, value: Value, since: Instant) -> Result<()> {
