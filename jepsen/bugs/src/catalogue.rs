@@ -10,6 +10,7 @@ pub struct Bug {
     /// The promise that it breaks (`docs/guarantees.md`).
     pub breaks: &'static str,
     /// The faults that reach it soonest, as `ashlar-sim --faults` reads them, and perhaps further options.
+    /// If empty, the seed draws everything.
     pub faults: &'static str,
     /// Which seed finds it under these faults.
     pub seed: Seed,
@@ -908,6 +909,41 @@ pub const CATALOGUE: &[Bug] = &[
         breaks: "C17",
         faults: "split,merge --work history",
         seed: Seed::Known(26),
+    },
+    Bug {
+        id: "recovery-replaces-backup-holds",
+        what: "a recovery releases the holds of backups",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(254),
+    },
+    Bug {
+        id: "collector-ignores-backup-holds",
+        what: "garbage collection frees deleted and re-encoded data that a backup holds",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(137),
+    },
+    Bug {
+        id: "collector-ignores-recovery-holds",
+        what: "garbage collection frees deleted and re-encoded data that a recovery holds",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(76),
+    },
+    Bug {
+        id: "audit-ignores-holds",
+        what: "an audit queues held extents for deletion",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(137),
+    },
+    Bug {
+        id: "archive-lags",
+        what: "the archive collects entries for 30 s, so a recovery loses more than 10 s",
+        breaks: "O3",
+        faults: "",
+        seed: Seed::Known(254),
     },
 ];
 

@@ -12,7 +12,7 @@ mod overload;
 use crate::aimed;
 use crate::client::bucket;
 use crate::machines::{Machine, ZONES};
-use crate::options::{DRAINS, Dice, Fault, Options};
+use crate::options::{Dice, Fault, Options};
 use crate::record::{Recorder, Strike};
 use crate::world::World;
 use ashlar::node::RunningNode;
@@ -112,6 +112,9 @@ fn field(fault: Fault) -> Field {
         | Fault::RotKept
         | Fault::WaitingGarbage
         | Fault::SplitMoving
+        | Fault::AddDisk
+        | Fault::AddNode
+        | Fault::RemoveNode
         | Fault::HandOver => Field::Cluster,
         Fault::HangUp => Field::Clients,
         Fault::Kill
@@ -166,7 +169,7 @@ impl Nemesis {
             (Field::Machines, 0x5555),
             (Field::Machines, 0x3333),
             (Field::Surroundings, 0xaaaa),
-            (Field::Cluster, DRAINS),
+            (Field::Cluster, 0x00d2_a115),
         ];
         parts.map(|(own, salt)| {
             let faults = options.faults.iter().copied();
@@ -295,6 +298,9 @@ impl Nemesis {
             Fault::Quota => self.quota(index).await,
             Fault::Backup => self.backup(index).await,
             Fault::JoinNode => self.join_node(index).await,
+            Fault::AddDisk | Fault::AddNode | Fault::RemoveNode => {
+                self.change_topology(fault).await
+            }
             Fault::RareTurns => self.rare_turns(index).await,
             Fault::PartitionLeader => self.partition_leader().await,
             Fault::PowerZone => {

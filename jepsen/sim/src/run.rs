@@ -1,14 +1,15 @@
 //! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
-use crate::invariants::{
-    Seen, arrived, c13, c14, c15, c16, c17, d1, d3, d4, d7, l1, r4, watch, whole,
-};
+use crate::invariants::{Seen, arrived, d1, d3, d4, d7, l1, r4, watch, whole};
 use crate::losses;
 use crate::machines::Machines;
+use crate::models::Models;
 use crate::nemesis::Nemesis;
-use crate::options::{Fault, Options, Work};
+use crate::operations::{self, Admin, topology};
+use crate::options::{Fault, Feature, Options, Part, Work};
 use crate::record::{Finding, Recorder};
+use crate::s3_port::Routing;
 use crate::world::World;
 use anyhow::{Result, bail};
 use ashlar_check::{History, Report, Verdict, judge};
@@ -67,26 +68,8 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         }
     }
     create_buckets(&world, options.clone()).await?;
-    let readers = match options.work.contains(&Work::Feed) {
-        true => Some(c13::Readers::start(&world, &options).await?),
-        false => None,
-    };
-    let targets = match options.work.contains(&Work::Notify) {
-        true => Some(c14::Targets::start(&world, &options).await?),
-        false => None,
-    };
-    let links = match options.work.contains(&Work::Replicate) {
-        true => Some(c15::Links::start(&world, &options).await?),
-        false => None,
-    };
-    let failovers = match options.work.contains(&Work::Failover) {
-        true => Some(c16::Failovers::start(&world, &recorder, &options).await?),
-        false => None,
-    };
-    let snapshots = match options.work.contains(&Work::History) {
-        true => Some(c17::Snapshots::start(&world, &recorder, &options).await?),
-        false => None,
-    };
+    world.set_routing(Routing::new(&options, &recorder));
+    let mut models = Models::start(&world, &recorder, &options).await?;
     if let Some(Lie(directory)) = lie {
         for index in 0..world.count() {
             world.hardware(index).conduct.lie_about(Some(directory));
@@ -98,6 +81,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     heal(&world, &options).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let supervisor = tokio::spawn(supervise(world.clone(), is_over.clone()));
+    models.recover(&world, &recorder, &options).await?;
     if world.had_quota() && !world.lift_quota(RECOVERY_MAX).await {
         recorder.find("L1", format!("a quota cannot be taken back within {RECOVERY_MAX:?}"));
     }
@@ -115,22 +99,11 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
         {
             recorder.find("L1", format!("a lost disk cannot be replaced: {why}"));
         }
+        if let Err(why) = topology::finish_removal(&Admin::new(&world, options.seed)).await {
+            recorder.find("L1", format!("a node cannot be removed: {why:#}"));
+        }
         audit(&recorder, &mut auditor, &options).await;
-        if let Some(readers) = readers {
-            readers.check(&recorder, &options).await?;
-        }
-        if let Some(targets) = targets {
-            targets.check(&recorder, &options).await;
-        }
-        if let Some(links) = links {
-            links.check(&recorder).await?;
-        }
-        if let Some(failovers) = failovers {
-            failovers.check(&recorder).await?;
-        }
-        if let Some(snapshots) = snapshots {
-            deeds.extend(snapshots.check().await?);
-        }
+        deeds.extend(models.check(&world, &recorder, &options).await?);
         d1::check(&world, &recorder).await;
         d4::check(&world, &recorder, &options).await;
         r4::check(&world, &recorder, &options).await;
@@ -143,9 +116,13 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     if serves {
         d7::check(&world, &recorder);
         seen.check(&world, &recorder, &options);
+        deeds.extend(Box::pin(operations::run(&world, &recorder, &options)).await);
         end(&world, &recorder).await;
     }
     recorder.note(&format!("{} sends", world.fabric().sends()));
+    if options.has(Feature::KeptMaps) {
+        recorder.took_effect(Part::Feature(Feature::KeptMaps), crashes(&recorder, &options));
+    }
     let to_strike = options.strikes().into_iter().map(|name| (name, 0));
     let history = recorder.history();
     Ok(Outcome {
@@ -160,6 +137,13 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
             .collect(),
         virtual_time: began.elapsed(),
     })
+}
+
+/// How many kills and power cuts have made a node reopen its key-value store.
+fn crashes(recorder: &Recorder, options: &Options) -> usize {
+    let mut faults = recorder.struck();
+    faults.retain(|name, _| ["kill", "power-", "cut-"].iter().any(|kind| name.starts_with(kind)));
+    faults.values().sum::<usize>() + usize::from(options.last_cut)
 }
 
 /// Those of all machines together.
@@ -188,7 +172,7 @@ async fn create_buckets(world: &World, options: Options) -> Result<()> {
     let backend = door.backend;
     let made = door.life.spawn(async move {
         backend.create_bucket(&bucket(), "ashlar").await?;
-        if options.keeps_versions {
+        if options.has(Feature::Versioning) {
             let name = bucket();
             once_supported(|| backend.set_versioning(&name, Versioning::On)).await?;
         }
@@ -258,7 +242,14 @@ fn hands(work: Work) -> Range<u64> {
         Work::Expiry => 50..53,
         Work::Locks => 60..62,
         Work::Large => 24..26,
-        Work::Feed | Work::Notify | Work::Replicate | Work::Failover | Work::History => 0..0,
+        Work::Feed
+        | Work::Notify
+        | Work::Replicate
+        | Work::Failover
+        | Work::History
+        | Work::Migrate
+        | Work::Recovery
+        | Work::Advice => 0..0,
     }
 }
 
