@@ -63,9 +63,13 @@ pub(crate) fn groups() -> Vec<&'static str> {
     GROUPS.iter().filter(|group| group.tier == Tier::Deep).map(|group| group.name).collect()
 }
 
-/// The deep tier's operator test: ten sequences for each shape, with upgrades from the binary `released`.
-pub(crate) fn operator_test(released: &str) -> Result<Counts> {
-    run_script(OPERATOR, &["--seeds", "1-90", "--from", released])
+pub(crate) fn group(name: &str) -> Result<Counts> {
+    pool::run(jobs(&select(&[name.to_owned()])?)?, None)
+}
+
+/// Random sequences of the operator test, with upgrades from the binary `released`.
+pub(crate) fn operator_test(seeds: &str, released: &str) -> Result<Counts> {
+    run_script(OPERATOR, &["--seeds", seeds, "--from", released])
 }
 
 /// Upgrades a node in which the binary `released` has stored policies that are now refused.

@@ -30,8 +30,6 @@ const SURE_RUNS: u64 = 40;
 
 /// CI runs these scenarios twice, and compares their traces.
 const REPEATED: [&str; 2] = ["swarm-1", "encrypted-feed"];
-/// Asks for [`Program::Optimised`].
-pub(crate) const OPTIMISED: &str = "--optimised";
 
 /// A build of the simulation. A seed is the same run in both.
 #[derive(Clone, Copy, Debug, Default)]
@@ -207,8 +205,6 @@ pub(crate) fn run(args: SimArgs) -> Result<()> {
 
 /// How many scenarios the quick tier runs.
 const QUICK: usize = 10;
-/// How many fresh seeds the deep tier runs: some minutes of two cores.
-const FRESH: u64 = 240;
 
 /// The simulated runs of a test tier.
 pub(crate) struct Simulation {
@@ -236,12 +232,6 @@ impl Simulation {
             failures: String::new(),
             checks_itself: true,
         })
-    }
-
-    /// Adds consecutive seeds from `base`.
-    pub(crate) fn with_fresh_seeds(mut self, base: u64) -> Self {
-        self.jobs.extend((base..base + FRESH).map(|seed| Job::new(seed, &[])));
-        self
     }
 
     fn go_on(&mut self, length: Length<'_>) -> Result<()> {
@@ -548,7 +538,7 @@ impl Sweep {
     }
 }
 
-fn judge(found: &Sweep) -> Result<()> {
+pub(crate) fn judge(found: &Sweep) -> Result<()> {
     let bad = &found.bad;
     ensure!(bad.is_empty(), "the simulation found something at the seeds {bad:?}");
     let mut idle = found.idle(SURE_RUNS);

@@ -1,10 +1,11 @@
 //! The test tiers. Each includes the one before it; `docs/internals/test-tiers.md` lists their contents.
 
 use crate::counts::{self, Counts};
+use crate::e2e;
 use crate::sim::{self, Simulation};
 use crate::stages::{self, Stages, cargo};
-use crate::{chaos, e2e, semver};
-use anyhow::{Result, ensure};
+use crate::verify::pieces;
+use anyhow::Result;
 use cargo_metadata::MetadataCommand;
 use std::collections::BTreeSet;
 use std::num::NonZero;
@@ -49,55 +50,40 @@ impl TestArgs {
 /// Runs a tier to its end, also after a failed test, and prints the totals.
 pub(crate) fn run(args: TestArgs, stages: &mut Stages) -> Result<()> {
     let tier = args.tier();
-    let fresh_seed = (tier == Tier::Deep).then(|| args.seed.unwrap_or_else(sim::fresh_base));
+    if tier == Tier::Deep {
+        return pieces::deep_tier(args.seed.unwrap_or_else(sim::fresh_base));
+    }
     let targets = targets(tier)?;
-    stages.run("build", || match tier {
-        Tier::Quick => {
+    let mut simulation = stages.run("build", || {
+        if tier == Tier::Quick {
             cargo(&format!("test {targets} --no-run"))?;
-            stages::build("ashlar-sim")
+            stages::build("ashlar-sim")?;
+            Simulation::quick()
+        } else {
+            build_cluster_tier()?;
+            Simulation::regressions()
         }
-        // Builds only what runs. The lint checks the benchmarks and the other harnesses.
-        Tier::Cluster => cargo(&format!("build {targets} --lib --bin ashlar-kill")),
-        Tier::Deep => cargo("build --workspace --all-targets"),
     })?;
-    let mut simulation = match (tier, fresh_seed) {
-        (Tier::Quick, _) => Simulation::quick()?,
-        (_, None) => Simulation::regressions()?,
-        (_, Some(base)) => Simulation::regressions()?.with_fresh_seeds(base),
-    };
     // Real clusters mostly wait, so the simulation runs beside them at idle priority.
     let mut counts = simulation.behind(|| {
-        let mut counts = stages.run("Rust tests", || match fresh_seed {
-            Some(seed) => deep_rust_tests(seed),
-            None => rust_tests(tier, &targets, None),
-        })?;
+        let mut counts = stages.run("Rust tests", || rust_tests(tier, &targets, None))?;
         counts.add(stages.run("end to end", || e2e::run(tier))?);
         Ok(counts)
     })?;
     counts.record("simulation", stages.run("simulation", || simulation.finish()));
-    if tier == Tier::Deep {
-        for release in chaos::RELEASES {
-            let upgrade = || counts::of_suite(&mut chaos::upgrade_from(release)?);
-            counts.add(stages.run("rolling upgrade", upgrade)?);
-        }
-        // The rolling upgrade has built these binaries.
-        let lenient = chaos::Release::named("ff765750")?.binary;
-        counts.add(stages.run("stored policies", || e2e::stored_policies_test(lenient))?);
-        let released = chaos::RELEASES[0].binary;
-        counts.add(stages.run("operator test", || e2e::operator_test(released))?);
-        counts.record("semver", stages.run("semver", || semver::check(&chaos::RELEASES)));
-    }
     if tier == Tier::Quick {
         println!("not built: the cluster tests and the harnesses (--cluster)");
     }
-    counts.report()?;
-    ensure!(tier < Tier::Deep || counts.skipped == 0, "the deep tier must not skip any test");
-    Ok(())
+    counts.report()
 }
 
-/// Builds and runs all Rust tests, including the deep and ignored ones. Property tests use `seed`.
+/// Builds only what runs. The lint checks the benchmarks and the other harnesses.
+pub(crate) fn build_cluster_tier() -> Result<()> {
+    cargo("build --workspace --tests --lib --bin ashlar-kill")
+}
+
+/// Runs all Rust tests, including the deep and ignored ones. Property tests use `seed`.
 pub(crate) fn deep_rust_tests(seed: u64) -> Result<Counts> {
-    cargo("build --workspace --all-targets")?;
     rust_tests(Tier::Deep, &targets(Tier::Deep)?, Some(seed))
 }
 

@@ -81,7 +81,7 @@ fn deep() -> Vec<Piece> {
     let mut pieces =
         vec![piece("rust-tests", 40, Kind::RustTests), piece("seeds", 20, Kind::Seeds)];
     for group in e2e::groups() {
-        pieces.push(piece(format!("e2e-{group}"), 25, Kind::Suites(group)));
+        pieces.push(piece(group, 25, Kind::Suites(group)));
     }
     for release in RELEASES {
         pieces.push(piece(format!("upgrade-{}", release.name()), 5, Kind::Upgrade(release)));
@@ -143,10 +143,11 @@ impl Piece {
         };
         match self.kind {
             Kind::Lint => Ok(()),
-            Kind::ClusterTier | Kind::RustTests => {
+            Kind::ClusterTier => {
                 install_packages("cluster")?;
-                cargo("build --workspace --tests --lib --bin ashlar-kill")
+                tiers::build_cluster_tier()
             }
+            Kind::RustTests => cargo("build --workspace --all-targets"),
             Kind::Seeds => Program::OfTests.build(),
             Kind::Suites(_) => {
                 install_packages("deep")?;
