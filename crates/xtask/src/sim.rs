@@ -697,7 +697,7 @@ mod tests {
 
     #[test]
     fn what_is_not_for_the_sweep_is_for_its_runs() {
-        let args = ["--seeds", "9", "--faults", "kill", "--shrink", "--kept-maps", OPTIMISED];
+        let args = ["--seeds", "9", "--faults", "kill", "--shrink", "--kept-maps", "--optimised"];
         let args = <SimArgs as clap::Parser>::parse_from(args).in_any_order().unwrap();
         assert!(args.seeds == Some(9) && args.shrink && args.optimised);
         assert_eq!(args.run_options, ["--faults", "kill", "--kept-maps"]);
