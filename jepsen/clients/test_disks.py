@@ -158,6 +158,10 @@ def readiness_fails_while_too_few_disks_work_but_a_restart_can_finish(new):
     for name in ["d4", "d5", "d6"]:
         (node.dir / name / "disk").rename(node.dir / f"unplugged-{name}")
     wait("the outage", lambda: not is_ready(node.admin))
+    probe = HTTPConnection(node.public, timeout=10)
+    probe.request("GET", "/minio/health/cluster")
+    equal(probe.getresponse().status, 503)
+    probe.close()
     equal(verdict(node), ("critical", -1))
     report = json.loads(node.ask("cluster", "durability", "--json"))
     assert report["unreachable"]["objects"] and not report["lost"], report

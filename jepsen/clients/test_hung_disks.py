@@ -66,6 +66,20 @@ def a_thawed_primary_returns_and_the_next_one_can_hang(place: Site) -> None:
     survives_a_crash(node, objects)
 
 
+@check
+def a_node_starts_without_a_frozen_disk_and_opens_it_later(place: Site) -> None:
+    node, objects = single(place)
+    for disk in node.disks[5], node.disks[0]:
+        node.process.kill()
+        node.process.wait()
+        with place.frozen(disk):
+            node.start()
+            writes_resume(node, objects)
+            objects.verify(node.ready().s3)
+        wait("the disk", lambda disk=disk: node.listed(disk)["state"] == "healthy")
+    survives_a_crash(node, objects)
+
+
 def replace_frozen(place: Site, node: Node, objects: Objects, position: int) -> None:
     old, new = node.disks[position], place.disk()
     with place.frozen(old):

@@ -152,6 +152,24 @@ def bad_sources_and_used_destinations_are_refused(at):
 
 
 @check
+def a_cluster_with_the_same_key_and_bucket_is_another_cluster(at):
+    with site() as new_node:
+        twin = new_node().start()
+        twin.ready()
+
+        def share_a_creation_time():
+            name = f"twin-{len(at.new.list_buckets()['Buckets'])}"
+            for s3 in at.new, twin.s3:
+                s3.create_bucket(Bucket=name)
+            return any(one in twin.s3.list_buckets()["Buckets"] for one in at.new.list_buckets()["Buckets"])
+
+        wait("two buckets of the same second", share_a_creation_time)
+        at.key = ROOT
+        at.fails("is this cluster", "start", f"http://{at.node.public}")
+        at.migrate("start", f"http://{twin.public}")
+
+
+@check
 def errors_pause_only_the_affected_buckets_until_they_are_resolved(at):
     at.old.create_bucket(Bucket="full")
     at.new.create_bucket(Bucket="full")

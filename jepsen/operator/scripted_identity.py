@@ -2,10 +2,11 @@
 
 import contextlib
 from pathlib import Path
+from unittest import SkipTest
 
 import oracle
 import steps
-from machines import TIMEOUT_SECONDS, Disk, Node
+from machines import TIMEOUT_SECONDS, Disk, Node, mount
 from model import Unavailable
 from scripted import deep, script
 from store import Store
@@ -30,6 +31,34 @@ def a_refused_peer_is_replaced_by_empty_disks(store: Store) -> None:
     steps.wipe(store, node.disks)
     steps.replace_wiped(store)
     oracle.expect_healthy(store)
+
+
+@deep
+def init_lets_a_refused_peer_join_on_plain_directories(store: Store) -> None:
+    a_peer_with_unmounted_disks_does_not_join_as_a_new_node(store)
+    node = store.nodes[2]
+    with node.disks[0].unmounted(), node.disks[1].unmounted():
+        node.start(store.nodes, "--init")
+        assert node.process
+        assert node.process.wait(TIMEOUT_SECONDS) == 0, node.output()
+        assert store.cluster in node.output(), node.output()
+        steps.restart(store, [node])
+        oracle.expect_readable(store)
+
+
+@script
+def a_new_node_refuses_a_mount_point_from_fstab_that_is_not_mounted(store: Store) -> None:
+    node, table = store.new_node(2, store.binary), store.home / "fstab"
+    if not Path("/etc/fstab").exists():
+        raise SkipTest("there is no /etc/fstab to mount over")
+    table.write_text("".join(f"disk {disk.path} tmpfs nofail 0 0\n" for disk in node.disks), encoding="utf-8")
+    # Only the mount namespace of this sequence sees it.
+    mount("--bind", table, "/etc/fstab")
+    with node.disks[1].unmounted():
+        expect_refusal(node, [], "is listed in /etc/fstab and not mounted")
+        assert not list(node.disks[1].path.iterdir()), "it wrote to the system disk"
+    store.start()
+    oracle.await_health(store)
 
 
 @script

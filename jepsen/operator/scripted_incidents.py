@@ -1,5 +1,6 @@
 """Fixed sequences in which the operator acts on the store's answers while clients write."""
 
+import signal
 from functools import partial
 
 import incidents
@@ -9,7 +10,7 @@ import rollbacks
 import steps
 import trust
 from machines import Disk
-from model import REPLICATED, Name
+from model import REPLICATED, Name, request
 from scripted import deep, script
 from store import Store
 
@@ -145,3 +146,32 @@ def disks_without_metadata(store: Store) -> list[Disk]:
     disks = [disk for disk in store.disks if not disk.has_metadata()]
     assert len(disks) == 3, f"expected three disks without metadata, but found {disks}"
     return disks
+
+
+@deep
+def a_returning_disk_ends_a_root_key_that_a_recovery_revived(store: Store) -> None:
+    steps.deploy(store, 1, 3)
+    node, (outdated, *current) = store.nodes[0], store.disks
+    old, new = node.keys, revocations.new_keys()
+    with steps.impaired(store, [outdated], "unmounted"):
+        oracle.expect_readable(store)
+        revocations.rotate_root_key(store, new)
+        store.stop([node], signal.SIGTERM)
+    with current[0].unmounted(), current[1].unmounted():
+        store.run("recover", str(outdated.path), "--yes")
+    store.start()
+    store.until("the new key to work", partial(revocations.expect_only, node, new, old))
+
+
+@script
+def an_object_acl_revoked_just_before_the_loss_stays_revoked(store: Store) -> None:
+    steps.deploy(store, 1, 3)
+    node = store.nodes[0]
+    request(node, "PUT", "/shared", (200,), {"x-amz-object-ownership": "ObjectWriter"})
+    request(node, "DELETE", "/shared?publicAccessBlock", (204,))
+    request(node, "PUT", "/shared/key", (200,), {"x-amz-acl": "public-read"})
+    request(node, "PUT", "/shared/key?acl", (200,), {"x-amz-acl": "private"})
+    steps.delete_metadata(store)
+    store.recover()
+    acl = store.until("the ACL", partial(request, node, "GET", "/shared/key?acl", (200, 404)))
+    assert acl.status == 200 and b"AllUsers" not in acl.body, acl.body

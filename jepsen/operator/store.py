@@ -122,7 +122,7 @@ class Store:
         detail(output)
         self.next_steps = re.findall("ashlar (cluster confirm-restore|cluster snapshot release[^`]*)", output)
         self.recoveries += 1
-        if "--from-generation" in output:
+        if "--from-generation" in output and "No acknowledged write is lost" not in output:
             self.traffic.allow_rollback(self.traffic.last_write() - LOSS_SECONDS_MAX)
         self.start()
         return output

@@ -33,6 +33,9 @@ pub struct SelectLost {
     pub key: Option<String>,
     /// Only this version. Needs `key`.
     pub version_id: Option<String>,
+    /// Also select versions that need shards with read errors on disks that otherwise work.
+    #[serde(default)]
+    pub unreadable: bool,
     /// The `next` token of the previous page.
     pub after: Option<String>,
     /// The size of the page, from 1 to 1000.
@@ -63,6 +66,9 @@ pub struct LostVersion {
     pub version_id: Option<String>,
     /// The size.
     pub bytes: u64,
+    /// Whether the version would be readable if the read errors ended.
+    #[serde(default)]
+    pub unreadable: bool,
     /// Whether the loss was accepted.
     pub accepted: bool,
 }

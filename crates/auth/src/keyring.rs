@@ -123,7 +123,11 @@ impl Auth {
         versions.push(self.wrap_cluster_key(new, old.len(), &self.new_key()));
         self.0.master_keys.store(new).await?;
         self.update(|directory, changes| {
-            if directory.keyring().and_then(Keyring::master) == Some(&new.fingerprint()) {
+            if let Some(keyring) = directory.keyring()
+                && keyring.master() == Some(&new.fingerprint())
+            {
+                // Storing it again makes a retry wait for the archive.
+                changes.put(keyring.clone());
                 return Ok(());
             }
             if directory.cluster_keys() != old {

@@ -68,7 +68,7 @@ pub use restored::{
     KnownHolds, Restoration, is_read_to_restore, restore_range, restore_root,
     restore_root_with_holds,
 };
-pub use root::{Root, root_export, root_owned_intervals};
+pub use root::{Root, first_id_at, root_export, root_owned_intervals};
 pub use weigh::{Weight, weigh};
 
 /// The state could not be read or is not understood. Never the same on every replica: this replica stops, drops its view

@@ -95,7 +95,7 @@ impl Reconciliation {
     }
 
     /// Restores the root in `rows`. Returns the buckets that were created, for `owner`, to hold objects whose bucket it lacks.
-    /// If `is_lossless`, access is not paused and no hold is added.
+    /// If `is_lossless`, access is not paused.
     pub fn finish(
         mut self,
         rows: &dyn OrderedMap,
@@ -110,8 +110,7 @@ impl Reconciliation {
         rows.write(writes)?;
         let writes = root.follow_snapshots(&*rows.view(), &self.snapshots)?;
         rows.write(writes)?;
-        let holds = (!is_lossless).then_some(&self.holds);
-        let writes = root.restore(&*rows.view(), self.restoration, newer, holds)?;
+        let writes = root.restore(&*rows.view(), self.restoration, newer, &self.holds)?;
         rows.write(writes)?;
         if is_lossless {
             let writes = root.set_precautions(&*rows.view(), precautions)?;

@@ -88,5 +88,5 @@ pub fn restore_root_with_holds(
     holds: &KnownHolds,
 ) -> Result<Option<Writes>, CatalogError> {
     let Some(mut root) = Root::load(view)? else { return Ok(None) };
-    root.restore(view, restoration, newer, Some(holds)).map(Some)
+    root.restore(view, restoration, newer, holds).map(Some)
 }

@@ -49,7 +49,7 @@ mod topology;
 const IDS_PER_ENTRY: u64 = 4096;
 
 /// The first id that the entry at `index` may give.
-pub(crate) fn first_id_at(index: u64) -> u64 {
+pub fn first_id_at(index: u64) -> u64 {
     index.saturating_mul(IDS_PER_ENTRY)
 }
 

@@ -60,11 +60,11 @@ impl Archive {
         });
         // `peers` owns the client.
         let weak = Arc::downgrade(&peers);
-        client.set_archive_flush(move || {
+        client.set_archive_flush(move |key| {
             let peers = weak.upgrade();
             Box::pin(async move {
                 let peers = peers.ok_or("the node is stopping")?;
-                Box::pin(peers.await_root()).await.map_err(|fault| fault.to_string())
+                Box::pin(peers.await_flush(key.as_ref())).await.map_err(|fault| fault.to_string())
             })
         });
         Self(peers)

@@ -1,6 +1,7 @@
 //! Workers that maintain shards: audit, garbage collection, repair, re-encoding and moves.
 
 pub mod audit;
+pub(crate) mod blocked_rebuilds;
 pub(crate) mod collect;
 mod emptiness;
 pub(crate) mod empty_groups;

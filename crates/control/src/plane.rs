@@ -9,6 +9,7 @@ use crate::buckets::lifecycle::LifecycleJob;
 use crate::buckets::stale_uploads::StaleUploads;
 use crate::buckets::stored_bytes::StoredBytes;
 use crate::data::audit::{Auditor, GaugeRefresh, ScheduledAudit};
+use crate::data::blocked_rebuilds;
 use crate::data::collect::Collector;
 use crate::data::empty_groups::EmptyGroups;
 use crate::data::moves::Mover;
@@ -82,6 +83,9 @@ impl ControlPlane {
     /// Starts the workers that every node runs.
     pub fn start_common(&self, runner: &mut Runner, data: Option<Arc<DataNode>>) {
         if let Some(data) = data.clone() {
+            let unblock =
+                blocked_rebuilds::unblock(self.host.clone(), self.client.clone(), data.clone());
+            runner.spawn("unblock rebuilds", unblock);
             let rejoiner = Rejoiner { host: self.host.clone(), client: self.client.clone(), data };
             runner.spawn("rejoin dead disks", rejoiner.run());
         }

@@ -68,7 +68,8 @@ impl Remote {
 
     /// The response of ListBuckets.
     pub(crate) async fn bucket_list(&self) -> Result<Bytes, SourceError> {
-        self.document(self.request("/", &[])).await
+        self.document(self.request("/", &[]).header(ashlar_s3::foreign::WITH_BUCKET_IDS, "true"))
+            .await
     }
 
     /// A bucket's setting, such as `lifecycle`; `None` if it is not set or not implemented.

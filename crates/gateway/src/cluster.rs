@@ -253,7 +253,13 @@ impl Cluster for Client {
         op: RangeOp,
     ) -> Result<Applied, Failure> {
         let ticket = ticket.filter(|_| !bug!("named-without-its-ticket"));
-        Self::execute(self, ticket, at, op).await
+        let changes_acl = matches!(op.unattributed(), RangeOp::ChangeAttribute(op) if op.change.kind() == AttributeKind::Acl);
+        let applied = Self::execute(self, ticket, at, op).await?;
+        if changes_acl {
+            // It may revoke access, which no recovery may undo (O4).
+            self.await_archive(Some(at.clone())).await?;
+        }
+        Ok(applied)
     }
 
     async fn writer(&self, bucket: BucketId, length: u64) -> Result<ObjectWriter, Failure> {

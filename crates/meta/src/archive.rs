@@ -12,5 +12,5 @@ mod tests;
 
 pub use copy::{CopyDir, CopyState};
 pub use format::{Header, Stream};
-pub use reader::{ArchivedRange, Found, read};
+pub use reader::{ArchivedRange, Found, read, root_ends};
 pub use source::{Base, Source};

@@ -257,6 +257,8 @@ struct Incoming {
     /// What garbage collection has deleted on this disk: what has been since the lists of this round were begun, and of
     /// what was before that, whatever a list still names.
     deleted: Mutex<BTreeSet<ExtentId>>,
+    /// The extents that a rebuild cannot reconstruct without a failed disk, and whether each is known to be unreferenced.
+    blockers: Mutex<BTreeMap<ExtentId, bool>>,
     bytes: AtomicU64,
     done_bytes: AtomicU64,
     /// Why the last round did not end.
@@ -376,6 +378,11 @@ impl Incoming {
         self.wait.lock()
     }
 
+    /// Whether the slot can move without this extent, and nothing is lost.
+    fn is_unneeded(&self, extent: ExtentId) -> bool {
+        self.is_deleted(extent) || self.blockers.lock().get(&extent) == Some(&true)
+    }
+
     fn is_deleted(&self, extent: ExtentId) -> bool {
         self.deleted().contains(&extent)
     }
@@ -403,6 +410,8 @@ struct Moving<'a> {
     /// The home lists its shards, and has not answered who read one: a disk that hangs does so. Each read of it would be
     /// waited for.
     is_home_silent: AtomicBool,
+    /// The home is dead, and the nodes of all other disks respond.
+    may_skip_unreferenced: bool,
     incoming: Arc<Incoming>,
     source: &'a dyn MoveSource,
     node: &'a DataNode,
@@ -459,6 +468,27 @@ impl DataNode {
             done_bytes: incoming.done_bytes.load(Ordering::Relaxed),
         };
         moves.iter().map(figure).collect()
+    }
+
+    /// The extents for which rebuilds have waited long, because a failed disk may have shards of them.
+    pub fn rebuild_blockers(&self) -> BTreeSet<ExtentId> {
+        let mut extents = BTreeSet::new();
+        for incoming in self.incoming.moves().values().filter(|one| one.wait().is_long()) {
+            let blockers = incoming.blockers.lock();
+            extents.extend(
+                blockers.iter().filter_map(|(id, is_skipped)| (!is_skipped).then_some(*id)),
+            );
+        }
+        extents
+    }
+
+    /// Lets rebuilds finish without these of the [`Self::rebuild_blockers`]. Deletes nothing.
+    pub fn skip_unreferenced(&self, extents: &BTreeSet<ExtentId>) {
+        for incoming in self.incoming.moves().values() {
+            for (extent, is_unreferenced) in &mut *incoming.blockers.lock() {
+                *is_unreferenced |= extents.contains(extent);
+            }
+        }
     }
 
     /// What is copied here now: what is paused is not.
@@ -579,6 +609,9 @@ impl DataNode {
             ));
         }
         let lists = self.list_sources(&moving).await;
+        let responds =
+            |&(slot, disk): &(Slot, DiskId)| lists[&slot].is_ok() || source.has_failed(disk);
+        moving.may_skip_unreferenced = moving.home.is_none() && moving.others.iter().all(responds);
         let wanted = match wanted(&moving.group, step.slot, moving.home.is_some(), &lists) {
             Err(too_few) => moving.wanted_without_failed_disks(lists).await.ok_or(too_few),
             enough => enough,
@@ -595,7 +628,7 @@ impl DataNode {
         } else {
             self.bring(&moving, &wanted).await?
         };
-        let is_missed = |extent: &ExtentId| !moving.incoming.is_deleted(*extent);
+        let is_missed = |extent: &ExtentId| !moving.incoming.is_unneeded(*extent);
         if moving.home.is_none() && (moving.others.is_empty() || lost.iter().any(is_missed)) {
             Box::pin(self.bring_left_behind(&map, &moving, &lost)).await?;
         }
@@ -631,6 +664,7 @@ impl DataNode {
             store,
             is_refused,
             is_home_silent,
+            may_skip_unreferenced: false,
             incoming,
             source,
             node: self,
@@ -782,6 +816,14 @@ impl DataNode {
         let end = match moving.store_shard(meta, wanted).await {
             Ok(()) => Brought::Here,
             Err(BringError::Gone { is_certain: true, .. }) => Brought::Lost,
+            Err(BringError::Gone { why, .. }) if moving.may_skip_unreferenced => {
+                let is_unreferenced = *moving.incoming.blockers.lock().entry(extent).or_default();
+                if is_unreferenced {
+                    Brought::Lost
+                } else {
+                    Brought::Failed(format!("{extent}: {why}"))
+                }
+            }
             Err(error) => {
                 moving.is_refused.fetch_or(error.is_refusal(), Ordering::Relaxed);
                 Brought::Failed(format!("{extent}: {error}"))
@@ -933,6 +975,7 @@ impl Moving<'_> {
             store: self.store.clone(),
             is_refused: AtomicBool::new(false),
             is_home_silent: AtomicBool::new(false),
+            may_skip_unreferenced: self.may_skip_unreferenced,
             incoming: self.incoming.clone(),
             source: self.source,
             node: self.node,
@@ -968,7 +1011,7 @@ impl Moving<'_> {
 
     /// Tells people what the slot has moved without.
     fn tell_losses(&self, lost: &BTreeSet<ExtentId>, here: &BTreeMap<ExtentId, ListedShard>) {
-        for extent in losses(lost, here, |extent| self.incoming.is_deleted(extent)) {
+        for extent in losses(lost, here, |extent| self.incoming.is_unneeded(extent)) {
             metrics::counter!("ashlar_move_lost_shards_total").increment(1);
             tracing::warn!(%extent, slot = self.step.slot.0, "cannot rebuild shard: too few shards of the extent remain");
         }

@@ -51,6 +51,14 @@ impl DataNode {
         self.on_disk(disk, is_absent).await != Ok(true)
     }
 
+    /// Whether a working disk has returned, and may still have shards that exist nowhere else.
+    pub async fn is_salvaging(&self, disk: DiskId) -> bool {
+        let is_marked = |files: &(dyn Disk + 'static), store: &Store| {
+            Ok(store.usage().writable && files.exists(&store.dir().join(MARKER)))
+        };
+        self.on_disk(disk, is_marked).await == Ok(true)
+    }
+
     pub(crate) async fn awaits_salvage(&self, at: SlotPlace) -> bool {
         let is_salvaged = self.salvaged.lock().contains(&at);
         !is_salvaged && self.needs_salvage(at.disk).await

@@ -64,6 +64,17 @@ pub fn is_configured(body: &[u8]) -> bool {
     }
 }
 
+/// A ListBuckets request with this header also receives the random id of each bucket, if the store is ashlar.
+pub const WITH_BUCKET_IDS: &str = "x-ashlar-bucket-ids";
+pub(crate) const BUCKET_ID: &str = "AshlarBucketId";
+
+/// The bucket ids in a response of ListBuckets.
+pub fn bucket_ids(body: &[u8]) -> S3Result<Vec<String>> {
+    let root = xml::parse(body)?;
+    let buckets = root.child("Buckets").into_iter().flat_map(|list| &list.children);
+    Ok(buckets.filter_map(|one| one.text(BUCKET_ID)).collect())
+}
+
 /// The creation time of each bucket in a response of ListBuckets.
 pub fn creation_times(body: &[u8]) -> S3Result<BTreeMap<String, u64>> {
     let root = xml::parse(body)?;

@@ -20,6 +20,8 @@ mod losses;
 mod metadata;
 mod migration;
 pub(crate) mod minio;
+mod missed_holds;
+pub(crate) mod newer_metadata;
 mod policy_review;
 mod problems;
 mod quotas;
@@ -65,6 +67,8 @@ pub(crate) fn routes() -> Routes {
     iam::add(&mut routes);
     metadata::add(&mut routes);
     holds::add(&mut routes);
+    missed_holds::add(&mut routes);
+    newer_metadata::add(&mut routes);
     requests::add(&mut routes);
     session::add(&mut routes);
     encryption::add(&mut routes);

@@ -6,6 +6,7 @@
 
 mod disk;
 mod network;
+mod startup;
 mod state;
 
 use crate::config::layout::absolute;

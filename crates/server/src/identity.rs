@@ -11,7 +11,7 @@
 //! <dir>/cluster-map-0      where data lies by now (`crate::member::kept_map`); each data disk has one, too
 //! ```
 
-mod root_key;
+pub(crate) mod root_key;
 
 pub use root_key::{RootKey, root_key};
 

@@ -15,7 +15,6 @@ pub mod kept_map;
 pub mod membership;
 pub(crate) mod mounts;
 pub(crate) mod new_node;
-pub(crate) mod newer_source;
 pub(crate) mod outage;
 pub(crate) mod probe;
 mod range_health;

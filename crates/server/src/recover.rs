@@ -6,6 +6,7 @@
 mod exchange;
 mod nodes;
 mod redo;
+pub(crate) mod source_index;
 
 pub use ashlar_meta::salvage::{Installed, Salvage, SalvagedRange};
 pub use nodes::{directories_of, group_directories};
@@ -106,7 +107,7 @@ impl Plan {
         })
     }
 
-    /// Whether a redone recovery returns to an earlier cluster map, which may not locate the data of later backups. Blocks.
+    /// Whether a redone recovery returns to an earlier cluster map, which may not locate the data of later backups without a hold. Blocks.
     pub fn reverts_placement(&self, host: &Host) -> bool {
         matches!(self.map_to_restore(host), Ok(Some(map)) if map.epoch < self.reached())
     }
@@ -173,7 +174,7 @@ impl Plan {
             self.examine(host)?;
         }
         let checked = self.check_stopped(host).await.and_then(|()| self.check_disks(host));
-        let action = checked.and_then(|()| self.choose());
+        let action = checked.and_then(|()| self.choose(host));
         Ok(action.unwrap_or_else(|reason| Action::Refuse(format!("{reason:#}"))))
     }
 
@@ -240,7 +241,7 @@ impl Plan {
     }
 
     /// Decides whether this machine is the one that restores. No two machines may both conclude that it is.
-    fn choose(&mut self) -> Result<Action> {
+    fn choose(&mut self, host: &Host) -> Result<Action> {
         let (local, excluded) = (self.nodes.ids(), self.excluded()?);
         let eligible = &self.with_role(Role::Meta) - &excluded;
         let holder = eligible.intersection(&local).next().copied();
@@ -265,6 +266,7 @@ impl Plan {
             );
         }
         self.check_coverage()?;
+        self.check_held_backups(host)?;
         holder.map(Action::Restore).context(
             "none of these nodes has the role meta: include the directories of one that has",
         )
@@ -298,6 +300,24 @@ impl Plan {
             missing.is_empty() || self.request.accept_loss,
             "found no replica, archive or backup for keys of {}: add more directories or --backup DIR, or pass --accept-loss to give up their objects",
             Vec::from_iter(missing.iter().map(ToString::to_string)).join(", ")
+        );
+        Ok(())
+    }
+
+    fn check_held_backups(&self, host: &Host) -> Result<()> {
+        let (Some(generation), Some(salvage), Some(newest)) =
+            (self.request.from_generation, &self.salvage, &self.map)
+        else {
+            return Ok(());
+        };
+        let names =
+            Vec::from_iter(salvage.backups_after(generation).map(|hold| &*hold.name)).join(" ");
+        ensure!(
+            names.is_empty()
+                || self.map_to_restore(host)?.is_some_and(|map| redo::locates_all(&map, newest)),
+            "generation {generation} needs its own cluster map, which does not locate the data of these held backups: {names}.\n\
+             Start the cluster; if it has no metadata, as after a run with --exchange, first recover without --from-generation. \
+             Copy the objects that you need, run `ashlar cluster snapshot release {names}`, and repeat this command"
         );
         Ok(())
     }
@@ -356,7 +376,12 @@ impl Plan {
         let (renamed, _) = Nodes::survey(host, &self.request.nodes).await?;
         let sources = Sources::open(host, cluster, &self.locations(&renamed)?)?;
         let installed = sources.install(host, salvage, &to, &GatewayConfig::default().owner).await;
-        installed.context("the recovery is unfinished; correct the cause and run the command again")
+        let installed = installed
+            .context("the recovery is unfinished; correct the cause and run the command again")?;
+        if let Some(index) = salvage.root_index() {
+            source_index::write(&*host.disk, &renamed.map_directories(), index);
+        }
+        Ok(installed)
     }
 }
 

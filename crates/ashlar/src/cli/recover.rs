@@ -183,7 +183,7 @@ fn next_steps(plan: &Plan, installed: Option<&Installed>) -> Vec<String> {
     for bucket in &installed.created_buckets {
         steps.push(format!("Review the new bucket {bucket}. It holds objects whose bucket was deleted or could not be recovered."));
     }
-    if let Some(salvage) = plan.salvage.as_ref().filter(|salvage| !salvage.is_lossless()) {
+    if let Some(salvage) = &plan.salvage {
         let generation = salvage.ranges.values().map(|range| range.generation).max().unwrap_or(0);
         steps.push(format!("Check your newest objects. If you find a better source, stop the nodes and repeat with `--from-generation {generation}`."));
         steps.push(RELEASE.to_owned());
@@ -212,5 +212,5 @@ const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unkn
     Until then the data from before the recovery stays on the disks, even if it is deleted or moved. Backups keep their own holds.";
 const NO_HOLD: &str = "Warning: found no hold for that generation. If it was released, objects that were deleted, overwritten, \
     re-encoded or moved since will be unreadable.";
-const OLD_MAP: &str = "Warning: disks and placement groups return to their state in that generation. Backups saved since may \
-    become unreadable despite their holds, so first copy any objects that you need from the running cluster.";
+const OLD_MAP: &str = "Warning: disks and placement groups return to their state in that generation. Backups saved since without \
+    a hold may become unreadable, so first copy any objects that you need from the running cluster.";

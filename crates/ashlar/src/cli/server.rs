@@ -10,7 +10,7 @@ use crate::logging::announce;
 use crate::{ownership, permissions};
 use anyhow::{Result, bail};
 use ashlar::config::{JoinConfig, MasterKeyConfig, NodeConfig, paths};
-use ashlar::identity::RootKey;
+use ashlar::identity::{NodeDir, RootKey};
 use ashlar::node::RunningNode;
 use ashlar::node::bootstrap::{self, Bootstrap};
 use ashlar::process;
@@ -151,7 +151,9 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     // A node may wait for its peers indefinitely, and the first process of a container ignores unhandled signals.
     let stop = Box::pin(stop_signal());
     let (fence, supervisor) = (Fence::new(host.clone()), Handle::current());
-    let dirs = config.data.disks.iter().chain([&config.dir]).cloned().collect();
+    // The start reports a damaged list.
+    let added = NodeDir::beside(&host, &config.dir).added_disks().unwrap_or_default();
+    let dirs = config.data.disks.iter().chain(&added).chain([&config.dir]).cloned().collect();
     let server = Server {
         host,
         fence,
@@ -194,10 +196,18 @@ enum End {
 impl Server {
     /// Restarts the node by `exec`, which frees everything, or inside this process while a hung disk prevents that.
     async fn supervise(mut self) -> Result<()> {
-        let mut is_restart = false;
+        let hung = self.fence.block_hung(&self.dirs).await;
+        let mut has_hung_disk = !hung.is_empty();
+        if has_hung_disk {
+            tracing::warn!(?hung, "starting without the directories that do not respond");
+        }
         loop {
+            // A blocked directory looks empty.
+            if has_hung_disk && self.policy == Bootstrap::IfNew {
+                self.policy = Bootstrap::Never;
+            }
             let is_final = |end: &Result<End>| !matches!(end, Ok(End::Restart(..)));
-            let end = runtime::isolated(Box::pin(self.run(is_restart)), is_final)?;
+            let end = runtime::isolated(Box::pin(self.run(has_hung_disk)), is_final)?;
             let End::Restart(timeout, node) = end? else { return Ok(()) };
             let hung = self.fence.revoke(&self.dirs, timeout).await;
             if self.fence.is_idle() {
@@ -206,25 +216,22 @@ impl Server {
             tracing::warn!(?hung, "restarting without the directories that do not respond");
             // Closing its files may block.
             self.host.tasks.at_disk(Box::new(move || drop(node)));
-            if self.policy == Bootstrap::IfNew {
-                self.policy = Bootstrap::Never;
-            }
-            is_restart = true;
+            has_hung_disk = true;
         }
     }
 
-    async fn run(&mut self, is_restart: bool) -> Result<End> {
+    async fn run(&mut self, has_hung_disk: bool) -> Result<End> {
         let host = self.fence.host();
         let certificate = certificate::Watcher::new(&host, &self.config).await;
         let started = tokio::select! {
             biased;
             stopped = &mut self.stop => return stopped.map(|()| End::Stopped),
             // The start may be waiting for the disk that has just recovered.
-            () = self.fence.until_idle(), if is_restart => return Ok(End::Restart(DISK_TIMEOUT, None)),
+            () = self.fence.until_idle(), if has_hung_disk => return Ok(End::Restart(DISK_TIMEOUT, None)),
             started = start(&host, &mut self.config, self.policy) => started,
         };
         let node = match started {
-            Err(error) if is_restart => {
+            Err(error) if has_hung_disk => {
                 tracing::error!("cannot start while a disk hangs; retrying: {error:#}");
                 return Ok(End::Restart(DISK_TIMEOUT, None));
             }

@@ -142,12 +142,19 @@ impl Root {
         identities.end_change(txn);
     }
 
+    /// Whether every node records the time of a rotation in `root.json`, so that a later root key
+    /// overrides the stored one. Otherwise the key of a backup may be retired, and must be dropped.
+    pub(super) fn are_rotations_dated(&self) -> bool {
+        self.versions.root >= ashlar_types::INCIDENT_VERSIONS.root
+    }
+
     /// A backup may contain keys, grants and lifecycle rules that were removed later. If it has any,
     /// they stay paused until the operator confirms. Session tokens end in any case.
     pub(super) fn restore_identities(&mut self, txn: &mut Txn<'_>, lost: u64) {
         if self.versions.root < SETTINGS_VERSIONS.root {
             return;
         }
+        let are_rotations_dated = self.are_rotations_dated();
         let identities = &mut self.identities;
         let mut settings = self.settings.values().flat_map(BTreeMap::keys);
         let mut access = identities.get::<ClusterAccess>("").cloned().unwrap_or_default();
@@ -157,8 +164,8 @@ impl Root {
                 .keys()
                 .any(|(kind, _)| !matches!(kind, EntityKind::ClusterAccess | EntityKind::Keyring));
         access.session_epoch = access.session_epoch.saturating_add(lost);
-        // Nodes keep the latest root key in their directories; the backup may hold a retired one.
-        (access.root_key, access.previous_root_key) = (None, None);
+        access.root_key = access.root_key.filter(|_| are_rotations_dated);
+        access.previous_root_key = None;
         // The gap makes every mirror reload.
         for revision in std::mem::take(&mut identities.journal).into_keys() {
             txn.remove(journal_key(revision));

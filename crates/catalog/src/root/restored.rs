@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 impl Root {
     /// Goes on from a backup, or with the places of a newer map. Placement groups stay at their epochs: by those disks tell what
-    /// has come to them since, and keep it. `holds` is `None` if no write was lost, which leaves the holds as they are.
+    /// has come to them since, and keep it.
     pub(crate) fn restore(
         &mut self,
         view: &dyn View,
         restoration: Restoration,
         newer: Option<&ClusterMap>,
-        holds: Option<&KnownHolds>,
+        holds: &KnownHolds,
     ) -> Result<Writes, CatalogError> {
         let mut txn = Txn::new(view);
         let epoch = restoration.behind(self.map.epoch);
@@ -40,9 +40,7 @@ impl Root {
         self.restore_buckets(&mut txn, restoration);
         self.restore_identities(&mut txn, restoration.lost);
         self.end_what_was_open(&mut txn, restoration);
-        if let Some(holds) = holds {
-            self.restore_holds(&mut txn, holds, placement);
-        }
+        self.restore_holds(&mut txn, holds, placement);
         self.versions.root = self.versions.root.max(RESTORE_APPLY_VERSION);
         txn.put(row_key(field::APPLY_VERSIONS, &[]), &ApplyVersionsRow(self.versions));
         self.finish(txn)

@@ -29,7 +29,8 @@ impl Root {
         let Some(mut access) = self.identities.get::<ClusterAccess>("").cloned() else {
             return Ok(Default::default());
         };
-        let own = source.identities.get::<ClusterAccess>("").filter(|_| !is_backup);
+        let keeps_key = !is_backup || source.are_rotations_dated();
+        let own = source.identities.get::<ClusterAccess>("").filter(|_| keeps_key);
         access.root_key = own.and_then(|own| own.root_key.clone());
         let mut merge = Merge {
             txn: Txn::new(view),

@@ -346,3 +346,34 @@ fn o4_a_repeated_recovery_reports_the_permissions_of_a_deleted_bucket() {
         roots.root.keep_revocations(&roots.rows, &source, false, &[discarded.root]).unwrap();
     assert_eq!(Vec::from_iter(conflicts), ["the permissions of bucket abc"]);
 }
+
+#[test]
+fn o4_a_repeated_recovery_keeps_the_versions_and_the_disabling_of_a_named_key() {
+    let named = |versions: &[u8], disabled| {
+        let (id, versions) = ("1/k".to_owned(), versions.iter().map(|&byte| vec![byte]).collect());
+        vec![IdentityChange::Put(
+            keyring::NamedKey { id, versions, disabled, ..Default::default() }.into(),
+        )]
+    };
+    let (first, conflict) = (named(&[1], false), vec![r#"key "1/k""#.to_owned()]);
+    assert_eq!(redo(&first, &[], &named(&[1, 2], true)), (named(&[1, 2], true), Vec::new()));
+    assert_eq!(redo(&named(&[1], true), &[], &first), (first.clone(), Vec::new()));
+    let merged = redo(&first, &named(&[1], true), &named(&[1, 2], false));
+    assert_eq!(merged, (named(&[1, 2], true), conflict.clone()));
+    // The recovered objects need the source's versions.
+    let diverged = redo(&first, &named(&[1, 3], false), &named(&[1, 2], true));
+    assert_eq!(diverged, (named(&[1, 3], true), conflict));
+}
+
+#[test]
+fn o4_a_repeated_recovery_enables_no_deleted_account() {
+    let account = |disabled, name: &str| {
+        let (id, name) = ("1".to_owned(), name.to_owned());
+        vec![IdentityChange::Put(Account { id, name, disabled, ..Account::default() }.into())]
+    };
+    let (old, renamed) = (account(false, "old"), account(false, "new"));
+    let deletion = [IdentityChange::Delete((EntityKind::Account, "1".to_owned()))];
+    assert_eq!(redo(&old, &[], &deletion).0, account(true, "old"));
+    assert_eq!(redo(&old, &deletion, &renamed), (Vec::new(), vec![r#"account "new""#.to_owned()]));
+    assert_eq!(redo(&old, &account(true, "old"), &renamed).0, account(true, "old"));
+}

@@ -33,8 +33,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-type ArchiveFlush =
-    Box<dyn Fn() -> futures::future::BoxFuture<'static, Result<(), String>> + Send + Sync>;
+type ArchiveFlush = Box<
+    dyn Fn(
+            Option<ashlar_types::KeyPoint>,
+        ) -> futures::future::BoxFuture<'static, Result<(), String>>
+        + Send
+        + Sync,
+>;
 
 /// Memory is given out in pages of this size.
 const MEMORY_PAGE_BYTES: u64 = 4096;

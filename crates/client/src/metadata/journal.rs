@@ -4,8 +4,8 @@ use crate::cluster::deadline::note_progress;
 use crate::{Client, Failure};
 use ashlar_types::journal::{IdentityOp, JournalAnswer, JournalQuery, JournalStatus, LEASE};
 use ashlar_types::{
-    ApplyVersions, Bucket, BucketSetting, NodeId, RootAnswer, RootOp, RootQuery, SETTINGS_VERSIONS,
-    bug,
+    ApplyVersions, Bucket, BucketSetting, KeyPoint, NodeId, RootAnswer, RootOp, RootQuery,
+    SETTINGS_VERSIONS, bug,
 };
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -90,11 +90,13 @@ impl Client {
         }
     }
 
-    /// Supplies the function that waits until the root's committed entries are in the metadata archive.
-    /// Only the first call has an effect.
+    /// Supplies the function behind [`Client::await_archive`]. Only the first call has an effect.
     pub fn set_archive_flush(
         &self,
-        flush: impl Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
+        flush: impl Fn(Option<KeyPoint>) -> BoxFuture<'static, Result<(), String>>
+        + Send
+        + Sync
+        + 'static,
     ) {
         self.0.archive_flush.get_or_init(|| Box::new(flush));
     }
@@ -102,10 +104,13 @@ impl Client {
     /// [`Client::await_gateways`]. If the change governs access, also waits until it would survive a recovery (O4).
     pub async fn await_change(&self, governs_access: bool) -> Result<(), Failure> {
         self.await_gateways().await?;
-        let Some(flush) = self.0.archive_flush.get().filter(|_| governs_access) else {
-            return Ok(());
-        };
-        flush().await.map_err(|reason| {
+        if governs_access { self.await_archive(None).await } else { Ok(()) }
+    }
+
+    /// Waits until the metadata archive has the committed changes of `key`, or without one, those of the root.
+    pub async fn await_archive(&self, key: Option<KeyPoint>) -> Result<(), Failure> {
+        let Some(flush) = self.0.archive_flush.get() else { return Ok(()) };
+        flush(key).await.map_err(|reason| {
             Failure::unknown(format!(
                 "the change is in effect, but a recovery could undo it until the metadata archive has it: {reason}"
             ))

@@ -6,7 +6,9 @@ use super::storage::Storage;
 use ashlar_client::Client;
 use ashlar_host::Host;
 use ashlar_meta::archive::CopyState;
-use ashlar_types::{Epoch, NodeId, RangeDescriptor, RangeId, ReplicaDirectory, decode, encode};
+use ashlar_types::{
+    Epoch, KeyPoint, NodeId, RangeDescriptor, RangeId, ReplicaDirectory, decode, encode,
+};
 use ashlar_wire::proto::ArchiveMessage;
 use ashlar_wire::proto::metadata_archive_client::MetadataArchiveClient;
 use ashlar_wire::{Class, Dialer};
@@ -30,8 +32,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Leaves the leader time to report its own timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
 /// Allows for an election and an unresponsive disk.
-const ROOT_TIMEOUT: Duration = Duration::from_secs(12);
-const ROOT_RETRY: Duration = Duration::from_millis(100);
+const AWAIT_TIMEOUT: Duration = Duration::from_secs(12);
+const AWAIT_RETRY: Duration = Duration::from_millis(100);
 
 pub(super) struct Peers {
     pub(super) host: Host,
@@ -107,19 +109,30 @@ impl Peers {
         Ok(flushed)
     }
 
-    /// Flushes the root, also across a change of leader. Succeeds if the cluster keeps no archive.
-    pub(super) async fn await_root(&self) -> Result<(), Fault> {
+    async fn flush_key(&self, key: &KeyPoint) -> Result<Flushed, Fault> {
+        let directory = self.directory().await?;
+        let mut ranges = directory.ranges.iter().map(|one| &one.range);
+        let range = ranges.find(|range| range.id != RangeId::ROOT && range.interval.contains(key));
+        self.flush(range.ok_or(Fault::NotLeader)?).await
+    }
+
+    /// Flushes the range of `key`, or else the root, also across a change of leader. Succeeds if the cluster keeps no archive.
+    pub(super) async fn await_flush(&self, key: Option<&KeyPoint>) -> Result<(), Fault> {
         if self.client.map().wide.is_none() {
             return Ok(());
         }
-        let deadline = self.host.clock.now() + ROOT_TIMEOUT;
+        let deadline = self.host.clock.now() + AWAIT_TIMEOUT;
         loop {
-            match self.flush_root().await {
+            let flushed = match key {
+                Some(key) => self.flush_key(key).await,
+                None => self.flush_root().await,
+            };
+            match flushed {
                 Ok(_) | Err(Fault::Disabled | Fault::Unsupported) => return Ok(()),
                 Err(fault) if fault.is_lasting() || self.host.clock.now() >= deadline => {
                     return Err(fault);
                 }
-                Err(_) => self.host.clock.sleep(ROOT_RETRY).await,
+                Err(_) => self.host.clock.sleep(AWAIT_RETRY).await,
             }
         }
     }

@@ -42,7 +42,7 @@ use anyhow::{Context, Result};
 use ashlar_client::{Client, Failure};
 use ashlar_host::{Host, Monotonic, Readiness};
 use ashlar_node::DataNode;
-use ashlar_types::{Cause, ClusterMap, Interval, Job, NodeId, WorkKind, decode};
+use ashlar_types::{Cause, ClusterMap, DiskId, Interval, Job, NodeId, WorkKind, decode};
 use censuses::Censuses;
 use gauges::show;
 use orphans::OrphanGuard;
@@ -259,6 +259,12 @@ impl Auditor {
             }
             return Ok((verdict, report));
         }
+    }
+
+    /// Whether a disk confirms that it has returned, and may have shards that a rebuild skipped.
+    pub async fn is_salvaging(&self, map: &ClusterMap, disk: DiskId) -> bool {
+        let (peers, audit) = (&self.peers(), protocol::AuditId::default());
+        Box::pin(remote_disk::RemoteDisk { peers, map, audit, disk }.is_salvaging()).await
     }
 
     /// A page of up to `limit` lost versions among `keys`. `after` must come from a listing of the same keys.

@@ -219,7 +219,7 @@ fn given_up(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<S
     let lost = broken_groups(map, disks, &|group| said.left_in(group)).count();
     (lost > 0).then(|| {
         format!(
-            "{lost} placement groups are unreadable without these disks: their data is lost permanently unless they return before they are removed; `ashlar cluster lost` lists the lost objects once all slots have moved"
+            "{lost} placement groups are unreadable without these disks: their data is lost permanently unless they return before they are removed; `ashlar cluster lost` lists the lost objects once the disks are removed"
         )
     })
 }

@@ -12,8 +12,8 @@ use anyhow::{Context, Result, bail, ensure};
 use ashlar_api::ApiError;
 use ashlar_api::migration::{BucketPlan, Finding, MigrationPlan, MigrationRequest};
 use ashlar_host::Monotonic;
-use ashlar_types::Versioning;
-use std::collections::BTreeMap;
+use ashlar_types::{INCIDENT_VERSIONS, Versioning};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// After this time, only the first page of each bucket is counted.
@@ -106,17 +106,22 @@ impl Migrations {
         }
     }
 
-    /// Addresses prove nothing behind a load balancer, so this looks for our own key and bucket creation times.
+    /// Addresses prove nothing behind a load balancer, so this looks for our own key and buckets.
     async fn is_this_cluster(&self, remote: &Remote) -> Result<bool> {
         if !self.auth.last_known().is_key_taken(remote.access_key()) {
             return Ok(false);
         }
-        let theirs = match remote.bucket_list().await {
+        let list = match remote.bucket_list().await {
             Err(SourceError::Denied(_)) => return Ok(false),
-            list => ashlar_s3::foreign::creation_times(&list?)?,
+            list => list?,
         };
         let ours = self.client.buckets().await?;
-        // ListBuckets reports whole seconds.
+        if self.client.apply_versions().await?.root >= INCIDENT_VERSIONS.root {
+            let theirs = BTreeSet::from_iter(ashlar_s3::foreign::bucket_ids(&list)?);
+            return Ok(ours.iter().any(|bucket| theirs.contains(&bucket.row.bucket.to_string())));
+        }
+        // A gateway of an older release reports no ids, and times in whole seconds.
+        let theirs = ashlar_s3::foreign::creation_times(&list)?;
         Ok(ours.iter().any(|bucket| {
             theirs.get(bucket.name.as_str()).is_some_and(|ms| ms / 1000 == bucket.created_ms / 1000)
         }))

@@ -40,10 +40,13 @@ impl Actor {
                 return trial;
             }
         }
+        let mut has_changes = false;
         let update = self.auth.update(|directory, changes| {
+            has_changes = false;
             let mut transaction = Transaction::new(directory, &self.caller, self.origin, &new_id);
             let result = plan(&mut transaction)?;
             for change in transaction.into_changes() {
+                has_changes = true;
                 match change {
                     IdentityChange::Put(entity) => changes.put(entity),
                     IdentityChange::Delete((kind, id)) => changes.delete(kind, &id),
@@ -51,6 +54,15 @@ impl Actor {
             }
             Ok(result)
         });
-        update.await
+        let result: Result<T> = update.await;
+        // The retry of a revocation finds nothing to do, and its caller relies on that answer (O4).
+        let may_be_retry = match &result {
+            Ok(_) => !has_changes,
+            Err(error) => error.code == Code::NoSuchEntity,
+        };
+        if may_be_retry {
+            Box::pin(self.auth.client().await_change(true)).await?;
+        }
+        result
     }
 }

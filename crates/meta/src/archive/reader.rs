@@ -3,7 +3,7 @@
 use super::copy::{DIRECTORY, has_extension, list, open_base};
 use super::format::{Header, LogReader, Stream, invalid};
 use ashlar_host::Disk;
-use ashlar_types::RangeDescriptor;
+use ashlar_types::{RangeDescriptor, RangeId};
 use ashlar_wal::Entry;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -63,6 +63,20 @@ pub fn read(disk: &dyn Disk, data_dirs: &[PathBuf]) -> Found {
     }
     streams.values().for_each(|logs| found.add_stream(disk, logs));
     found
+}
+
+/// The last index of each log of the root in a data directory, for the restore generations before `generation`. Blocks.
+pub fn root_ends(disk: &dyn Disk, data_dir: &Path, generation: u64) -> Vec<u64> {
+    let mut found = Found::default();
+    let copies = found.list_all(disk, &[data_dir.join(DIRECTORY)]);
+    let is_selected = |log: LogReader| {
+        log.header.stream.range == RangeId::ROOT && log.header.stream.generation < generation
+    };
+    let mut paths = found.list_all(disk, &copies);
+    paths.retain(|path| {
+        has_extension(path, "log") && LogReader::open(disk, path).is_ok_and(is_selected)
+    });
+    paths.into_iter().filter_map(|path| Some(found.read_log(disk, path)?.last)).collect()
 }
 
 impl Found {

@@ -6,8 +6,8 @@ use super::tiling::{Claim, Tile, tile};
 use crate::backup::{BackupError, ranges_of};
 use crate::raft::LogId;
 use crate::replica::ledger::Ledger;
-use ashlar_catalog::{OrderedMap, Root};
-use ashlar_types::holds::Holds;
+use ashlar_catalog::{OrderedMap, Root, first_id_at};
+use ashlar_types::holds::{Hold, HoldKind, Holds};
 use ashlar_types::{ClusterMap, Epoch, Interval, LOST, RangeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,6 +50,17 @@ impl Salvage {
             Tile::Of(_) | Tile::Empty => None,
         };
         self.tiles.iter().filter_map(missing).collect()
+    }
+
+    /// The log index of the salvaged root's last entry.
+    pub fn root_index(&self) -> Option<u64> {
+        Some(self.ranges.get(&RangeId::ROOT)?.last?.index)
+    }
+
+    /// The holds of the backups that were saved after this restore generation.
+    pub fn backups_after(&self, generation: u64) -> impl Iterator<Item = &Hold> {
+        let first = first_id_at(generation.saturating_add(1).saturating_mul(LOST));
+        self.holds.all().iter().filter(move |it| it.id >= first && it.kind != HoldKind::Recovery)
     }
 
     /// Whether the current replicas can serve every range without a recovery.

@@ -2,6 +2,7 @@
 
 use super::Handler;
 use crate::access::{BodyKeys, keys_of_tags};
+use crate::foreign::{BUCKET_ID, WITH_BUCKET_IDS};
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::{Answer, document, empty, set};
 use crate::protocol::time::iso;
@@ -64,6 +65,9 @@ impl Handler<'_> {
             xml.text("Name", bucket.name.as_str());
             xml.text("CreationDate", iso(bucket.created_ms));
             xml.text("BucketRegion", &self.config.region);
+            if self.request.headers.contains_key(WITH_BUCKET_IDS) {
+                xml.text(BUCKET_ID, bucket.row.bucket.to_string());
+            }
         });
     }
 

@@ -1,6 +1,7 @@
 //! Rotates the root key and confirms a restore.
 
 use crate::api::key_protection::note_new_root_key;
+use crate::api::newer_metadata;
 use crate::api::services::{Routes, Services, failed};
 use crate::identity::RootKey;
 use ashlar_admin::Call;
@@ -70,5 +71,8 @@ async fn confirm_restore(
     _: Call,
     _: Empty,
 ) -> Result<RestoreConfirmation, ApiError> {
+    if services.auth.directory().await.map_err(failed)?.is_paused() {
+        newer_metadata::check_none(&services).await?;
+    }
     Ok(RestoreConfirmation { was_paused: services.auth.confirm_restore().await.map_err(failed)? })
 }

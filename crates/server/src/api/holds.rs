@@ -1,12 +1,17 @@
 //! Lists, adds and releases holds.
 
 use crate::api::all_nodes::ask_all;
+use crate::api::missed_holds::MissedHolds;
 use crate::api::services::{Routes, Services, failed};
 use ashlar_admin::Call;
 use ashlar_api::holds::{self as api, AddHold, HoldInfo, ReleaseHolds};
+use ashlar_api::status::{Health, Problem};
 use ashlar_api::{ApiError, Empty, Operation, Scope, action};
 use ashlar_client::{Client, Failure};
+use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
+use ashlar_control::ops::retention;
 use ashlar_types::holds::{Hold, HoldKind, check_name};
+use ashlar_types::{ClusterMap, DiskState};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +46,31 @@ pub(super) async fn copy_to_all_nodes(services: &Services) {
     }
 }
 
+/// Fails if a release of all holds but the named ones would end the protection of a named one.
+pub(super) async fn check_release_of_unnamed(services: &Services) -> Result<(), ApiError> {
+    let current = services.client.holds().await.map_err(failed)?;
+    let missed = Box::pin(MissedHolds::gather(services, &current)).await;
+    missed.check_release(|hold| hold.kind != HoldKind::Named)
+}
+
+/// A note for the status if a hold keeps a drained disk from being removed.
+pub(super) async fn blocked_removals(
+    client: &Client,
+    map: &ClusterMap,
+) -> Result<Option<Problem>, Failure> {
+    let draining = map.disks.values().filter(|disk| disk.state == DiskState::Draining);
+    let disks: Vec<_> = draining.map(|disk| disk.id).collect();
+    if disks.is_empty() {
+        return Ok(None);
+    }
+    let removal = ChangeDisks { disks, step: DiskStep::Remove, dry_run: true };
+    Ok(retention::removal_refusal(client, &removal).await?.map(|remedy| Problem {
+        severity: Health::Healthy,
+        summary: "a hold blocks the replacement or removal of a disk".to_owned(),
+        remedy,
+    }))
+}
+
 async fn add_hold(services: Arc<Services>, call: Call, hold: AddHold) -> Result<Empty, ApiError> {
     check_name(&hold.name).map_err(ApiError::invalid)?;
     call.set_resource(&hold.name);
@@ -57,15 +87,23 @@ async fn release(
     if request.names.is_empty() && !request.recovery {
         return Err(ApiError::invalid("specify `names`, `recovery` or both"));
     }
-    let mut holds = services.client.holds().await.map_err(failed)?.all().to_vec();
-    holds.retain(|hold| {
+    let current = services.client.holds().await.map_err(failed)?;
+    let missed = Box::pin(MissedHolds::gather(&services, &current)).await;
+    let is_selected = |hold: &Hold| {
         request.names.contains(&hold.name) || (request.recovery && hold.kind == HoldKind::Recovery)
-    });
-    let names: Vec<_> = holds.iter().map(|hold| hold.name.clone()).collect();
+    };
+    let selected = current.all().iter().chain(missed.all()).filter(|hold| is_selected(hold));
+    let names: Vec<_> = selected.map(|hold| hold.name.clone()).collect();
     if let Some(name) = request.names.iter().find(|name| !names.contains(name)) {
         return Err(ApiError::not_found(format!("there is no hold {name:?}: see `ashlar status`")));
     }
     call.set_resource(names.join(","));
+    if current.recovery().is_some_and(is_selected) {
+        missed.check_release(is_selected)?;
+    }
+    Box::pin(missed.release(&services, &names)).await?;
+    let mut holds = current.all().to_vec();
+    holds.retain(is_selected);
     services.client.release_holds(&holds).await.map_err(failed)?;
     copy_to_all_nodes(&services).await;
     Ok(names)
@@ -77,7 +115,8 @@ async fn list(services: Arc<Services>, _: Call, _: Empty) -> Result<Vec<HoldInfo
         return Ok(Vec::new());
     }
     let mut bytes = vec![0; holds.all().len()];
-    let (counted, audit) = tokio::join!(
+    let (missed, counted, audit) = tokio::join!(
+        Box::pin(MissedHolds::gather(&services, &holds)),
         clock.timeout(COUNT_TIMEOUT, Box::pin(count(&services.client, holds.all(), &mut bytes))),
         clock.timeout(COUNT_TIMEOUT, Box::pin(services.auditor.youngest())),
     );
@@ -96,7 +135,13 @@ async fn list(services: Arc<Services>, _: Call, _: Empty) -> Result<Vec<HoldInfo
         info.unreferenced_extents = if hold.covers_unreferenced() { unreferenced } else { Some(0) };
         info
     };
-    Ok(holds.all().iter().zip(bytes).map(describe).collect())
+    // The data of missed holds is counted for the recovery's hold.
+    let missed = missed.all().map(|hold| {
+        let mut info = describe((hold, 0));
+        (info.is_partial, info.unreferenced_extents) = (true, unreferenced);
+        info
+    });
+    Ok(missed.chain(holds.all().iter().zip(bytes).map(describe)).collect())
 }
 
 /// Adds the garbage that each hold covers to `bytes`, page by page.

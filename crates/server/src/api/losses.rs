@@ -70,7 +70,9 @@ async fn list(
     page.unreachable = found.unreachable;
     page.next = found.next.map(|next| hex::encode(encode(&next)));
     for (version, loss) in versions.into_iter().zip(&found.losses) {
-        if request.version_id.is_none() || request.version_id == version.version_id {
+        if loss.is_only_unreadable && !loss.is_accepted && !request.unreadable {
+            page.unreachable += 1;
+        } else if request.version_id.is_none() || request.version_id == version.version_id {
             extents.extend((!loss.is_accepted).then_some(loss.extent));
             page.lost.push(version);
         }
@@ -140,6 +142,7 @@ async fn describe_key(
         version.bucket.clone_from(&name);
         version.key = String::from_utf8_lossy(&at.key).into_owned();
         version.version_id = ids.get(&loss.object).cloned();
+        version.unreadable = loss.is_only_unreadable;
         (version.bytes, version.accepted) = (loss.bytes, loss.is_accepted);
         version
     };

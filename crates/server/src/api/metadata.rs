@@ -1,6 +1,6 @@
 //! Metadata ranges, integrity checks and backups.
 
-use crate::api::holds::copy_to_all_nodes;
+use crate::api::holds::{check_release_of_unnamed, copy_to_all_nodes};
 use crate::api::services::{Routes, Services, refused, rejected};
 use crate::api::status::tolerance;
 use crate::backup;
@@ -72,6 +72,7 @@ pub(super) fn add(routes: &mut Routes) {
         Ok(Retained { since: retention_token(kept) })
     });
     routes.add(&api::RELEASE_SNAPSHOT, |services, _, _| async move {
+        check_release_of_unnamed(&services).await?;
         services.operator.end_sparing().await.map_err(rejected)?;
         copy_to_all_nodes(&services).await;
         Ok(Empty {})

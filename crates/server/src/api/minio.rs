@@ -52,7 +52,11 @@ impl Cluster for LocalNode {
         let Services { readiness, auth, .. } = &*self.services;
         match probe {
             Probe::Live => true,
-            Probe::Quorum => readiness.serves() && auth.freshness() == Freshness::Leased,
+            Probe::Quorum => {
+                readiness.serves()
+                    && readiness.outage().is_none()
+                    && auth.freshness() == Freshness::Leased
+            }
             Probe::Maintenance => readiness.is_ready() && self.tolerates_node_loss().await,
             _ => readiness.serves(),
         }

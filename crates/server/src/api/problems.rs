@@ -86,9 +86,7 @@ fn hardware(status: &Status, evidence: &Evidence) -> Vec<Problem> {
         status.nodes.iter().filter(|node| !node.online).map(offline).map(keep).collect();
     for node in status.nodes.iter().filter(|node| node.online) {
         let disks = status.disks.iter().filter(|disk| disk.node == node.node);
-        problems.extend(
-            disks.filter_map(|disk| of_disk(disk, &node.name, evidence.lost_objects)).map(keep),
-        );
+        problems.extend(disks.filter_map(|disk| of_disk(disk, &node.name)).map(keep));
     }
     problems
 }
@@ -117,7 +115,7 @@ fn availability(status: &Status, evidence: &Evidence) -> Option<Problem> {
 
 fn outage(now: &Assessment, unreachable_objects: Option<u64>) -> Option<Problem> {
     const CAUSE: &str = "too many disks or nodes are offline or have failed";
-    const REMEDY: &str = "bring them back; `ashlar cluster durability` counts the affected objects; if they are destroyed, see \"Objects are unreadable\" in the troubleshooting guide";
+    const REMEDY: &str = "bring them back; `ashlar cluster durability` counts the affected objects; if they are destroyed or have bad sectors, see \"Objects are unreadable\" in the troubleshooting guide";
     let is_short = now.tolerance.disk.min(now.tolerance.node) < 0;
     let (summary, remedy) = match unreachable_objects {
         _ if !now.has_majorities => (
@@ -186,7 +184,7 @@ fn offline(NodeStatus { node, name, address, .. }: &NodeStatus) -> Problem {
     problem(Degraded, format!("{name} does not respond at {address}"), remedy)
 }
 
-fn of_disk(disk: &DiskInfo, node: &str, lost_objects: u64) -> Option<Problem> {
+fn of_disk(disk: &DiskInfo, node: &str) -> Option<Problem> {
     let id = &disk.disk;
     let condition = match &*disk.state {
         "draining" if disk.free_bytes.is_none() => "is offline",
@@ -201,8 +199,9 @@ fn of_disk(disk: &DiskInfo, node: &str, lost_objects: u64) -> Option<Problem> {
         _ => "is offline",
     };
     let remedy = match (&*disk.state, disk.slots) {
-        ("dead", _) if lost_objects > 0 => "it may hold shards of the lost objects, and rejoins if it works again; a removed disk cannot rejoin, so remove or replace it only if it is destroyed".to_owned(),
-        ("dead", 0) => format!("its slots have been rebuilt; unless it may hold objects whose loss you accepted, run `ashlar disk remove {id}`"),
+        ("dead", 0) => format!(
+            "its slots have moved; run `ashlar disk remove {id}` unless `ashlar cluster durability` counts unreachable objects, which may need it"
+        ),
         ("draining, no answer", 0) => format!("its data has moved; run `ashlar disk remove {id}`"),
         ("dead", _) => format!(
             "it rejoins with its data if it works again; otherwise run `ashlar disk replace {id} NEW_DIRECTORY --wait`"
@@ -336,16 +335,8 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_disk_is_not_called_rebuilt_while_objects_are_lost() {
-        let disk = DiskInfo { state: "dead".to_owned(), slots: 0, ..damaged_disk() };
-        let remedy = |lost| of_disk(&disk, "one", lost).expect("it is a problem").remedy;
-        assert!(remedy(0).contains("`ashlar disk remove d1`"));
-        assert!(remedy(1).contains("rejoins") && !remedy(1).contains("rebuilt"));
-    }
-
-    #[test]
     fn damaged_shards_are_not_promised_to_be_repairable() {
-        let found = of_disk(&damaged_disk(), "one", 0).expect("damage is a problem");
+        let found = of_disk(&damaged_disk(), "one").expect("damage is a problem");
         assert!(found.summary.ends_with("some objects may be unreadable"), "{}", found.summary);
         assert!(found.remedy.contains("`ashlar cluster lost`"), "{}", found.remedy);
     }

@@ -7,7 +7,7 @@ use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
-use crate::api::{disk_health, site_problems, target_problems, targets};
+use crate::api::{disk_health, holds, site_problems, target_problems, targets};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
@@ -133,6 +133,8 @@ pub(super) async fn gather(services: &Services) -> Report {
     }
     let buckets = buckets.map(|report| report.buckets).unwrap_or_default();
     let notes = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
+    status.problems.extend(notes.unwrap_or_default());
+    let notes = within(services, timeout / 2, holds::blocked_removals(client, &overview.map)).await;
     status.problems.extend(notes.unwrap_or_default());
     Report { status, buckets, targets: targets.targets }
 }

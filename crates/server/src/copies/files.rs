@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 pub(super) const FOUNDED: &str = "meta.founded";
 pub(super) const ADDED_DISKS: &str = "added-disks.json";
 pub(super) const MEMBERS: &str = "members.json";
-const ROOT_KEY: &str = "root.json";
+pub(super) const ROOT_KEY: &str = "root.json";
 /// Cluster maps and master keys are written to every disk separately. The identity marks a directory as complete, so it is last.
 const RECORDED: [&str; 17] = [
     ADDED_DISKS,

@@ -10,6 +10,7 @@ use super::scan::{Found, Scan, Verdict};
 use super::set::CopySet;
 use crate::config::NodeConfig;
 use crate::full_disk;
+use crate::identity::root_key::RotatedKey;
 use anyhow::{Context, Result};
 use ashlar_host::Host;
 use std::sync::Arc;
@@ -48,6 +49,7 @@ pub(super) fn open(host: &Host, config: &NodeConfig) -> Result<Opened> {
         return Ok(Opened::Ready(set, copies.split_off(1)));
     }
     take_edits(&scan, &mut register.state.files);
+    take_newest_root_key(&scan, config, &mut register.state);
     register.state.directory = primary.node_dir().to_string_lossy().into_owned();
     prepare_others(&scan, &mut register, &copies);
     resync::flush(&*host.disk, &root).with_context(unusable)?;
@@ -83,6 +85,21 @@ fn take_edits(scan: &Scan, recorded: &mut Files) {
         scan.found.iter().find(|one| one.version() == newest && one.files.contains_key(IDENTITY))
     {
         files::merge_edits(recorded, last.files.clone());
+    }
+}
+
+/// A disk that was missing during a recovery may know of a later rotation (O4).
+fn take_newest_root_key(scan: &Scan, config: &NodeConfig, state: &mut State) {
+    let rotated_ms = |text: &String| {
+        let json = config.meta.master_key.keys.open(files::ROOT_KEY, text.as_bytes()).ok()?;
+        serde_json::from_slice::<RotatedKey>(&json).ok()?.rotated_ms
+    };
+    let era = state.version.era;
+    let earlier = scan.found.iter().filter_map(Found::state).filter(|one| one.version.era != era);
+    for key in earlier.filter_map(|one| one.files.get(files::ROOT_KEY)) {
+        if rotated_ms(key) > state.files.get(files::ROOT_KEY).and_then(rotated_ms) {
+            state.files.insert(files::ROOT_KEY.to_owned(), key.clone());
+        }
     }
 }
 

@@ -21,11 +21,11 @@ pub struct RootKey {
 
 /// The content of `root.json`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct RotatedKey {
+pub(crate) struct RotatedKey {
     #[serde(flatten)]
     pub(super) key: RootKey,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) rotated_ms: Option<u64>,
+    pub(crate) rotated_ms: Option<u64>,
 }
 
 impl fmt::Debug for RootKey {

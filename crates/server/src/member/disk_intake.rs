@@ -146,7 +146,7 @@ impl DiskIntake {
             }
             Err(Failure::Root(refusal)) => {
                 data.put_out(disk.id, &refusal.to_string()).await;
-                self.list(&target.dir, false)?;
+                self.list(&target.dir, false).await?;
                 Err(refused(refusal))
             }
             Err(failure) => Err(Status::unavailable(failure.to_string())),
@@ -162,9 +162,9 @@ impl DiskIntake {
                 dir.display()
             ))
         })?;
-        self.list(dir, true)?;
+        self.list(dir, true).await?;
         let added = data.add_disk(dir).await;
-        self.list(dir, added.is_ok())?;
+        self.list(dir, added.is_ok()).await?;
         added.map_err(refused)
     }
 
@@ -186,8 +186,11 @@ impl DiskIntake {
     }
 
     /// Whether the next start is to open the directory, too.
-    fn list(&self, directory: &Path, is_disk: bool) -> Result<(), Status> {
-        let kept = self.dir.set_added_disk(&absolute(directory), is_disk);
+    async fn list(&self, directory: &Path, is_disk: bool) -> Result<(), Status> {
+        // The node directory may be on the hung disk that is being replaced.
+        let (dir, directory) = (self.dir.clone(), absolute(directory));
+        let write = move || dir.set_added_disk(&directory, is_disk);
+        let kept = self.host.tasks.run_blocking(write).await;
         kept.map_err(|error| Status::failed_precondition(format!("{error:#}")))
     }
 

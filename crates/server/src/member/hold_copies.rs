@@ -1,6 +1,9 @@
 //! Copies of the list of holds, in each node directory and on each data disk (`docs/formats/backup.md`).
 //!
 //! A backup or an archive lacks the holds that were added after it. Restores and recoveries take them from these copies.
+//!
+//! A restore reads the copies of one machine, so it can miss a hold. The restore's own hold covers that data, and while it exists
+//! the other nodes keep the missed hold in their copies.
 
 use crate::identity::NodeDir;
 use crate::periodic::next_round;
@@ -8,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ashlar_client::Client;
 use ashlar_host::{Disk, Host};
 use ashlar_node::DataNode;
-use ashlar_types::holds::Holds;
+use ashlar_types::holds::{Hold, HoldKind, Holds};
 use ashlar_types::{ClusterId, Epoch, decode, encode};
 use futures::future::join_all;
 use std::path::{Path, PathBuf};
@@ -18,7 +21,7 @@ use std::time::Duration;
 pub(crate) const FILE: &str = "ashlar.holds.list";
 const FIRST_CHECK_EVERY: Duration = Duration::from_millis(250);
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes the copies of one node.
 pub(crate) struct HoldCopies {
@@ -59,20 +62,62 @@ impl HoldCopies {
 
     /// Writes the current holds to every disk that accepts writes.
     pub(crate) async fn update(&self) -> Result<()> {
+        self.release_missed(&[]).await
+    }
+
+    /// As [`Self::update`], and drops the missed holds with these IDs.
+    pub(crate) async fn release_missed(&self, ids: &[u64]) -> Result<()> {
         let _turn = self.turn.lock().await;
-        let holds = tokio::select! {
+        let (mut holds, current) = self.merged().await?;
+        holds.release(|hold| ids.contains(&hold.id) && !current.all().contains(hold));
+        let writes = self.dirs().into_iter().map(|dir| self.write(dir.join(FILE), &holds));
+        join_all(writes)
+            .await
+            .into_iter()
+            .reduce(Result::or)
+            .context("the node has no writable disk")?
+    }
+
+    /// The holds of backups that this node knows and a restore has missed.
+    pub(crate) async fn missed(&self) -> Result<Vec<Hold>> {
+        let _turn = self.turn.lock().await;
+        let (mut holds, current) = self.merged().await?;
+        holds.release(|hold| current.all().contains(hold));
+        Ok(holds.all().to_vec())
+    }
+
+    /// The cluster's list with and without the missed holds.
+    async fn merged(&self) -> Result<(Holds, Holds)> {
+        let current = tokio::select! {
             biased;
             () = self.host.shutdown.requested() => bail!("the node is stopping"),
             holds = self.client.holds() => holds?,
         };
-        let mut paths = Vec::from_iter(self.dir.upgrade().map(|dir| dir.path(FILE)));
+        if current.recovery().is_none() {
+            return Ok((current.clone(), current));
+        }
+        let (host, cluster) = (&self.host, self.client.map().cluster);
+        ensure!(self.client.map().epoch > Epoch(0), "the node has no cluster map yet");
+        let reads = self.dirs().into_iter().map(|dir| {
+            let disk = host.disk.clone();
+            let reading = host.tasks.run_blocking(move || read_all(&*disk, [&dir], cluster));
+            host.clock.timeout(IO_TIMEOUT, reading)
+        });
+        // In an untracked list, a released hold would look like a missed one.
+        let copies = join_all(reads).await.into_iter().flatten().filter(Holds::is_tracked);
+        let mut all = copies.fold(current.clone(), |all, copy| copy.merge(&all));
+        all.release(|hold| hold.kind == HoldKind::Recovery && !current.all().contains(hold));
+        Ok((all, current))
+    }
+
+    fn dirs(&self) -> Vec<PathBuf> {
+        let mut paths = Vec::from_iter(self.dir.upgrade().map(|dir| dir.path("")));
         if let Some(data) = &self.data {
             let stores = data.stores();
             let disks = stores.values().filter(|disk| disk.usage().writable && !disk.is_silent());
-            paths.extend(disks.map(|disk| disk.dir().join(FILE)));
+            paths.extend(disks.map(|disk| disk.dir().to_owned()));
         }
-        let written = join_all(paths.into_iter().map(|path| self.write(path, &holds))).await;
-        written.into_iter().reduce(Result::or).context("the node has no writable disk")?
+        paths
     }
 
     async fn write(&self, path: PathBuf, holds: &Holds) -> Result<()> {
@@ -85,7 +130,7 @@ impl HoldCopies {
             };
             if is_current { Ok(()) } else { disk.replace_private(&path, &bytes) }
         });
-        Ok(self.host.clock.timeout(WRITE_TIMEOUT, writing).await??)
+        Ok(self.host.clock.timeout(IO_TIMEOUT, writing).await??)
     }
 }
 

@@ -5,7 +5,7 @@ use crate::operator::node_removal::until_over;
 use crate::operator::views::status_of;
 use anyhow::Result;
 use ashlar_client::{Client, Failure};
-use ashlar_control::data::audit::DiskStates;
+use ashlar_control::data::audit::{Auditor, DiskStates};
 use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep, DisksChange, slots_on};
 use ashlar_host::Host;
 use ashlar_types::{Disk, DiskId, DiskState};
@@ -33,6 +33,7 @@ pub async fn wait(host: &Host, member: &Member, disk: DiskId) -> Result<DisksCha
 /// Why disks that hold no shards cannot be removed yet.
 pub(super) async fn refusals(
     client: &Client,
+    auditor: &Auditor,
     change: &ChangeDisks,
 ) -> Result<Vec<String>, Failure> {
     let mut refusals = Vec::new();
@@ -55,6 +56,10 @@ pub(super) async fn refusals(
             && status.is_some_and(|status| status.writable && status.shards > 0)
         {
             refusals.push(format!("disk {id} still holds shards, and data on other disks is unreachable: bring those disks back first (see `ashlar status`)"));
+            continue;
+        }
+        if state.is_read() && status.is_some() && auditor.is_salvaging(&map, id).await {
+            refusals.push(format!("disk {id} has returned, and the shards that only it has are still being copied: {IN_PROGRESS}"));
             continue;
         }
         let has_replicas = directory.ranges.iter().any(|one| one.range.voters.contains(&node));

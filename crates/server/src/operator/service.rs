@@ -161,7 +161,9 @@ impl OperatorService {
             return Ok(DisksChange { refusals: vec![refusal], ..DisksChange::default() });
         }
         let cluster = OfNode { client: &self.client, auditor: &self.auditor };
-        let change = match crate::operator::detach::refusals(&self.client, asked).await {
+        let change = match crate::operator::detach::refusals(&self.client, &self.auditor, asked)
+            .await
+        {
             Ok(refusals) if refusals.is_empty() => change_disks(&cluster, asked).await,
             refused => refused.map(|refusals| DisksChange { refusals, ..DisksChange::default() }),
         };

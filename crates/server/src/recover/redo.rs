@@ -31,6 +31,12 @@ pub(super) fn map(
     map
 }
 
+/// Whether `map` finds every shard that was written under `newest`.
+pub(super) fn locates_all(map: &ClusterMap, newest: &ClusterMap) -> bool {
+    newest.groups.iter().all(|(id, group)| map.groups.get(id) == Some(group))
+        && newest.disks.keys().all(|&disk| map.is_read(disk) || !newest.is_read(disk))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

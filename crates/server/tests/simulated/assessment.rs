@@ -1,15 +1,18 @@
 //! The status, the stop check and the list of losses while disks fail. Each object has a copy on all three disks.
 
-use crate::cluster::{Cluster, GATEWAY, until};
+use crate::cluster::{Cluster, GATEWAY, sleep_ms, until};
+use crate::proxy::Proxy;
 use ashlar_api::Empty;
 use ashlar_api::losses::{ACCEPT_LOST, LIST_LOST, LostPage, SelectLost};
 use ashlar_api::status::{Health, STATUS, Status};
 use ashlar_control::data::audit::DiskStates;
-use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
+use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep, slots_on};
+use ashlar_control::ops::jobs::ChangePause;
 use ashlar_host::{Fault, Operation, Trouble};
-use ashlar_server::operator::{Member, stop_check};
+use ashlar_server::operator::{Member, disk_add, stop_check};
 use ashlar_types::*;
 use ashlar_wire::Security;
+use std::sync::Arc;
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -22,7 +25,11 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        let cluster = Cluster::start(1, None).await;
+        Self::behind(None).await
+    }
+
+    async fn behind(proxy: Option<&Arc<Proxy>>) -> Self {
+        let cluster = Cluster::start(1, proxy).await;
         let address = cluster.machines[GATEWAY].config.address();
         let member = Member::at(&cluster.operator, &address, &Security::Plain);
         let bucket = cluster.create_bucket("bucket").await;
@@ -30,11 +37,19 @@ impl Fixture {
         Self { cluster, member, bucket }
     }
 
+    async fn write(&self, length: usize) -> (Content, ashlar_client::Ticket) {
+        let mut writer =
+            self.cluster.client().writer(self.bucket, Some(length as u64)).await.unwrap();
+        writer.write(vec![7; length].into()).await.unwrap();
+        writer.finish().await.unwrap()
+    }
+
     async fn put(&self, key: &str) {
-        let client = self.cluster.client();
-        let mut writer = client.writer(self.bucket, Some(9000)).await.unwrap();
-        writer.write(vec![7; 9000].into()).await.unwrap();
-        let (content, ticket) = writer.finish().await.unwrap();
+        self.put_sized(key, 9000).await;
+    }
+
+    async fn put_sized(&self, key: &str, length: usize) {
+        let (client, (content, ticket)) = (self.cluster.client(), self.write(length).await);
         crate::cluster::put(client, &KeyPoint::new(self.bucket, key), content, Some(ticket))
             .await
             .unwrap();
@@ -53,10 +68,10 @@ impl Fixture {
         }
     }
 
-    async fn destroy_shards(&self) {
-        for data in self.cluster.nodes().filter_map(|node| node.data()) {
+    async fn destroy_shards(&self, nodes: usize) {
+        for data in self.cluster.nodes().take(nodes).filter_map(|node| node.data()) {
             for store in data.stores().values() {
-                let shards = store.list(None, 1000);
+                let shards = store.list(None, 2000);
                 let deletions = shards.iter().map(|shard| store.delete(shard.key));
                 futures::future::try_join_all(deletions).await.unwrap();
             }
@@ -100,7 +115,7 @@ async fn a_disk_that_fails_after_the_audit_counts_in_every_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_errors_make_objects_unreachable_and_never_lost() {
+async fn read_errors_make_objects_unreachable_until_the_operator_gives_them_up() {
     let test = Fixture::new().await;
     test.put("key").await;
     test.member.audit(DAY).await.unwrap();
@@ -122,6 +137,12 @@ async fn read_errors_make_objects_unreachable_and_never_lost() {
         assert!(advice.contains("unreachable") && !advice.contains(harmful), "{advice}");
     }
     assert!(!test.can_stop("node-2").await);
+
+    let mut request = SelectLost::default();
+    request.unreadable = true;
+    let page = test.accept(&request).await;
+    assert!(matches!(&page.lost[..], [one] if one.unreadable && one.accepted), "{page:?}");
+    assert_eq!(test.status().await.health, Health::Degraded);
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,7 +199,7 @@ async fn losses_are_listed_in_pages_and_only_accepted_ones_leave_the_status() {
     let client = test.cluster.client();
     client.begin_split(&KeyPoint::new(test.bucket, "270")).await.unwrap();
     until("the split ends", async || client.ranges_now().await.unwrap().len() == 2).await;
-    test.destroy_shards().await;
+    test.destroy_shards(3).await;
     test.put("intact").await;
 
     let (mut request, mut listed) = (SelectLost::default(), Vec::new());
@@ -197,7 +218,7 @@ async fn losses_are_listed_in_pages_and_only_accepted_ones_leave_the_status() {
     test.accept(&SelectLost::default()).await;
     assert_ne!(test.status().await.health, Health::Critical);
 
-    test.destroy_shards().await;
+    test.destroy_shards(3).await;
     for machine in &mut test.cluster.machines[..GATEWAY] {
         machine.stop().await;
         machine.boot().await;
@@ -205,4 +226,69 @@ async fn losses_are_listed_in_pages_and_only_accepted_ones_leave_the_status() {
     }
     let report = test.member.audit(Duration::ZERO).await.unwrap();
     assert!(matches!(&report.lost[..], [new] if new.key == "intact"), "{:?}", report.lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn o1_a_slow_audit_from_before_a_shard_was_lost_permits_no_stop() {
+    let proxy = Arc::<Proxy>::default();
+    let test = Fixture::behind(Some(&proxy)).await;
+    test.put_sized("erasure-coded", 300_000).await;
+    let gate = proxy.gate_scans(0);
+    let delay = async {
+        sleep_ms(12_000).await;
+        gate.close();
+    };
+    assert!(tokio::join!(test.member.audit(DAY), delay).0.unwrap().took_ms > 10_000);
+    let pause = ChangePause::Pause { kind: WorkKind::Repair, for_seconds: Some(600), all: true };
+    test.member.change_pause(&pause).await.unwrap();
+    sleep_ms(5000).await;
+    assert!(test.can_stop("node-2").await);
+    test.destroy_shards(1).await;
+    // This records the missing shard without an audit.
+    test.member.api().call(&LIST_LOST, &SelectLost::default()).await.unwrap();
+    let refusals = stop_check::can_stop(&test.member, "node-2", DAY).await.unwrap().0.refusals;
+    assert!(refusals.concat().contains("--age-seconds 0"), "{refusals:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_waits_for_a_failed_disk_only_for_referenced_extents() {
+    for is_referenced in [false, true] {
+        let test = Fixture::new().await;
+        match is_referenced {
+            true => test.put("key").await,
+            false => drop(test.write(9000).await),
+        }
+        sleep_ms(100).await;
+        test.destroy_shards(1).await;
+        test.fail(1, Operation::Read);
+        let (client, machine) = (test.cluster.client(), &test.cluster.machines[2]);
+        let data = machine.node().data().unwrap();
+        let disk = data.disks()[0].id;
+        data.put_out(disk, "unplugged").await;
+        client.root(RootOp::SetDiskState { disk, state: DiskState::Dead }).await.unwrap();
+        machine.host().disk.create_dir_all("/new".as_ref()).unwrap();
+        disk_add::add(&test.member, NodeId(3), "/new", false).await.unwrap();
+        until("the extent blocks the rebuild", async || !data.rebuild_blockers().is_empty()).await;
+        sleep_ms(30_000).await;
+        assert_eq!(slots_on(&client.map(), disk), usize::from(is_referenced));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_losses_than_one_page_are_counted_and_accepted() {
+    let test = Fixture::new().await;
+    let keys: Vec<String> = (0..1010).map(|number| number.to_string()).collect();
+    for keys in keys.chunks(20) {
+        futures::future::join_all(keys.iter().map(|key| test.put(key))).await;
+    }
+    test.destroy_shards(3).await;
+    assert_eq!(test.member.audit(DAY).await.unwrap().durability.lost.objects, 1010);
+    let mut request = SelectLost::default();
+    for expected in [1000, 10] {
+        assert_eq!(test.status().await.health, Health::Critical);
+        let page = test.accept(&request).await;
+        assert_eq!(page.lost.len(), expected);
+        request.after = page.next;
+    }
+    assert_ne!(test.status().await.health, Health::Critical);
 }

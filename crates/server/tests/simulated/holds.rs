@@ -2,15 +2,16 @@
 
 use crate::cluster::{Cluster, GATEWAY, put, sleep_ms, until};
 use crate::recover::{Store, copy, name};
-use ashlar_api::Empty;
 use ashlar_api::holds::{ADD_HOLD, AddHold, HoldInfo, LIST_HOLDS, RELEASE_HOLDS, ReleaseHolds};
+use ashlar_api::status::STATUS;
+use ashlar_api::{ApiError, Empty};
 use ashlar_client::{Client, ContentName, Failure};
 use ashlar_control::ops::bucket_profile::{AskProfile, ProfileWish};
 use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep, slots_on};
 use ashlar_host::{Random, SeededRandom};
 use ashlar_server::backup::{keep_deleted, restore_to, save};
 use ashlar_server::operator::{Member, disk_add};
-use ashlar_server::recover::Request;
+use ashlar_server::recover::{Action, Request};
 use ashlar_types::*;
 use ashlar_wire::Security;
 use futures::TryStreamExt;
@@ -117,12 +118,12 @@ impl World {
                 Box::pin(self.restore(self.backups[index % self.backups.len()].clone())).await;
             }
             ReleaseRecoveries => {
-                self.release(None).await;
+                self.release(None).await.unwrap();
                 self.generations.clear();
             }
             ReleaseBackup(index) if !self.backups.is_empty() => {
                 let backup = self.backups.remove(index % self.backups.len());
-                self.release(Some(backup.hold)).await;
+                self.release(Some(backup.hold)).await.unwrap();
             }
             Redo(_) | Restore(_) | ReleaseBackup(_) => {}
         }
@@ -184,6 +185,9 @@ impl World {
         })
         .await;
         assert_eq!(refusal.contains("the hold"), !self.generations.is_empty(), "{refusal}");
+        let problems = member.api().call(&STATUS, &Empty {}).await.unwrap().problems;
+        let is_reported = problems.iter().any(|one| one.summary.contains("a hold blocks"));
+        assert_eq!(is_reported, !self.generations.is_empty(), "{problems:?}");
     }
 
     async fn save(&mut self, name: Option<String>) {
@@ -203,10 +207,10 @@ impl World {
         self.backups.push(Backup { hold, dir, objects: self.objects.clone() });
     }
 
-    async fn release(&self, name: Option<String>) {
+    async fn release(&self, name: Option<String>) -> Result<Vec<String>, ApiError> {
         let mut request = ReleaseHolds::default();
         (request.recovery, request.names) = (name.is_none(), Vec::from_iter(name));
-        self.member().api().call(&RELEASE_HOLDS, &request).await.unwrap();
+        self.member().api().call(&RELEASE_HOLDS, &request).await
     }
 
     async fn audit(&self) {
@@ -226,22 +230,49 @@ impl World {
     }
 
     async fn recover(&mut self, from_generation: Option<u64>) {
-        self.lose_metadata().await;
-        let exchange = PathBuf::from(format!("/exchange-{}", self.steps));
-        let options = |request: &mut Request| {
-            (request.exchange, request.from_generation) = (Some(exchange.clone()), from_generation);
-        };
-        for machine in [0, 1] {
-            self.store.recover(machine, options).await;
-            copy(self.store.disk(machine), self.store.disk(machine + 1), &exchange);
-        }
+        let options = self.contribute(from_generation).await;
         assert!(!self.store.recover(2, options).await.lacks_hold());
         self.boot().await;
     }
 
+    /// Runs a recovery on all machines but the last, and returns its options.
+    async fn contribute(&mut self, from_generation: Option<u64>) -> impl Fn(&mut Request) + use<> {
+        self.lose_metadata().await;
+        let exchange = PathBuf::from(format!("/exchange-{}", self.steps));
+        let dir = exchange.clone();
+        let options = move |request: &mut Request| {
+            (request.exchange, request.from_generation) = (Some(dir.clone()), from_generation);
+        };
+        for machine in [0, 1] {
+            self.store.recover(machine, &options).await;
+            copy(self.store.disk(machine), self.store.disk(machine + 1), &exchange);
+        }
+        options
+    }
+
     async fn restore(&mut self, backup: Backup) {
         self.lose_metadata().await;
-        let index = usize::from(self.steps) % 3;
+        self.restore_on(usize::from(self.steps) % 3, backup).await;
+    }
+
+    /// Saves a backup while node 3 is offline, and then restores an earlier one on that node.
+    async fn miss_a_hold(&mut self) {
+        self.run(&[SaveNamed, Put(0)]).await;
+        self.store.kill(&[2]).await;
+        self.run(&[SaveNamed]).await;
+        self.store.kill(&[0, 1, GATEWAY]).await;
+        for index in 0..3 {
+            self.store.remove(index, &self.store.cluster.machines[index].config.meta_dir());
+        }
+        self.generations.push((0, self.objects.clone()));
+        self.restore_on(2, self.backups[0].clone()).await;
+        sleep_ms(SETTLE_MS).await;
+        assert_eq!(self.holds().await[0].name, "missed:named-7");
+        assert!(self.release(None).await.unwrap_err().message.contains("missed:named-7"));
+        assert!(self.member().end_sparing().await.is_err());
+    }
+
+    async fn restore_on(&mut self, index: usize, backup: Backup) {
         copy(&*self.store.cluster.operator.disk, self.store.disk(index), &backup.dir);
         let machine = &self.store.cluster.machines[index];
         let (host, _life) = machine.hardware.boot();
@@ -342,6 +373,49 @@ async fn o3_a_recovery_can_be_redone_after_overwrites_and_re_encoding() {
 async fn o3_a_backup_survives_the_restore_of_an_older_one() {
     let steps = [SaveNamed, Put(0), Save, Restore(0), ReleaseBackup(0), ReleaseRecoveries];
     World::start().await.run(&[&steps[..], &[Delete(1), Restore(0)]].concat()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o3_a_hold_that_a_restore_missed_keeps_its_backup_restorable() {
+    let mut world = World::start().await;
+    Box::pin(world.miss_a_hold()).await;
+    world.lose_metadata().await;
+    world.restore_on(0, world.backups[1].clone()).await;
+    world.run(&[ReleaseRecoveries]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o3_a_recovery_hold_ends_only_when_no_node_may_know_a_missed_hold() {
+    let mut world = World::start().await;
+    Box::pin(world.miss_a_hold()).await;
+    world.backups[1].hold.insert_str(0, "missed:");
+    world.run(&[ReleaseBackup(1)]).await;
+    world.store.cluster.machines[0].stop().await;
+    assert!(world.release(None).await.unwrap_err().message.contains("node-1 does not respond"));
+    world.store.boot(&[0]).await;
+    world.run(&[ReleaseRecoveries]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o3_a_recovery_is_not_redone_with_a_map_that_loses_a_held_backup() {
+    let mut world = World::start().await;
+    let disk = world.store.cluster.machines[0].node().data().unwrap().disks()[0].id;
+    world.run(&[Recover, Drain(0), Put(0), SaveNamed]).await;
+    world.client().root(RootOp::SetDiskState { disk, state: DiskState::Removed }).await.unwrap();
+    let redo = world.contribute(Some(0)).await;
+    let action = world.store.plan(2, &redo).await.1.action;
+    assert!(
+        matches!(&action, Action::Refuse(why) if why.contains("release named-8")),
+        "{action:?}"
+    );
+
+    let as_advised = |request: &mut Request| {
+        redo(request);
+        request.from_generation = None;
+    };
+    world.store.recover(2, as_advised).await;
+    world.boot().await;
+    world.run(&[ReleaseBackup(0), Redo(0)]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,7 +82,11 @@ impl Store {
             .for_each(|&index| self.remove(index, &self.cluster.machines[index].config.meta_dir()));
     }
 
-    async fn plan(&self, machine: usize, options: impl FnOnce(&mut Request)) -> (Host, Plan) {
+    pub(crate) async fn plan(
+        &self,
+        machine: usize,
+        options: impl FnOnce(&mut Request),
+    ) -> (Host, Plan) {
         let machine = &self.cluster.machines[machine];
         let ((host, _), mut request) = (machine.hardware.boot(), Request::default());
         request.nodes.push(machine.config.clone());
@@ -264,12 +268,12 @@ async fn c17_a_snapshot_is_unchanged_by_a_recovery_and_by_later_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_majority_of_replicas_loses_nothing_and_needs_no_further_step() {
+async fn a_majority_of_replicas_loses_nothing_and_still_gets_a_hold() {
     let mut store = Store::start().await;
     store.lose(&[2]).await;
     assert!(store.recover_in_turn().await.salvage.unwrap().is_lossless());
     store.boot_and_check().await;
-    assert_eq!(store.cluster.client().spared().await.unwrap(), SessionId(0));
+    assert!(store.cluster.client().holds().await.unwrap().covers_generation(0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,9 +1,16 @@
 //! Disks that were declared dead and return intact.
 
 use crate::cluster::{Cluster, put, sleep_ms, until};
+use crate::proxy::Proxy;
+use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
+use ashlar_control::ops::jobs::ChangePause;
+use ashlar_server::operator::Member;
 use ashlar_types::*;
+use ashlar_wire::Security;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 struct Fixture {
     cluster: Cluster,
@@ -12,8 +19,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    async fn new() -> Self {
-        let cluster = Cluster::start(1, None).await;
+    async fn new(proxy: Option<&Arc<Proxy>>) -> Self {
+        let cluster = Cluster::start(1, proxy).await;
         let bucket = cluster.create_bucket("bucket").await;
         let mut this = Self { cluster, bucket, objects: BTreeMap::new() };
         for key in 0..12 {
@@ -61,6 +68,45 @@ impl Fixture {
             .unwrap();
     }
 
+    /// Replaces all disks at once, so that the rebuild skips every extent. Returns the dead disks.
+    async fn rebuild_from_nothing(&mut self) -> [DiskId; 3] {
+        let dead = [0, 1, 2].map(|node| self.disk(node));
+        for (node, disk) in dead.into_iter().enumerate() {
+            let data = self.cluster.machines[node].node().data().unwrap();
+            data.put_out(disk, "unplugged").await;
+        }
+        for (node, disk) in dead.into_iter().enumerate() {
+            self.declare_dead(disk).await;
+            self.restart(node, &["/new"]).await;
+        }
+        until("all slots have left the dead disks", async || {
+            self.cluster.nodes().all(|node| {
+                node.client()
+                    .map()
+                    .groups
+                    .values()
+                    .all(|group| !dead.iter().any(|disk| group.names(*disk)))
+            })
+        })
+        .await;
+        dead
+    }
+
+    fn member(&self) -> Member {
+        Member::at(&self.cluster.operator, "127.0.0.4:7400", &Security::Plain)
+    }
+
+    async fn lost_and_unreachable(&self) -> (u64, u64) {
+        let found = self.member().audit(Duration::ZERO).await.unwrap().durability;
+        (found.lost.objects, found.unreachable().objects)
+    }
+
+    /// Returns the refusals.
+    async fn remove(&self, disks: &[DiskId]) -> String {
+        let removal = ChangeDisks { disks: disks.to_vec(), step: DiskStep::Remove, dry_run: false };
+        self.member().change_disks(&removal).await.unwrap().refusals.concat()
+    }
+
     /// Waits until all disks are healthy and hold exactly the shards that are assigned to them.
     async fn expect_settled(&self) {
         until("every shard is in its place", async || {
@@ -89,7 +135,7 @@ impl Fixture {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_could_not_be_rebuilt_rejoins_and_catches_up() {
-    let mut test = Fixture::new().await;
+    let mut test = Fixture::new(None).await;
     let disk = test.disk(2);
     test.cluster.machines[2].kill().await;
     test.declare_dead(disk).await;
@@ -100,24 +146,54 @@ async fn a_disk_that_could_not_be_rebuilt_rejoins_and_catches_up() {
 
 #[tokio::test(start_paused = true)]
 async fn d2_returning_disks_restore_the_shards_that_a_rebuild_gave_up() {
-    let mut test = Fixture::new().await;
-    let dead = [0, 1, 2].map(|node| test.disk(node));
-    for (node, disk) in dead.into_iter().enumerate() {
-        let data = test.cluster.machines[node].node().data().unwrap();
-        data.put_out(disk, "unplugged").await;
-    }
-    for (node, disk) in dead.into_iter().enumerate() {
-        test.declare_dead(disk).await;
-        test.restart(node, &["/new"]).await;
-    }
-    until("all slots have left the dead disks", async || {
-        let map = test.cluster.client().map();
-        map.groups.values().all(|group| !dead.iter().any(|disk| group.names(*disk)))
-    })
-    .await;
+    let mut test = Fixture::new(None).await;
+    test.rebuild_from_nothing().await;
     test.overwrite_some().await;
     for node in 0..3 {
         test.restart(node, &["/disk", "/new"]).await;
     }
     test.expect_settled().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o2_extents_that_a_rebuild_skipped_are_lost_only_when_the_dead_disks_are_removed() {
+    let mut test = Fixture::new(None).await;
+    let dead = test.rebuild_from_nothing().await;
+    assert_eq!(test.lost_and_unreachable().await, (0, 12));
+    assert_eq!(test.remove(&dead[..2]).await, "");
+    assert_eq!(test.lost_and_unreachable().await, (6, 6), "one disk has whole copies");
+    assert_eq!(test.remove(&dead[2..]).await, "");
+    assert_eq!(test.lost_and_unreachable().await, (12, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn o2_returned_disks_stay_until_their_shards_are_salvaged() {
+    let proxy = Arc::<Proxy>::default();
+    let mut test = Fixture::new(Some(&proxy)).await;
+    let dead = test.rebuild_from_nothing().await;
+    // No slot moves back, so only the salvage can copy the shards. It first needs the lists.
+    let pause = ChangePause::Pause { kind: WorkKind::Rebalance, for_seconds: None, all: false };
+    test.member().change_pause(&pause).await.unwrap();
+    proxy
+        .refused
+        .lock()
+        .extend((0..3).map(|node| (node, "Data/ListShards", tonic::Code::Internal)));
+    for (node, disk) in dead.into_iter().enumerate() {
+        test.restart(node, &["/disk", "/new"]).await;
+        let client = test.cluster.client();
+        until("the disk rejoins", async || client.map().is_read(disk)).await;
+        client.root(RootOp::SetDiskState { disk, state: DiskState::Draining }).await.unwrap();
+    }
+    sleep_ms(10_000).await;
+    assert_eq!(test.lost_and_unreachable().await, (0, 12));
+    let refusals = test.remove(&dead).await;
+    assert!(refusals.contains("has returned"), "{refusals}");
+
+    proxy.refused.lock().clear();
+    until("the disks are removed", async || {
+        sleep_ms(1000).await;
+        test.remove(&dead).await.is_empty()
+    })
+    .await;
+    assert_eq!(test.member().audit(Duration::ZERO).await.unwrap().shards.found, 36);
 }

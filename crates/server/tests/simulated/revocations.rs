@@ -2,10 +2,15 @@
 
 use crate::cluster::{GATEWAY, sleep_ms, until};
 use crate::recover::{Store, alone, copy};
+use ashlar_api::Empty;
+use ashlar_api::access::CONFIRM_RESTORE;
+use ashlar_api::iam::{DELETE_KEY, DeleteKey};
 use ashlar_auth::Auth;
 use ashlar_client::Failure;
+use ashlar_host::{Fault, Operation, Trouble};
 use ashlar_s3::access::Identities;
 use ashlar_server::backup::{restore_to, save};
+use ashlar_server::identity::{NodeDir, RootKey};
 use ashlar_server::operator::Member;
 use ashlar_types::access::PublicAccessBlock;
 use ashlar_types::identity::{EntityKind, FIRST_ACCOUNT};
@@ -35,6 +40,10 @@ impl Access {
 
     fn auth(&self) -> Auth {
         self.store.cluster.machines[GATEWAY].node().auth().clone()
+    }
+
+    fn member(&self) -> Member {
+        Member::at(&self.store.cluster.operator, "127.0.0.4:7400", &Security::Plain)
     }
 
     async fn create_key(&mut self) {
@@ -184,6 +193,82 @@ async fn o4_the_newest_root_key_outlasts_the_restore_of_a_backup() {
     access.store.remove(2, &machine.config.meta_dir());
     Box::pin(restore_to(&machine.hardware.boot().0, backup, &machine.config, None)).await.unwrap();
     access.check_once_node_3_has_the_root_key().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o4_a_recovery_that_missed_a_revocation_cannot_be_confirmed_until_it_is_redone() {
+    let mut access = Access::start().await;
+    access.create_key().await;
+    sleep_ms(10_000).await;
+    let epoch = access.store.cluster.client().map().epoch;
+    access.store.cluster.machines[2].stop().await;
+    access.revoke_key().await;
+    assert_eq!(access.store.cluster.client().map_now().await.unwrap().epoch, epoch);
+    access.store.kill(&[0, 1, GATEWAY]).await;
+    for index in [0, 1] {
+        access.store.remove(index, &access.store.cluster.machines[index].config.meta_dir());
+    }
+    access.store.recover(2, alone).await;
+    access.store.boot(&ALL).await;
+    sleep_ms(10_000).await;
+    let refusal = access.member().api().call(&CONFIRM_RESTORE, &Empty {}).await.unwrap_err();
+    assert!(refusal.message.contains("--from-generation 0"), "{refusal}");
+    assert!(access.auth().resolve(&access.revoked[0], None).await.is_err());
+
+    access.store.lose(&[1, 2]).await;
+    let redo = access.store.recover(0, |request| {
+        request.without = vec!["node-2".to_owned(), "node-3".to_owned()];
+        request.from_generation = Some(0);
+    });
+    redo.await;
+    access.store.boot(&ALL).await;
+    sleep_ms(10_000).await;
+    assert!(!access.store.cluster.machines[0].node().remarks().concat().contains("newer metadata"));
+    access.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o4_the_root_key_of_a_backup_overrides_older_key_files() {
+    let mut access = Access::start().await;
+    access.rotate_root_key().await;
+    let (host, backup) = (&access.store.cluster.operator, Path::new("/backup"));
+    Box::pin(save(host, &access.member(), backup)).await.unwrap();
+    copy(&*host.disk, access.store.disk(2), backup);
+    access.store.lose(&[0, 1, 2]).await;
+    let old =
+        RootKey { access_key: access.revoked[0].clone(), secret_key: "revoked secret".to_owned() };
+    for machine in &access.store.cluster.machines {
+        NodeDir::open(&machine.hardware.boot().0, &machine.config.dir)
+            .unwrap()
+            .set_root_key(&old)
+            .unwrap();
+    }
+    let machine = &access.store.cluster.machines[2];
+    Box::pin(restore_to(&machine.hardware.boot().0, backup, &machine.config, None)).await.unwrap();
+    access.store.boot(&ALL).await;
+    access.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn o4_a_retry_is_not_acknowledged_before_the_archive_has_the_change() {
+    let mut access = Access::start().await;
+    access.create_key().await;
+    let disks = || access.store.cluster.machines.iter().map(|one| one.hardware.faulty().unwrap());
+    let full = Trouble::Error(std::io::ErrorKind::StorageFull);
+    disks().for_each(|disk| disk.add(Fault::always(Operation::Write, full).on("/archive/")));
+    let (api, auth) = (access.member().api(), access.auth());
+    let request = DeleteKey { account: None, access_key: access.valid[0].clone() };
+    let master = ashlar_crypto::Key::generate(|bytes| auth.host().random.fill(bytes));
+    for _ in 0..2 {
+        let error = api.call(&DELETE_KEY, &request).await.unwrap_err();
+        assert!(error.status >= 500, "{error}");
+        auth.rotate_master_key(&master, false).await.unwrap_err();
+    }
+    disks().for_each(|disk| disk.heal());
+    until("the key is reported as deleted", async || {
+        api.call(&DELETE_KEY, &request).await.unwrap_err().status == 404
+    })
+    .await;
 }
 
 /// All metadata is lost as soon as the last change returns. Some recoveries redo an earlier one.

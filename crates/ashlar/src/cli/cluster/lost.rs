@@ -22,6 +22,9 @@ pub(super) struct LostArgs {
     /// Only this version.
     #[arg(long, requires = "key")]
     version_id: Option<String>,
+    /// Include versions that are unreadable because of bad sectors on disks that otherwise work.
+    #[arg(long)]
+    unreadable: bool,
     /// Stop after this many versions, and print a token for --after.
     #[arg(long)]
     limit: Option<NonZeroUsize>,
@@ -40,6 +43,7 @@ pub(super) async fn run(host: &Host, ask: &AskArgs, args: LostArgs) -> Result<()
     let (mut request, mut all, mut count) = (SelectLost::default(), LostPage::default(), 0);
     (request.bucket, request.key) = (args.bucket, args.key);
     (request.version_id, request.after) = (args.version_id, args.after);
+    request.unreadable = args.unreadable;
     loop {
         request.limit = Some((limit - count).min(PAGE_VERSIONS_MAX));
         let page = api.call(operation, &request).await?;
@@ -57,7 +61,10 @@ pub(super) async fn run(host: &Host, ask: &AskArgs, args: LostArgs) -> Result<()
         }
     }
     all.next = request.after;
-    print!("{}", if ask.json { as_json(&all)? } else { summary(&all, count, args.accept) });
+    print!(
+        "{}",
+        if ask.json { as_json(&all)? } else { summary(&all, count, args.accept, args.unreadable) }
+    );
     ensure!(
         !args.accept || count > 0 || (all.unreachable == 0 && request.key.is_none()),
         "nothing was accepted, because no selected version is lost"
@@ -66,8 +73,9 @@ pub(super) async fn run(host: &Host, ask: &AskArgs, args: LostArgs) -> Result<()
 }
 
 fn row(version: &LostVersion) -> Vec<String> {
+    let state = if version.unreadable { "unreadable" } else { "lost" };
     vec![
-        if version.accepted { "accepted" } else { "lost" }.to_owned(),
+        if version.accepted { "accepted" } else { state }.to_owned(),
         bytes(version.bytes),
         version.bucket.clone(),
         version.version_id.as_deref().unwrap_or("(history)").to_owned(),
@@ -75,10 +83,11 @@ fn row(version: &LostVersion) -> Vec<String> {
     ]
 }
 
-fn summary(all: &LostPage, count: usize, is_accepted: bool) -> String {
+fn summary(all: &LostPage, count: usize, is_accepted: bool, with_unreadable: bool) -> String {
     let mut text = match (count, is_accepted) {
         (0, _) => "no lost versions found\n".to_owned(),
         (_, true) => format!("accepted the loss of {count} versions\n"),
+        (_, false) if with_unreadable => format!("{count} lost or unreadable versions\n"),
         (_, false) => format!("{count} lost versions\n"),
     };
     if all.unreachable > 0 {

@@ -141,7 +141,7 @@ impl Batch<'_> {
             }
             let shards = self.count_shards(extent);
             margins.add(&self.places, &shards);
-            margins.lost_extents.extend(shards.are_too_few().then_some(extent.id));
+            margins.lost_extents.extend(shards.can_be_given_up().then_some(extent.id));
             if !self.mark_lost(&content.owner, extent).await {
                 self.report.shards.lost -= u64::from(self.disks.lost_of(extent).count());
                 // An extent that only changed still limits the fault tolerance.
@@ -172,6 +172,11 @@ impl Batch<'_> {
     async fn mark_lost(&self, owner: &ExtentOwner, extent: &Extent) -> bool {
         let slots = self.disks.lost_of(extent);
         if slots.is_empty() {
+            return true;
+        }
+        let shards = self.disks.shards_of(extent);
+        if shards.skipped > 0 && shards.present.len() < shards.needed && !shards.are_too_few() {
+            // Repair cannot rebuild them now, and readers would ignore a salvaged shard that is recorded as missing.
             return true;
         }
         if matches!(owner, ExtentOwner::Version { .. }) && bug!("loss-of-a-version-not-told") {
@@ -216,7 +221,7 @@ impl Batch<'_> {
             for extent in &part.extents {
                 let shards = self.disks.shards_of(extent);
                 margins.add(&self.places, &shards);
-                margins.lost_extents.extend(shards.are_too_few().then_some(extent.id));
+                margins.lost_extents.extend(shards.can_be_given_up().then_some(extent.id));
                 if shards.are_too_few() && !self.mark_lost(&part.owner, extent).await {
                     margins.end();
                 }

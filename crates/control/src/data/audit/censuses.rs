@@ -45,6 +45,9 @@ impl Censuses {
                 return Ok(CensusReply::Busy);
             }
             CensusStep::Close => drop(self.0.lock().remove(&key)),
+            CensusStep::Salvaging => {
+                return Ok(CensusReply::Salvaging(data.is_salvaging(disk).await));
+            }
             _ => {}
         }
         let entry = self.0.lock().get(&key).cloned();
@@ -112,7 +115,7 @@ fn apply(
             let (shards, next) = census.unmarked(data, after)?;
             CensusReply::Unmarked { token, shards, next }
         }
-        CensusStep::Close => CensusReply::NotOpen,
+        CensusStep::Close | CensusStep::Salvaging => CensusReply::NotOpen,
         CensusStep::Corrupt(shards) => CensusReply::Corrupt(census.corrupt(data, shards)?),
     })
 }

@@ -111,7 +111,7 @@ impl DiskStates {
 }
 
 /// Whether more disks of `group` are dead than it tolerates. Only `ashlar disk lose --accept` causes that.
-pub(super) fn is_given_up(map: &ClusterMap, group: &PlacementGroup) -> bool {
+fn is_given_up(map: &ClusterMap, group: &PlacementGroup) -> bool {
     group.homes.iter().filter(|&&disk| map.is_read(disk)).count() < usize::from(group.profile.data)
 }
 

@@ -1,11 +1,10 @@
 //! The state of the shards that one batch refers to.
 
-use super::disk_states::is_given_up;
 use super::durability::Shards;
 use super::protocol::{Peers, ScanRequest, Token};
 use super::remote_disk::RemoteDisk;
 use ashlar_node::ShardId;
-use ashlar_types::{ClusterMap, DiskId, Extent, PgId, Slot, SlotSet};
+use ashlar_types::{ClusterMap, DiskId, DiskState, Extent, PgId, Slot, SlotSet};
 use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +15,7 @@ const DISKS_AT_ONCE: usize = 32;
 pub(super) enum Standing {
     /// It is there.
     Present(DiskId),
-    /// Its record says that it is missing, its disk was given up, or its group was removed.
+    /// Its record says that it is missing, or its group was removed.
     Missing,
     /// Its disk is dead, but may return.
     OnDeadDisk,
@@ -45,6 +44,8 @@ pub(super) struct Disks<'a> {
     answered: BTreeSet<DiskId>,
     /// Disks whose nodes report them as failed.
     unreliable: BTreeSet<DiskId>,
+    /// The number of dead and returned disks, each of which may have a shard that a rebuild skipped.
+    former_disks: usize,
     /// The shards that are not intact.
     faults: Faults,
     /// Every disk that the batch refers to, and the census that took its marks.
@@ -57,6 +58,50 @@ type Faults = BTreeMap<ShardId, Standing>;
 impl<'a> Disks<'a> {
     /// Marks and checks the shards of `extents`.
     pub(super) async fn check(
+        peers: &Peers,
+        map: &'a ClusterMap,
+        request: &ScanRequest,
+        extents: &[&Extent],
+    ) -> Self {
+        let mut disks = Self::check_assigned(peers, map, request, extents).await;
+        let looks_lost = |extent: &&Extent| {
+            !disks.lost_of(extent).is_empty() && disks.shards_of(extent).is_lost()
+        };
+        let doubtful: Vec<_> = extents.iter().copied().filter(looks_lost).collect();
+        if !doubtful.is_empty() {
+            Box::pin(disks.allow_for_salvage(peers, request, &doubtful)).await;
+        }
+        disks
+    }
+
+    async fn allow_for_salvage(
+        &mut self,
+        peers: &Peers,
+        request: &ScanRequest,
+        extents: &[&Extent],
+    ) {
+        let (map, mut queries) = (self.map, Vec::new());
+        for &disk in map.disks.keys() {
+            if map.is_read(disk) && !request.silent.contains(&disk) {
+                queries.push(RemoteDisk { peers, map, audit: request.audit, disk }.is_salvaging());
+            }
+        }
+        let mut queries = futures::stream::iter(queries).buffer_unordered(DISKS_AT_ONCE);
+        while let Some(is_salvaging) = queries.next().await {
+            self.former_disks += usize::from(is_salvaging);
+        }
+        // A salvage may have ended since the first check.
+        let again = Self::check_assigned(peers, map, request, extents).await;
+        for extent in extents {
+            for slot in extent.profile.slots() {
+                if matches!(again.standing(extent, slot), Standing::Present(_)) {
+                    self.faults.remove(&(extent.id, slot));
+                }
+            }
+        }
+    }
+
+    async fn check_assigned(
         peers: &Peers,
         map: &'a ClusterMap,
         request: &ScanRequest,
@@ -98,6 +143,7 @@ impl<'a> Disks<'a> {
             map,
             answered: BTreeSet::new(),
             unreliable: BTreeSet::new(),
+            former_disks: map.disks.values().filter(|disk| disk.state == DiskState::Dead).count(),
             faults: Faults::new(),
             marked: BTreeMap::new(),
             failed: BTreeMap::new(),
@@ -110,11 +156,12 @@ impl<'a> Disks<'a> {
         for slot in extent.profile.slots() {
             match self.standing(extent, slot) {
                 Standing::Present(disk) => shards.present.push(disk),
-                Standing::OnDeadDisk
-                | Standing::OnFailedDisk
-                | Standing::Unreadable
-                | Standing::Unknown => shards.unknown += 1,
-                Standing::Missing | Standing::Corrupt | Standing::Lost => {}
+                Standing::OnDeadDisk | Standing::OnFailedDisk | Standing::Unknown => {
+                    shards.unknown += 1
+                }
+                Standing::Unreadable => shards.unreadable += 1,
+                Standing::Lost => shards.skipped = self.former_disks.min(shards.skipped + 1),
+                Standing::Missing | Standing::Corrupt => {}
             }
         }
         shards
@@ -138,11 +185,7 @@ impl<'a> Disks<'a> {
         if !self.map.is_read(home) {
             // what was computed anew by now, or written since it moves, is at its next home alone
             let is_coming = group.target(slot).is_some_and(|to| self.map.is_read(to));
-            return match (is_coming, is_given_up(self.map, group)) {
-                (true, _) => Standing::Unknown,
-                (false, true) => Standing::Missing,
-                (false, false) => Standing::OnDeadDisk,
-            };
+            return if is_coming { Standing::Unknown } else { Standing::OnDeadDisk };
         }
         if !self.answered.contains(&home) {
             return Standing::Unknown;
@@ -197,7 +240,7 @@ mod tests {
     use super::*;
     use crate::data::audit::durability::{ObjectMargins, Places};
     use crate::fixture::{put_group, set, two_disk_nodes};
-    use ashlar_types::{DiskState, Epoch, ExtentId, Ownership, PlacementGroup, Profile, SessionId};
+    use ashlar_types::{Epoch, ExtentId, Ownership, PlacementGroup, Profile, SessionId};
 
     fn extent(pg: PgId, profile: Profile) -> Extent {
         Extent {
@@ -233,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_on_a_dead_disk_is_not_lost_unless_the_group_was_given_up() {
+    fn a_shard_on_a_dead_disk_is_not_lost() {
         let mut map = two_disk_nodes(&["a", "b", "c"]);
         put_group(&mut map, Profile::RS_2_1, &[10, 20, 30]);
         let missing = [Slot(2)].into_iter().collect();
@@ -241,7 +284,7 @@ mod tests {
         set(&mut map, 10, DiskState::Dead);
         assert!(!is_lost(&map, &degraded));
         set(&mut map, 20, DiskState::Dead);
-        assert!(is_lost(&map, &degraded));
+        assert!(!is_lost(&map, &degraded));
     }
 
     /// A disk is lost, and while its slot is computed elsewhere another one.
@@ -255,6 +298,6 @@ mod tests {
         set(&mut map, 20, DiskState::Dead);
         assert!(!is_lost(&map, &extent(id, profile)), "one shard is there, and one may be");
         set(&mut map, 40, DiskState::Dead);
-        assert!(is_lost(&map, &extent(id, profile)));
+        assert!(!is_lost(&map, &extent(id, profile)), "the dead disks may return");
     }
 }

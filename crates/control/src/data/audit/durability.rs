@@ -209,7 +209,7 @@ pub(super) struct ObjectMargins {
     without: BTreeMap<NodeId, i16>,
     /// An extent of it is gone for good: with all that may still turn up fewer than k shards.
     lost: bool,
-    /// The extents that are gone for good.
+    /// The extents whose loss an operator can accept.
     pub(super) lost_extents: Vec<ExtentId>,
     /// It was deleted or overwritten while its shards were asked for.
     has_ended: bool,
@@ -222,14 +222,28 @@ pub(super) struct Shards {
     pub(super) present: Vec<DiskId>,
     /// How many may be there: their disks are offline, have failed, or are being changed.
     pub(super) unknown: usize,
+    /// How many return read errors on disks that otherwise work.
+    pub(super) unreadable: usize,
+    /// How many of the absent ones a dead or returned disk may have, because a rebuild skipped them.
+    pub(super) skipped: usize,
     /// How many are enough.
     pub(super) needed: usize,
 }
 
 impl Shards {
-    /// Whether there are too few for good, whatever may turn up.
+    /// Whether the assigned disks have too few, even if all of them work again.
     pub(super) fn are_too_few(&self) -> bool {
-        self.present.len() + self.unknown < self.needed
+        self.present.len() + self.unknown + self.unreadable < self.needed
+    }
+
+    /// Whether no returning disk can bring the extent back (O2).
+    pub(super) fn is_lost(&self) -> bool {
+        self.present.len() + self.unknown + self.skipped + self.unreadable < self.needed
+    }
+
+    /// Whether it is lost if the read errors are permanent, which only the operator can decide.
+    pub(super) fn can_be_given_up(&self) -> bool {
+        self.present.len() + self.unknown + self.skipped < self.needed
     }
 }
 
@@ -258,7 +272,7 @@ impl ObjectMargins {
 
     pub(super) fn add(&mut self, places: &Places<'_>, shards: &Shards) {
         self.now = self.now.least(places.margins(&shards.present, shards.needed));
-        self.lost |= shards.are_too_few();
+        self.lost |= shards.is_lost();
         let nodes: BTreeSet<NodeId> =
             shards.present.iter().filter_map(|&disk| places.node(disk)).collect();
         for node in nodes {
@@ -372,7 +386,7 @@ mod tests {
     }
 
     fn shards(disks: &[u128], needed: usize) -> Shards {
-        Shards { present: disks.iter().copied().map(DiskId).collect(), unknown: 0, needed }
+        Shards { present: disks.iter().copied().map(DiskId).collect(), needed, ..Shards::default() }
     }
 
     fn quorum(voters: &[u64], alive: &BTreeSet<NodeId>) -> [Quorum; 1] {

@@ -213,6 +213,9 @@ impl<'a> Liveness<'a> {
         let disks: Vec<_> = self.map.disks.keys().filter(|&&id| self.map.is_read(id)).collect();
         (zones, disks, &self.devices, &self.nodes, &self.disks, BTreeSet::from_iter(&quorums))
             .hash(&mut hasher);
+        // The removal of a dead disk turns unreachable objects into lost ones.
+        let is_dead = |disk: &&ashlar_types::Disk| disk.state == ashlar_types::DiskState::Dead;
+        self.map.disks.values().filter(is_dead).for_each(|disk| disk.id.hash(&mut hasher));
         self.spare_copies.hash(&mut hasher);
         if placement {
             (self.map.epoch.0, quorums, &self.damaged).hash(&mut hasher);

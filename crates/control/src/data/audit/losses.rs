@@ -40,7 +40,7 @@ impl LossPosition {
     }
 }
 
-/// An object version that no returning disk can bring back.
+/// An object version that no returning disk can bring back, unless it is only unreadable.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Loss {
@@ -52,6 +52,8 @@ pub struct Loss {
     pub bytes: u64,
     /// One of its lost extents. Accepting that loss accepts the loss of the version.
     pub extent: ExtentId,
+    /// Whether it would be readable if the read errors of working disks ended.
+    pub is_only_unreadable: bool,
     /// Whether an operator has accepted the loss.
     pub is_accepted: bool,
 }
@@ -103,7 +105,8 @@ pub(super) async fn list(
                 continue;
             };
             last = Some((at.clone(), object));
-            page.losses.push(Loss { at, object, bytes, extent, is_accepted });
+            let is_only_unreadable = !one.margins.is_lost();
+            page.losses.push(Loss { at, object, bytes, extent, is_only_unreadable, is_accepted });
             if page.losses.len() >= limit {
                 page.next = Some(LossPosition { audit, cursor: starts[one.page].clone(), last });
                 return Ok(page);

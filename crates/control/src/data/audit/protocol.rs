@@ -76,6 +76,8 @@ pub(super) enum CensusStep {
     Close,
     /// Selects the damaged shards whose content is known to be wrong. Older releases reject it.
     Corrupt(Vec<ShardId>),
+    /// Asks whether the disk has returned and its salvage is unfinished. Needs no census. Older releases reject it.
+    Salvaging,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,6 +98,7 @@ pub(super) enum CensusReply {
         next: Option<ShardId>,
     },
     Corrupt(Vec<ShardId>),
+    Salvaging(bool),
 }
 
 macro_rules! messages {

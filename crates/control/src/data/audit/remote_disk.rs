@@ -94,6 +94,11 @@ impl RemoteDisk<'_> {
         }
     }
 
+    /// Whether the disk confirms that it has returned, and may have shards that a rebuild skipped.
+    pub(super) async fn is_salvaging(self) -> bool {
+        matches!(self.census(CensusStep::Salvaging).await, Ok(Some(CensusReply::Salvaging(true))))
+    }
+
     /// Whether the disk holds each shard now. `None`: its node has another epoch of the group.
     pub(super) async fn holds(
         self,

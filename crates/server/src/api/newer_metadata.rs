@@ -1,0 +1,120 @@
+//! Reports a disk that returns after a recovery and shows that the recovery used outdated metadata.
+//!
+//! The evidence is a copy of the cluster map, or an archive of the root, that is ahead of the recovery's source.
+
+use crate::api::all_nodes::ask_all;
+use crate::api::services::{Routes, Services};
+use crate::member::kept_map;
+use crate::periodic::next_round;
+use crate::recover::source_index;
+use ashlar_api::status::NODE_HEALTH;
+use ashlar_api::{ApiError, Empty, Operation, Scope, action};
+use ashlar_host::Disk;
+use ashlar_meta::archive::root_ends;
+use ashlar_node::DataNode;
+use ashlar_types::holds::Holds;
+use ashlar_types::{ClusterMap, Epoch, LOST};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const SOURCES: Operation<Empty, Vec<u64>> = Operation::get(
+    "/cluster/recovery/sources",
+    action::BACKUP,
+    Scope::Cluster,
+    "List the root log indices from which recoveries started on the node that receives the request",
+);
+const SUBJECT: &str = "newer metadata";
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(&SOURCES, |services, _, _| async move {
+        let stores = services.data.as_ref().map(|data| data.stores()).unwrap_or_default();
+        let (disk, mut dirs) = (services.host.disk.clone(), vec![services.config.dir.clone()]);
+        dirs.extend(stores.values().filter(|it| !it.is_silent()).map(|it| it.dir().to_owned()));
+        Ok(services.host.tasks.run_blocking(move || source_index::read(&*disk, &dirs)).await)
+    });
+}
+
+/// Fails if a node reports newer metadata, in which keys may be revoked that the cluster has (O4).
+pub(super) async fn check_none(services: &Services) -> Result<(), ApiError> {
+    let replies = ask_all(services, &services.client.map(), &NODE_HEALTH).await;
+    let mut remarks = replies.into_iter().flatten().flat_map(|health| health.remarks);
+    remarks.find(|remark| remark.starts_with(SUBJECT)).map_or(Ok(()), |remark| {
+        Err(ApiError::conflict(format!(
+            "{remark}; to give it up instead, first run `ashlar cluster snapshot release --recovery`"
+        )))
+    })
+}
+
+/// Keeps the report current until the recovery is redone or its hold is released.
+pub(crate) async fn watch(services: Arc<Services>, data: Arc<DataNode>) {
+    let Services { host, client, readiness, .. } = &*services;
+    let (mut checked, mut by_disk, mut sources) = (None, BTreeMap::new(), BTreeSet::new());
+    while next_round(host, CHECK_EVERY).await {
+        let (map, stores) = (client.map(), data.stores());
+        let (current, state) = (ClusterMap::restorations_at(map.epoch), (map.epoch, stores.len()));
+        if current == 0 || checked == Some(state) {
+            continue;
+        }
+        let Ok(holds) = Box::pin(client.holds()).await else { continue };
+        if holds.recovery().is_none() {
+            readiness.remark(SUBJECT, None);
+            checked = Some(state);
+            continue;
+        }
+        for (&id, store) in &*stores {
+            if !store.is_silent() && !by_disk.contains_key(&id) {
+                let (disk, dir) = (host.disk.clone(), store.dir().to_owned());
+                let read = move || Evidence::read(&*disk, &dir, current);
+                by_disk.insert(id, host.tasks.run_blocking(read).await);
+            }
+        }
+        let replies = ask_all(&services, &map, &SOURCES).await;
+        let is_complete = replies.iter().all(Result::is_ok);
+        sources.extend(replies.into_iter().flatten().flatten());
+        let missed = by_disk.values().find_map(|found| found.missed_generation(&holds, &sources));
+        checked = (is_complete && missed.is_none()).then_some(state);
+        let remark = missed.map(|generation| {
+            format!("a disk has newer metadata than the recovery or restore used, so objects may be missing and revoked keys may work; `ashlar recover --from-generation {generation}` returns to it, and discards the writes since")
+        });
+        readiness.remark(SUBJECT, remark);
+    }
+}
+
+/// How far one disk has followed the earlier restore generations.
+struct Evidence {
+    map_epochs: Vec<Epoch>,
+    root_indices: Vec<u64>,
+}
+
+impl Evidence {
+    fn read(disk: &(dyn Disk + 'static), dir: &Path, current: u64) -> Self {
+        let paths = (0..current).map(|generation| dir.join(format!("cluster-map-{generation}")));
+        let maps = paths.filter_map(|path| kept_map::read(disk, &path).ok());
+        Self {
+            map_epochs: maps.map(|map| map.epoch).collect(),
+            root_indices: root_ends(disk, dir, current),
+        }
+    }
+
+    /// A generation that ended with the restore of a backup has no source: its later changes were discarded on purpose.
+    fn missed_generation(&self, holds: &Holds, sources: &BTreeSet<u64>) -> Option<u64> {
+        let is_ahead = |&index: &u64| {
+            sources
+                .iter()
+                .rfind(|&&used| used / LOST == index / LOST)
+                .is_some_and(|&used| used < index)
+        };
+        let maps = self.map_epochs.iter().copied().filter(|&epoch| was_missed(holds, epoch));
+        let roots = self.root_indices.iter().copied().filter(is_ahead).map(|index| index / LOST);
+        maps.map(ClusterMap::restorations_at).chain(roots).find(|&one| holds.covers_generation(one))
+    }
+}
+
+/// Whether the cluster continues from the generation of `epoch`, but from an earlier map.
+fn was_missed(holds: &Holds, epoch: Epoch) -> bool {
+    let first = Epoch(ClusterMap::restorations_at(epoch) * LOST + 1);
+    holds.placement_descends_from(first) && !holds.placement_descends_from(epoch)
+}
