@@ -24,3 +24,4 @@ mod settings;
 mod site;
 mod snapshots;
 mod versions;
+mod write_time;

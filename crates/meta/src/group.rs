@@ -666,8 +666,13 @@ async fn confirm_reads<F: Future<Output = Result<u64, NotDone>>>(
 
 async fn confirm(raft: Raft, policy: ReadPolicy) -> Result<u64, NotDone> {
     let node = NodeId(*raft.node_id());
-    match raft.ensure_linearizable(policy).await {
-        Ok(read) => Ok(read.log_id().index),
+    let confirmed = if bug!("read-before-apply") {
+        raft.get_read_linearizer(policy).await.map(|_| 0)
+    } else {
+        raft.ensure_linearizable(policy).await.map(|read| read.log_id().index)
+    };
+    match confirmed {
+        Ok(index) => Ok(index),
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
             Err(forward(node, to.leader_id, to.reason))
         }

@@ -542,7 +542,18 @@ impl Nemesis {
         let odds = &self.world.hardware(index).odds;
         let (at, before) = (self.recorder.now_us(), odds.taken());
         odds.set(Some(self.dice.u64()));
-        self.rest(1_000, 8_000).await;
+        // The first scheduled audit starts after the faults have ended, so its turns need audits on request.
+        let audits = async {
+            loop {
+                crate::invariants::d4::audited(&self.world, index).await;
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.rest(1_000, 8_000) => {}
+            () = audits => {}
+        }
         odds.set(None);
         if odds.taken() == before {
             self.recorder.missed(strike, "none came");

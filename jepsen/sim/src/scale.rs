@@ -24,8 +24,8 @@ const RANGE_MESSAGES_MAX: f64 = 65.0;
 const QUIET_AFTER: Duration = Duration::from_secs(6);
 /// Every node polls the root within this time.
 const PROPAGATION: Duration = Duration::from_secs(2);
-/// Allows for two direct attempts before the relay.
-const RELAYED_READ_MAX: Duration = Duration::from_millis(2500);
+/// The limit on a stall in any partition.
+const RELAYED_READ_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(clap::Args)]
 pub(crate) struct ScaleArgs {

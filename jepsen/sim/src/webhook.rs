@@ -88,14 +88,14 @@ impl State {
         let id = request.headers().get("webhook-id").context("no id")?.as_bytes().to_vec();
         let body = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
         tokio::time::sleep(self.dice.millis(0, 30)).await;
-        let fate = self.dice.index(1000);
-        let is_stored = fate >= 20 && self.received.lock().is_open;
+        let fate = self.dice.index(200);
+        let is_stored = fate >= 10 && self.received.lock().is_open;
         if is_stored {
             self.store(id, body).expect("the message is valid");
         }
         match fate {
-            20 => tokio::time::sleep(Duration::from_secs(11)).await,
-            21..40 => bail!("the connection closes before the response"),
+            10 => tokio::time::sleep(Duration::from_secs(11)).await,
+            11..20 => bail!("the connection closes before the response"),
             _ => {}
         }
         Ok(Response::builder().status(if is_stored { 204 } else { 503 }).body(Empty::new())?)

@@ -24,7 +24,7 @@ use super::probes::ANSWER_WITHIN;
 use crate::Failure;
 use ashlar_host::Monotonic;
 use ashlar_types::{
-    Epoch, KNOWN_VERSIONS, KeyPoint, NodeId, RangeDescriptor, RangeId, RootAnswer, RootQuery,
+    Epoch, KNOWN_VERSIONS, KeyPoint, NodeId, RangeDescriptor, RangeId, RootAnswer, RootQuery, bug,
     decode, encode,
 };
 use ashlar_wire::proto::metadata_client::MetadataClient;
@@ -259,6 +259,9 @@ impl Inner {
                         tracing::debug!(why, "resending a command whose outcome is unknown");
                         attempt.first_doubt = Some(why.clone());
                     }
+                    let (node, waited) = (self.config.node, self.host.clock.now() - attempt.began);
+                    let id = range.as_ref().map_or(RangeId::ROOT, |range| range.id);
+                    tracing::trace!(%node, range = %id, ?verb, ?waited, why, "retrying a call");
                     reason = why;
                     if range.as_deref().is_some_and(|range| attempt.in_vain > range.voters.len()) {
                         attempt.in_vain = 0;
@@ -316,8 +319,7 @@ impl Inner {
             known_replicas: attempt.known_replicas.clone(),
         };
         let sent = self.host.clock.now();
-        let patience = self.try_patience(verb, attempt).min(attempt.deadline - sent);
-        let answer = self.await_answer(range, &route, verb, request, patience).await;
+        let answer = self.await_answer(range, &route, verb, request, attempt).await;
         let answer = answer.filter(|_| !self.host.random.rarely("answer-lost"));
         attempt.has_relay_failed = route.through.is_some() && !matches!(answer, Some(Ok(_)));
         if route.through.is_some() {
@@ -454,10 +456,11 @@ impl Inner {
         route: &Route,
         verb: Verb,
         request: MetadataRequest,
-        patience: Duration,
+        attempt: &Attempt,
     ) -> Option<Result<MetadataReply, tonic::Status>> {
         let (clock, silence, address) = (&self.host.clock, &self.silence, &route.address);
         let sent = clock.now();
+        let patience = self.try_patience(verb, attempt).min(attempt.deadline - sent);
         // on the heap: nearly every future of a client has one of these in it
         let mut sending = Box::pin(self.send(route, verb, request));
         if route.through.is_some() {
@@ -471,10 +474,15 @@ impl Inner {
         }
         let was_reachable = !self.probes.is_unreachable(address, sent);
         let (mut listening, mut probe_at) = (sent, Some(sent + PROBE_AFTER));
-        let mut probe_due: Option<Monotonic> = None;
+        let (mut probe_due, mut quiet_from) = (None, sent + ANSWER_WITHIN);
+        // The try that timed out may have probed the voters of an outdated directory, or none.
+        if attempt.late > 0 && range.is_some() && !self.probes.is_recent(address, sent) {
+            self.probe(self.candidates(range));
+            (probe_due, quiet_from) = (Some(clock.now() + ANSWER_WITHIN), sent);
+        }
         loop {
             let look_at = silence.silent_from(address, listening).min(sent + patience);
-            let look_at = probe_at.or(probe_due).map_or(look_at, |at| at.min(look_at));
+            let look_at = probe_due.or(probe_at).map_or(look_at, |at| at.min(look_at));
             tokio::select! {
                 biased;
                 answer = &mut sending => return Some(answer),
@@ -489,9 +497,9 @@ impl Inner {
             if probe_due.take_if(|at| now >= *at).is_some()
                 && was_reachable
                 && listening == sent
-                && !silence.has_answered_since(address, sent + ANSWER_WITHIN)
+                && !silence.has_answered_since(address, quiet_from)
                 && self.probes.is_unreachable(address, now)
-                && self.candidates(range).iter().any(|other| self.is_reachable(other, now))
+                && self.has_other_route(range, now)
             {
                 return None;
             }
@@ -511,19 +519,32 @@ impl Inner {
         }
     }
 
+    fn has_other_route(&self, range: Option<&RangeDescriptor>, now: Monotonic) -> bool {
+        self.candidates(range).iter().any(|other| self.is_reachable(other, now))
+            || (range.is_some() && self.reachable_relay().is_some())
+    }
+
     async fn send(
         &self,
         Route { address, unreachable, through }: &Route,
         verb: Verb,
         request: MetadataRequest,
     ) -> Result<MetadataReply, tonic::Status> {
+        let (sent, is_root) = (self.host.clock.now(), RangeId(request.range) == RangeId::ROOT);
+        // A node that receives nothing still ends held polls of the root, and refuses the calls that it had accepted. Such
+        // answers show only that it was reachable when they were requested.
+        let note_heard = |reply: &MetadataReply| {
+            let is_progress = !is_root && matches!(reply.result, Some(Reply::Body(_)));
+            let is_current = is_progress || bug!("late-answer-hides-partition");
+            self.silence.heard(address, if is_current { self.host.clock.now() } else { sent });
+        };
         let node = self.dialer.local(address);
         let local = node.as_ref().and_then(|node| node.metadata_for(&request));
         if local.is_none()
             && unreachable.is_empty()
             && let Some(reply) = self.send_streamed(address, verb, &request).await
         {
-            return reply.inspect(|_| self.silence.heard(address, self.host.clock.now()));
+            return reply.inspect(note_heard);
         }
         let remote = || {
             let channel = match through {
@@ -544,8 +565,8 @@ impl Inner {
             (Verb::Execute, None) => remote().execute(request).await,
             (Verb::Query, None) => remote().query(request).await,
         };
-        if reply.is_ok() && through.is_none() {
-            self.silence.heard(address, self.host.clock.now());
+        if let (Ok(reply), None) = (&reply, through) {
+            note_heard(reply.get_ref());
         }
         reply.map(tonic::Response::into_inner)
     }

@@ -26,6 +26,10 @@ impl Inner {
         if 2 * unreachable < voters || (unreachable < voters && !is_late) {
             return None;
         }
+        self.reachable_relay()
+    }
+
+    pub(super) fn reachable_relay(&self) -> Option<String> {
         let relay = (*self.fallback_relay.lock())?;
         self.node_address(relay).filter(|relay| self.is_reachable(relay, self.host.clock.now()))
     }

@@ -93,6 +93,8 @@ pub(crate) struct Inner {
     /// A lower bound on the apply versions that the cluster uses.
     pub(crate) versions_seen: Mutex<ApplyVersions>,
     pub(crate) majority_clock_ms: AtomicU64,
+    /// Set while this node's clock is known to be ahead: a moment, and an upper bound of the median clock at that moment.
+    pub(crate) clock_limit: Mutex<Option<(Monotonic, u64)>>,
     map_wanted: Notify,
     pub(crate) map_epoch: watch::Sender<u64>,
     session: AsyncMutex<Option<Arc<Session>>>,
@@ -147,6 +149,7 @@ impl Inner {
             archive_flush: std::sync::OnceLock::new(),
             versions_seen: Mutex::new(ApplyVersions::FIRST),
             majority_clock_ms: AtomicU64::new(0),
+            clock_limit: Mutex::default(),
             map_wanted: Notify::new(),
             map_epoch: watch::Sender::new(0),
             session: AsyncMutex::default(),

@@ -49,6 +49,11 @@ impl Probes {
         }
     }
 
+    /// Whether the address has a probe whose result is still used.
+    pub(super) fn is_recent(&self, address: &str, now: Monotonic) -> bool {
+        self.0.lock().get(address).is_some_and(|probe| now - probe.sent < VALID_FOR)
+    }
+
     /// Whether a probe that was sent by `then` is still unanswered.
     pub(crate) fn was_pending(&self, address: &str, then: Monotonic) -> bool {
         let since = self.0.lock().get(address).and_then(|probe| probe.unanswered_since);

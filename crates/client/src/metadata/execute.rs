@@ -282,8 +282,11 @@ impl Client {
         &self,
         ticket: Option<Ticket>,
         at: &KeyPoint,
-        op: RangeOp,
+        mut op: RangeOp,
     ) -> Result<Applied, Failure> {
+        if let RangeOp::Attributed(requester, _) = &mut op {
+            requester.time_ms = self.limit_time_ms(requester.time_ms);
+        }
         let (op, requester) = match op {
             RangeOp::Attributed(requester, op)
                 if !self.0.feeds.attributed.contains(at.bucket, self.0.host.clock.now()) =>

@@ -178,6 +178,23 @@ impl Client {
         Ok(count)
     }
 
+    /// Frees the next removed versions whatever their dates, and returns them. It frees nothing, and returns an empty last page,
+    /// unless the history is still off at `revision`.
+    pub async fn discard_history(
+        &self,
+        bucket: &Bucket,
+        revision: u64,
+        from: HiddenId,
+    ) -> Result<PrunablePage, Failure> {
+        let page = self.prunable(bucket.row.bucket, None, from, false).await?;
+        // Read after the page: a window or snapshot that starts later needs none of these versions.
+        let now = self.history(bucket).await?;
+        if now.revision != revision || now.mode() != Mode::Off || now.running_restore().is_some() {
+            return Ok(PrunablePage::default());
+        }
+        self.free_page(bucket.row.bucket, None, page).await
+    }
+
     /// Without a retention it covers only the key of `from`.
     async fn prune_page(
         &self,
@@ -185,25 +202,38 @@ impl Client {
         retention: Option<&Retention>,
         from: HiddenId,
     ) -> Result<PrunablePage, Failure> {
-        let (at, is_one_key) = (KeyPoint::new(bucket, &from.key[..]), retention.is_none());
+        let page = self.prunable(bucket, retention, from, retention.is_none()).await?;
+        self.free_page(bucket, retention, page).await
+    }
+
+    async fn prunable(
+        &self,
+        bucket: BucketId,
+        retention: Option<&Retention>,
+        from: HiddenId,
+        is_one_key: bool,
+    ) -> Result<PrunablePage, Failure> {
+        let at = KeyPoint::new(bucket, &from.key[..]);
         let query =
             HistoryQuery::Prunable { bucket, retention: retention.cloned(), from, is_one_key };
-        let RangeAnswer::History(HistoryAnswer::Prunable(page)) =
-            self.query(&at, RangeQuery::History(query)).await?
-        else {
-            return Err(Failure::other_answer("a list of removed versions"));
-        };
+        match self.query(&at, RangeQuery::History(query)).await? {
+            RangeAnswer::History(HistoryAnswer::Prunable(page)) => Ok(page),
+            _ => Err(Failure::other_answer("a list of removed versions")),
+        }
+    }
+
+    async fn free_page(
+        &self,
+        bucket: BucketId,
+        retention: Option<&Retention>,
+        page: PrunablePage,
+    ) -> Result<PrunablePage, Failure> {
         if let Some(first) = page.versions.first() {
             let op = HistoryOp::Prune(retention.cloned(), page.versions.clone());
             let at = KeyPoint::new(bucket, &first.key[..]);
             self.0.execute_duty(&at, RangeOp::History(bucket, op)).await?;
         }
         Ok(page)
-    }
-
-    /// The time with which this node dates a change: its clock, unless that is behind most others.
-    pub fn write_time_ms(&self) -> u64 {
-        self.0.host.clock.wall_ms().max(self.majority_clock_ms())
     }
 }
 

@@ -37,17 +37,17 @@ impl Silence {
         nodes.get(address).copied().unwrap_or_default()
     }
 
-    fn set(&self, address: &str, heard: Heard) {
+    fn update(&self, address: &str, change: impl FnOnce(Heard) -> Heard) {
         let mut nodes = self.nodes.lock();
         match nodes.get_mut(address) {
-            Some(known) => *known = heard,
-            None => drop(nodes.insert(address.to_owned(), heard)),
+            Some(known) => *known = change(*known),
+            None => drop(nodes.insert(address.to_owned(), change(Heard::default()))),
         }
     }
 
-    /// The node has answered something.
-    pub(crate) fn heard(&self, address: &str, now: Monotonic) {
-        self.set(address, Heard { last: Some(now), silent_until: None });
+    /// An answer shows that the node was serving calls `at` this time.
+    pub(crate) fn heard(&self, address: &str, at: Monotonic) {
+        self.update(address, |heard| Heard { last: heard.last.max(Some(at)), silent_until: None });
     }
 
     pub(crate) fn has_answered_since(&self, address: &str, then: Monotonic) -> bool {
@@ -66,8 +66,7 @@ impl Silence {
         }
         metrics::counter!("ashlar_client_silent_nodes_total").increment(1);
         tracing::info!(address, "a metadata node is not responding; trying other nodes");
-        let heard = Heard { silent_until: Some(now + BELIEVED_FOR), ..self.get(address) };
-        self.set(address, heard);
+        self.update(address, |heard| Heard { silent_until: Some(now + BELIEVED_FOR), ..heard });
         self.noticed.notify_waiters();
         true
     }

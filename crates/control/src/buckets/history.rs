@@ -7,7 +7,7 @@ use crate::worker::work::Work;
 use anyhow::{Result, bail, ensure};
 use ashlar_auth::Auth;
 use ashlar_host::Monotonic;
-use ashlar_types::history::{HiddenId, History, HistoryAnswer, HistoryQuery, RangeHistory};
+use ashlar_types::history::{HiddenId, History, HistoryAnswer, HistoryQuery, Mode, RangeHistory};
 use ashlar_types::{
     Bucket, BucketId, BucketSetting, KeyPoint, RangeAnswer, RangeId, RangeQuery, SettingKind,
     WorkKind,
@@ -39,6 +39,8 @@ struct Seen {
     scan: Option<(Rules, Monotonic)>,
     /// A setting that lacks snapshots which the last scan kept, and when it was seen.
     delayed: Option<(History, Monotonic)>,
+    /// The latest revision of the setting, and when it was first seen.
+    revision: Option<(u64, Monotonic)>,
 }
 
 /// What can make a version unnecessary, apart from time.
@@ -55,6 +57,13 @@ fn rules(history: &History) -> Rules {
 }
 
 impl Seen {
+    /// Whether the history has been off for so long that no recovery turns it on again.
+    fn has_ended(&mut self, history: &History, now: Monotonic) -> bool {
+        self.revision.take_if(|(revision, _)| *revision != history.revision);
+        let (_, since) = *self.revision.get_or_insert((history.revision, now));
+        history.mode() == Mode::Off && now - since >= REMOVAL_DELAY
+    }
+
     /// The setting whose snapshots a scan must keep, if one is due.
     fn due(&mut self, history: &History, now: Monotonic) -> Option<History> {
         if self.scan.is_some_and(|(scanned, due)| scanned == rules(history) && now < due) {
@@ -124,12 +133,17 @@ impl RangeWorker for Pruner {
             client.configure_history(&bucket, history).await?;
         }
         let now = self.auth.host().clock.now();
-        if let Some(earlier) = self.seen.entry(id).or_default().due(history, now)
+        let seen = self.seen.entry(id).or_default();
+        // No range may still serve reads of the past, because discarding leaves no mark that would refuse them.
+        let has_ended = seen.has_ended(history, now) && history.installed == history.revision;
+        if let Some(earlier) = seen.due(history, now)
             && state.versions > 0
             && !self.work.is_paused(WorkKind::Lifecycle, None)
         {
-            let scan = Some(self.scan(range, &bucket, start.key, earlier).await?);
-            self.seen.insert(id, Seen { frozen: state.frozen, scan, delayed: None });
+            let ended = (has_ended && earlier == *history).then_some(history.revision);
+            let scan = Some(self.scan(range, &bucket, start.key, earlier, ended).await?);
+            let seen = self.seen.entry(id).or_default();
+            (seen.scan, seen.delayed) = (scan, None);
         }
         Ok(())
     }
@@ -145,12 +159,16 @@ impl Pruner {
     }
 
     /// Keeps the present window and the snapshots of `earlier`. Returns the rules that it has applied, and when to scan again.
+    ///
+    /// If the history has `ended` at a revision, it also frees versions that a wrong clock has dated in the future. Pruning those
+    /// by a retention would make the range refuse every time before their dates, also in a later window.
     async fn scan(
         &self,
         range: LedRange<'_>,
         bucket: &Bucket,
         start: Vec<u8>,
         earlier: History,
+        ended: Option<u64>,
     ) -> Result<(Rules, Monotonic)> {
         let (client, clock, id) = (self.auth.client(), &self.auth.host().clock, bucket.row.bucket);
         ensure!(!client.is_paused_after_restore().await?, "paused after a restore");
@@ -173,10 +191,15 @@ impl Pruner {
                 needed.is_none_or(|from_ms| from_ms >= retention.from_ms),
                 "the window has changed"
             );
-            let page = client.prune_history(id, &retention, from).await?;
-            metrics::counter!("ashlar_history_pruned_versions_total")
-                .increment(page.versions.len() as u64);
-            (next, has_expiring) = (page.next, has_expiring || page.has_expiring);
+            let pruned = metrics::counter!("ashlar_history_pruned_versions_total");
+            let mut page = client.prune_history(id, &retention, from.clone()).await?;
+            pruned.increment(page.versions.len() as u64);
+            has_expiring |= page.has_expiring;
+            if let Some(revision) = ended.filter(|_| page.has_expiring) {
+                page = Box::pin(client.discard_history(bucket, revision, from)).await?;
+                pruned.increment(page.versions.len() as u64);
+            }
+            next = page.next;
         }
         let interval = match has_expiring || history.keep_ms > 0 {
             true => Duration::from_millis(history.keep_ms) / SCANS_PER_WINDOW,

@@ -20,6 +20,7 @@ impl Splitter {
                 self.client.root(RootOp::EndRange(estate)).await?;
                 Ok(())
             }
+            Some(DueMerge::TellJoin) if bug!("merge-reported-only-by-its-leader") => Ok(()),
             Some(DueMerge::TellJoin) => self.tell_merge(range).await,
             Some(DueMerge::Join(ended)) => self.join(range, ended).await,
             None => Ok(()),

@@ -98,7 +98,9 @@ impl Splitter {
             _ => self.state(range).await?,
         };
         // before anything else: requests for the right side go in a circle until then
-        self.tell(range, &state).await?;
+        if !state.untold.is_empty() && !bug!("split-reported-only-by-its-leader") {
+            self.tell(range, &state).await?;
+        }
         if state.more_steps {
             self.step(range).await?;
         }

@@ -104,13 +104,15 @@ impl Timekeeper {
     }
 }
 
-/// Measures the median clock, and tells the gateway not to date writes earlier.
+/// Measures the median clock, by which the node corrects the dates of its writes.
 async fn note_majority_clock(client: &Client, known_ms: u64) -> Result<Option<u64>, Failure> {
-    let clock_ms = match sampled_clock(client, known_ms).await {
-        Some(clock_ms) => Some(clock_ms),
-        None => median(&clocks(client, known_ms).await?),
+    let measure = async {
+        match sampled_clock(client, known_ms).await {
+            Some(clock_ms) => Ok(Some(clock_ms)),
+            None => clocks(client, known_ms).await.map(|all| median(&all)),
+        }
     };
-    Ok(clock_ms.inspect(|&clock_ms| client.note_majority_clock(clock_ms)))
+    client.compare_clock(Box::pin(measure)).await
 }
 
 /// Saves every node of a large cluster from asking every other. `None` if the cluster is small or the sample is inconclusive.

@@ -11,7 +11,7 @@ use ashlar_host::{CutStyle, DiskPace, Passage};
 use ashlar_types::{NodeId, RangeId, ReplicaMove, SettingKind};
 use futures::future::{join, join_all, join3};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 const STALL_MAX: Duration = Duration::from_millis(1500);
 /// The limit if the fault affects only shards.
@@ -24,6 +24,8 @@ const AFTER_ELECTION: Duration = Duration::from_millis(500);
 const PARTITION_TIME: Duration = Duration::from_secs(6);
 /// Longer than a call's timeout and an identity lease.
 const OUTAGE_TIME: Duration = Duration::from_secs(14);
+/// For how long requests are sent before a partition, so that some are in flight when it starts.
+const LEAD_TIME: Duration = Duration::from_millis(60);
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
 /// The run's ordinary client has finished after this time.
 const CLIENT_TIME: Duration = Duration::from_secs(5);
@@ -54,11 +56,13 @@ const PARTITIONS: [(&str, Passage, IsCut); 8] = [
 ];
 
 /// Every gateway that can reach another node writes and reads sharded and inline objects during each of the [`PARTITIONS`].
-/// It also reads an object that was stored before.
+/// It also reads an object that was stored before, and has a listing in flight when the partition starts.
 pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
     let mut users = User::all(world, recorder, world.count(), &[SHARDED_BYTES, INLINE_BYTES]).await;
-    let mut readers: Vec<_> =
-        (0..world.count()).map(|index| client(world, recorder, world.count() + index)).collect();
+    let [mut readers, listers] = [1, 2].map(|group| {
+        let first = group * world.count();
+        Vec::from_iter((first..first + world.count()).map(|index| client(world, recorder, index)))
+    });
     let stored = timed(readers[0].put_of(0, "wide", WIDE_BYTES)).await;
     judge(recorder, "before the fault", stored, SETUP_TIMEOUT);
     relayed_streams(world, recorder, &mut readers[0]).await;
@@ -66,22 +70,43 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
         let Some(leader) = recovered_leader(world, recorder, name).await else { return };
         let (strike, at) = (recorder.strike("partial-partitions", name.into()), recorder.now_us());
         let address = |node: usize| world.addresses()[(leader + node) % world.count()];
-        for from in 0..world.count() {
-            for to in (0..world.count()).filter(|&to| is_cut(from, to)) {
-                world.fabric().set_passage(address(from), address(to), passage);
-            }
-        }
         let is_alone = (1..world.count()).all(|other| is_cut(0, other) || is_cut(other, 0));
         let connected = users.iter_mut().filter(|user| !is_alone || user.gateway != leader);
-        let requests = longest_stall(connected.collect(), PARTITION_TIME);
+        let start = Instant::now() + LEAD_TIME;
+        let requests = async {
+            sleep_until(start).await;
+            for from in 0..world.count() {
+                for to in (0..world.count()).filter(|&to| is_cut(from, to)) {
+                    world.fabric().set_passage(address(from), address(to), passage);
+                }
+            }
+            join(longest_stall(connected.collect(), PARTITION_TIME), election_time(world, leader))
+                .await
+        };
         let connected =
             readers.iter_mut().enumerate().filter(|(node, _)| !is_alone || *node != leader);
         let reads = join_all(connected.map(|(node, reader)| timed(reader.get(node, "wide"))));
-        let (stall, reads, election) = join3(requests, reads, election_time(world, leader)).await;
-        let stall = longest(reads.into_iter().chain([stall]));
+        let reads = async {
+            sleep_until(start).await;
+            reads.await
+        };
+        let connected = listers.iter().enumerate().filter(|(node, _)| !is_alone || *node != leader);
+        let lists = join_all(connected.map(|(node, lister)| list_until(lister, node, start)));
+        let ((stall, election), reads, lists) = join3(requests, reads, lists).await;
+        let stall = longest(reads.into_iter().chain(lists).chain([stall]));
         world.fabric().heal();
         judge(recorder, name, stall, stall_limit(election));
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
+    }
+}
+
+/// Lists without a pause until `end`. Returns the duration of the last listing, or `None` if one fails.
+async fn list_until(client: &Client, gateway: usize, end: Instant) -> Option<Duration> {
+    loop {
+        let duration = timed(async { client.list(gateway).await.is_some() }).await?;
+        if Instant::now() >= end {
+            return Some(duration);
+        }
     }
 }
 

@@ -23,7 +23,11 @@ use tokio::time::Instant;
 
 const ID: &str = "C14";
 const NAMES: [&str; 2] = ["down", "flaky"];
-const DRAIN_MAX: Duration = Duration::from_secs(300);
+const DRAIN_MAX: Duration = Duration::from_secs(120);
+/// Extends the limit on a backlog, because the events of a key are sent one at a time. On average a webhook takes 15 ms and the
+/// network up to 13 ms; 10% of the requests add the 100 ms backoff, and 0.5% the 10 s timeout. That is 88 ms for an attempt, of
+/// which 89.5% succeed.
+const DRAIN_PER_EVENT: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The targets of a run, in the order of [`NAMES`].
@@ -64,7 +68,9 @@ impl Targets {
             return recorder.find(ID, "cannot remove a rule".to_owned());
         }
         self.webhooks[0].open();
-        let Some((objects, backlogs)) = eventually(|| self.drained()).await else {
+        let events = u32::try_from(writes(recorder).len()).unwrap_or(u32::MAX);
+        let limit = DRAIN_MAX + DRAIN_PER_EVENT * events;
+        let Some((objects, backlogs)) = retry_for(limit, || self.drained()).await else {
             return recorder
                 .find(ID, format!("the backlogs do not drain: {:?}", self.backlogs().await));
         };
@@ -145,8 +151,15 @@ where
 pub(super) async fn eventually<T, F: Future<Output = Option<T>>>(
     attempt: impl Fn() -> F,
 ) -> Option<T> {
+    retry_for(DRAIN_MAX, attempt).await
+}
+
+async fn retry_for<T, F: Future<Output = Option<T>>>(
+    limit: Duration,
+    attempt: impl Fn() -> F,
+) -> Option<T> {
     let began = Instant::now();
-    while began.elapsed() < DRAIN_MAX {
+    while began.elapsed() < limit {
         if let Some(value) = attempt().await {
             return Some(value);
         }
