@@ -262,9 +262,10 @@ impl Inner {
                             tracing::debug!(why, "resending a command whose outcome is unknown");
                             attempt.first_doubt = Some(why.clone());
                         }
-                    let (node, waited) = (self.config.node, self.host.clock.now() - attempt.began);
-                    let id = range.as_ref().map_or(RangeId::ROOT, |range| range.id);
-                    tracing::trace!(%node, range = %id, ?verb, ?waited, why, "retrying a call");
+                        let (node, waited) =
+                            (self.config.node, self.host.clock.now() - attempt.began);
+                        let id = range.as_ref().map_or(RangeId::ROOT, |range| range.id);
+                        tracing::trace!(%node, range = %id, ?verb, ?waited, why, "retrying a call");
                         reason = why;
                         if range
                             .as_deref()
@@ -541,7 +542,8 @@ impl Inner {
         // A node that receives nothing still ends held polls of the root, and refuses the calls that it had accepted. Such
         // answers show only that it was reachable when they were requested.
         let note_heard = |reply: &MetadataReply| {
-            let is_progress = !is_root && matches!(reply.result, Some(Reply::Body(_)));
+            let is_progress =
+                (!is_root || verb == Verb::Execute) && matches!(reply.result, Some(Reply::Body(_)));
             let is_current = is_progress || bug!("late-answer-hides-partition");
             self.silence.heard(address, if is_current { self.host.clock.now() } else { sent });
         };

@@ -35,11 +35,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 type ArchiveFlush = Box<
-    dyn Fn(
-            Option<ashlar_types::KeyPoint>,
-        ) -> BoxFuture<'static, Result<(), String>>
-        + Send
-        + Sync,
+    dyn Fn(Option<ashlar_types::KeyPoint>) -> BoxFuture<'static, Result<(), String>> + Send + Sync,
 >;
 
 /// Memory is given out in pages of this size.

@@ -108,8 +108,8 @@ impl Timekeeper {
 async fn note_majority_clock(client: &Client, known_ms: u64) -> Result<Option<u64>, Failure> {
     let measure = async {
         match sampled_clock(client, known_ms).await {
-            Some(clock_ms) => Ok(Some(clock_ms)),
-            None => clocks(client, known_ms).await.map(|all| median(&all)),
+            Some(clock_ms) => Ok(Some((clock_ms, clock_ms))),
+            None => clocks(client, known_ms).await.map(|all| median(&all).zip(upper_bound(&all))),
         }
     };
     client.compare_clock(Box::pin(measure)).await
@@ -222,6 +222,14 @@ fn median(clocks: &[Option<u64>]) -> Option<u64> {
     answered.get(answered.len().saturating_sub(1) / 2).copied().filter(|_| is_most)
 }
 
+/// The earliest time that a majority of all clocks has not passed. Unlike the median, a slow minority cannot lower it while
+/// other nodes are down.
+fn upper_bound(clocks: &[Option<u64>]) -> Option<u64> {
+    let mut answered: Vec<u64> = clocks.iter().copied().flatten().collect();
+    answered.sort_unstable();
+    answered.get(clocks.len() / 2).copied()
+}
+
 /// What cluster time is to be. A new cluster takes over what its clocks say.
 fn next_time(known_ms: u64, gone: Duration, clock_ms: u64) -> u64 {
     if known_ms == 0 {
@@ -292,6 +300,13 @@ impl Worker for ClockCheck {
 mod tests {
     use super::*;
     use ashlar_types::NodeId;
+
+    #[test]
+    fn one_slow_clock_does_not_limit_the_others() {
+        assert_eq!(upper_bound(&[Some(1), Some(50), None]), Some(50));
+        assert_eq!(upper_bound(&[Some(99), Some(50), Some(50)]), Some(50));
+        assert_eq!(upper_bound(&[Some(1), None, None]), None);
+    }
 
     #[test]
     fn the_delay_of_a_poll_is_made_up_only_as_far_as_most_clocks_have_come() {
