@@ -212,5 +212,5 @@ const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unkn
     Until then the data from before the recovery stays on the disks, even if it is deleted or moved. Backups keep their own holds.";
 const NO_HOLD: &str = "Warning: found no hold for that generation. If it was released, objects that were deleted, overwritten, \
     re-encoded or moved since will be unreadable.";
-const OLD_MAP: &str = "Warning: disks and placement groups return to their state in that generation. Backups saved since without \
-    a hold may become unreadable, so first copy any objects that you need from the running cluster.";
+const OLD_MAP: &str = "Warning: disks and placement groups return to their state in that generation. Backups saved since \
+    may become unreadable, so first copy any objects that you need from the running cluster.";

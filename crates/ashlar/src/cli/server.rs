@@ -196,7 +196,11 @@ enum End {
 impl Server {
     /// Restarts the node by `exec`, which frees everything, or inside this process while a hung disk prevents that.
     async fn supervise(mut self) -> Result<()> {
-        let hung = self.fence.block_hung(&self.dirs).await;
+        let hung = tokio::select! {
+            biased;
+            stopped = &mut self.stop => return stopped,
+            hung = self.fence.block_hung(&self.dirs) => hung,
+        };
         let mut has_hung_disk = !hung.is_empty();
         if has_hung_disk {
             tracing::warn!(?hung, "starting without the directories that do not respond");

@@ -261,7 +261,7 @@ impl Auditor {
         }
     }
 
-    /// Whether a disk confirms that it has returned, and may have shards that a rebuild skipped.
+    /// Whether a disk may have returned with shards that a rebuild skipped.
     pub async fn is_salvaging(&self, map: &ClusterMap, disk: DiskId) -> bool {
         let (peers, audit) = (&self.peers(), protocol::AuditId::default());
         Box::pin(remote_disk::RemoteDisk { peers, map, audit, disk }.is_salvaging()).await

@@ -45,3 +45,8 @@ pub(super) async fn ask<Q: Serialize + Sync, R: DeserializeOwned>(
     let reply = services.host.clock.timeout(NODE_TIMEOUT, api.call(operation, request)).await;
     reply.map_err(ApiError::unavailable)?
 }
+
+/// Whether a node did not answer, as opposed to running a release without the operation.
+pub(super) fn is_unanswered<R>(reply: &Result<R, ApiError>) -> bool {
+    reply.as_ref().is_err_and(|error| !error.is_unsupported() && error.code != "NoSuchOperation")
+}

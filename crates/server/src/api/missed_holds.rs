@@ -2,7 +2,7 @@
 //!
 //! The recovery hold keeps their data, so it cannot be released before them.
 
-use crate::api::all_nodes::{ask, ask_all};
+use crate::api::all_nodes::{ask, ask_all, is_unanswered};
 use crate::api::services::{Routes, Services};
 use ashlar_api::{ApiError, Empty, Operation, Scope, action};
 use ashlar_types::holds::{Hold, Holds};
@@ -64,7 +64,7 @@ impl MissedHolds {
             return missed;
         }
         for (node, reply) in map.nodes.values().zip(ask_all(services, &map, &LIST).await) {
-            if reply.as_ref().is_err_and(|error| !error.is_unsupported())
+            if is_unanswered(&reply)
                 && map.disks.values().any(|disk| disk.node == node.id && disk.state.is_read())
             {
                 missed.silent = Some(node.id);

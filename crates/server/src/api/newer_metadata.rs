@@ -2,7 +2,7 @@
 //!
 //! The evidence is a copy of the cluster map, or an archive of the root, that is ahead of the recovery's source.
 
-use crate::api::all_nodes::ask_all;
+use crate::api::all_nodes::{ask_all, is_unanswered};
 use crate::api::services::{Routes, Services};
 use crate::member::kept_map;
 use crate::periodic::next_round;
@@ -14,6 +14,8 @@ use ashlar_meta::archive::root_ends;
 use ashlar_node::DataNode;
 use ashlar_types::holds::Holds;
 use ashlar_types::{ClusterMap, Epoch, LOST};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -25,10 +27,26 @@ const SOURCES: Operation<Empty, Vec<u64>> = Operation::get(
     Scope::Cluster,
     "List the root log indices from which recoveries started on the node that receives the request",
 );
+const EVIDENCE: Operation<Empty, Vec<Evidence>> = Operation::get(
+    "/cluster/recovery/evidence",
+    action::BACKUP,
+    Scope::Cluster,
+    "List how far each disk of the node that receives the request has followed earlier generations",
+);
 const SUBJECT: &str = "newer metadata";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn add(routes: &mut Routes) {
+    routes.add(&EVIDENCE, |services, _, _| async move {
+        let stores = services.data.as_ref().map(|data| data.stores()).unwrap_or_default();
+        let current = ClusterMap::restorations_at(services.client.map().epoch);
+        let disk = services.host.disk.clone();
+        let read = move || {
+            let working = stores.values().filter(|it| !it.is_silent());
+            working.map(|it| Evidence::read(&*disk, it.dir(), current)).collect::<Vec<_>>()
+        };
+        Ok(services.host.tasks.run_blocking(read).await)
+    });
     routes.add(&SOURCES, |services, _, _| async move {
         let stores = services.data.as_ref().map(|data| data.stores()).unwrap_or_default();
         let (disk, mut dirs) = (services.host.disk.clone(), vec![services.config.dir.clone()]);
@@ -39,9 +57,24 @@ pub(super) fn add(routes: &mut Routes) {
 
 /// Fails if a node reports newer metadata, in which keys may be revoked that the cluster has (O4).
 pub(super) async fn check_none(services: &Services) -> Result<(), ApiError> {
-    let replies = ask_all(services, &services.client.map(), &NODE_HEALTH).await;
+    let holds = services.client.holds().await.map_err(ApiError::unavailable)?;
+    if holds.recovery().is_none() {
+        return Ok(());
+    }
+    // A node that has just started has no remark yet, and one with a slow disk may not read its evidence in time.
+    let map = services.client.map();
+    let (replies, evidence, sources) = Box::pin(futures::future::join3(
+        ask_all(services, &map, &NODE_HEALTH),
+        ask_all(services, &map, &EVIDENCE),
+        ask_all(services, &map, &SOURCES),
+    ))
+    .await;
+    let sources: BTreeSet<u64> = sources.into_iter().flatten().flatten().collect();
+    let missed =
+        evidence.iter().flatten().flatten().find_map(|it| it.missed_generation(&holds, &sources));
     let mut remarks = replies.into_iter().flatten().flat_map(|health| health.remarks);
-    remarks.find(|remark| remark.starts_with(SUBJECT)).map_or(Ok(()), |remark| {
+    let remark = remarks.find(|remark| remark.starts_with(SUBJECT));
+    remark.or_else(|| missed.map(describe)).map_or(Ok(()), |remark| {
         Err(ApiError::conflict(format!(
             "{remark}; to give it up instead, first run `ashlar cluster snapshot release --recovery`"
         )))
@@ -72,20 +105,27 @@ pub(crate) async fn watch(services: Arc<Services>, data: Arc<DataNode>) {
             }
         }
         let replies = ask_all(&services, &map, &SOURCES).await;
-        let is_complete = replies.iter().all(Result::is_ok);
+        let is_complete = !replies.iter().any(is_unanswered);
         sources.extend(replies.into_iter().flatten().flatten());
         let missed = by_disk.values().find_map(|found| found.missed_generation(&holds, &sources));
         checked = (is_complete && missed.is_none()).then_some(state);
-        let remark = missed.map(|generation| {
-            format!("a disk has newer metadata than the recovery or restore used, so objects may be missing and revoked keys may work; `ashlar recover --from-generation {generation}` returns to it, and discards the writes since")
-        });
-        readiness.remark(SUBJECT, remark);
+        readiness.remark(SUBJECT, missed.map(describe));
     }
 }
 
+fn describe(generation: u64) -> String {
+    format!(
+        "a disk has newer metadata than the recovery or restore used, so objects may be missing and revoked keys may work; `ashlar recover --from-generation {generation}` returns to it, and discards the writes since"
+    )
+}
+
 /// How far one disk has followed the earlier restore generations.
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct Evidence {
+    /// The epochs of its copies of the cluster map.
+    #[schemars(with = "Vec<u64>")]
     map_epochs: Vec<Epoch>,
+    /// The last log indices in its archives of the root.
     root_indices: Vec<u64>,
 }
 

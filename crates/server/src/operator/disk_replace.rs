@@ -145,6 +145,11 @@ pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Re
 pub async fn strike_off(host: &Host, member: &Member, disk: DiskId) -> Result<DisksChange> {
     let change = async |dry_run: bool| -> Result<DisksChange> {
         let (disks, step) = (vec![disk], DiskStep::Remove);
+        if dry_run
+            && let Some(refusal) = Box::pin(super::detach::needed_dead_disk(member, &disks)).await?
+        {
+            return Ok(DisksChange { refusals: vec![refusal], ..DisksChange::default() });
+        }
         member.change_disks(&ChangeDisks { disks, step, dry_run }).await
     };
     until_struck_off(host, change).await

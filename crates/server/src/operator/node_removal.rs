@@ -138,6 +138,9 @@ pub(super) fn may_go_on(refusals: &[String]) -> Result<()> {
 
 /// Gives why it is not done. Of what nobody knows whether it was done, the next look says what became of it.
 pub(super) async fn strike_off(member: &Member, disks: Vec<DiskId>) -> Result<Vec<String>> {
+    if let Some(refusal) = Box::pin(super::detach::needed_dead_disk(member, &disks)).await? {
+        return Ok(vec![refusal]);
+    }
     let asked = ChangeDisks { disks, step: DiskStep::Remove, dry_run: false };
     let DisksChange { refusals, .. } = member.change_disks(&asked).await?;
     Ok(refusals)

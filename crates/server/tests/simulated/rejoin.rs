@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, put, sleep_ms, until};
 use crate::proxy::Proxy;
 use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
 use ashlar_control::ops::jobs::ChangePause;
-use ashlar_server::operator::Member;
+use ashlar_server::operator::{Member, disk_replace};
 use ashlar_types::*;
 use ashlar_wire::Security;
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,6 +160,9 @@ async fn o2_extents_that_a_rebuild_skipped_are_lost_only_when_the_dead_disks_are
     let mut test = Fixture::new(None).await;
     let dead = test.rebuild_from_nothing().await;
     assert_eq!(test.lost_and_unreachable().await, (0, 12));
+    let (host, member) = (&test.cluster.operator, test.member());
+    let replaced = Box::pin(disk_replace::strike_off(host, &member, dead[0])).await.unwrap();
+    assert!(replaced.refusals.concat().contains("may need the dead disk"));
     assert_eq!(test.remove(&dead[..2]).await, "");
     assert_eq!(test.lost_and_unreachable().await, (6, 6), "one disk has whole copies");
     assert_eq!(test.remove(&dead[2..]).await, "");

@@ -141,7 +141,7 @@ impl Batch<'_> {
             }
             let shards = self.count_shards(extent);
             margins.add(&self.places, &shards);
-            margins.lost_extents.extend(shards.can_be_given_up().then_some(extent.id));
+            margins.note_loss(extent.id, &shards);
             if !self.mark_lost(&content.owner, extent).await {
                 self.report.shards.lost -= u64::from(self.disks.lost_of(extent).count());
                 // An extent that only changed still limits the fault tolerance.
@@ -170,14 +170,18 @@ impl Batch<'_> {
     /// Tells the range of an extent which of its shards are gone, if any are. `false`: it has ended or changed since its page was
     /// read, so that they may have been deleted with it.
     async fn mark_lost(&self, owner: &ExtentOwner, extent: &Extent) -> bool {
-        let slots = self.disks.lost_of(extent);
+        let mut slots = self.disks.lost_of(extent);
         if slots.is_empty() {
             return true;
         }
         let shards = self.disks.shards_of(extent);
-        if shards.skipped > 0 && shards.present.len() < shards.needed && !shards.are_too_few() {
+        if shards.skipped > 0 && shards.present.len() < shards.needed {
             // Repair cannot rebuild them now, and readers would ignore a salvaged shard that is recorded as missing.
-            return true;
+            if !shards.are_too_few() {
+                return true;
+            }
+            // The range refuses to record all slots, and its refusal tells whether the extent has changed.
+            slots = extent.profile.slots().filter(|&slot| !extent.missing.contains(slot)).collect();
         }
         if matches!(owner, ExtentOwner::Version { .. }) && bug!("loss-of-a-version-not-told") {
             return true;
@@ -221,7 +225,7 @@ impl Batch<'_> {
             for extent in &part.extents {
                 let shards = self.disks.shards_of(extent);
                 margins.add(&self.places, &shards);
-                margins.lost_extents.extend(shards.can_be_given_up().then_some(extent.id));
+                margins.note_loss(extent.id, &shards);
                 if shards.are_too_few() && !self.mark_lost(&part.owner, extent).await {
                     margins.end();
                 }
@@ -262,10 +266,11 @@ impl Batch<'_> {
 
     async fn count_unreadable(&mut self) -> Result<Vec<Unreadable>, Failure> {
         let mut all = std::mem::take(&mut self.unreadable);
-        let lost: Vec<_> = all.iter().flat_map(|one| &one.margins.lost_extents).copied().collect();
+        let lost: Vec<_> =
+            all.iter().flat_map(|one| &one.margins.unreadable_extents).copied().collect();
         let accepted = Box::pin(self.client.accepted_losses(&lost)).await?;
         for one in &mut all {
-            one.is_accepted = one.margins.lost_extents.iter().any(|id| accepted.contains(id));
+            one.is_accepted = one.margins.unreadable_extents.iter().any(|id| accepted.contains(id));
             if !one.is_accepted {
                 self.count(&one.at, &one.margins, one.bytes);
             }

@@ -81,8 +81,11 @@ impl<'a> Disks<'a> {
         extents: &[&Extent],
     ) {
         let (map, mut queries) = (self.map, Vec::new());
-        for &disk in map.disks.keys() {
-            if map.is_read(disk) && !request.silent.contains(&disk) {
+        for &disk in map.disks.keys().filter(|&&disk| map.is_read(disk)) {
+            if request.silent.contains(&disk) {
+                // It may have gone offline during its salvage.
+                self.former_disks += 1;
+            } else {
                 queries.push(RemoteDisk { peers, map, audit: request.audit, disk }.is_salvaging());
             }
         }
@@ -157,7 +160,7 @@ impl<'a> Disks<'a> {
             match self.standing(extent, slot) {
                 Standing::Present(disk) => shards.present.push(disk),
                 Standing::OnDeadDisk | Standing::OnFailedDisk | Standing::Unknown => {
-                    shards.unknown += 1
+                    shards.unknown += 1;
                 }
                 Standing::Unreadable => shards.unreadable += 1,
                 Standing::Lost => shards.skipped = self.former_disks.min(shards.skipped + 1),

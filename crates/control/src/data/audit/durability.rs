@@ -211,6 +211,8 @@ pub(super) struct ObjectMargins {
     lost: bool,
     /// The extents whose loss an operator can accept.
     pub(super) lost_extents: Vec<ExtentId>,
+    /// Also those that a dead disk may bring back. An accepted loss of one of them stays accepted.
+    pub(super) unreadable_extents: Vec<ExtentId>,
     /// It was deleted or overwritten while its shards were asked for.
     has_ended: bool,
 }
@@ -250,7 +252,20 @@ impl Shards {
 impl ObjectMargins {
     pub(super) fn new() -> Self {
         let (now, without) = (Margins::BOUNDLESS, BTreeMap::new());
-        Self { now, without, lost: false, lost_extents: Vec::new(), has_ended: false }
+        Self {
+            now,
+            without,
+            lost: false,
+            lost_extents: Vec::new(),
+            unreadable_extents: Vec::new(),
+            has_ended: false,
+        }
+    }
+
+    pub(super) fn note_loss(&mut self, extent: ExtentId, shards: &Shards) {
+        self.lost_extents.extend(shards.can_be_given_up().then_some(extent));
+        let is_unreadable = shards.present.len() + shards.unknown < shards.needed;
+        self.unreadable_extents.extend(is_unreadable.then_some(extent));
     }
 
     pub(super) fn is_lost(&self) -> bool {

@@ -101,7 +101,7 @@ pub(super) async fn list(
         for one in not_listed(found, last.as_ref()) {
             let Unreadable { at, object, bytes, is_accepted, .. } = one;
             let Some(&extent) = one.margins.lost_extents.first() else {
-                page.unreachable += 1;
+                page.unreachable += u64::from(!is_accepted);
                 continue;
             };
             last = Some((at.clone(), object));

@@ -94,9 +94,16 @@ impl RemoteDisk<'_> {
         }
     }
 
-    /// Whether the disk confirms that it has returned, and may have shards that a rebuild skipped.
+    /// Whether the disk may have returned with shards that a rebuild skipped.
     pub(super) async fn is_salvaging(self) -> bool {
-        matches!(self.census(CensusStep::Salvaging).await, Ok(Some(CensusReply::Salvaging(true))))
+        match self.census(CensusStep::Salvaging).await {
+            Ok(reply) => matches!(reply, Some(CensusReply::Salvaging(true))),
+            // Older releases reject the request, but no disk returns while one of them is in the cluster.
+            Err(_) => {
+                let versions = self.peers.client.apply_versions().await;
+                !versions.is_ok_and(|it| it.root < ashlar_types::INCIDENT_VERSIONS.root)
+            }
+        }
     }
 
     /// Whether the disk holds each shard now. `None`: its node has another epoch of the group.
