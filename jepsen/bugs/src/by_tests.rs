@@ -27,10 +27,21 @@ pub(crate) fn run(only: Option<&str>) -> Result<()> {
     Ok(())
 }
 
+pub(crate) fn build() -> Result<()> {
+    for bug in TESTED {
+        ensure!(cargo_test(bug).arg("--no-run").status()?.success(), "cannot build {}", bug.test);
+    }
+    Ok(())
+}
+
+fn cargo_test(bug: &Tested) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(["test", "--features", "ashlar-types/seeded-bugs"]).args(bug.target.split(' '));
+    command
+}
+
 fn test_output(bug: &Tested, enabled: &str) -> Result<String> {
-    let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["test", "--features", "ashlar-types/seeded-bugs"])
-        .args(bug.target.split(' '))
+    let output = cargo_test(bug)
         .arg(bug.test)
         .env("ASHLAR_SEEDED_BUG", enabled)
         .stderr(Stdio::inherit())

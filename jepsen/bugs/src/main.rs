@@ -40,6 +40,9 @@ struct Args {
     /// Check the bugs that the simulation misses against the tests that catch them.
     #[arg(long)]
     tests: bool,
+    /// Only build those tests.
+    #[arg(long)]
+    build_tests: bool,
     /// Only this bug.
     #[arg(long)]
     id: Option<String>,
@@ -120,6 +123,9 @@ enum End {
 
 fn main() -> Result<()> {
     let args = Args::parse();
+    if args.build_tests {
+        return by_tests::build();
+    }
     if args.tests {
         return by_tests::run(args.id.as_deref());
     }

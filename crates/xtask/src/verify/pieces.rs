@@ -58,6 +58,8 @@ enum Kind {
     Chaos,
     PowerCuts,
     SeededBugs,
+    /// The seeded bugs that Rust tests detect.
+    TestedBugs,
     Fuzz,
 }
 
@@ -99,6 +101,7 @@ pub(super) fn long() -> Vec<Piece> {
     vec![
         Piece { targets: SWEEP_TARGETS, ..piece("sim", 10, Kind::Sweep) },
         piece("bugs", 30, Kind::SeededBugs),
+        piece("tested-bugs", 15, Kind::TestedBugs),
         Piece { targets: POWER_CUT_TARGETS, ..piece("powercut", 15, Kind::PowerCuts) },
         piece("fuzz", 6, Kind::Fuzz),
         piece("smoke", 6, Kind::Chaos),
@@ -170,6 +173,7 @@ impl Piece {
                 stages::build("ashlar-powercut")
             }
             Kind::SeededBugs => crate::bugs_hunt().map(drop),
+            Kind::TestedBugs => crate::harness("ashlar-bugs", &["--build-tests".to_owned()]),
             Kind::Fuzz => stages::build("ashlar-fuzz"),
         }
     }
@@ -197,6 +201,7 @@ impl Piece {
             Kind::Chaos => harnesses::chaos(&self.name, seed, None, figures),
             Kind::PowerCuts => harnesses::power_cuts(seed, figures),
             Kind::SeededBugs => crate::bugs(&[]),
+            Kind::TestedBugs => crate::harness("ashlar-bugs", &["--tests".to_owned()]),
             Kind::Fuzz => crate::harness("ashlar-fuzz", &["--seed".to_owned(), seed.to_string()]),
         }
     }
