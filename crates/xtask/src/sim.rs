@@ -630,7 +630,7 @@ fn finds_lies() -> Result<()> {
     Ok(())
 }
 
-const LIE_SEEDS: [u64; 5] = [2, 1, 3, 4, 5];
+const LIE_SEEDS: [u64; 5] = [7, 9, 16, 5, 2];
 
 #[cfg(test)]
 mod tests {
