@@ -915,7 +915,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a recovery releases the holds of backups",
         breaks: "O3",
         faults: "",
-        seed: Seed::Known(254),
+        seed: Seed::Known(6),
     },
     Bug {
         id: "collector-ignores-backup-holds",
@@ -929,7 +929,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "garbage collection frees deleted and re-encoded data that a recovery holds",
         breaks: "O3",
         faults: "",
-        seed: Seed::Known(76),
+        seed: Seed::Known(148),
     },
     Bug {
         id: "audit-ignores-holds",
@@ -943,7 +943,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the archive collects entries for 30 s, so a recovery loses more than 10 s",
         breaks: "O3",
         faults: "",
-        seed: Seed::Known(254),
+        seed: Seed::Known(55),
     },
 ];
 

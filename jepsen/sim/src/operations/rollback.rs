@@ -58,10 +58,12 @@ impl Operator {
     /// Cuts the power of all nodes during writes, and deletes the metadata of all but `survivors` of them.
     async fn outage(&mut self, survivors: usize) -> Result<Generation> {
         let number = ClusterMap::restorations_at(retry(|| self.admin.map()).await?.epoch);
-        let writer =
-            if self.dice.percent(35) { self.writes.start_inline() } else { self.writes.start() };
+        let (writer, duration) = match self.dice.percent(35) {
+            true => (self.writes.start_inline(), 2 * LOSS_MAX),
+            false => (self.writes.start(), LOSS_MAX),
+        };
         // The earlier steps are then outside the interval that may be lost.
-        tokio::time::sleep(LOSS_MAX + self.dice.millis(0, 4_000)).await;
+        tokio::time::sleep(duration + self.dice.millis(0, 4_000)).await;
         if self.dice.percent(50) {
             self.access.change(&self.admin, &self.dice).await?;
         }
