@@ -943,7 +943,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the archive collects entries for 30 s, so a recovery loses more than 10 s",
         breaks: "O3",
         faults: "",
-        seed: Seed::Known(55),
+        seed: Seed::Known(154),
     },
 ];
 
