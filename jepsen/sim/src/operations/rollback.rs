@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use ashlar::backup::restore_to;
 use ashlar_api::Empty;
 use ashlar_api::access::CONFIRM_RESTORE;
-use ashlar_host::{CutStyle, DiskImage};
+use ashlar_host::{CutStyle, Disk as _, DiskImage, SimDisk};
 use ashlar_server::recover::{self, Action, Plan, Request};
 use ashlar_types::{ClusterMap, Role};
 use std::path::Path;
@@ -111,6 +111,9 @@ impl Operator {
 
     /// Starts the nodes, which must serve `state`.
     async fn resume(&mut self, ended: Generation, state: State, is_lossless: bool) -> Result<bool> {
+        for index in self.world.with_role(Role::Data) {
+            remove_node_records(&self.world.hardware(index).disk)?;
+        }
         self.world.start_all().await;
         self.admin.await_ready().await?;
         retry(|| self.admin.call(CONFIRM_RESTORE, Empty {})).await?;
@@ -122,6 +125,20 @@ impl Operator {
         self.contents = state.contents;
         self.check_data().await.map(|()| true)
     }
+}
+
+/// On a data node, `ashlar server` keeps the records that a recovery writes up to date. A simulated node does not, so the next
+/// recovery would take outdated members and keys from them.
+fn remove_node_records(disk: &SimDisk) -> Result<()> {
+    for dir in disk.list(Path::new("/"))? {
+        for record in ["ashlar.node-a", "ashlar.node-b"].map(|name| dir.join(name)) {
+            if disk.exists(&record) {
+                disk.remove_file(&record)?;
+                disk.sync_dir(&dir)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn recover_on(
