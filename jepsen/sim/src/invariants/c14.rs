@@ -162,7 +162,9 @@ impl Targets {
     async fn backlogs(&self) -> Option<Vec<Backlog>> {
         let all =
             call(&self.world, |api| async move { api.call(&ALL_TARGETS, &Empty {}).await }).await?;
-        all.is_complete.then(|| all.targets.into_iter().map(|target| target.backlog).collect())
+        // Replication and a paired site have targets too.
+        let webhooks = all.targets.into_iter().filter(|target| NAMES.contains(&&*target.name));
+        all.is_complete.then(|| webhooks.map(|target| target.backlog).collect())
     }
 }
 
