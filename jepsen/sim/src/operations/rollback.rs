@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use ashlar::backup::restore_to;
 use ashlar_api::Empty;
 use ashlar_api::access::CONFIRM_RESTORE;
-use ashlar_host::{CutStyle, DiskImage};
+use ashlar_host::{CutStyle, Disk as _, DiskImage, SimDisk};
 use ashlar_server::recover::{self, Action, Plan, Request};
 use ashlar_types::{ClusterMap, Role};
 use std::path::Path;
@@ -58,10 +58,12 @@ impl Operator {
     /// Cuts the power of all nodes during writes, and deletes the metadata of all but `survivors` of them.
     async fn outage(&mut self, survivors: usize) -> Result<Generation> {
         let number = ClusterMap::restorations_at(retry(|| self.admin.map()).await?.epoch);
-        let writer =
-            if self.dice.percent(35) { self.writes.start_inline() } else { self.writes.start() };
+        let (writer, duration) = match self.dice.percent(35) {
+            true => (self.writes.start_inline(), 2 * LOSS_MAX),
+            false => (self.writes.start(), LOSS_MAX),
+        };
         // The earlier steps are then outside the interval that may be lost.
-        tokio::time::sleep(LOSS_MAX + self.dice.millis(0, 4_000)).await;
+        tokio::time::sleep(duration + self.dice.millis(0, 4_000)).await;
         if self.dice.percent(50) {
             self.access.change(&self.admin, &self.dice).await?;
         }
@@ -109,6 +111,9 @@ impl Operator {
 
     /// Starts the nodes, which must serve `state`.
     async fn resume(&mut self, ended: Generation, state: State, is_lossless: bool) -> Result<bool> {
+        for index in self.world.with_role(Role::Data) {
+            remove_node_records(&self.world.hardware(index).disk)?;
+        }
         self.world.start_all().await;
         self.admin.await_ready().await?;
         retry(|| self.admin.call(CONFIRM_RESTORE, Empty {})).await?;
@@ -120,6 +125,20 @@ impl Operator {
         self.contents = state.contents;
         self.check_data().await.map(|()| true)
     }
+}
+
+/// On a data node, `ashlar server` keeps the records that a recovery writes up to date. A simulated node does not, so the next
+/// recovery would take outdated members and keys from them.
+fn remove_node_records(disk: &SimDisk) -> Result<()> {
+    for dir in disk.list(Path::new("/"))? {
+        for record in ["ashlar.node-a", "ashlar.node-b"].map(|name| dir.join(name)) {
+            if disk.exists(&record) {
+                disk.remove_file(&record)?;
+                disk.sync_dir(&dir)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn recover_on(
