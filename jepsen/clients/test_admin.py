@@ -45,7 +45,7 @@ def ashlar(cluster, *words, key=None, fails=False):
     done = subprocess.run(
         [BINARY, *words], env=os.environ | names, capture_output=True, text=True, timeout=240, check=False
     )
-    equal(done.returncode != 0, fails, f"{words}: {done.stderr}")
+    equal(done.returncode != 0, fails, f"{words}: {done.stderr}{done.stdout[-450:]}")
     return done.stderr if fails else done.stdout
 
 

@@ -128,7 +128,8 @@ const CLUSTER: &[Suite] = &[
     harness("kill", "ashlar-kill", 300, IdleMachine),
     operator("operator", "--scripted --seeds 3,73,93,120", 13, 150, Load(25)),
     script("access-logs", 10, Load(30)),
-    script("admin", 40, Load(80)),
+    // Expects a healthy status right after a write; a slow disk or node would degrade it.
+    script("admin", 40, IdleMachine),
     script("changes", 50, Load(60)),
     script("console", 70, Load(130)),
     script("deploy", 100, Load(35)),
