@@ -261,6 +261,13 @@ impl Scan {
                 .min_by_key(|one| Reverse(one.identity_file().map(|own| own.incarnation)));
             return newest.map(|one| one.files.clone()).unwrap_or_default();
         };
+        // A node without data disks gets a record only from a recovery, and does not update it when it runs.
+        let incarnation = |identity: Option<Identity>| identity.map(|it| it.incarnation);
+        if self.data_dirs.is_empty()
+            && incarnation(self.home().identity_file()) > incarnation(state.identity())
+        {
+            return self.home().files.clone();
+        }
         state.files.clone()
     }
 

@@ -154,6 +154,26 @@ async fn r7_a_cluster_node_never_uses_a_log_that_may_lack_a_vote() {
     assert!(machine.files().exists(&mount(1).join("node/meta.replaced-1/wal")));
 }
 
+#[tokio::test(start_paused = true)]
+async fn o4_a_second_recovery_keeps_the_newest_keys_of_a_node_without_data_disks() {
+    let mut machine = Machine::used(1, 1).await;
+    let (host, mut config) = (machine.boot(), machine.config());
+    (config.dir, config.data.disks) = ("/metadata-only".into(), Vec::new());
+    host.disk.create_dir_all(&config.dir).unwrap();
+    let [identity_file, key_file] =
+        [record::IDENTITY, files::ROOT_KEY].map(|it| config.dir.join(it));
+    let mut identity =
+        crate::identity::Identity::new(ashlar_types::ClusterId(1), ashlar_types::NodeId(1));
+    for key in [b"first key", b"other key"] {
+        identity.incarnation += 1;
+        host.disk.replace(&identity_file, &serde_json::to_vec(&identity).unwrap()).unwrap();
+        host.disk.replace(&key_file, key).unwrap();
+        reset(&host, &config).await.unwrap();
+        assert_eq!(host.disk.read(&key_file).unwrap(), key);
+        identity = serde_json::from_slice(&host.disk.read(&identity_file).unwrap()).unwrap();
+    }
+}
+
 /// Four disks as an earlier release leaves them, with the mirror on the second.
 async fn mirrored() -> Machine {
     let mut machine = Machine::new(4, 3, 1);
