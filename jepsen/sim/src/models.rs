@@ -3,7 +3,7 @@
 //! Feeds, notifications, replication and snapshots cover the main bucket and the [buckets of the other workloads](other_buckets).
 
 use crate::client::{BUCKET, lifecycle};
-use crate::invariants::{c13, c14, c15, c16, c17, o4};
+use crate::invariants::{c13, c14, c15, c16, c17, l1, o4};
 use crate::operations::migrate::Migration;
 use crate::options::{Feature, Options, Work};
 use crate::record::Recorder;
@@ -71,6 +71,9 @@ impl Models {
         recorder: &Recorder,
         options: &Options,
     ) -> Result<()> {
+        if self.failovers.is_some() || self.links.is_some() {
+            l1::check_ready(world, recorder, options.nodes.into()).await;
+        }
         if let Some(failovers) = &mut self.failovers
             && (options.work.len() > 1 || world.had_quota())
         {

@@ -35,6 +35,17 @@ pub(crate) async fn check(
     false
 }
 
+/// Checks only that the first `nodes` become ready. It precedes waits that have a longer limit.
+pub(crate) async fn check_ready(world: &World, recorder: &Recorder, nodes: usize) {
+    let began = Instant::now();
+    while let Err(why) = world.first_ready(nodes).await {
+        if began.elapsed() >= RECOVERY_MAX {
+            return recorder.find("L1", format!("{RECOVERY_MAX:?} after the last fault: {why}"));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
 async fn writes(client: &mut Client, options: &Options) -> Result<(), String> {
     for gateway in 0..usize::from(options.gateways) {
         let key = format!("after-{gateway}");

@@ -38,7 +38,7 @@ pub(super) struct State {
 
 #[derive(Clone)]
 pub(super) struct Backup {
-    hold: String,
+    pub(super) hold: String,
     pub(super) files: DiskImage,
     pub(super) state: State,
     pub(super) access: Access,

@@ -23,6 +23,10 @@ const BACKUP: &str = "/backup";
 impl Operator {
     pub(super) async fn recover(&mut self) -> Result<bool> {
         let ended = self.outage(self.dice.pick(&[0, 0, 0, 1, 2])).await?;
+        Box::pin(self.recover_from(ended)).await
+    }
+
+    async fn recover_from(&mut self, ended: Generation) -> Result<bool> {
         let is_lossless = self.recover_in_turn(None).await?;
         let mut state = ended.state.clone();
         if is_lossless {
@@ -35,7 +39,15 @@ impl Operator {
     pub(super) async fn redo(&mut self) -> Result<bool> {
         let from = self.holds.generations[self.dice.index(self.holds.generations.len())].clone();
         let ended = self.outage(self.dice.pick(&[0, usize::MAX])).await?;
-        self.recover_in_turn(Some(from.number)).await?;
+        if let Err(error) = self.recover_in_turn(Some(from.number)).await {
+            // The command may refuse to orphan a held backup. It then advises a plain recovery, which must work.
+            let refusal = format!("{error:#}");
+            let names_backup = self.holds.backups.iter().any(|it| refusal.contains(&it.hold));
+            if !(names_backup && refusal.contains("needs its own cluster map")) {
+                return Err(error);
+            }
+            return Box::pin(self.recover_from(ended)).await.map(|_| false);
+        }
         let resumed = self.resume(ended, from.state, false).await;
         resumed.with_context(|| format!("from generation {}", from.number))
     }
