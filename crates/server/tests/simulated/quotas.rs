@@ -32,12 +32,11 @@ async fn starve(machine: &Machine, seed: u64) {
     machine.hardware.odds().set(Some(seed));
     loop {
         machine.life().pause();
-        sleep_ms(random.next_u64() % knob("KP")).await;
+        sleep_ms(random.next_u64() % 30).await;
         machine.life().resume();
         sleep_ms(5).await;
     }
 }
-fn knob(name: &str) -> u64 { std::env::var(name).unwrap().parse().unwrap() }
 
 #[tokio::test(start_paused = true)]
 async fn c7_resent_writes_have_definite_outcomes_while_a_quota_fills_and_its_range_splits() {
@@ -54,7 +53,7 @@ async fn c7_resent_writes_have_definite_outcomes_while_a_quota_fills_and_its_ran
             until("the split starts", async || client.begin_split(&at).await.is_ok()).await;
         }
     };
-    let load = join_all(cluster.machines.iter().zip(knob("KS")..).map(|(one, seed)| starve(one, seed)));
+    let load = join_all(cluster.machines.iter().zip(1..).map(|(one, seed)| starve(one, seed)));
     let race = async {
         let written: u64 = join(writes, splits).await.0.iter().sum();
         assert!((QUOTA - SIZES[0] as u64..=QUOTA).contains(&written), "{written}");
