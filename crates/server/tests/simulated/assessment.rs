@@ -254,10 +254,13 @@ async fn o1_a_slow_audit_from_before_a_shard_was_lost_permits_no_stop() {
 async fn a_rebuild_waits_for_a_failed_disk_only_for_referenced_extents() {
     for is_referenced in [false, true] {
         let test = Fixture::new().await;
-        match is_referenced {
-            true => test.put("key").await,
-            false => drop(test.write(9000).await),
-        }
+        // Dropping the write would discard its extent, which a killed gateway does not do.
+        let _interrupted = if is_referenced {
+            test.put("key").await;
+            None
+        } else {
+            Some(test.write(9000).await)
+        };
         sleep_ms(100).await;
         test.destroy_shards(1).await;
         test.fail(1, Operation::Read);
