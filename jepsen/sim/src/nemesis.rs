@@ -299,7 +299,7 @@ impl Nemesis {
             Fault::Backup => self.backup(index).await,
             Fault::JoinNode => self.join_node(index).await,
             Fault::AddDisk | Fault::AddNode | Fault::RemoveNode => {
-                self.change_topology(fault).await
+                self.change_topology(fault).await;
             }
             Fault::RareTurns => self.rare_turns(index).await,
             Fault::PartitionLeader => self.partition_leader().await,

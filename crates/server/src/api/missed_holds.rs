@@ -100,7 +100,7 @@ impl MissedHolds {
         }
         self.silent.map_or(Ok(()), |node| {
             Err(ApiError::conflict(format!(
-                "{node} does not respond, and may know of a backup that needs the recovery's hold: start the node, or run `ashlar disk lose` for its disks"
+                "{node} does not respond, and may know of a backup that needs the recovery's hold: start the node, or run `ashlar disk lose` for its disks if it is permanently lost"
             )))
         })
     }

@@ -10,7 +10,6 @@ use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep, DisksChange, slots
 use ashlar_host::Host;
 use ashlar_types::{Disk, DiskId, DiskState};
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 /// Ends each refusal that needs no action.
 const IN_PROGRESS: &str = "retry in a moment";
@@ -29,16 +28,6 @@ pub async fn wait(host: &Host, member: &Member, disk: DiskId) -> Result<DisksCha
         }
     })
     .await
-}
-
-/// Why a replacement or a node removal must keep one of these disks. A dead disk may have shards that its rebuild skipped,
-/// and cannot return once it is removed (O2).
-pub(super) async fn needed_dead_disk(member: &Member, disks: &[DiskId]) -> Result<Option<String>> {
-    let map = member.overview().await?.map;
-    let is_dead = |id: &&DiskId| map.disks.get(*id).is_some_and(|it| it.state == DiskState::Dead);
-    let Some(id) = disks.iter().find(is_dead) else { return Ok(None) };
-    let count = member.audit(Duration::ZERO).await?.durability.unreachable().objects;
-    Ok((count > 0).then(|| format!("{count} objects are unreachable and may need the dead disk {id}: bring the missing disks back, or give this one up with `ashlar disk remove {id}`")))
 }
 
 /// Why disks that hold no shards cannot be removed yet.

@@ -3,7 +3,7 @@
 //! and may be asked again: what has been done is not done twice (C7).
 
 use crate::operator::disk_add::Standing;
-use crate::operator::node_removal::until_over;
+use crate::operator::node_removal::{needed_dead_disk, until_over};
 use crate::operator::replacement_space::shortage;
 use crate::operator::views::status_of;
 use crate::operator::{Member, Overview};
@@ -145,9 +145,7 @@ pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Re
 pub async fn strike_off(host: &Host, member: &Member, disk: DiskId) -> Result<DisksChange> {
     let change = async |dry_run: bool| -> Result<DisksChange> {
         let (disks, step) = (vec![disk], DiskStep::Remove);
-        if dry_run
-            && let Some(refusal) = Box::pin(super::detach::needed_dead_disk(member, &disks)).await?
-        {
+        if dry_run && let Some(refusal) = Box::pin(needed_dead_disk(member, &disks)).await? {
             return Ok(DisksChange { refusals: vec![refusal], ..DisksChange::default() });
         }
         member.change_disks(&ChangeDisks { disks, step, dry_run }).await

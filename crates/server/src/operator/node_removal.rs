@@ -138,12 +138,22 @@ pub(super) fn may_go_on(refusals: &[String]) -> Result<()> {
 
 /// Gives why it is not done. Of what nobody knows whether it was done, the next look says what became of it.
 pub(super) async fn strike_off(member: &Member, disks: Vec<DiskId>) -> Result<Vec<String>> {
-    if let Some(refusal) = Box::pin(super::detach::needed_dead_disk(member, &disks)).await? {
+    if let Some(refusal) = Box::pin(needed_dead_disk(member, &disks)).await? {
         return Ok(vec![refusal]);
     }
     let asked = ChangeDisks { disks, step: DiskStep::Remove, dry_run: false };
     let DisksChange { refusals, .. } = member.change_disks(&asked).await?;
     Ok(refusals)
+}
+
+/// Why a replacement or a node removal must keep one of these disks. A dead disk may have shards that its rebuild skipped,
+/// and cannot return once it is removed (O2).
+pub(super) async fn needed_dead_disk(member: &Member, disks: &[DiskId]) -> Result<Option<String>> {
+    let map = member.overview().await?.map;
+    let is_dead = |id: &&DiskId| map.disks.get(*id).is_some_and(|it| it.state == DiskState::Dead);
+    let Some(id) = disks.iter().find(is_dead) else { return Ok(None) };
+    let count = member.audit(Duration::ZERO).await?.durability.unreachable().objects;
+    Ok((count > 0).then(|| format!("{count} objects are unreachable and may need the dead disk {id}: bring the missing disks back, or give this one up with `ashlar disk remove {id}`")))
 }
 
 impl InTheWay {
