@@ -4,6 +4,7 @@
 
 use crate::config::layout::absolute;
 use crate::member::duties::Duties;
+use crate::periodic::unless_stopping;
 use ashlar_node::{DiskCondition, DiskReport, DisksReached};
 use ashlar_types::{DiskId, DiskState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,6 @@ impl Duties {
             loop {
                 let now = reports.borrow_and_update().clone();
                 self.readiness.remark("disks", remark(&now));
-                self.keep_known(&now);
                 if reports.changed().await.is_err() {
                     return;
                 }
@@ -48,44 +48,38 @@ impl Duties {
                 if condition == DiskCondition::Opening || !released.insert(disk) {
                     continue;
                 }
-                if let Err(error) = self.dir.set_added_disk(&absolute(&dir), false) {
-                    tracing::warn!(%error, "cannot update the list of added disks in the node directory");
-                }
-                data.put_out(disk, STRUCK_OFF).await;
+                let path = absolute(&dir);
+                self.save("the added disks", move |dir| dir.set_added_disk(&path, false)).await;
+                unless_stopping(&self.host, data.put_out(disk, STRUCK_OFF)).await;
             }
         }
     }
 
-    /// Keeps how far the disks have come. It is not dropped while it writes: the node's directory is free only then.
+    /// Keeps how far the disks have come.
     pub(crate) async fn keep_disks_reached(self) {
         let Some(data) = self.data.clone() else { return };
         let mut reached = DisksReached::new(self.dir.disks_reached());
         while self.waits(ADVANCE_EVERY).await {
-            let has_changed = tokio::select! {
-                biased;
-                () = self.host.shutdown.requested() => return,
-                has_changed = data.advance_disks(&mut reached) => has_changed,
-            };
-            if !has_changed {
-                continue;
-            }
-            let (dir, due) = (self.dir.clone(), reached.due().clone());
-            let kept = self.host.tasks.run_blocking(move || dir.set_disks_reached(&due)).await;
-            if let Err(error) = kept {
-                tracing::warn!(%error, "cannot save disk progress markers in the node directory");
+            if unless_stopping(&self.host, data.advance_disks(&mut reached)).await == Some(true) {
+                let due = reached.due().clone();
+                self.save("disk progress markers", move |dir| dir.set_disks_reached(&due)).await;
             }
         }
     }
 
-    fn keep_known(&self, reports: &[DiskReport]) {
-        let known = |report: &DiskReport| Some((absolute(&report.dir), report.disk?));
-        let known: BTreeMap<PathBuf, DiskId> = reports.iter().filter_map(known).collect();
-        let kept = self.dir.known_disks().and_then(|before| match before == known {
-            true => Ok(()),
-            false => self.dir.set_known_disks(&known),
-        });
-        if let Err(error) = kept {
-            tracing::warn!(%error, "cannot save the list of disks in the node directory");
+    /// Records which disk is in which directory.
+    pub(crate) async fn record_disks(self) {
+        let Some(data) = &self.data else { return };
+        let mut reports = data.follow_disks();
+        reports.mark_changed();
+        while let Some(Ok(())) = unless_stopping(&self.host, reports.changed()).await {
+            let entry = |report: &DiskReport| Some((absolute(&report.dir), report.disk?));
+            let known: BTreeMap<PathBuf, DiskId> =
+                reports.borrow_and_update().iter().filter_map(entry).collect();
+            let saving = self.save("the list of disks", move |dir| {
+                if dir.known_disks()? == known { Ok(()) } else { dir.set_known_disks(&known) }
+            });
+            saving.await;
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::member::address_book::{AddressBook, addresses_of};
 use crate::member::health_report::{HealthReport, LastCheck};
 use crate::member::incarnation::root_voters;
 use crate::member::range_health::{self, Available, RangeHealth};
-use crate::periodic::next_round;
+use crate::periodic::{next_round, unless_stopping};
 use ashlar_admin::Readiness;
 use ashlar_client::{Client, Failure};
 use ashlar_control::worker::leading::Leading;
@@ -60,7 +60,9 @@ impl Duties {
         self.readiness.set("cluster", false, "waiting for the cluster map from the metadata nodes");
         let mut seen = Epoch(0);
         while self.waits(POLL_EVERY).await {
-            self.until_newer_map(seen).await;
+            if unless_stopping(&self.host, self.until_newer_map(seen)).await.is_none() {
+                return;
+            }
             if self.data.as_ref().is_some_and(|data| data.wants_map()) {
                 self.client.want_map();
             }
@@ -69,7 +71,7 @@ impl Duties {
                 continue;
             }
             seen = map.epoch;
-            self.keep_members(addresses_of(&map));
+            self.keep_members(addresses_of(&map)).await;
             if let Some(data) = &self.data {
                 data.set_map(map.clone());
             }
@@ -99,14 +101,26 @@ impl Duties {
     }
 
     /// Before they are used: after a power cut of all they must find each other without the map.
-    fn keep_members(&self, members: BTreeMap<NodeId, String>) {
+    async fn keep_members(&self, members: BTreeMap<NodeId, String>) {
         if **self.book.load() == members {
             return;
         }
-        if let Err(error) = self.dir.set_members(&members) {
-            tracing::warn!(%error, "cannot save the member list; check the node directory");
-        }
+        let saved = members.clone();
+        self.save("the member list", move |dir| dir.set_members(&saved)).await;
         self.book.store(Arc::new(members));
+    }
+
+    /// Writes to the node directory on a blocking thread, because its disk may hang. The caller must not be cancelled
+    /// at shutdown, or the directory would stay locked after the node has stopped.
+    pub(crate) async fn save(
+        &self,
+        what: &str,
+        write: impl FnOnce(&NodeDir) -> anyhow::Result<()> + Send + 'static,
+    ) {
+        let dir = self.dir.clone();
+        if let Err(error) = self.host.tasks.run_blocking(move || write(&dir)).await {
+            tracing::warn!(%error, "cannot save {what} in the node directory");
+        }
     }
 
     /// Says to the root that this node has booted, and which disks it has, until the root has heard it; then checks

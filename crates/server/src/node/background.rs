@@ -117,7 +117,7 @@ fn duties(parts: &Parts, best_profile: bool) -> Result<Duties> {
 
 /// Starts the tasks that keep this node a member of its cluster.
 fn start_member(runner: &mut Runner, duty: &Duties, identity: &Identity, address: String) {
-    runner.spawn("follow the map", duty.clone().follow_map());
+    runner.spawn_graceful("follow the map", duty.clone().follow_map());
     runner.spawn_graceful("keep the map", duty.clone().keep_map());
     runner.spawn("register", duty.clone().register(identity.clone(), address));
     let advance = Advance {
@@ -182,7 +182,8 @@ fn start_data(runner: &mut Runner, duty: &Duties, data: &Arc<DataNode>) {
         mounts::keep_recorded(duty.host.clone(), client, data, duty.node),
     );
     runner.spawn("report disks", duty.clone().tell_of_disks());
-    runner.spawn("close removed disks", duty.clone().let_go_of_disks());
+    runner.spawn_graceful("record disks", duty.clone().record_disks());
+    runner.spawn_graceful("close removed disks", duty.clone().let_go_of_disks());
     runner.spawn_graceful("record disk progress", duty.clone().keep_disks_reached());
     let (data, client) = handles();
     runner.spawn_pausable("receive slots", async move { data.take_in(&client).await });
