@@ -14,6 +14,7 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A member that does not answer so often in a row is asked no more: it may be restarted meanwhile.
 const UNANSWERED_MAX: u32 = 60;
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// What keeps a node from being struck off.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,7 +153,12 @@ pub(super) async fn needed_dead_disk(member: &Member, disks: &[DiskId]) -> Resul
     let map = member.overview().await?.map;
     let is_dead = |id: &&DiskId| map.disks.get(*id).is_some_and(|it| it.state == DiskState::Dead);
     let Some(id) = disks.iter().find(is_dead) else { return Ok(None) };
-    let count = member.audit(Duration::ZERO).await?.durability.unreachable().objects;
+    // Callers retry for as long as the disk is needed, so a recent audit may refuse. Only a new one may allow.
+    let recent = member.audit(REFUSAL_AGE_MAX).await?;
+    let mut count = recent.durability.unreachable().objects;
+    if count == 0 && recent.age_ms > 0 {
+        count = member.audit(Duration::ZERO).await?.durability.unreachable().objects;
+    }
     Ok((count > 0).then(|| format!("{count} objects are unreachable and may need the dead disk {id}: bring the missing disks back, or give this one up with `ashlar disk remove {id}`")))
 }
 
