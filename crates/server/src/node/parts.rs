@@ -65,7 +65,9 @@ impl Parts {
         );
         let archive = Archive::new(host, client, dialer, node, data.clone(), config.meta.archive);
         let (auditor, work) = (Auditor::new(host, client, node), Work::default());
+        let member = Member::dialled(host, &setup.address, dialer.clone());
         let operator = Arc::new(OperatorService {
+            member: member.clone(),
             archive: archive.clone(),
             client: client.clone(),
             auditor: auditor.clone(),
@@ -104,7 +106,7 @@ impl Parts {
             client: client.clone(),
             config: config.clone(),
             node,
-            member: Member::dialled(host, &setup.address, dialer.clone()),
+            member,
         });
         let routes = crate::api::routes();
         let api =

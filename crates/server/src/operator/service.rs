@@ -3,6 +3,7 @@
 mod compat;
 
 use crate::member::disk_intake::DiskIntake;
+use crate::operator::client::Member;
 use crate::operator::map_json::HexId;
 use crate::operator::operations::{AttachedDisk, Replicas};
 use ashlar_client::{Client, Failure};
@@ -35,6 +36,8 @@ pub(crate) struct OperatorService {
     pub(crate) client: Client,
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) intake: DiskIntake,
+    /// The admin API of this node.
+    pub(crate) member: Member,
     pub(crate) work: Work,
 }
 

@@ -13,7 +13,9 @@ use ashlar_server::backup::{keep_deleted, restore_to, save};
 use ashlar_server::operator::{Member, disk_add};
 use ashlar_server::recover::{Action, Request};
 use ashlar_types::*;
-use ashlar_wire::Security;
+use ashlar_wire::proto::EndSparingRequest;
+use ashlar_wire::proto::operator_client::OperatorClient;
+use ashlar_wire::{Class, Dialer, Security};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -270,6 +272,10 @@ impl World {
         assert_eq!(self.holds().await[0].name, "missed:named-7");
         assert!(self.release(None).await.unwrap_err().message.contains("missed:named-7"));
         assert!(self.member().end_sparing().await.is_err());
+        let dialer = Dialer::new(self.store.cluster.operator.clone(), &Security::Plain);
+        let mut old_client = OperatorClient::new(dialer.channel("127.0.0.4:7400", Class::Metadata));
+        let refusal = old_client.end_sparing(EndSparingRequest {}).await.unwrap_err();
+        assert!(refusal.message().contains("missed:named-7"), "{refusal}");
     }
 
     async fn restore_on(&mut self, index: usize, backup: Backup) {

@@ -6,6 +6,8 @@ use crate::member::disk_intake::DiskIntake;
 use crate::operator::map_json::HexId;
 use crate::operator::operations::AttachedDisk;
 use crate::operator::service::OperatorService;
+use ashlar_api::Empty;
+use ashlar_api::metadata::RELEASE_SNAPSHOT;
 use ashlar_client::Client;
 use ashlar_control::ops::status::not_answered;
 use ashlar_control::ops::{bucket_usage, jobs, meta_check};
@@ -100,8 +102,12 @@ impl Operator for OperatorService {
     }
 
     async fn end_sparing(&self, _: Request<EndSparingRequest>) -> Reply<EndSparingReply> {
-        self.end_sparing().await?;
-        Ok(Response::new(EndSparingReply {}))
+        // The admin operation also checks and updates the nodes' copies of the holds.
+        match self.member.api().call(&RELEASE_SNAPSHOT, &Empty {}).await {
+            Ok(Empty {}) => Ok(Response::new(EndSparingReply {})),
+            Err(error) if error.status == 409 => Err(Status::failed_precondition(error.message)),
+            Err(error) => Err(Status::unavailable(error.message)),
+        }
     }
 
     async fn split_range(&self, request: Request<SplitRangeRequest>) -> Reply<SplitRangeReply> {
