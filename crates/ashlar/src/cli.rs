@@ -23,6 +23,7 @@ mod notification_target;
 mod output;
 mod path;
 mod policy;
+mod prompt;
 mod range;
 mod recover;
 mod replicas;

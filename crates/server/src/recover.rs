@@ -113,6 +113,13 @@ impl Plan {
         matches!(self.map_to_restore(host), Ok(Some(map)) if map.epoch < self.reached())
     }
 
+    /// The configured node directories that are not in use, each with the directory that takes its place. Blocks.
+    pub fn relocated_directories(&self, host: &Host) -> Vec<(PathBuf, PathBuf)> {
+        let configs = self.nodes.by_id.values().map(|node| &node.config);
+        let pairs = configs.map(|one| (one.dir.clone(), copies::node_directory(host, one)));
+        pairs.filter(|(configured, used)| configured != used).collect()
+    }
+
     /// Carries out the action. Returns `None` unless that is a restore.
     pub async fn execute(&self, host: &Host) -> Result<Option<Installed>> {
         match &self.action {

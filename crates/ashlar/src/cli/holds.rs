@@ -1,12 +1,12 @@
 //! Shows, adds and releases the holds of backups and recoveries.
 
 use crate::cli::output::format::{as_json, bytes, span};
+use crate::cli::prompt;
 use anyhow::{Context, Result, ensure};
 use ashlar::operator::Member;
 use ashlar_api::holds::{ADD_HOLD, AddHold, HoldInfo, LIST_HOLDS, RELEASE_HOLDS, ReleaseHolds};
 use ashlar_api::{ApiClient, Empty};
 use clap::Args;
-use std::io::IsTerminal;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReleaseArgs {
@@ -54,7 +54,9 @@ pub(crate) async fn save_with(
 pub(crate) async fn release(member: &Member, args: ReleaseArgs, json: bool) -> Result<()> {
     if args.names.is_empty() && !args.recovery {
         confirm_release_of_all(&member.api()).await?;
-        return member.end_sparing().await;
+        member.end_sparing().await?;
+        report_remaining(&member.api()).await;
+        return Ok(());
     }
     let mut request = ReleaseHolds::default();
     (request.names, request.recovery) = (args.names, args.recovery);
@@ -67,10 +69,17 @@ pub(crate) async fn release(member: &Member, args: ReleaseArgs, json: bool) -> R
     Ok(())
 }
 
+/// The caller may lack the right to list holds, and older nodes have no list.
+#[expect(clippy::print_stderr, reason = "scripts expect no standard output")]
+async fn report_remaining(api: &ApiClient) {
+    for HoldInfo { name, .. } in api.call(&LIST_HOLDS, &Empty {}).await.unwrap_or_default() {
+        eprintln!("the hold {name} remains until `ashlar cluster snapshot release {name}`");
+    }
+}
+
 /// An operator who is finishing a recovery may not mean to give up a backup.
-#[expect(clippy::print_stderr, reason = "the question must not mix with JSON output")]
 async fn confirm_release_of_all(api: &ApiClient) -> Result<()> {
-    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+    if !prompt::is_interactive() {
         return Ok(());
     }
     let holds = match api.call(&LIST_HOLDS, &Empty {}).await {
@@ -80,11 +89,8 @@ async fn confirm_release_of_all(api: &ApiClient) -> Result<()> {
     if !["backup", "recovery"].iter().all(|kind| holds.iter().any(|hold| hold.kind == *kind)) {
         return Ok(());
     }
-    eprint!("This also releases the data of your last backup. Continue? [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
     ensure!(
-        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"),
+        prompt::continues_after("This also releases the data of your last backup.")?,
         "nothing was released; pass --recovery to keep the backup restorable"
     );
     Ok(())

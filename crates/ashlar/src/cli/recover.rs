@@ -3,6 +3,7 @@
 use crate::cli::external_key::ExternalKeyArgs;
 use crate::cli::output::format::table;
 use crate::cli::path::expanded_path;
+use crate::cli::prompt;
 use crate::ownership;
 use anyhow::{Result, bail, ensure};
 use ashlar::config::{NodeConfig, paths};
@@ -80,6 +81,13 @@ pub(crate) async fn run(host: Host, args: RecoverArgs) -> Result<()> {
         "not confirmed, so nothing was changed; pass --yes to skip the question"
     );
     let installed = ownership::preserved(&host, &nodes, Box::pin(plan.execute(&host))).await?;
+    for (configured, used) in plan.relocated_directories(&host) {
+        println!(
+            "{} is missing or unusable, so its node continues in {}. Do not move that directory.",
+            configured.display(),
+            used.display()
+        );
+    }
     println!(
         "\n{}Next steps:",
         if installed.is_some() { "The metadata was recovered. " } else { "" }
@@ -194,9 +202,7 @@ fn next_steps(plan: &Plan, installed: Option<&Installed>) -> Vec<String> {
 fn is_confirmed() -> Result<bool> {
     print!("Continue? [y/N] ");
     std::io::stdout().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    Ok(prompt::reads_yes()?)
 }
 
 fn names(nodes: &BTreeSet<NodeId>) -> String {

@@ -2,12 +2,17 @@
 
 use crate::cli::iam::Printer;
 use crate::cli::path::expanded_path;
-use crate::cli::target::{AskArgs, api};
-use anyhow::{Context, Result};
+use crate::cli::prompt;
+use crate::cli::target::{AskArgs, api, member};
+use anyhow::{Context, Result, ensure};
+use ashlar::operator::Member;
 use ashlar_api::Empty;
 use ashlar_api::access::{CONFIRM_RESTORE, ROTATE_ROOT_KEY, RootCredentials, RotateRootKey};
+use ashlar_api::holds::LIST_HOLDS;
 use ashlar_api::key_protection::ROTATE_AUTHORITY;
 use ashlar_host::Host;
+use ashlar_server::operator::views::status_of;
+use ashlar_types::{Disk, DiskState};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -59,7 +64,15 @@ pub(crate) async fn rotate_authority(host: &Host, ask: &AskArgs) -> Result<()> {
 }
 
 pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
-    let confirmation = api(host, ask)?.call(&CONFIRM_RESTORE, &Empty {}).await?;
+    let member = member(host, ask)?;
+    // The right to confirm does not include the rights that this check needs.
+    let unchecked = unchecked_disks(&member).await.unwrap_or_default().join(", ");
+    let warning = format!(
+        "Warning: these disks do not respond, so they cannot be checked for newer metadata: {unchecked}. \
+         Any key whose revocation only they recorded becomes valid again."
+    );
+    ensure!(unchecked.is_empty() || prompt::continues_after(&warning)?, "nothing was changed");
+    let confirmation = member.api().call(&CONFIRM_RESTORE, &Empty {}).await?;
     if ask.json {
         println!("{}", serde_json::to_string(&confirmation)?);
     } else if confirmation.was_paused {
@@ -68,4 +81,20 @@ pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
         println!("Nothing was paused.");
     }
     Ok(())
+}
+
+/// The disks that may yet show that an unfinished recovery used outdated metadata.
+async fn unchecked_disks(member: &Member) -> Result<Vec<String>> {
+    let holds = member.api().call(&LIST_HOLDS, &Empty {}).await?;
+    if !holds.iter().any(|hold| hold.kind == "recovery") {
+        return Ok(Vec::new());
+    }
+    let overview = member.overview().await?;
+    let is_unchecked = |disk: &&Disk| {
+        let status = overview.answer_of(disk.node).and_then(|node| status_of(node, disk.id));
+        disk.state != DiskState::Removed
+            && status.is_none_or(|it| it.out || it.silent || it.opening)
+    };
+    let disks = overview.map.disks.values().filter(is_unchecked);
+    Ok(disks.map(|disk| format!("{} of {}", disk.id, disk.node)).collect())
 }

@@ -1,0 +1,25 @@
+//! Asks the operator for confirmation.
+
+use std::io::{self, IsTerminal};
+
+/// Scripts are never asked.
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Prints a warning, and on a terminal asks whether to continue.
+#[expect(clippy::print_stderr, reason = "the question must not mix with JSON output")]
+pub(crate) fn continues_after(warning: &str) -> io::Result<bool> {
+    eprintln!("{warning}");
+    if !is_interactive() {
+        return Ok(true);
+    }
+    eprint!("Continue? [y/N] ");
+    reads_yes()
+}
+
+pub(crate) fn reads_yes() -> io::Result<bool> {
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
