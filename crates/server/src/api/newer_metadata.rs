@@ -69,6 +69,13 @@ pub(super) async fn check_none(services: &Services) -> Result<(), ApiError> {
         ask_all(services, &map, &SOURCES),
     ))
     .await;
+    for (at, node) in map.nodes.keys().enumerate() {
+        if replies[at].is_ok() && (is_unanswered(&evidence[at]) || is_unanswered(&sources[at])) {
+            return Err(ApiError::unavailable(format!(
+                "{node} could not check its disks for newer metadata in time: repeat the command"
+            )));
+        }
+    }
     let sources: BTreeSet<u64> = sources.into_iter().flatten().flatten().collect();
     let missed =
         evidence.iter().flatten().flatten().find_map(|it| it.missed_generation(&holds, &sources));

@@ -72,7 +72,10 @@ impl Duties {
         let Some(data) = &self.data else { return };
         let mut reports = data.follow_disks();
         reports.mark_changed();
-        while let Some(Ok(())) = unless_stopping(&self.host, reports.changed()).await {
+        // A change from just before the shutdown is still saved.
+        while matches!(reports.has_changed(), Ok(true))
+            || matches!(unless_stopping(&self.host, reports.changed()).await, Some(Ok(())))
+        {
             let entry = |report: &DiskReport| Some((absolute(&report.dir), report.disk?));
             let known: BTreeMap<PathBuf, DiskId> =
                 reports.borrow_and_update().iter().filter_map(entry).collect();

@@ -29,6 +29,7 @@ use std::time::Duration;
 const POLL_EVERY: Duration = Duration::from_millis(25);
 const PLACE_EVERY: Duration = Duration::from_millis(50);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A short readiness check that takes longer is followed by a full one.
 const SHORT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// So long a start waits, once the root answers, to be heard by one of those who know how far the node had come. They are
@@ -118,7 +119,17 @@ impl Duties {
         write: impl FnOnce(&NodeDir) -> anyhow::Result<()> + Send + 'static,
     ) {
         let dir = self.dir.clone();
-        if let Err(error) = self.host.tasks.run_blocking(move || write(&dir)).await {
+        // No timeout while the node runs: an abandoned write could overtake the next one.
+        let stopped = async {
+            self.host.shutdown.requested().await;
+            self.host.clock.sleep(LAST_WRITE_TIMEOUT).await;
+        };
+        let saved = tokio::select! {
+            biased;
+            saved = self.host.tasks.run_blocking(move || write(&dir)) => saved,
+            () = stopped => Err(anyhow::anyhow!("the disk does not respond")),
+        };
+        if let Err(error) = saved {
             tracing::warn!(%error, "cannot save {what} in the node directory");
         }
     }

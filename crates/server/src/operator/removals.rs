@@ -61,7 +61,8 @@ impl Worker for Remover {
     const SCOPE: Scope = Scope::RootLeader;
 
     fn schedule(&self) -> Schedule {
-        Schedule::every(Duration::from_secs(2))
+        // A refused step may have run an audit.
+        Schedule::every(Duration::from_secs(2)).with_backoff(Duration::from_secs(16))
     }
 
     async fn step(&mut self, (): &mut (), _: Step) -> Result<Next> {

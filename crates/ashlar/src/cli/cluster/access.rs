@@ -65,13 +65,17 @@ pub(crate) async fn rotate_authority(host: &Host, ask: &AskArgs) -> Result<()> {
 
 pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
     let member = member(host, ask)?;
-    // The right to confirm does not include the rights that this check needs.
-    let unchecked = unchecked_disks(&member).await.unwrap_or_default().join(", ");
-    let warning = format!(
-        "Warning: these disks do not respond, so they cannot be checked for newer metadata: {unchecked}. \
-         Any key whose revocation only they recorded becomes valid again."
-    );
-    ensure!(unchecked.is_empty() || prompt::continues_after(&warning)?, "nothing was changed");
+    let doubt = match unchecked_disks(&member).await {
+        Ok(disks) if disks.is_empty() => None,
+        Ok(disks) => Some(format!("these disks do not respond: {}", disks.join(", "))),
+        Err(error) => Some(format!("cannot tell whether all disks respond: {error:#}")),
+    };
+    if let Some(doubt) = doubt {
+        let warning = format!(
+            "Warning: {doubt}. If one has newer metadata than the recovery used, keys that were revoked there are valid after the confirmation."
+        );
+        ensure!(prompt::continues_after(&warning)?, "nothing was changed");
+    }
     let confirmation = member.api().call(&CONFIRM_RESTORE, &Empty {}).await?;
     if ask.json {
         println!("{}", serde_json::to_string(&confirmation)?);
