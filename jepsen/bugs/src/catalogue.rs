@@ -78,13 +78,6 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(1),
     },
     Bug {
-        id: "read-before-apply",
-        what: "a read does not wait until its read index is applied",
-        breaks: "R11",
-        faults: "hand-over,slow-disk",
-        seed: Seed::Sought(&[]),
-    },
-    Bug {
         id: "condition-without-effect",
         what: "apply does not judge conditions",
         breaks: "C3",

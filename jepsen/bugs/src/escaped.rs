@@ -336,6 +336,12 @@ pub const TESTED: &[Tested] = &[
         target: "-p ashlar-server --test simulated",
         test: "l1_a_new_leader_reports_the_merge_of_its_predecessor",
     },
+    Tested {
+        id: "read-before-apply",
+        what: "a read does not wait until its read index is applied",
+        target: "-p ashlar-meta --test cluster",
+        test: "r11_a_new_leader_answers_no_read_until_it_has_applied_the_acknowledged_writes",
+    },
 ];
 
 /// Bugs that were tried, and that no test is known to catch. They have no `bug!` site.

@@ -7,6 +7,7 @@ mod failover;
 mod inline;
 mod merge;
 mod outcomes;
+mod reads;
 mod replicas;
 mod restart;
 mod silence;

@@ -48,7 +48,7 @@ impl Cluster {
         reply.into_inner().result.expect("a known reply")
     }
 
-    fn roles(&self) -> (NodeId, Vec<NodeId>) {
+    pub(super) fn roles(&self) -> (NodeId, Vec<NodeId>) {
         let leader = self.leader(RANGE).expect("the range has a leader");
         (leader, self.voters.iter().copied().filter(|&node| node != leader).collect())
     }
