@@ -17,10 +17,14 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from access import client
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "jepsen/clients"))
+from launcher import Demo
 
 BUCKET, FILL_MIB, HOT_KEYS, HOT = "replace-bench", 4, 64, os.urandom(128 << 10)
 METHODS, THINK_SECONDS, BASELINE_SECONDS = ["GET", "GET", "PUT"], 0.02, 10
@@ -117,14 +121,8 @@ def measure(cluster: Cluster, disk_mib: int) -> None:
 
 def main(binary: str, disk_mib: str = "966") -> None:
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-    with tempfile.TemporaryDirectory() as directory:
-        command = [binary, "demo", "--processes", "--json", "--port", "19400", "--dir", f"{directory}/demo"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "TMPDIR": directory}) as demo:
-            try:
-                assert demo.stdout is not None
-                measure(Cluster(binary, f"{directory}/demo", json.loads(demo.stdout.readline())), int(disk_mib))
-            finally:
-                demo.terminate()
+    with Demo(19400, "--processes", **os.environ) as demo:
+        measure(Cluster(binary, str(demo.dir), demo.facts), int(disk_mib))
 
 
 if __name__ == "__main__":

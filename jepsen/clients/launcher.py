@@ -46,12 +46,14 @@ class Process:
     process: subprocess.Popen[bytes] | None = None
 
     def is_running(self) -> bool:
-        return self.process is not None and self.process.poll() is None
+        # Another thread may replace the process.
+        process = self.process
+        return process is not None and process.poll() is None
 
     def kill(self) -> None:
         if self.process:
             self.process.kill()
-            self.process.wait()
+            self.process.wait(TIMEOUT_SECONDS)
 
     def stop(self, how: signal.Signals = signal.SIGTERM, seconds: int = TIMEOUT_SECONDS) -> int | None:
         """Returns the exit status. After the timeout, it kills the process and raises an error."""
@@ -224,10 +226,10 @@ def client(address: str, trusted: Path | None = None) -> BaseClient:
     )
 
 
-def is_ready(admin: str) -> bool:
+def is_ready(admin: str, health_check: str = "ready") -> bool:
     with contextlib.closing(HTTPConnection(admin, timeout=10)) as connection:
         try:
-            connection.request("GET", "/health/ready")
+            connection.request("GET", f"/health/{health_check}")
             return connection.getresponse().status == 200
         except (OSError, HTTPException):
             return False

@@ -9,9 +9,10 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import NamedTuple
+
+from launcher import Process, is_ready
 
 ACCESS_KEY, SECRET_KEY = "admin", secrets.token_hex(20)
 CLUSTER_SECRET = secrets.token_hex(32)
@@ -119,7 +120,7 @@ class Disk:
         self.fault = before
 
 
-class Node:
+class Node(Process):
     """An `ashlar server` on its own loopback address."""
 
     def __init__(self, number: int, home: Path, binary: Path, user: int) -> None:
@@ -130,7 +131,6 @@ class Node:
         self.disk_kind = Disk
         # The root key that clients use. The server's environment keeps the first one.
         self.keys = Keys(ACCESS_KEY, SECRET_KEY)
-        self.process: subprocess.Popen[bytes] | None = None
         self.log = home / f"{self.name}.log"
         self.log_start = 0
 
@@ -155,10 +155,8 @@ class Node:
             user = self.user or None
             self.process = subprocess.Popen(command, env=env, stdout=log, stderr=log, user=user, group=user)
 
-    def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
-        if self.process:
-            self.process.send_signal(how)
-            self.process.wait(TIMEOUT_SECONDS)
+    def stop(self, how: signal.Signals = signal.SIGKILL, seconds: int = TIMEOUT_SECONDS) -> None:
+        super().stop(how, seconds)
         self.process = None
 
     @contextlib.contextmanager
@@ -169,19 +167,9 @@ class Node:
         if self.process:
             self.process.send_signal(signal.SIGCONT)
 
-    def is_running(self) -> bool:
-        # Clients call this from their own threads.
-        process = self.process
-        return process is not None and process.poll() is None
-
     def output(self) -> str:
         """The output since the last start."""
         return self.log.read_bytes()[self.log_start :].decode(errors="replace")
 
     def passes(self, health_check: str) -> bool:
-        with contextlib.closing(HTTPConnection(self.ip, 7401, timeout=10)) as connection:
-            try:
-                connection.request("GET", f"/health/{health_check}")
-                return connection.getresponse().status == 200
-            except (OSError, HTTPException):
-                return False
+        return is_ready(f"{self.ip}:7401", health_check)

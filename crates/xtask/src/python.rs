@@ -69,10 +69,10 @@ pub(crate) fn lint() -> Result<()> {
     files.retain(|file| file.ends_with(".py") && !exempt.contains(file));
     check("ruff check --no-cache", &files)?;
     files.retain(|file| !file.starts_with("jepsen/clients/"));
+    files.extend(["launcher", "on_demo"].map(|name| format!("jepsen/clients/{name}.py")));
     let mypy = "mypy --strict --ignore-missing-imports --cache-dir target/lint/mypy";
-    check(mypy, &files)?;
-    // In the same run, mypy would follow the operator test's imports into untyped client tests.
-    check(mypy, &["launcher", "on_demo"].map(|name| format!("jepsen/clients/{name}.py")))
+    // The operator test also imports untyped client tests.
+    check(&format!("{mypy} --follow-imports=skip"), &files)
 }
 
 /// Creates a virtual environment, unless it has these packages already.
