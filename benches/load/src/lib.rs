@@ -14,6 +14,7 @@ pub mod content;
 pub mod counters;
 pub mod demo;
 pub mod latency;
+pub mod launcher;
 mod multipart;
 pub mod process;
 pub mod workload;

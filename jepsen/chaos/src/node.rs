@@ -5,14 +5,14 @@
 use crate::switch::MTU;
 use anyhow::{Context, Result, bail, ensure};
 use ashlar::config::NodeConfig;
-use ashlar_load::{Call, Client, Credentials};
+use ashlar_load::{Call, Client, Credentials, launcher};
 use ashlar_powercut::machine::{attach, detach, run, shut_down, umount};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 
@@ -177,7 +177,6 @@ impl Node {
 
     /// Starts its process.
     pub(crate) fn start(&mut self) -> Result<()> {
-        let log = File::options().create(true).append(true).open(&self.log)?;
         let mut command = match &self.ground {
             Some(ground) => {
                 let mut command = tokio::process::Command::new("nsenter");
@@ -195,12 +194,9 @@ impl Node {
                 .env("FAKETIME_NO_CACHE", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
-        let child = command
+        let child = launcher::with_log(&mut command, &self.log)?
             .args(["server", "--config"])
             .arg(self.home.join("node.toml"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::from(log.try_clone()?))
-            .stderr(Stdio::from(log))
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("starting {}", self.name()))?;
@@ -250,7 +246,7 @@ impl Node {
 
     /// SIGTERM, and waits until it has stopped.
     pub(crate) async fn stop(&mut self) -> Result<String> {
-        self.signal(Signal::TERM)?;
+        launcher::signal(self.pid()?, Signal::TERM)?;
         let Some(mut child) = self.child.take() else { bail!("{} does not run", self.name()) };
         let began = Instant::now();
         let status = tokio::time::timeout(READY_PATIENCE, child.wait())
@@ -265,19 +261,12 @@ impl Node {
 
     /// SIGSTOP; says what was seen.
     pub(crate) async fn pause(&self) -> Result<String> {
-        self.signal(Signal::STOP)?;
-        let pid = self.pid()?;
-        let began = Instant::now();
-        while procfs::process::Process::new(pid.cast_signed())?.stat()?.state != 'T' {
-            ensure!(began.elapsed() < READY_PATIENCE, "process {pid} does not stop");
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-        Ok(format!("process {pid} is stopped"))
+        launcher::pause(self.pid()?, READY_PATIENCE).await
     }
 
     /// SIGCONT.
     pub(crate) fn resume(&self) -> Result<()> {
-        self.signal(Signal::CONT)
+        launcher::signal(self.pid()?, Signal::CONT)
     }
 
     /// Every thread stands still where it is, and no signal wakes one, not even SIGKILL; says what was seen.
@@ -300,11 +289,6 @@ impl Node {
     fn freezer_state(&self) -> Result<PathBuf> {
         let freezer = self.ground.as_ref().and_then(Ground::freezer);
         Ok(freezer.context("there is no cgroup freezer")?.join(FREEZER_STATE))
-    }
-
-    fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = i32::try_from(self.pid()?).ok().and_then(Pid::from_raw).context("no process")?;
-        kill_process(pid, signal).with_context(|| format!("signalling {}", self.name()))
     }
 
     /// The file system forgets what was not synced and fails from now on; says what was seen.

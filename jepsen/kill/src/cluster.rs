@@ -2,14 +2,13 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_load::demo::{Demo, Node};
+use ashlar_load::launcher::{self, signal, wait_for_exit};
 use ashlar_load::{Call, Client, process};
 use procfs::process::Process;
-use rustix::process::{Pid, Signal, kill_process};
-use std::fs::File;
+use rustix::process::Signal;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 /// A dev build on a busy machine starts well within this; the 2 s of the contract are measured, not enforced, here.
@@ -55,24 +54,12 @@ impl Cluster {
         let _unless_none = std::fs::remove_dir_all(&ground.dir);
         std::fs::create_dir_all(&ground.dir)?;
         let dir = std::path::absolute(ground.data())?;
-        let log = File::create(ground.dir.join("demo.log"))?;
         let began = Instant::now();
-        let mut parent = Command::new(&ground.binary)
-            .args(["demo", "--processes", "--json", "--dir"])
-            .arg(&dir)
-            .args(["--port", &ground.port.to_string()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::from(log))
-            .spawn()
-            .context("cannot start the demo")?;
-        let mut lines = BufReader::new(parent.stdout.take().expect("its output is piped")).lines();
-        let line = tokio::time::timeout(READY_PATIENCE, lines.next_line())
-            .await
-            .context("the demo is not ready")??;
-        let line = line.with_context(|| {
-            format!("the demo ended at once: see {}/demo.log", ground.dir.display())
-        })?;
+        let mut command = Command::new(&ground.binary);
+        command.args(["demo", "--processes", "--json", "--dir"]).arg(&dir);
+        command.args(["--port", &ground.port.to_string()]);
+        let log = ground.dir.join("demo.log");
+        let (parent, line) = launcher::start(&mut command, &log, "").await?;
         let demo = Demo::parse(&line).with_context(|| format!("the demo printed {line:?}"))?;
         Ok(Self { demo, binary: ground.binary.clone(), dir, parent, started_in: began.elapsed() })
     }
@@ -102,7 +89,7 @@ impl Cluster {
         let pid = self.node(name)?.pid;
         self.command(&["kill", name]).await?;
         self.refresh()?;
-        gone(pid).await
+        wait_for_exit(pid).await
     }
 
     /// Plugs a node in again and waits until it serves; says how long that took.
@@ -153,7 +140,7 @@ impl Cluster {
     /// Waits until killed processes are gone; says what was seen of them.
     pub(crate) async fn all_gone(&self, pids: Vec<u32>) -> Result<String> {
         for pid in &pids {
-            gone(*pid).await?;
+            wait_for_exit(*pid).await?;
         }
         Ok(format!("all {} processes are gone", pids.len()))
     }
@@ -189,10 +176,7 @@ impl Cluster {
 
     /// Stops a node's process in its tracks (SIGSTOP); says what was seen of it then.
     pub(crate) async fn pause(&self, name: &str) -> Result<String> {
-        let pid = self.node(name)?.pid;
-        signal(pid, Signal::STOP)?;
-        reached(pid, Some('T')).await?;
-        Ok(format!("process {pid} is stopped"))
+        launcher::pause(self.node(name)?.pid, READY_PATIENCE).await
     }
 
     /// Lets it go on (SIGCONT).
@@ -282,37 +266,6 @@ impl Drop for Cluster {
 fn is_node_of(pid: u32, dir: &std::path::Path) -> bool {
     let command = Process::new(pid.cast_signed()).and_then(|process| process.cmdline());
     command.unwrap_or_default().iter().any(|word| word.contains(&*dir.to_string_lossy()))
-}
-
-/// Waits until a process is dead: gone, or waiting only for its parent to take note.
-async fn gone(pid: u32) -> Result<String> {
-    reached(pid, None).await?;
-    Ok(format!("process {pid} is gone"))
-}
-
-/// Waits until a process is in a state of `/proc`, or dead for none.
-async fn reached(pid: u32, wanted: Option<char>) -> Result<()> {
-    let began = Instant::now();
-    while state_of(pid) != wanted {
-        if began.elapsed() > READY_PATIENCE {
-            bail!("process {pid} does not become {wanted:?}: it is {:?}", state_of(pid));
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    Ok(())
-}
-
-/// A process's state as `/proc` shows it; none when it is dead.
-fn state_of(pid: u32) -> Option<char> {
-    let stat = Process::new(pid.cast_signed()).ok()?.stat().ok()?;
-    // The main thread can end while another still waits for the disk, and holds the locks and ports.
-    (!matches!(stat.state, 'Z' | 'X') || stat.num_threads > 1).then_some(stat.state)
-}
-
-fn signal(pid: u32, signal: Signal) -> Result<()> {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("0 is no process")?;
-    kill_process(pid, signal)
-        .with_context(|| format!("signalling process {}", pid.as_raw_nonzero()))
 }
 
 /// The sum of all series of a metric in Prometheus' text form.
