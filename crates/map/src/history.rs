@@ -8,6 +8,7 @@
 //! | `series` | name, 0x00, minute since 1970 (u64, big endian) | f64, little endian |
 //! | `events` | milliseconds since 1970 (u64, big endian), counter (u64, big endian) | kind, 0x00, text |
 
+use crate::sled_guard::CloseGuard;
 use ashlar_catalog::MapError;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub struct History {
     series: sled::Tree,
     events: sled::Tree,
     counter: Arc<AtomicU64>,
+    _guard: Arc<CloseGuard>,
 }
 
 impl std::fmt::Debug for History {
@@ -62,8 +64,9 @@ impl History {
                 .cache_capacity(CACHE_BYTES)
                 .flush_every_ms(Some(5_000));
             let db = config.open()?;
+            let guard = Arc::new(CloseGuard::new(&db, dir)?);
             let (series, events) = (db.open_tree("series")?, db.open_tree("events")?);
-            Ok(Self { series, events, counter: Arc::default() })
+            Ok(Self { series, events, counter: Arc::default(), _guard: guard })
         };
         open().map_err(|error| failed(&error))
     }

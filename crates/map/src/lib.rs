@@ -12,6 +12,7 @@ mod on_fjall;
 mod on_journal;
 mod on_sled;
 mod overlay;
+mod sled_guard;
 mod snapshots;
 mod stall;
 mod value_log;

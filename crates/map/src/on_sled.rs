@@ -5,6 +5,7 @@
 //! flush. After an unclean stop the directory is thrown away and rebuilt ([`crate::Engine::must_be_clean`]).
 
 use crate::is_loss;
+use crate::sled_guard::CloseGuard;
 use crate::snapshots::{Row, Rows, Snapshots};
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
 use ashlar_host::{Disk, OpenMode, RealDisk};
@@ -21,7 +22,10 @@ pub(crate) struct SledMap {
     dir: PathBuf,
 }
 
-struct Tree(sled::Tree);
+struct Tree {
+    rows: sled::Tree,
+    _guard: CloseGuard,
+}
 
 /// What opening or reading has met.
 fn failed(error: &sled::Error) -> MapError {
@@ -42,9 +46,12 @@ fn ended(error: &sled::Error) -> MapError {
 impl SledMap {
     pub(crate) fn open(dir: &Path) -> Result<Self, MapError> {
         let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-        let open = || config.open()?.open_tree("rows");
+        let open = || -> sled::Result<Tree> {
+            let db = config.open()?;
+            Ok(Tree { _guard: CloseGuard::new(&db, dir)?, rows: db.open_tree("rows")? })
+        };
         let tree = open().map_err(|error| failed(&error))?;
-        Ok(Self { map: Snapshots::new(Tree(tree.clone())), tree, dir: dir.to_owned() })
+        Ok(Self { tree: tree.rows.clone(), map: Snapshots::new(tree), dir: dir.to_owned() })
     }
 
     fn sync_files(&self) -> std::io::Result<()> {
@@ -73,7 +80,7 @@ impl OrderedMap for SledMap {
 
 impl Rows for Tree {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, MapError> {
-        let value = self.0.get(key).map_err(|error| failed(&error))?;
+        let value = self.rows.get(key).map_err(|error| failed(&error))?;
         Ok(value.map(|value| value.to_vec()))
     }
 
@@ -85,7 +92,7 @@ impl Rows for Tree {
         let row = |row: Result<(sled::IVec, sled::IVec), sled::Error>| {
             row.map(|(key, value)| (key.to_vec(), value.to_vec())).map_err(|error| failed(&error))
         };
-        self.0.range::<&[u8], _>(stretch).take(limit).map(row).collect()
+        self.rows.range::<&[u8], _>(stretch).take(limit).map(row).collect()
     }
 
     fn apply(&mut self, rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>) -> Result<(), MapError> {
@@ -96,7 +103,7 @@ impl Rows for Tree {
                 None => batch.remove(key),
             }
         }
-        self.0.apply_batch(batch).map_err(|error| ended(&error))
+        self.rows.apply_batch(batch).map_err(|error| ended(&error))
     }
 }
 
