@@ -57,7 +57,11 @@ impl OrderedMap for JournalMap {
             return Ok(());
         }
         let mut journal = self.journal();
-        self.values.as_deref().map_or(Ok(()), Files::sync).map_err(|error| broken(&error))?;
+        if let Some(values) = &self.values {
+            values.sync().map_err(|error| broken(&error))?;
+            // fjall syncs the values once per memtable, so an ordinary batch does not wait for a sync.
+            values.discard_simulated_delay();
+        }
         journal.append(&record(&writes))?;
         self.map.write(writes)
     }

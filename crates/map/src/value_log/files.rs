@@ -42,6 +42,11 @@ impl Files {
         file.map_or(Ok(()), |file| file.sync_data()).inspect_err(|_| *has_failed = true)
     }
 
+    /// Makes the preceding disk calls take no simulated time.
+    pub(crate) fn discard_simulated_delay(&self) {
+        self.disk.lag();
+    }
+
     pub(super) fn unsynced_bytes(&self) -> u64 {
         self.unsynced.lock().1
     }
