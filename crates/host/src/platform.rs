@@ -9,6 +9,7 @@ pub(crate) use portable::*;
 mod linux {
     use rustix::fs::{
         Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_getfl, fcntl_setfl, fstatfs,
+        fstatvfs, syncfs,
     };
     use rustix::io::{ReadWriteFlags, preadv2};
     use std::fs::File;
@@ -17,7 +18,19 @@ mod linux {
     pub(crate) const DIRECT_FLAG: Option<i32> = Some(OFlags::DIRECT.bits().cast_signed());
 
     pub(crate) fn allocate(file: &File, offset: u64, length: u64) -> io::Result<()> {
-        Ok(fallocate(file, FallocateFlags::empty(), offset, length)?)
+        fallocate(file, FallocateFlags::empty(), offset, length)?;
+        // btrfs reports the blocks as free until its next commit, which syncing the file does not force.
+        if is_btrfs(file) && may_fill_before_commit(file) {
+            // An error may concern any file. This file's own sync reports its errors.
+            syncfs(file).ok();
+        }
+        Ok(())
+    }
+
+    fn may_fill_before_commit(file: &File) -> bool {
+        /// More than a disk writes in btrfs's default commit interval of 30 seconds.
+        const AMPLE_BYTES: u64 = 256 << 30;
+        fstatvfs(file).is_ok_and(|facts| facts.f_bavail * facts.f_frsize < AMPLE_BYTES)
     }
 
     pub(crate) fn punch_hole(file: &File, offset: u64, length: u64) -> io::Result<()> {
@@ -25,9 +38,13 @@ mod linux {
     }
 
     pub(crate) fn holes_free_space(file: &File) -> bool {
+        !is_btrfs(file)
+    }
+
+    fn is_btrfs(file: &File) -> bool {
         const BTRFS_MAGIC: i128 = 0x9123_683e;
         // The field's width and sign depend on the target.
-        !fstatfs(file).is_ok_and(|facts| i128::from(facts.f_type) & 0xffff_ffff == BTRFS_MAGIC)
+        fstatfs(file).is_ok_and(|facts| i128::from(facts.f_type) & 0xffff_ffff == BTRFS_MAGIC)
     }
 
     pub(crate) fn forget_cached(file: &File) -> io::Result<()> {
