@@ -3,6 +3,7 @@
 import base64
 import hmac
 import os
+import shutil
 import subprocess
 import tempfile
 import time
@@ -164,6 +165,31 @@ def a_full_btrfs_disk_recovers(node):
     run("mkfs.btrfs", "-q", image)
     node.add_disk("-o", "loop", image)
     node.refills(1_000_000, slice(None, None, 2))
+
+
+@check
+def shards_leave_the_reserve_free_between_btrfs_commits(node):
+    image = node.root / "image"
+    run("truncate", "-s", "3G", image)
+    run("mkfs.btrfs", "-q", image)
+    node.add_disk("-o", "loop,commit=300", image)
+    disk = node.disks[0]
+    node.start()
+    node.s3.create_bucket(Bucket=BUCKET)
+    # A new data chunk forces a commit, so create all chunks now, and keep a few files in each.
+    files = [disk / f"filler-{number}" for number in range(2400)]
+    for path in files:
+        with path.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, 1 << 20)
+    run("sync", "-f", disk)
+    del files[::100]
+    for path in files:
+        path.unlink()
+    run("sync", "-f", disk)
+    assert len(node.fill(range(100_000), os.urandom(1_000_000))) > 1000
+    run("sync", "-f", disk)
+    free_mib = shutil.disk_usage(disk).free >> 20
+    assert free_mib > 900, f"only {free_mib} MiB of the reserve are left"
 
 
 @check
