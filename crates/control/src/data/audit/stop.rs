@@ -55,7 +55,9 @@ impl CanStop {
         if has(answering, Role::Gateway) && !has(&left, Role::Gateway) {
             refusals.push("no gateway would be left".to_owned());
         }
-        if report.shards.unknown > 0 && refusals.is_empty() {
+        // A node with a failed disk may need a restart to get it back.
+        let is_harmless = answering.contains(&node) && report.durability.unreachable().objects == 0;
+        if report.shards.unknown > 0 && !is_harmless && refusals.is_empty() {
             refusals.extend(unknown(report, map, node));
         }
         Self { node, refusals, remarks: remarks(report, node) }
@@ -200,6 +202,15 @@ mod tests {
         assert_eq!(refusals(&map), ["no placement group would take writes"]);
         map.groups.get_mut(&PgId(1)).unwrap().moving = Some((Slot(2), DiskId(4)));
         assert_eq!(refusals(&map), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_node_can_be_stopped_although_its_own_disk_has_failed() {
+        let (map, mut report) = (cluster(3, 3, Profile::RS_1_2), report());
+        let (disk, reason) = (DiskId(3).to_string(), String::new());
+        report.silent.push(SilentDisk { disk, node: NodeId(3), reason });
+        report.shards.unknown = 1;
+        assert!(CanStop::judge(&report, &map, &(1..=3).map(NodeId).collect(), NodeId(3)).can());
     }
 
     #[test]
