@@ -39,6 +39,7 @@ mod target_problems;
 mod targets;
 mod topology;
 mod transforms;
+mod uncounted_losses;
 mod usage;
 
 use services::Routes;

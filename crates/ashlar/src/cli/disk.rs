@@ -4,16 +4,18 @@ mod add;
 mod replace;
 
 use crate::cli::drain::{self, DrainArgs, How};
-use crate::cli::output;
 use crate::cli::target::{AskArgs, member};
-use anyhow::Result;
+use crate::cli::{output, prompt};
+use anyhow::{Result, ensure};
 use ashlar::config::paths;
-use ashlar::disk_change::DiskStep;
-use ashlar::operator::{Overview, detach, select};
+use ashlar::disk_change::{DiskStep, slots_on};
+use ashlar::operator::{Member, Overview, detach, select};
 use ashlar_api::Empty;
 use ashlar_api::disk_health::DISK_HEALTH;
 use ashlar_control::overview::mount_point;
 use ashlar_host::Host;
+use ashlar_server::operator::node_removal::removal_warning;
+use ashlar_types::DiskId;
 use clap::{Args, Subcommand};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -137,8 +139,23 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
         }
     };
     let disk = find(&disk)?;
+    // A disk that still has slots is refused anyway.
+    if step == DiskStep::Remove && slots_on(&overview.map, disk) == 0 {
+        confirm_removal(&member, disk, how.dry_run).await?;
+    }
     drain::change(&host, &member, vec![disk], step, how).await?;
     if how.wait { drain::check(&detach::wait(&host, &member, disk).await?) } else { Ok(()) }
+}
+
+async fn confirm_removal(member: &Member, disk: DiskId, dry_run: bool) -> Result<()> {
+    let Some(risk) = removal_warning(member, disk).await else { return Ok(()) };
+    let warning = format!("Warning: {risk}.");
+    if dry_run {
+        prompt::tell(&warning);
+    } else {
+        ensure!(prompt::continues_after(&warning)?, "nothing was changed");
+    }
+    Ok(())
 }
 
 /// Makes a path absolute. It may be meant for another machine, so links are followed only if they lead to a known disk.

@@ -54,9 +54,7 @@ pub(crate) async fn save_with(
 pub(crate) async fn release(member: &Member, args: ReleaseArgs, json: bool) -> Result<()> {
     if args.names.is_empty() && !args.recovery {
         confirm_release_of_all(&member.api()).await?;
-        member.end_sparing().await?;
-        report_remaining(&member.api()).await;
-        return Ok(());
+        return release_unnamed(member).await;
     }
     let mut request = ReleaseHolds::default();
     (request.names, request.recovery) = (args.names, args.recovery);
@@ -69,12 +67,17 @@ pub(crate) async fn release(member: &Member, args: ReleaseArgs, json: bool) -> R
     Ok(())
 }
 
-/// The caller may lack the right to list holds, and older nodes have no list.
-#[expect(clippy::print_stderr, reason = "scripts expect no standard output")]
-async fn report_remaining(api: &ApiClient) {
-    for HoldInfo { name, .. } in api.call(&LIST_HOLDS, &Empty {}).await.unwrap_or_default() {
-        eprintln!("the hold {name} remains until `ashlar cluster snapshot release {name}`");
+async fn release_unnamed(member: &Member) -> Result<()> {
+    // The caller may lack the right to list holds, and older nodes have no list.
+    let holds = member.api().call(&LIST_HOLDS, &Empty {}).await.unwrap_or_default();
+    member.end_sparing().await?;
+    for HoldInfo { name, kind, .. } in holds {
+        prompt::tell(&match &*kind {
+            "named" => format!("{name} remains until `ashlar cluster snapshot release {name}`"),
+            _ => format!("released {name}"),
+        });
     }
+    Ok(())
 }
 
 /// An operator who is finishing a recovery may not mean to give up a backup.

@@ -7,10 +7,15 @@ pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
+#[expect(clippy::print_stderr, reason = "scripts parse the standard output")]
+pub(crate) fn tell(line: &str) {
+    eprintln!("{line}");
+}
+
 /// Prints a warning, and on a terminal asks whether to continue.
 #[expect(clippy::print_stderr, reason = "the question must not mix with JSON output")]
 pub(crate) fn continues_after(warning: &str) -> io::Result<bool> {
-    eprintln!("{warning}");
+    tell(warning);
     if !is_interactive() {
         return Ok(true);
     }

@@ -39,7 +39,7 @@ impl Worker for ClusterGauges {
         {
             return Ok(Next::Regular);
         }
-        let Report { status, buckets, targets } = Box::pin(gather(&self.0)).await;
+        let Report { status, buckets, targets, .. } = Box::pin(gather(&self.0)).await;
         publish_cluster_gauges(*node, || {
             record_health(&status);
             record_space(&status);

@@ -23,6 +23,7 @@ pub(super) struct Evidence {
     /// The configured profile, if the one in use has less parity.
     pub(super) unmet_profile: Option<Profile>,
     pub(super) assessment: Option<Assessment>,
+    pub(super) uncounted_losses: Option<Problem>,
     pub(super) key_problem: Option<Problem>,
     pub(super) target_problems: Vec<Problem>,
 }
@@ -41,6 +42,7 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
             remedy,
         ));
     }
+    problems.extend(evidence.uncounted_losses.clone());
     problems.extend(hardware(status, evidence));
     if let Some(assessment) = &evidence.assessment {
         problems.extend(redundancy(status, assessment));

@@ -7,7 +7,7 @@ use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
-use crate::api::{disk_health, holds, site_problems, target_problems, targets};
+use crate::api::{disk_health, holds, site_problems, target_problems, targets, uncounted_losses};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
@@ -20,13 +20,15 @@ use ashlar_api::{ApiError, Empty};
 use ashlar_control::data::audit::{CanStop, Margins};
 use ashlar_control::ops::bucket_usage::{self, BucketUsage, BucketsReport};
 use ashlar_control::ops::jobs;
-use ashlar_types::{ClusterMap, NodeId, Profile};
+use ashlar_types::{ClusterMap, NodeId, Profile, WorkKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Longer than an election, and than the probes of unreachable nodes.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(6);
+/// Up to this size, the status runs an audit rather than report that losses are unknown.
+const QUICK_AUDIT_OBJECTS: u64 = 50_000;
 
 pub(super) fn add(routes: &mut Routes) {
     let review = Arc::<PolicyReview>::default();
@@ -39,7 +41,15 @@ pub(super) fn add(routes: &mut Routes) {
 
 async fn status(services: Arc<Services>, review: Arc<PolicyReview>) -> Result<Status, ApiError> {
     Box::pin(disk_health::probe_briefly(&services)).await;
-    let Report { mut status, .. } = Box::pin(gather(&services)).await;
+    let Report { mut status, needs_audit, .. } = Box::pin(gather(&services)).await;
+    if needs_audit
+        && status.health != Health::Critical
+        && status.stored.as_ref().is_some_and(|stored| stored.objects <= QUICK_AUDIT_OBJECTS)
+        && !services.operator.work.is_paused(WorkKind::Audit, None)
+        && within(&services, CLUSTER_TIMEOUT, services.auditor.pass()).await.is_some()
+    {
+        status = Box::pin(gather(&services)).await.status;
+    }
     if status.has_quorum {
         status.problems.extend(review.notes(&services).await);
     }
@@ -51,6 +61,7 @@ pub(super) struct Report {
     pub(super) status: Status,
     pub(super) buckets: Vec<BucketUsage>,
     pub(super) targets: Vec<TargetInfo>,
+    needs_audit: bool,
 }
 
 pub(super) async fn gather(services: &Services) -> Report {
@@ -103,14 +114,18 @@ pub(super) async fn gather(services: &Services) -> Report {
     let is_unmet =
         |wanted: &Profile| overview.map.wide.is_some_and(|used| used.parity < wanted.parity);
     let now_ms = services.host.clock.wall_ms();
+    let unreachable_objects = match (&assessment, &audit) {
+        (Some(now), Some((report, Some(then)))) if now.agrees_with(report, *then) => {
+            Some(report.durability.unreachable().objects)
+        }
+        _ => None,
+    };
+    let audit = audit.map(|(report, _)| report);
     let evidence = problems::Evidence {
-        lost_objects: audit.as_ref().map_or(0, |(report, _)| report.durability.lost.objects),
-        unreachable_objects: match (&assessment, &audit) {
-            (Some(now), Some((report, Some(then)))) if now.agrees_with(report, *then) => {
-                Some(report.durability.unreachable().objects)
-            }
-            _ => None,
-        },
+        lost_objects: audit.as_ref().map_or(0, |report| report.durability.lost.objects),
+        unreachable_objects,
+        uncounted_losses: uncounted_losses::problem(&overview.map, audit.as_ref())
+            .filter(|_| assessment.is_some() && unreachable_objects.is_none()),
         unmet_profile: services.config.profile().ok().flatten().filter(is_unmet),
         assessment,
         key_problem: key_protection::problem(&keys),
@@ -136,7 +151,12 @@ pub(super) async fn gather(services: &Services) -> Report {
     status.problems.extend(notes.unwrap_or_default());
     let notes = within(services, timeout / 2, holds::blocked_removals(client, &overview.map)).await;
     status.problems.extend(notes.unwrap_or_default());
-    Report { status, buckets, targets: targets.targets }
+    Report {
+        status,
+        buckets,
+        targets: targets.targets,
+        needs_audit: evidence.uncounted_losses.is_some(),
+    }
 }
 
 async fn stop_report(

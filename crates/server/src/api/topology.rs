@@ -2,11 +2,11 @@
 
 use crate::api::services::{Routes, Services, failed, refused, rejected};
 use crate::operator::disk_add::{self, Addition};
+use crate::operator::node_removal::removal_warning;
 use crate::operator::node_removal::{self, Next};
 use crate::operator::operations::{
     ATTACH_DISK, AttachDisk, AttachedDisk, CHANGE_DISKS, CLUSTER_MAP, Report,
 };
-use crate::operator::{Overview, disk_replace, removals, select, stop_check, views};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_api::topology::{
@@ -218,7 +218,11 @@ async fn change_disk(
     step: DiskStep,
 ) -> Result<Outcome, ApiError> {
     let disk = find_disk(&services, &call, &request.disk, request.dry_run).await?;
-    change_disks(&services, vec![disk], step, request.dry_run).await
+    let mut outcome = change_disks(&services, vec![disk], step, request.dry_run).await?;
+    if step == DiskStep::Remove && request.dry_run && outcome.refusals.is_empty() {
+        outcome.remarks.extend(node_removal::removal_warning(&services.member, disk).await);
+    }
+    Ok(outcome)
 }
 
 async fn change_disks(

@@ -2,9 +2,11 @@
 
 use crate::cluster::{Cluster, put, sleep_ms, until};
 use crate::proxy::Proxy;
+use ashlar_api::Empty;
+use ashlar_api::status::{Health, STATUS};
 use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
 use ashlar_control::ops::jobs::ChangePause;
-use ashlar_server::operator::{Member, disk_replace};
+use ashlar_server::operator::{Member, disk_replace, node_removal};
 use ashlar_types::*;
 use ashlar_wire::Security;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +103,12 @@ impl Fixture {
         (found.lost.objects, found.unreachable().objects)
     }
 
+    async fn expect_problem(&self, health: Health, text: &str) {
+        let status = self.member().api().call(&STATUS, &Empty {}).await.unwrap();
+        let is_reported = status.problems.iter().any(|problem| problem.summary.contains(text));
+        assert!(is_reported && status.health == health, "{:?}", status.problems);
+    }
+
     /// Returns the refusals.
     async fn remove(&self, disks: &[DiskId]) -> String {
         let removal = ChangeDisks { disks: disks.to_vec(), step: DiskStep::Remove, dry_run: false };
@@ -167,6 +175,28 @@ async fn o2_extents_that_a_rebuild_skipped_are_lost_only_when_the_dead_disks_are
     assert_eq!(test.lost_and_unreachable().await, (6, 6), "one disk has whole copies");
     assert_eq!(test.remove(&dead[2..]).await, "");
     assert_eq!(test.lost_and_unreachable().await, (12, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn o1_the_status_reports_skipped_extents_after_a_removal_and_a_restart() {
+    let mut test = Fixture::new(None).await;
+    let dead = test.rebuild_from_nothing().await;
+    sleep_ms(10_000).await;
+    test.expect_problem(Health::Critical, "12 objects are unreachable").await;
+    let warning = node_removal::removal_warning(&test.member(), dead[0]).await.unwrap();
+    assert!(warning.contains("12 objects"), "{warning}");
+    assert_eq!(test.remove(&dead).await, "");
+    test.expect_problem(Health::Critical, "12 lost objects").await;
+    for machine in &mut test.cluster.machines {
+        machine.kill().await;
+    }
+    for machine in &mut test.cluster.machines {
+        machine.boot().await;
+    }
+    for node in test.cluster.nodes() {
+        node.ready().await.unwrap();
+    }
+    test.expect_problem(Health::Critical, "12 lost objects").await;
 }
 
 #[tokio::test(start_paused = true)]
