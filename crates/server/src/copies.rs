@@ -9,7 +9,7 @@
 //! | `set`, `disk` | Writing to all copies |
 //! | `balance`, `plan`, `resync`, `scrub` | Keeping enough intact copies |
 //! | `hang` | Giving up a primary that hangs |
-//! | `offline` | Commands and recovery |
+//! | `offline`, `returned` | Commands and recovery |
 
 mod balance;
 mod choice;
@@ -26,6 +26,7 @@ mod plan;
 mod record;
 mod register;
 mod resync;
+pub(crate) mod returned;
 mod scan;
 mod scrub;
 mod set;
@@ -169,6 +170,13 @@ impl Copies {
     /// The configured node directory, which need not be the one in use. Blocks.
     pub(crate) fn home(&self) -> PathBuf {
         self.balancer.lock().home.clone()
+    }
+
+    /// The working directories that have a node record; `None` if it would block.
+    pub(crate) fn try_directories(&self) -> Option<Vec<PathBuf>> {
+        let register = self.set.register.try_lock()?;
+        let working = register.locations.iter().filter(|one| one.is_healthy() && !one.is_hung());
+        Some(working.map(|one| one.dir.clone()).collect())
     }
 
     /// The number of disks with a current copy.

@@ -13,7 +13,7 @@ pub use nodes::{directories_of, group_directories};
 
 use crate::backup::{nobody_answers, verify};
 use crate::config::NodeConfig;
-use crate::copies;
+use crate::copies::{self, returned};
 use crate::member::{hold_copies, kept_map};
 use crate::operator::node_named;
 use anyhow::{Context, Result, bail, ensure};
@@ -100,6 +100,15 @@ impl Plan {
         self.map.iter().flat_map(|map| self.nodes.absent_disks(host, map)).collect()
     }
 
+    /// The configured node directories that are missing, empty or unreadable, and may hold newer metadata. Blocks.
+    pub fn absent_directories(&self, host: &Host) -> Vec<(NodeId, PathBuf)> {
+        let dirs = self.nodes.by_id.iter().map(|(&id, node)| (id, node.config.dir.clone()));
+        dirs.filter(|(_, dir)| {
+            host.disk.list(dir).unwrap_or_default().iter().all(|path| path.ends_with("lost+found"))
+        })
+        .collect()
+    }
+
     /// Whether this plan returns to a restore generation whose data no hold is known to have kept.
     pub fn lacks_hold(&self) -> bool {
         self.request.from_generation.zip(self.salvage.as_ref()).is_some_and(|(from, salvage)| {
@@ -142,6 +151,7 @@ impl Plan {
                     exchange
                         .mark_complete(id, identity.map_or(0, |identity| identity.incarnation))?;
                 }
+                self.unmark_returned(host);
             }
             Action::Restore(holder) => {
                 return Box::pin(self.restore(host, *holder)).await.map(Some);
@@ -392,7 +402,21 @@ impl Plan {
         if let Some(index) = salvage.root_index() {
             source_index::write(&*host.disk, &renamed.map_directories(), index);
         }
+        self.unmark_returned(host);
         Ok(installed)
+    }
+
+    /// Only a redo uses the metadata of an earlier generation, so other recoveries keep its mark while it is held.
+    fn unmark_returned(&self, host: &Host) {
+        for dir in self.nodes.map_directories() {
+            for generation in returned::generations(&*host.disk, &dir) {
+                let is_held =
+                    self.salvage.as_ref().is_some_and(|it| it.holds.covers_generation(generation));
+                if self.request.from_generation.is_some() || !is_held {
+                    returned::unmark(&*host.disk, &dir, generation);
+                }
+            }
+        }
     }
 }
 

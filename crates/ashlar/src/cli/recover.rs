@@ -59,6 +59,12 @@ pub(crate) async fn run(host: Host, args: RecoverArgs) -> Result<()> {
     let plan = recover::plan(&host, request).await?;
     plan.problems.iter().for_each(|problem| println!("Skipped: {problem}"));
     if matches!(plan.action, Action::Restore(_) | Action::Contribute(_) | Action::Refuse(_)) {
+        for (node, dir) in plan.absent_directories(&host) {
+            println!(
+                "Not examined: node directory {} of {node}. If its disk is only unmounted, mount it: it may hold newer metadata.",
+                dir.display()
+            );
+        }
         for (node, disk) in plan.absent_disks(&host) {
             println!(
                 "Not examined: disk {disk} of {node}. Unless it is lost, mount and list it: it may hold much newer metadata."
@@ -214,7 +220,7 @@ const LOSSY: &str = "A single surviving replica can lack the last acknowledged w
     Check the root's last change: if it is more than a few minutes before the failure, these sources are outdated.";
 const CONFIRM: &str = "Repeat any lost changes to keys, policies and object locks, then run `ashlar cluster confirm-restore`. \
     Until then only the root key works and lifecycle rules are paused.";
-const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, and `ashlar status` reports no newer metadata, run `ashlar cluster snapshot release --recovery`. \
+const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, and `ashlar status` reports no newer or possibly newer metadata, run `ashlar cluster snapshot release --recovery`. \
     Until then the data from before the recovery stays on the disks, even if it is deleted or moved. Backups keep their own holds.";
 const NO_HOLD: &str = "Warning: found no hold for that generation. If it was released, objects that were deleted, overwritten, \
     re-encoded or moved since will be unreadable.";

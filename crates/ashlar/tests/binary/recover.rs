@@ -1,6 +1,6 @@
 //! `ashlar recover`, and offline commands that root runs for a service user.
 
-use crate::support::{Machine, Process, fails, succeeds};
+use crate::support::{Machine, Process, eventually, fails, succeeds};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -35,6 +35,39 @@ fn only_a_confirmed_and_needed_recovery_changes_anything() {
     assert!(succeeds(&mut recover(&["--yes"])).contains("No recovery is needed"));
     let _server = machine.start(&["d1", "d2"]);
     assert!(succeeds(&mut machine.command(&["user", "ls", "--member", "d1"])).contains("alice"));
+}
+
+#[test]
+fn o2_a_replica_that_returns_after_a_recovery_is_reported_until_the_redo() {
+    let machine = Machine::new();
+    let command = |line: &str| machine.command(&line.split(' ').collect::<Vec<_>>());
+    let is_reported = || {
+        let mut status = Process::spawn(&mut command("status --member d1"));
+        status.wait();
+        status.stdout().contains("--from-generation 0")
+    };
+    let marks = || shell(&machine, "find d1 d2 -name 'ashlar.returned-*'");
+    let server = machine.start(&["d1", "d2"]);
+    succeeds(&mut command("cluster snapshot save backup --member d1"));
+    server.stop();
+    shell(&machine, "mv d1/node unmounted; rm -rf d2/node d?/disk/node-copy");
+    let plan = succeeds(&mut command("recover d1 d2 --backup backup --dry-run"));
+    assert!(plan.contains("Not examined: node directory") && plan.contains("d1/node"), "{plan}");
+    succeeds(&mut command("recover d1 d2 --backup backup --yes"));
+    machine.start(&["d1", "d2"]).stop();
+    assert_eq!(marks(), "");
+
+    // The recovery has recreated `d1/node`, so the replica returns on the other disk.
+    shell(&machine, "mv -T unmounted d2/node");
+    for _ in 0..2 {
+        let server = machine.start(&["d1", "d2"]);
+        assert!(eventually(is_reported));
+        server.stop();
+    }
+    let plan = succeeds(&mut command("recover d1 d2 --from-generation 0 --yes"));
+    assert!(!plan.contains("Not examined"), "{plan}");
+    machine.start(&["d1", "d2"]).stop();
+    assert_eq!(marks(), "");
 }
 
 #[test]

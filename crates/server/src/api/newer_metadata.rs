@@ -1,9 +1,11 @@
 //! Reports a disk that returns after a recovery and shows that the recovery used outdated metadata.
 //!
 //! The evidence is a copy of the cluster map, or an archive of the root, that is ahead of the recovery's source.
+//! A returned replica is not compared with the source, so it causes only a note.
 
 use crate::api::all_nodes::{ask_all, is_unanswered};
 use crate::api::services::{Routes, Services};
+use crate::copies::{Copies, returned};
 use crate::member::kept_map;
 use crate::periodic::next_round;
 use crate::recover::source_index;
@@ -34,6 +36,7 @@ const EVIDENCE: Operation<Empty, Vec<Evidence>> = Operation::get(
     "List how far each disk of the node that receives the request has followed earlier generations",
 );
 const SUBJECT: &str = "newer metadata";
+const POSSIBLE: &str = "possibly newer metadata";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn add(routes: &mut Routes) {
@@ -92,7 +95,13 @@ pub(super) async fn check_none(services: &Services) -> Result<(), ApiError> {
 pub(crate) async fn watch(services: Arc<Services>, data: Arc<DataNode>) {
     let Services { host, client, readiness, .. } = &*services;
     let (mut checked, mut by_disk, mut sources) = (None, BTreeMap::new(), BTreeSet::new());
+    let mut dirs = Vec::new();
     while next_round(host, CHECK_EVERY).await {
+        if let Some(working) = services.copies.as_deref().and_then(Copies::try_directories)
+            && working != dirs
+        {
+            (dirs, checked) = (working, None);
+        }
         let (map, stores) = (client.map(), data.stores());
         let (current, state) = (ClusterMap::restorations_at(map.epoch), (map.epoch, stores.len()));
         if current == 0 || checked == Some(state) {
@@ -101,6 +110,7 @@ pub(crate) async fn watch(services: Arc<Services>, data: Arc<DataNode>) {
         let Ok(holds) = Box::pin(client.holds()).await else { continue };
         if holds.recovery().is_none() {
             readiness.remark(SUBJECT, None);
+            readiness.remark(POSSIBLE, None);
             checked = Some(state);
             continue;
         }
@@ -115,9 +125,25 @@ pub(crate) async fn watch(services: Arc<Services>, data: Arc<DataNode>) {
         let is_complete = !replies.iter().any(is_unanswered);
         sources.extend(replies.into_iter().flatten().flatten());
         let missed = by_disk.values().find_map(|found| found.missed_generation(&holds, &sources));
-        checked = (is_complete && missed.is_none()).then_some(state);
         readiness.remark(SUBJECT, missed.map(describe));
+        let (disk, listed) = (host.disk.clone(), dirs.clone());
+        let read = move || listed.iter().flat_map(|dir| returned::generations(&*disk, dir)).min();
+        let earliest = host.tasks.run_blocking(read).await.filter(|_| missed.is_none());
+        let possible = earliest.and_then(|earliest| {
+            sources
+                .iter()
+                .map(|index| index / LOST)
+                .find(|&one| one >= earliest && holds.covers_generation(one))
+        });
+        readiness.remark(POSSIBLE, possible.map(describe_possible));
+        checked = (is_complete && missed.or(possible).is_none()).then_some(state);
     }
+}
+
+fn describe_possible(generation: u64) -> String {
+    format!(
+        "a replica that the recovery did not examine has returned, and may have later writes and revocations; `ashlar recover --from-generation {generation}` uses it if it is newer, and discards the writes since the recovery"
+    )
 }
 
 fn describe(generation: u64) -> String {

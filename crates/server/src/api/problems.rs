@@ -288,7 +288,7 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"
             }
-            Some("newer metadata") => {
+            Some("newer metadata" | "possibly newer metadata") => {
                 "stop the nodes and repeat the recovery with all disks; releasing its hold gives up the newer metadata"
             }
             Some("master key") => "run `ashlar master-key status`",
@@ -305,7 +305,8 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
             }
             _ => "see the node's log if this persists",
         };
-        problem(Degraded, format!("{text} (on {})", names.join(", ")), remedy)
+        let severity = if text.starts_with("possibly newer") { Health::Healthy } else { Degraded };
+        problem(severity, format!("{text} (on {})", names.join(", ")), remedy)
     };
     reports.into_iter().map(describe).collect()
 }

@@ -267,6 +267,7 @@ impl Balancer {
                 .version()
                 .is_none_or(|version| version.era != state.version.era || state.views.is_empty())
             {
+                super::returned::mark(&*disk, &target);
                 set_aside(&*disk, &target.node_dir())?;
             }
             demote(&*disk, &target.node_dir())?;

@@ -6,6 +6,7 @@ use super::plan;
 use super::record::{Files, IDENTITY, State};
 use super::register::Register;
 use super::resync;
+use super::returned;
 use super::scan::{Found, Scan, Verdict};
 use super::set::CopySet;
 use crate::config::NodeConfig;
@@ -117,8 +118,10 @@ fn prepare_others(scan: &Scan, register: &mut Register, copies: &[Arc<Location>]
         let (disk, dir) = (scan.host.disk.clone(), one.location.node_dir());
         let (is_foreign, is_copy) =
             (is_foreign(one), copies.iter().any(|copy| copy.id == one.location.id));
+        let location = one.location.clone();
         one.location.job(move || {
             if is_foreign {
+                returned::mark(&*disk, &location);
                 set_aside(&*disk, &dir)?;
             }
             demote(&*disk, &dir)?;
