@@ -408,11 +408,12 @@ impl Plan {
 
     /// Only a redo uses the metadata of an earlier generation, so other recoveries keep its mark while it is held.
     fn unmark_returned(&self, host: &Host) {
+        let Some(salvage) = &self.salvage else { return };
+        let newest = ClusterMap::restorations_at(self.reached());
         for dir in self.nodes.map_directories() {
             for generation in returned::generations(&*host.disk, &dir) {
-                let is_held =
-                    self.salvage.as_ref().is_some_and(|it| it.holds.covers_generation(generation));
-                if self.request.from_generation.is_some() || !is_held {
+                let held = (generation..=newest).find(|&one| salvage.holds.covers_generation(one));
+                if held.is_none() || held == self.request.from_generation {
                     returned::unmark(&*host.disk, &dir, generation);
                 }
             }

@@ -7,7 +7,8 @@ use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
-use crate::api::{disk_health, holds, site_problems, target_problems, targets, uncounted_losses};
+use crate::api::uncounted_losses::{self, QuickAudit};
+use crate::api::{disk_health, holds, site_problems, target_problems, targets};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
@@ -20,35 +21,39 @@ use ashlar_api::{ApiError, Empty};
 use ashlar_control::data::audit::{CanStop, Margins};
 use ashlar_control::ops::bucket_usage::{self, BucketUsage, BucketsReport};
 use ashlar_control::ops::jobs;
-use ashlar_types::{ClusterMap, NodeId, Profile, WorkKind};
+use ashlar_types::{ClusterMap, NodeId, Profile};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Longer than an election, and than the probes of unreachable nodes.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(6);
-/// Up to this size, the status runs an audit rather than report that losses are unknown.
-const QUICK_AUDIT_OBJECTS: u64 = 50_000;
 
 pub(super) fn add(routes: &mut Routes) {
-    let review = Arc::<PolicyReview>::default();
-    routes.add(&api::STATUS, move |services, _, _| status(services, Arc::clone(&review)));
+    let (review, audit) = (Arc::<PolicyReview>::default(), QuickAudit::default());
+    routes.add(&api::STATUS, move |services, _, _| {
+        status(services, Arc::clone(&review), audit.clone())
+    });
     routes.add(&api::NODE_HEALTH, node_health);
     routes.add(&STOP_REPORT, stop_report);
     routes.add(&api::TRAFFIC, traffic);
     routes.add(&api::NODE_TRAFFIC, |services, _, _| async move { Ok(services.traffic.report()) });
 }
 
-async fn status(services: Arc<Services>, review: Arc<PolicyReview>) -> Result<Status, ApiError> {
+async fn status(
+    services: Arc<Services>,
+    review: Arc<PolicyReview>,
+    audit: QuickAudit,
+) -> Result<Status, ApiError> {
     Box::pin(disk_health::probe_briefly(&services)).await;
     let Report { mut status, needs_audit, .. } = Box::pin(gather(&services)).await;
-    if needs_audit
-        && status.health != Health::Critical
-        && status.stored.as_ref().is_some_and(|stored| stored.objects <= QUICK_AUDIT_OBJECTS)
-        && !services.operator.work.is_paused(WorkKind::Audit, None)
-        && within(&services, CLUSTER_TIMEOUT, services.auditor.pass()).await.is_some()
-    {
-        status = Box::pin(gather(&services)).await.status;
+    if needs_audit {
+        let audited = async {
+            audit.run(&services, &status).await.ok_or(())?;
+            Ok::<_, ()>(Box::pin(gather(&services)).await.status)
+        };
+        let audited = within(&services, CLUSTER_TIMEOUT, audited).await;
+        status = audited.unwrap_or(status);
     }
     if status.has_quorum {
         status.problems.extend(review.notes(&services).await);
@@ -151,12 +156,14 @@ pub(super) async fn gather(services: &Services) -> Report {
     status.problems.extend(notes.unwrap_or_default());
     let notes = within(services, timeout / 2, holds::blocked_removals(client, &overview.map)).await;
     status.problems.extend(notes.unwrap_or_default());
-    Report {
-        status,
-        buckets,
-        targets: targets.targets,
-        needs_audit: evidence.uncounted_losses.is_some(),
-    }
+    let needs_audit = match status.health {
+        Health::Healthy => {
+            unreachable_objects.is_none() && uncounted_losses::are_possible(&overview.map)
+        }
+        Health::Degraded => evidence.uncounted_losses.is_some(),
+        Health::Critical => false,
+    };
+    Report { status, buckets, targets: targets.targets, needs_audit }
 }
 
 async fn stop_report(

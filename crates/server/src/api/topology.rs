@@ -2,11 +2,11 @@
 
 use crate::api::services::{Routes, Services, failed, refused, rejected};
 use crate::operator::disk_add::{self, Addition};
-use crate::operator::node_removal::removal_warning;
 use crate::operator::node_removal::{self, Next};
 use crate::operator::operations::{
     ATTACH_DISK, AttachDisk, AttachedDisk, CHANGE_DISKS, CLUSTER_MAP, Report,
 };
+use crate::operator::{Overview, disk_replace, removals, select, stop_check, views};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_api::topology::{
