@@ -14,6 +14,7 @@ mod deadline_body;
 mod download;
 mod failure;
 mod fairness;
+mod keep_alive;
 mod lingering;
 mod md5_lanes;
 mod metering;
@@ -32,6 +33,7 @@ mod tests;
 pub mod transform;
 mod upload;
 
+pub use keep_alive::KeepAlive;
 pub use md5_lanes::{BodyMd5, Md5Lanes};
 pub use metering::Meters;
 pub use recent::{RecentRequest, RecentRequests};
@@ -113,6 +115,7 @@ pub struct Gateway {
     admission: Arc<admission::Admission>,
     fairness: Arc<fairness::Fairness>,
     connections_max: u32,
+    keep_alive: KeepAlive,
     observer: Option<Arc<observer::Observer>>,
     recent: Option<Arc<RecentRequests>>,
 }
@@ -202,6 +205,7 @@ impl Gateway {
             admission,
             fairness,
             connections_max,
+            keep_alive: KeepAlive::default(),
             observer: None,
             recent: None,
         }

@@ -10,7 +10,7 @@ use crate::lingering::{Lingering, Rest, Unread};
 use crate::metering::{MeteredBody, Rate};
 use crate::paced_body::PacedBody;
 use crate::small_buffers::{ShortReads, Unqueued};
-use crate::{Gateway, SlowClients};
+use crate::{Gateway, KeepAlive, SlowClients};
 use ashlar_client::Deadline;
 use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, serve_http};
 use ashlar_s3::access::Scheduler;
@@ -193,6 +193,11 @@ pub fn serve_reloadable(
 }
 
 impl Gateway {
+    /// Controls the reuse of connections to this gateway's port.
+    pub fn keep_alive(&self) -> KeepAlive {
+        self.keep_alive.clone()
+    }
+
     /// Answers a request from within this process exactly as the S3 port would.
     pub async fn call<B>(
         self,
@@ -262,7 +267,9 @@ async fn answer(
         fairness.delay_refusal().await;
     }
     if is_last(unread.get(), response.status())
-        || place.is_some_and(|place| place.ends_with_answer())
+        || place.is_some_and(|place| {
+            place.ends_with_answer() || !gateway.keep_alive.allows(begun + duration)
+        })
     {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }

@@ -1,5 +1,6 @@
 //! The gateway over a cluster in memory: what reaches the cluster, and what does not.
 
+mod keep_alive;
 mod outages;
 mod slow_clients;
 pub(crate) mod streams;

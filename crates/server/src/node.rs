@@ -70,6 +70,7 @@ pub struct RunningNode {
     auth: Auth,
     backend: Option<Arc<dyn Backend>>,
     s3_tls: Option<ReloadableTls>,
+    keep_alive: ashlar_gateway::KeepAlive,
     access_logs: Option<AccessLogs>,
     archive: Archive,
     auditor: Arc<Auditor>,
@@ -151,6 +152,7 @@ impl RunningNode {
             auth: services.auth.clone(),
             backend: s3.backend,
             s3_tls: s3.tls,
+            keep_alive: s3.keep_alive,
             access_logs: s3.access_logs,
             archive,
             auditor: services.auditor.clone(),
@@ -320,6 +322,7 @@ impl RunningNode {
     /// Stops: leaders are handed over while the ports still answer, then the ports close, then all is flushed.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            self.keep_alive.end(&*self.host.clock).await;
             if let Some(logs) = &self.access_logs {
                 logs.flush_before_stop().await;
             }

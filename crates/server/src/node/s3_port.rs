@@ -18,7 +18,7 @@ use ashlar_flow::inventory::{InventoryWorker, Reporter};
 use ashlar_flow::job::MigrationWorker;
 use ashlar_flow::replicate::Sender;
 use ashlar_flow::transforms::Transforms;
-use ashlar_gateway::{Gateway, ReloadableTls};
+use ashlar_gateway::{Gateway, KeepAlive, ReloadableTls};
 use ashlar_host::Listener;
 use ashlar_iam::QueryService;
 use ashlar_iam::sign_on::SignOn;
@@ -36,6 +36,7 @@ const LOG_SECONDS_MAX: u64 = 86_400;
 pub(super) struct S3Port {
     pub(super) backend: Option<Arc<dyn Backend>>,
     pub(super) tls: Option<ReloadableTls>,
+    pub(super) keep_alive: KeepAlive,
     pub(super) local: Option<LocalGateway>,
     pub(super) access_logs: Option<AccessLogs>,
 }
@@ -70,9 +71,10 @@ pub(super) async fn start(
     usage.start(runner);
     runner.spawn("preload buckets", auth.clone().preload());
     let backend = Some(Arc::clone(gateway.backend()));
+    let keep_alive = gateway.keep_alive();
     let serving = ashlar_gateway::serve_reloadable(host.clone(), listener, tls.clone(), gateway);
     runner.spawn_graceful("S3 port", serving);
-    Ok(S3Port { backend, tls, local, access_logs: Some(logs) })
+    Ok(S3Port { backend, tls, keep_alive, local, access_logs: Some(logs) })
 }
 
 fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Result<Gateway> {
