@@ -133,6 +133,7 @@ class Node(Process):
         self.keys = Keys(ACCESS_KEY, SECRET_KEY)
         self.log = home / f"{self.name}.log"
         self.log_start = 0
+        self.orphans_max: int | None = None
 
     def __repr__(self) -> str:
         return self.name
@@ -146,6 +147,8 @@ class Node(Process):
         command = [str(self.binary), "server", *(str(disk.path) for disk in self.disks), f"--name={self.name}", *flags]
         command += [f"--listen={self.ip}:9000", f"--internal-listen={self.ip}:7400", f"--admin-listen={self.ip}:7401"]
         env = ENV | {"ASHLAR_ROOT_ACCESS_KEY": ACCESS_KEY, "ASHLAR_ROOT_SECRET_KEY": SECRET_KEY}
+        if self.orphans_max is not None:
+            command.append(f"--orphans-max={self.orphans_max}")
         if len(peers) > 1:
             command.append("--peers=" + ",".join(peer.ip for peer in peers))
             env["ASHLAR_CLUSTER_SECRET"] = CLUSTER_SECRET

@@ -109,6 +109,14 @@ def follow_remedies(store: Store, status: Any, restart_at: dict[Node, float]) ->
             continue
         note(f"ashlar {command}, as status advises")
         store.run(*command.split(), node=store.gateway())
+    # Only discarded writes explain so many orphans. After any other step, the warning is a finding.
+    counts = re.findall(r"audit\.orphans_max to at least (\d+)", advice)
+    if counts and store.recoveries + store.restores:
+        note("restart with a higher --orphans-max, as status advises")
+        for node in store.nodes:
+            node.orphans_max = max(map(int, counts))
+        store.stop(store.nodes, signal.SIGTERM)
+        store.start()
     for node, due in list(restart_at.items()):
         if time.monotonic() > due and re.search(rf"(?m)^(?=.*\b{node}\b).*restart the node", advice):
             note(f"restart {node}, as status advises")

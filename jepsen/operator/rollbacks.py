@@ -95,6 +95,7 @@ def restore(store: Store, backup: str) -> None:
             detail(store.run("cluster", "snapshot", "adopt", node.name, backup, f"--keys={keys}", member(node)))
     note(f"ashlar cluster snapshot restore {backup}")
     detail(store.run("cluster", "snapshot", "restore", backup, member(store.nodes[0])))
+    store.restores += 1
     store.next_steps = ["cluster confirm-restore", RELEASE_ALL]
 
 

@@ -36,6 +36,19 @@ def a_backup_stays_restorable_across_a_replacement(store: Store) -> None:
 
 
 @deep
+def the_advice_on_the_orphans_of_a_restore_can_be_followed(store: Store) -> None:
+    incidents.deploy(store, 1, 3, Disk)
+    with rollbacks.restored_afterwards(store):
+        for _ in range(12):
+            rollbacks.write_objects(store)
+    for _ in range(2):
+        oracle.expect_healthy(store)
+        store.command("cluster", "audit")
+    assert store.nodes[0].orphans_max, "status did not report the orphans"
+    oracle.expect_healthy(store)
+
+
+@deep
 def a_second_recovery_undoes_overwrites(store: Store) -> None:
     incidents.deploy(store, 1, 3, Disk)
     with rollbacks.recovered_twice(store):

@@ -41,6 +41,7 @@ class Store:
         self.full_tolerance: Counter[tuple[int, ...]] = Counter()
         self.exits: Counter[Node] = Counter()
         self.recoveries = 0
+        self.restores = 0
         # The commands that the last recovery asked for, to run once the nodes are ready.
         self.next_steps: list[str] = []
         # The advised commands to skip, because they would release data that a later step needs.

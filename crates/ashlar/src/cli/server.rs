@@ -61,6 +61,9 @@ pub(crate) struct ServerArgs {
     /// Append a JSON line for each request to this file.
     #[arg(long, env = "ASHLAR_AUDIT_LOG", value_name = "FILE")]
     pub(crate) audit_log: Option<PathBuf>,
+    /// Let audits delete up to this many unreferenced extents, as `audit.orphans_max` does.
+    #[arg(long, env = "ASHLAR_ORPHANS_MAX", value_name = "COUNT")]
+    pub(crate) orphans_max: Option<u64>,
     /// Export traces to the gRPC port of an OpenTelemetry collector, such as `http://localhost:4317`.
     #[arg(long, env = "ASHLAR_OTLP_ENDPOINT", value_name = "URL")]
     pub(crate) otlp_endpoint: Option<String>,
@@ -425,6 +428,7 @@ pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig>
     }
     config.internal.advertise = args.advertise.or(config.internal.advertise);
     config.admin.audit_log.file = expand(args.audit_log)?.or(config.admin.audit_log.file);
+    config.audit.orphans_max = args.orphans_max.unwrap_or(config.audit.orphans_max);
     config.s3.tls_cert = expand(args.tls_cert)?.or(config.s3.tls_cert);
     config.s3.tls_key = expand(args.tls_key)?.or(config.s3.tls_key);
     if let (Some(seed), Some(token_file)) = (args.join, expand(args.token_file)?) {

@@ -114,6 +114,7 @@ impl From<JoinArgs> for ServerArgs {
             listen: None,
             admin_listen: None,
             audit_log: None,
+            orphans_max: None,
             otlp_endpoint: None,
             tls_cert: None,
             tls_key: None,
