@@ -1,5 +1,6 @@
 //! Stands in front of each node's internal port, to count, delay and refuse calls.
 
+use ashlar_api::metadata::RELEASE_SNAPSHOT;
 use ashlar_api::{ApiError, PREFIX};
 use ashlar_host::Host;
 use ashlar_wire::{Class, Dialer, Security};
@@ -73,7 +74,10 @@ impl Proxy {
         let operation = request.uri().path().strip_prefix(PREFIX).unwrap_or_default();
         let missing =
             self.missing_operations.lock().iter().copied().find(|path| operation.starts_with(path));
-        match missing {
+        // The node implements this RPC by calling its own admin API.
+        let is_own_call =
+            operation == RELEASE_SNAPSHOT.spec.path && self.total("Operator/EndSparing") > 0;
+        match missing.filter(|_| !is_own_call) {
             Some("/") => return Err(Code::Unimplemented),
             Some(path) => {
                 let error = axum::Json(ApiError::new(404, "NoSuchOperation", path));
