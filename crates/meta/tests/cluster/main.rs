@@ -29,7 +29,6 @@ use tempfile::TempDir;
 
 /// The root and the first data ranges.
 const RANGES: usize = 9;
-const NAME: ClusterId = ClusterId(77);
 const RANGE: RangeId = RangeId(1);
 const EPOCH: Epoch = Epoch(1);
 const BUCKET: BucketId = BucketId(5);
@@ -95,11 +94,12 @@ impl Cluster {
     /// So many voters, of which none runs yet.
     fn on(host: Host, count: u64) -> Self {
         Self {
+            // Tests run in parallel, and a node may get a port that another test's nodes still send to.
+            name: ClusterId(host.random.next_u128()),
             host,
             directory: tempfile::tempdir().expect("a directory"),
             addresses: Arc::default(),
             voters: (1..=count).map(NodeId).collect(),
-            name: NAME,
             nodes: BTreeMap::new(),
             boots: 0,
             snapshot_log_bytes: 64 << 20,
@@ -1206,9 +1206,9 @@ async fn r10_a_node_of_another_cluster_in_the_place_of_a_member_neither_votes_no
     cluster.copy_dir(&dir, &own);
     cluster.host.disk.remove_dir_all(&dir).expect("emptied");
     cluster.host.disk.remove_file(&founded_mark(&dir)).expect("removed");
-    cluster.name = ClusterId(78);
+    let name = std::mem::replace(&mut cluster.name, ClusterId(78));
     cluster.boot_as(third, 1000).await;
-    cluster.name = NAME;
+    cluster.name = name;
     cluster.put("beside it", 1).await;
     let leader = cluster.leader(RANGE).expect("it has just answered");
     cluster.kill(leader).await;
@@ -1230,6 +1230,26 @@ async fn r10_a_node_of_another_cluster_in_the_place_of_a_member_neither_votes_no
     cluster.name = ClusterId(78);
     let refused = cluster.try_boot(third, 1001).await;
     assert!(matches!(refused, Err(MetaError::OtherCluster { .. })), "{refused:?}");
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r10_a_cluster_forms_on_a_port_that_another_cluster_still_sends_to() {
+    let mut cluster = Cluster::on(Host::real(), 3);
+    let (first, others) = (NodeId(1), [NodeId(2), NodeId(3)]);
+    cluster.boot(first).await;
+    let address = cluster.addresses.lock().expect("whole")[&first].clone();
+    let addresses = Arc::new(move |_: NodeId| Some(address.clone()));
+    let Cluster { host, name, .. } = Cluster::on(Host::real(), 3);
+    for node in others {
+        let dialer = Dialer::new(host.clone(), &Security::Plain);
+        Herald::new(host.clone(), dialer, addresses.clone(), name, node, 9).tell(&[first], 9).await;
+    }
+    for node in others {
+        cluster.boot(node).await;
+    }
+    cluster.open_bucket().await;
+    cluster.wait("every range runs on every node", Cluster::is_whole).await;
     cluster.stop_all().await;
 }
 
