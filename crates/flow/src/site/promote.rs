@@ -46,7 +46,9 @@ impl Sites {
         if !promotion.was_primary {
             promotion.synced_ms = Pairing::load(self.auth()).await?.synced_ms();
             let seen = own.state.term;
-            peer_term = peer_term.max(seen + u64::from(overrules));
+            // A site that has stepped down may not have heard of the term that followed.
+            let may_be_behind = own.state.was_primary && promotion.handover_error.is_some();
+            peer_term = peer_term.max(seen + u64::from(overrules || may_be_behind));
             let revision = || self.auth().last_known().revision();
             own = own
                 .update(self.auth(), |stored| promote(stored, seen, peer_term, revision()))
