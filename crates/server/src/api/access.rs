@@ -12,9 +12,11 @@ use ashlar_api::{ApiError, Empty};
 use ashlar_auth::RotationError;
 use ashlar_s3::SecretKey;
 use std::sync::Arc;
+use std::time::Duration;
 
 const OVERLAP_SECONDS_MAX: u64 = 30 * 86_400;
 const SECRET_BYTES_MAX: usize = 1024;
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn add(routes: &mut Routes) {
     routes.add(&ROTATE_ROOT_KEY, rotate_root_key);
@@ -60,9 +62,23 @@ async fn rotate_root_key(
         .rotate_root_key(&access_key, &SecretKey::new(&secret_key), previous_until_ms)
         .await
     {
-        Ok(()) => Ok(RootCredentials { access_key, secret_key }),
+        Ok(()) => {
+            wait_until_stored(&services, &access_key).await;
+            Ok(RootCredentials { access_key, secret_key })
+        }
         Err(RotationError::Cluster(failure)) => Err(failed(failure)),
         Err(taken @ RotationError::KeyTaken(_)) => Err(ApiError::conflict(taken)),
+    }
+}
+
+/// Only `root.json` carries a rotation over the restore of an older backup. The key is already in effect, so the caller gets it
+/// even if the file cannot be written.
+async fn wait_until_stored(services: &Services, id: &str) {
+    let mut stored = services.stored_root_key.subscribe();
+    let waiting =
+        async { stored.wait_for(|key| key.as_ref().is_some_and(|key| key.id == id)).await.is_ok() };
+    if !matches!(services.host.clock.timeout(STORE_TIMEOUT, waiting).await, Ok(true)) {
+        tracing::warn!("the new root key is not yet in this node's root.json");
     }
 }
 

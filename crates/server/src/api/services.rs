@@ -11,6 +11,7 @@ use ashlar_client::{Client, Failure};
 use ashlar_control::data::audit::Auditor;
 use ashlar_host::Host;
 use ashlar_types::NodeId;
+use ashlar_types::identity::AccessKey;
 use std::sync::Arc;
 
 pub(crate) type Routes = ashlar_admin::Routes<Services>;
@@ -34,6 +35,8 @@ pub(crate) struct Services {
     pub(crate) certificates: Option<crate::member::certificates::Certificates>,
     pub(crate) conversion: crate::external_key::conversion::Outcome,
     pub(crate) hold_copies: Arc<crate::member::hold_copies::HoldCopies>,
+    /// The rotated root key that this process last wrote to `root.json`.
+    pub(crate) stored_root_key: tokio::sync::watch::Sender<Option<AccessKey>>,
     pub(crate) traffic: Traffic,
     pub(crate) recent: Arc<ashlar_gateway::RecentRequests>,
     pub(crate) incarnation: u64,

@@ -1,5 +1,6 @@
 //! Runs the node's identity mirror, reports its health and keeps `root.json` current.
 
+use crate::api::services::Services;
 use crate::config::NodeConfig;
 use crate::identity::{NodeDir, RootKey};
 use anyhow::{Context, Result};
@@ -11,6 +12,7 @@ use ashlar_s3::SecretKey;
 use ashlar_types::identity::AccessKey;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -23,14 +25,15 @@ pub(crate) fn auth_config(config: &NodeConfig, root_key: &RootKey) -> AuthConfig
     }
 }
 
-pub(crate) fn start(runner: &mut Runner, auth: &Auth, dir: &Arc<NodeDir>, readiness: &Readiness) {
+pub(crate) fn start(runner: &mut Runner, services: &Services, dir: &Arc<NodeDir>) {
+    let Services { auth, readiness, stored_root_key, .. } = services;
     runner.spawn("follow identities", auth.clone().follow());
     runner.spawn("record key use", auth.clone().record_key_use());
     runner.spawn("report identity health", report_health(auth.clone(), readiness.clone()));
     runner.spawn("reinstate the root key", reinstate_root_key(auth.clone(), readiness.clone()));
     runner.spawn_graceful(
         "store the root key",
-        follow_root_key(auth.clone(), Arc::clone(dir), readiness.clone()),
+        follow_root_key(auth.clone(), Arc::clone(dir), readiness.clone(), stored_root_key.clone()),
     );
 }
 
@@ -66,15 +69,20 @@ async fn reinstate_root_key(auth: Auth, readiness: Readiness) {
 }
 
 /// The file is what counts after a restore, and on the admin port of a node that starts without a quorum.
-async fn follow_root_key(auth: Auth, dir: Arc<NodeDir>, readiness: Readiness) {
-    let (host, mut stored) = (auth.host(), None);
+async fn follow_root_key(
+    auth: Auth,
+    dir: Arc<NodeDir>,
+    readiness: Readiness,
+    stored: watch::Sender<Option<AccessKey>>,
+) {
+    let host = auth.host();
     loop {
         let is_stopping = tokio::select! {
             biased;
             () = host.shutdown.requested() => true,
             () = host.clock.tick(CHECK_INTERVAL) => false,
         };
-        let problem = store_root_key(&auth, &dir, &mut stored).await.err();
+        let problem = store_root_key(&auth, &dir, &stored).await.err();
         readiness.remark(
             "root key",
             problem.map(|error| format!("cannot write the new key to root.json: {error:#}")),
@@ -88,14 +96,16 @@ async fn follow_root_key(auth: Auth, dir: Arc<NodeDir>, readiness: Readiness) {
 async fn store_root_key(
     auth: &Auth,
     dir: &Arc<NodeDir>,
-    stored: &mut Option<AccessKey>,
+    stored: &watch::Sender<Option<AccessKey>>,
 ) -> Result<()> {
     let rotated = auth.last_known().rotated_root_key().cloned();
-    let Some(rotated) = rotated.filter(|key| stored.as_ref() != Some(key)) else { return Ok(()) };
+    let Some(rotated) = rotated.filter(|key| stored.borrow().as_ref() != Some(key)) else {
+        return Ok(());
+    };
     let secret = auth.secret_of(&rotated).await?.context("its secret cannot be decrypted")?;
     let key = RootKey { access_key: rotated.id.clone(), secret_key: secret.expose().to_owned() };
     let (dir, rotated_ms) = (Arc::clone(dir), rotated.created_ms);
     auth.host().tasks.run_blocking(move || dir.set_rotated_root_key(key, rotated_ms)).await?;
-    *stored = Some(rotated);
+    stored.send_replace(Some(rotated));
     Ok(())
 }

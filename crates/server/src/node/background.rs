@@ -61,7 +61,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
     }
     let keys = parts.master_keys.clone();
     runner.spawn_graceful("store master keys", keys.maintain(auth.clone(), readiness.clone()));
-    access::start(runner, auth, &setup.dir, readiness);
+    access::start(runner, &parts.services, &setup.dir);
     if let Some(writer) = &setup.audit_writer {
         runner.spawn("write the audit log", writer.clone().run(readiness.clone()));
     }

@@ -82,6 +82,7 @@ impl Parts {
         let services = Arc::new(Services {
             migrations: Migrations::new(sources, day_ms),
             sites: Sites::new(replicator.clone()),
+            stored_root_key: tokio::sync::watch::Sender::new(None),
             replicator,
             targets,
             leading: storage.meta.clone().map(|meta| Leading {
