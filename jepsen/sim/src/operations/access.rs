@@ -11,7 +11,7 @@ use ashlar_api::access::{ROTATE_ROOT_KEY, RootCredentials, RotateRootKey};
 use ashlar_api::encryption::MASTER_KEY_STATUS;
 use ashlar_api::iam::{CREATE_KEY, CreateKey, DELETE_KEY, DeleteKey};
 use ashlar_s3::access::Identities as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Marks the errors of [`Access::check`].
@@ -26,12 +26,19 @@ pub(super) struct Access {
     keys: BTreeMap<String, bool>,
     /// The fingerprint of the master key, if the model knows it.
     master: Option<String>,
+    /// Whether a restore has undone a rotation of the master key, so that two generations may have different keys.
+    has_forked: bool,
 }
 
 impl Access {
     pub(super) async fn start(admin: &Admin) -> Result<Self> {
-        let mut access =
-            Self { root: root_key(), old_roots: Vec::new(), keys: BTreeMap::new(), master: None };
+        let mut access = Self {
+            root: root_key(),
+            old_roots: Vec::new(),
+            keys: BTreeMap::new(),
+            master: None,
+            has_forked: false,
+        };
         for _ in 0..3 {
             access.create_key(admin).await?;
         }
@@ -59,7 +66,18 @@ impl Access {
     /// The model forgets what that changes, because a redone recovery may then take either state.
     pub(super) fn restore(&mut self, saved: &Self) {
         self.keys.retain(|id, is_valid| saved.keys.get(id) == Some(&*is_valid));
+        self.has_forked |= self.master != saved.master;
         self.master.take_if(|master| saved.master.as_ref() != Some(&*master));
+    }
+
+    /// Applies the conflicts that a redone recovery reports. After a fork it keeps the master key that the recovered objects
+    /// need, and cannot take over the access keys that were created under the other. Revocations must still hold.
+    pub(super) fn note_conflicts(&mut self, conflicts: &BTreeSet<String>) {
+        if self.has_forked && conflicts.contains("the master key") {
+            self.master = None;
+            self.keys
+                .retain(|id, is_valid| !*is_valid || !conflicts.contains(&format!("key {id:?}")));
+        }
     }
 
     /// Tries every key on every node.

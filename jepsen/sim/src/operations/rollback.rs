@@ -11,6 +11,7 @@ use ashlar_api::access::CONFIRM_RESTORE;
 use ashlar_host::{CutStyle, Disk as _, DiskImage, SimDisk};
 use ashlar_server::recover::{self, Action, Plan, Request};
 use ashlar_types::{ClusterMap, Role};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -98,20 +99,22 @@ impl Operator {
     }
 
     /// Carries an exchange directory to the machines that the command names. Returns whether it claims to have lost nothing.
-    async fn recover_in_turn(&self, from_generation: Option<u64>) -> Result<bool> {
+    async fn recover_in_turn(&mut self, from_generation: Option<u64>) -> Result<bool> {
         let (mut waiting, mut exchange) = (self.world.members(), DiskImage::default());
         for _ in 0..=self.world.count() {
             let index = self.dice.pick(&waiting);
             let machine = self.world.take(index).context("the machine is in use")?;
             let plan = Box::pin(recover_on(&machine, from_generation, &mut exchange)).await;
             self.world.give_back(index, machine);
-            let plan = plan.with_context(|| format!("recover fails on node-{}", index + 1))?;
+            let (plan, conflicts) =
+                plan.with_context(|| format!("recover fails on node-{}", index + 1))?;
             match &plan.action {
                 Action::Contribute(nodes) => {
                     waiting = nodes.iter().filter_map(|&node| self.world.index_of(node)).collect();
                     ensure!(!waiting.is_empty(), "recover waits for unknown nodes: {nodes:?}");
                 }
                 Action::Restore(_) => {
+                    self.access.note_conflicts(&conflicts);
                     ensure!(!plan.lacks_hold(), "recover finds no hold for the generation");
                     return Ok(plan.salvage.as_ref().is_some_and(|it| it.is_lossless()));
                 }
@@ -153,20 +156,21 @@ fn remove_node_records(disk: &SimDisk) -> Result<()> {
     Ok(())
 }
 
+/// Returns the plan that was carried out, and the conflicts that it reports.
 async fn recover_on(
     machine: &Machine,
     from: Option<u64>,
     exchange: &mut DiskImage,
-) -> Result<Plan> {
+) -> Result<(Plan, BTreeSet<String>)> {
     let (disk, dir, mut request) = (machine.host.disk(), Path::new(EXCHANGE), Request::default());
     request.nodes.push(machine.config().clone());
     (request.exchange, request.from_generation) = (Some(dir.to_owned()), from);
     disk.put_image(dir, exchange);
     let (host, life) = machine.host.boot();
     let plan = recover::plan(&host, request).await?;
-    plan.execute(&host).await?;
+    let installed = plan.execute(&host).await?;
     *exchange = disk.image(dir);
     disk.put_image(dir, &DiskImage::default());
     machine.host.cut_power(&life, CutStyle::DropAll).await;
-    Ok(plan)
+    Ok((plan, installed.map(|it| it.access_conflicts).unwrap_or_default()))
 }
