@@ -47,7 +47,8 @@ impl Sites {
             promotion.synced_ms = Pairing::load(self.auth()).await?.synced_ms();
             let seen = own.state.term;
             // A site that has stepped down may not have heard of the term that followed.
-            let may_be_behind = own.state.was_primary && promotion.handover_error.is_some();
+            let has_stepped_down = own.state.was_primary && !own.state.is_restored;
+            let may_be_behind = has_stepped_down && promotion.handover_error.is_some();
             peer_term = peer_term.max(seen + u64::from(overrules || may_be_behind));
             let revision = || self.auth().last_known().revision();
             own = own

@@ -1243,7 +1243,8 @@ async fn r10_a_cluster_forms_on_a_port_that_another_cluster_still_sends_to() {
     let Cluster { host, name, .. } = Cluster::on(Host::real(), 3);
     for node in others {
         let dialer = Dialer::new(host.clone(), &Security::Plain);
-        Herald::new(host.clone(), dialer, addresses.clone(), name, node, 9).tell(&[first], 9).await;
+        let foreign = Herald::new(host.clone(), dialer, addresses.clone(), name, node, 9);
+        foreign.tell(&[first], 9).await;
     }
     for node in others {
         cluster.boot(node).await;
