@@ -212,8 +212,8 @@ fn promoted(promotion: &Promotion) -> String {
         Some(error) => format!(
             "This site is now the primary (term {term}). Point the applications at it.\n\n\
              The other site did not hand over: {}\n\
-             Its configuration was last confirmed: {}. When it returns, it becomes the secondary, sends its \
-             remaining objects, and lists the configuration changes that it discards. Until then, or until \
+             Its configuration was last confirmed: {}. When it returns with a lower term, it becomes the secondary, \
+             sends its remaining objects, and lists the configuration changes that it discards. Until then, or until \
              `ashlar site unpair --force`, lifecycle rules are not applied.",
             printable(error),
             promotion.synced_ms.map_or_else(|| "unknown".to_owned(), |ms| time(Some(ms)))

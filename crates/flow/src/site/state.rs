@@ -228,7 +228,9 @@ impl Pairing {
         if !self.is_primary() && !self.state.was_primary {
             self.state.primary_since = revision;
         }
-        self.state.taken_over = self.state.applied;
+        if !self.is_primary() {
+            self.state.taken_over = self.state.applied;
+        }
         self.change_role(SiteRole::Primary);
         let state = &mut self.state;
         state.term = state.term.max(state.peer_term).max(peer_term) + 1;
@@ -260,6 +262,15 @@ mod tests {
         let mut pairing = Pairing::default();
         (pairing.site.role, pairing.state.term) = (SiteRole::Primary, term);
         pairing
+    }
+
+    #[test]
+    fn a_repeated_promotion_keeps_the_revision_that_was_taken_over() {
+        let mut pairing = primary(1);
+        (pairing.site.role, pairing.state.applied) = (SiteRole::Secondary, Some(5));
+        pairing.promote(1, 8);
+        pairing.promote(3, 9);
+        assert_eq!((pairing.state.term, pairing.state.taken_over), (4, Some(5)));
     }
 
     #[test]
