@@ -17,8 +17,9 @@ pub(crate) fn restrict_existing(host: &Host, config: &NodeConfig) {
     // The start reports a damaged list.
     let added = NodeDir::beside(host, &config.dir).added_disks().unwrap_or_default();
     let disks = config.data.disks.iter().chain(&added);
-    let shards = disks.flat_map(|disk| ["seg", "idx", "free"].map(|name| disk.join(name)));
-    for dir in shards.chain([config.meta_dir(), config.dir.join("history")]) {
+    let stored =
+        disks.flat_map(|disk| ["seg", "idx", "free", "archive"].map(|name| disk.join(name)));
+    for dir in stored.chain([config.meta_dir(), config.dir.join("history")]) {
         // In the background, so that a hung disk does not delay the start.
         host.tasks.blocking(Box::new(move || remove_world_access(&dir)));
     }

@@ -83,7 +83,9 @@ fn assert_private(path: &Path) {
 #[test]
 fn new_files_are_private_and_old_directories_lose_world_access() {
     let machine = Machine::new();
-    machine.start(&["d"]).stop();
+    let mut node = machine.start(&["d"]);
+    node.wait_until(|_| machine.path("d/disk/archive").exists());
+    node.stop();
     assert_private(&machine.path("d"));
 
     let entries = machine.path("d/disk").read_dir().unwrap().map(|entry| entry.unwrap().path());
