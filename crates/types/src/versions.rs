@@ -69,8 +69,10 @@ pub const HISTORY_VERSIONS: ApplyVersions = ApplyVersions { root: 13, ranges: 13
 pub const SEARCH_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
 /// The first versions with named holds, returning disks and accepted losses.
 pub const INCIDENT_VERSIONS: ApplyVersions = ApplyVersions { root: 14, ranges: 14 };
+/// The first versions in which attributes and settings have a history, and a restore in place copies no data.
+pub const UNDO_VERSIONS: ApplyVersions = ApplyVersions { root: 15, ranges: 15 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = INCIDENT_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = UNDO_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
