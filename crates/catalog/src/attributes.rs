@@ -25,7 +25,7 @@ impl Step<'_, '_> {
             row.attributes.change(op.change.clone());
             row.revision = row.revision.saturating_add(1);
             self.stamp(op.at.bucket, &mut row, op.change.kind())?;
-            self.edit_version(&op.at, edit, &before, &row)?;
+            self.edit_version(&op.at, edit, &before, &mut row)?;
         }
         Ok(applied)
     }

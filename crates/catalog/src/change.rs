@@ -73,61 +73,83 @@ impl Step<'_, '_> {
         crate::tests::changes::record(change);
         let Change { at, cause, before, after, moved } = *change;
         if let (Cause::Edit(_), Some(edited)) = (cause, after) {
-            if let (Cause::Edit(Edit::Redescribe), Some(Version::Current(row))) = (cause, before) {
-                self.hide_description(at, row)?;
-            }
-            self.write_row(at, edited, Some(edited.encode()));
+            self.write_row(at, edited, false)?;
             self.track_change(change)?;
             return self.record_event(change);
         }
-        self.count(at.bucket, before.map(Version::size), after.map(Version::size))?;
+        self.count(at.bucket, before.map(Version::owned_bytes), after.map(Version::owned_bytes))?;
         if let Some(Move::Demoted(row)) = moved {
             self.own_as_version(at, row)?;
-            self.remove_version(at, Version::Current(row));
-            self.insert_version(at, Version::Noncurrent(row));
+            self.remove_version(at, Version::Current(row))?;
+            self.insert_version(at, Version::Noncurrent(row))?;
         }
         if let Some(before) = before {
-            if !self.hide(at, before, after)? {
-                self.free_version(at, before)?;
-            }
+            self.hide_or_free(at, before, after)?;
             self.expire_foreign_id(at, before);
             if !(cause == Cause::Delete && after.is_none() && bug!("delete-without-effect")) {
-                self.remove_version(at, before);
+                self.remove_version(at, before)?;
             }
         }
         if let Some(Move::Promoted(row)) = moved {
-            self.remove_version(at, Version::Noncurrent(row));
-            self.insert_version(at, Version::Current(row));
+            self.remove_version(at, Version::Noncurrent(row))?;
+            self.insert_version(at, Version::Current(row))?;
         }
         if let Some(after) = after {
-            self.insert_version(at, after);
+            self.insert_version(at, after)?;
             self.index_foreign_id(at, after)?;
         }
         self.track_change(change)?;
         self.record_event(change)
     }
 
-    fn insert_version(&mut self, at: &KeyPoint, version: Version<'_>) {
+    /// Rewrites an object whose content has moved to a content row. Clients see no change.
+    pub(crate) fn release_content(
+        &mut self,
+        at: &KeyPoint,
+        shared: Version<'_>,
+    ) -> Result<(), CatalogError> {
+        self.count(at.bucket, shared.object().map(|row| row.size), Some(0))?;
+        self.write_row(at, shared, false)
+    }
+
+    fn insert_version(&mut self, at: &KeyPoint, version: Version<'_>) -> Result<(), CatalogError> {
         if has_null_pointer(version) {
             let pointer = encode(&NullRow(version.generation()));
             self.txn.write_version(Permit(()), key::null_pointer(at), Some(pointer));
         }
-        if !(matches!(version, Version::Marker(_)) && bug!("deleted-without-a-marker")) {
-            self.write_row(at, version, Some(version.encode()));
+        if matches!(version, Version::Marker(_)) && bug!("deleted-without-a-marker") {
+            return Ok(());
         }
+        self.write_row(at, version, true)
     }
 
-    fn remove_version(&mut self, at: &KeyPoint, version: Version<'_>) {
+    fn remove_version(&mut self, at: &KeyPoint, version: Version<'_>) -> Result<(), CatalogError> {
         if has_null_pointer(version) {
             self.txn.write_version(Permit(()), key::null_pointer(at), None);
         }
-        self.write_row(at, version, None);
+        self.txn.write_version(Permit(()), version.key(at), None);
+        if self.is_in_blocks(version) { self.remove_from_block(&version.key(at)) } else { Ok(()) }
     }
 
-    fn write_row(&mut self, at: &KeyPoint, version: Version<'_>, value: Option<Vec<u8>>) {
-        self.txn.write_version(Permit(()), version.key(at), value);
+    fn write_row(
+        &mut self,
+        at: &KeyPoint,
+        version: Version<'_>,
+        is_new: bool,
+    ) -> Result<(), CatalogError> {
+        self.txn.write_version(Permit(()), version.key(at), Some(version.encode()));
+        if self.is_in_blocks(version) {
+            self.add_to_block(&version.key(at), &version.encode(), is_new)
+        } else {
+            Ok(())
+        }
     }
 
+    fn is_in_blocks(&self, version: Version<'_>) -> bool {
+        self.history.is_some() && !matches!(version, Version::Current(_))
+    }
+
+    /// Frees the content that a version owns.
     pub(crate) fn free_version(
         &mut self,
         at: &KeyPoint,

@@ -3,16 +3,22 @@
 //! A removed version moves to the family `h` with its content, and keeps the stamps of its commit and its removal.
 //! `docs/internals/history.md` describes the protocol.
 
+mod blocks;
+mod edit;
 mod entries;
 mod hide;
+mod log;
 mod past;
 mod read;
+mod restore;
 mod rows;
+mod shared;
 
 pub(crate) use entries::{Entries, Entry, Place};
-pub(crate) use past::PastRows;
+pub(crate) use past::{PastRows, listed_interval};
 pub(crate) use read::HistoryReader;
-pub(crate) use rows::{HiddenRow, Recording};
+pub(crate) use rows::{Author, HiddenRow, Recording};
+pub(crate) use shared::CONTENT_GENERATION;
 
 use crate::key;
 use crate::row::KnownBucket;
@@ -64,7 +70,15 @@ impl Step<'_, '_> {
                 state.phase = Phase::Open;
             }
             HistoryOp::Interrupt(_) => {}
+            HistoryOp::Pin { .. } if !self.shares_content() => {
+                return Err(Refusal::Unsupported.into());
+            }
+            HistoryOp::Pin { time_ms, .. } if !state.has_time(time_ms) => {
+                return Err(Refusal::History(HistoryRefusal::Erased).into());
+            }
+            HistoryOp::Pin { removals, .. } => state.removals = state.removals.max(removals),
             HistoryOp::Prune(ref retention, ref versions) => {
+                self.history = known.history;
                 self.prune(bucket, &mut state, retention.as_ref(), versions)?;
             }
         }

@@ -7,7 +7,7 @@
 //! in its row when its upload becomes an object; therefore *every* part row is met in the second stage, also those that
 //! the manifest of an object has listed in the first.
 
-use crate::history::{Entries, Entry, Place};
+use crate::history::{CONTENT_GENERATION, Entries, Entry, Place};
 use crate::key::{self, family};
 use crate::manifest::Wanted;
 use crate::merged::Versions;
@@ -197,6 +197,7 @@ impl<'a, 'v> Page<'a, 'v> {
         }
         // The second stage meets all parts.
         if let Some(row) = self.txn.current(at)?
+            && !row.is_shared
             && matches!(row.content, ObjectContent::Plain(_))
             && (Reverse(row.generation), row.object.0) > place
         {
@@ -229,6 +230,12 @@ impl<'a, 'v> Page<'a, 'v> {
             }
             ObjectContent::Parts(upload) => {
                 let begun = match after {
+                    // The position follows a version that shares this content.
+                    Some(InventoryPosition::VersionPart { number: ALL_PARTS, .. })
+                        if generation == CONTENT_GENERATION =>
+                    {
+                        0
+                    }
                     Some(InventoryPosition::ObjectPart { at: last_at, object: last, number })
                         if last_at == at && *last == object =>
                     {

@@ -26,8 +26,8 @@ pub(crate) mod family {
     pub(crate) const CURRENT: u8 = b'c';
     /// Object: inline payload.
     pub(crate) const INLINE: u8 = b'd';
-    /// Object: reserved, the referrers of a shared extent.
-    pub(crate) const REFERRERS: u8 = b'e';
+    /// Object: blocks of versions, by which a read of the past skips them.
+    pub(crate) const BLOCK: u8 = b'e';
     /// Range: the events of change feeds.
     pub(crate) const EVENT: u8 = b'f';
     /// Range: extents to delete.
@@ -75,7 +75,7 @@ pub(crate) mod family {
     pub(crate) const OF_OBJECTS: [u8; 14] = [
         CURRENT,
         INLINE,
-        REFERRERS,
+        BLOCK,
         HIDDEN,
         MARK,
         FOREIGN_ID,

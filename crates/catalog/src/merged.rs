@@ -6,6 +6,7 @@
 use crate::row::{ObjectRow, VersionRow};
 use crate::txn::{Rows, Txn};
 use crate::{CatalogError, KeySpan, key};
+use ashlar_types::history::Point;
 use ashlar_types::{BucketId, Generation, KeyPoint, ObjectId, decode};
 use std::collections::VecDeque;
 
@@ -22,11 +23,13 @@ pub(crate) struct Cursor {
     end: Option<Vec<u8>>,
     read: VecDeque<Row>,
     ask_for: usize,
+    /// If set, it skips the blocks of versions that did not exist then.
+    pub(crate) point: Option<Point>,
 }
 
 impl Cursor {
     pub(crate) fn new((start, end): KeySpan) -> Self {
-        Self { next: Some(start), end, read: VecDeque::new(), ask_for: FIRST_ROWS }
+        Self { next: Some(start), end, read: VecDeque::new(), ask_for: FIRST_ROWS, point: None }
     }
 
     fn fill(&mut self, txn: &Txn<'_>) -> Result<(), CatalogError> {
@@ -40,7 +43,10 @@ impl Cursor {
         }
         let bound = bound.filter(|bound| self.end.as_ref().is_none_or(|end| bound < end));
         let is_before = |next: &mut Vec<u8>| bound.as_ref().is_none_or(|bound| *next < *bound);
-        let Some(from) = self.next.take_if(is_before) else { return Ok(()) };
+        let Some(mut from) = self.next.take_if(is_before) else { return Ok(()) };
+        if let Some(point) = self.point.filter(|_| self.ask_for > FIRST_ROWS) {
+            from = txn.skip_blocks(&from, point)?;
+        }
         let rows: Rows = txn.rows(&from, bound.as_deref().or(self.end.as_deref()), self.ask_for)?;
         self.next = match rows.len() == self.ask_for {
             true => rows.last().map(|(row, _)| [&row[..], &[0]].concat()),
@@ -53,10 +59,8 @@ impl Cursor {
 
     /// Goes on at `from`, which lies behind what was given.
     fn seek(&mut self, from: Option<Vec<u8>>) {
-        *self = match from {
-            Some(from) => Self::new((from, self.end.take())),
-            None => Self { next: None, ..Self::new((Vec::new(), None)) },
-        };
+        self.read.clear();
+        (self.next, self.ask_for) = (from, FIRST_ROWS);
     }
 
     pub(crate) fn pop(&mut self, txn: &Txn<'_>) -> Result<Option<Row>, CatalogError> {
@@ -66,7 +70,13 @@ impl Cursor {
 
     /// Skips the rest of a key's rows in `family`, and keeps later rows that were read.
     pub(crate) fn skip_key(&mut self, family: u8, at: &KeyPoint) {
-        let (_, Some(end)) = key::key_interval(family, at) else { return };
+        if let (_, Some(end)) = key::key_interval(family, at) {
+            self.skip_to(end);
+        }
+    }
+
+    /// Skips the rows before `end`.
+    pub(crate) fn skip_to(&mut self, end: Vec<u8>) {
         self.read.drain(..self.read.partition_point(|(row, _)| *row < end));
         if self.next.as_ref().is_some_and(|next| *next < end) {
             self.seek(Some(end));
@@ -93,7 +103,7 @@ impl Found {
     }
 
     fn has_content(&self, object: Option<ObjectId>) -> bool {
-        matches!(&self.row, VersionRow::Object(row) if object == Some(row.object))
+        matches!(&self.row, VersionRow::Object(row) if object == Some(row.object) && !row.is_shared)
     }
 }
 
@@ -101,7 +111,7 @@ impl Found {
 pub(crate) struct Versions<'a, 'v> {
     txn: &'a Txn<'v>,
     currents: Cursor,
-    olders: Cursor,
+    pub(crate) olders: Cursor,
     /// Of this key, in `c`, only what is older than that, or has this content.
     older_than: Option<(KeyPoint, Generation, Option<ObjectId>)>,
 }

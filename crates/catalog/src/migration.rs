@@ -7,6 +7,7 @@ use crate::row::{KnownBucket, MarkerRow, UploadStateRow, Version, VersionRow};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use ashlar_types::feed::Source;
+use ashlar_types::history::Action;
 use ashlar_types::lock::LockCheck;
 use ashlar_types::migration::{Import, ImportAction, Mark, Mode, Phase, SetMode, UPDATES_MAX};
 use ashlar_types::{
@@ -229,6 +230,7 @@ impl Step<'_, '_> {
             token: None,
             foreign_id: id.cloned(),
             since: self.history_stamp(),
+            author: self.author(Action::Marked),
         };
         let new = Version::Marker(&marker);
         Ok(self.add_version(at, Cause::Delete, current.as_ref(), new, versioning)?)
@@ -257,7 +259,7 @@ impl Step<'_, '_> {
             if after != before {
                 after.revision = after.revision.saturating_add(1);
                 self.stamp(op.at.bucket, &mut after, change.kind())?;
-                self.edit_version(&op.at, Edit::Attribute, &before, &after)?;
+                self.edit_version(&op.at, Edit::Attribute, &before, &mut after)?;
             }
         }
         Ok(())

@@ -4,6 +4,7 @@ use crate::change::{Cause, Change, Edit};
 use crate::row::{ObjectContent, ObjectRow, PartRow, StoredContent, Version};
 use crate::step::{Step, Stop};
 use crate::{CatalogError, key};
+use ashlar_types::history::Action;
 use ashlar_types::{
     Applied, AttributeChange, AttributeKind, Attributes, Delete, Etag, ExtentOwner, KeyPoint, Put,
     Redescribe, Refusal, RequestToken, Versioning, WriteCondition, bug, decode,
@@ -103,6 +104,8 @@ impl Step<'_, '_> {
             attributes: self.start_retention(attributes.clone(), op.modified_ms),
             since: self.history_stamp(),
             content_since: None,
+            author: self.author(Action::Written),
+            is_shared: false,
         };
         self.add_version(&op.at, Cause::Put, current.as_ref(), Version::Current(&row), versioning)?;
         self.store(&owner, &op.content)?;
@@ -155,7 +158,6 @@ impl Step<'_, '_> {
         }
         self.check_new_version(&op.at, attributes.unwrap_or(&row.attributes), versioning)?;
         let before = row.clone();
-        self.restamp(&mut row);
         row.generation = self.version_generation(&op.at)?;
         row.modified_ms = op.modified_ms;
         row.description = op.description.clone();
@@ -165,6 +167,7 @@ impl Step<'_, '_> {
             row.attributes.clone_from(attributes);
         }
         row.attributes.change(AttributeChange::Delete(AttributeKind::Stamps));
+        self.record_edit(&op.at, &before, &mut row, true)?;
         let rows = [&before, &row].map(Version::Current);
         self.change(&Change::edit(&op.at, Edit::Redescribe, rows))?;
         Ok(written(&row, versioning))

@@ -4,7 +4,7 @@
 //! break that is refused and not remembered: whoever sent it gets a grant, and sends it again. Where a bucket never had a
 //! quota its row has no slice, and nothing here costs anything.
 
-use crate::row::{KnownBucket, ObjectRow, Prepared, Slice, UsageRow, Version, VersionRow};
+use crate::row::{KnownBucket, ObjectRow, Prepared, Slice, UsageRow, VersionRow};
 use crate::step::{Step, Stop};
 use crate::txn::{Txn, row_hash};
 use crate::{CatalogError, key};
@@ -42,13 +42,13 @@ impl Step<'_, '_> {
         if slice.is_none_or(|slice| slice.bytes.is_none()) {
             return Ok(0);
         }
-        let freed = |row: &ObjectRow| self.freed_bytes(Version::Current(row));
+        let freed = |row: &ObjectRow| self.freed_bytes(at, row);
         match (versioning, current) {
             (Versioning::On, _) | (Versioning::Off, None) => Ok(0),
-            (Versioning::Off, Some(row)) => Ok(freed(row)),
-            (Versioning::Suspended, Some(row)) if row.name() == VersionName::Null => Ok(freed(row)),
+            (Versioning::Off, Some(row)) => freed(row),
+            (Versioning::Suspended, Some(row)) if row.name() == VersionName::Null => freed(row),
             (Versioning::Suspended, _) => match self.txn.older(at, VersionName::Null)? {
-                Some(VersionRow::Object(row)) => Ok(freed(&row)),
+                Some(VersionRow::Object(row)) => freed(&row),
                 Some(VersionRow::Marker(_)) | None => Ok(0),
             },
         }

@@ -353,6 +353,7 @@ impl Range {
             | RangeOp::Redescribe(_)
             | RangeOp::RedescribeWith(..)
             | RangeOp::Replicate(_)
+            | RangeOp::RestoreKey(_)
             | RangeOp::ChangeAttribute(_)
             | RangeOp::ChangeRetention(..) => self.step(txn).request(op),
             RangeOp::Attributed(requester, op) => {

@@ -1,7 +1,7 @@
 //! The reads of a range. Each is answered from one view that has applied the read index (R11).
 
 use crate::content::Pieces;
-use crate::history::{Entries, Entry, HistoryReader};
+use crate::history::{Entries, Entry, HistoryReader, listed_interval};
 use crate::key::{self, family};
 use crate::list::{Listed, OBJECTS, Row, UPLOADS, VERSIONS, Walk, version_page};
 use crate::manifest::{PartWindow, Wanted};
@@ -13,7 +13,7 @@ use crate::row::{
 };
 use crate::txn::{Source, Txn};
 use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
-use ashlar_types::history::{HistoryAnswer, HistoryQuery};
+use ashlar_types::history::{HistoryAnswer, HistoryQuery, Past};
 use ashlar_types::migration::{MigrationAnswer, MigrationQuery, Phase};
 use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
@@ -247,7 +247,9 @@ impl<'a> RangeReader<'a> {
                 let row = match self.version_row(at, Some(*version)) {
                     Ok(row) if row.object == *object => row,
                     Err(Stop::Failed(error)) => return Err(Stop::Failed(error)),
-                    _ => self.recorded(at, *object)?.ok_or(QueryRefusal::NoSuchVersion)?,
+                    _ => {
+                        self.recorded(at, *object, *version)?.ok_or(QueryRefusal::NoSuchVersion)?
+                    }
                 };
                 let parts = self.txn.part_window(at, &row, Wanted::StoredBytes(*from, *to))?;
                 Ok(RangeAnswer::Pieces(self.pieces(at, &row, &parts, *from, *to)?))
@@ -274,13 +276,33 @@ impl<'a> RangeReader<'a> {
     }
 
     fn history(&self, query: &HistoryQuery) -> Result<RangeAnswer, Stop> {
-        let reader = HistoryReader { txn: &self.txn, range: &self.descriptor };
+        let reader = HistoryReader {
+            txn: &self.txn,
+            range: &self.descriptor,
+            apply_version: self.head()?.apply_version,
+        };
         Ok(RangeAnswer::History(match query {
             HistoryQuery::Read(bucket, past, query) => {
                 self.overlapping(*bucket)?;
                 reader.check(*bucket, *past)??;
-                let view = Source { point: Some(past.point), ..self.view };
-                return Self::over(self.descriptor.clone(), view).answer(query);
+                let from = match &**query {
+                    RangeQuery::Search(search) => Some(KeyPoint::new(*bucket, &search.from[..])),
+                    _ => None,
+                };
+                return self.past(*past, query, from.as_ref())?.answer(query);
+            }
+            HistoryQuery::List(from, past, query) => {
+                let part = self.past(*past, query, Some(from))?;
+                reader.check(from.bucket, *past)??;
+                HistoryAnswer::Listed(Box::new(part.answer(query)?), part.descriptor.interval.end)
+            }
+            HistoryQuery::Log(log) => {
+                self.inside(&KeyPoint::new(log.bucket, &log.from.key[..]))?;
+                HistoryAnswer::Log(reader.log(log)?)
+            }
+            HistoryQuery::Erasable(bucket, erasure, from) => {
+                self.inside(&KeyPoint::new(*bucket, &from.key[..]))?;
+                HistoryAnswer::Prunable(reader.erasable(*bucket, erasure, from)?)
             }
             HistoryQuery::Compare(compare) => {
                 self.inside(&KeyPoint::new(compare.bucket, &compare.from[..]))?;
@@ -300,6 +322,26 @@ impl<'a> RangeReader<'a> {
                 HistoryAnswer::Buckets(reader.buckets(*only)?)
             }
         }))
+    }
+
+    /// The range in a past state. With `from`, only the part of it that one listing covers.
+    fn past(&self, past: Past, query: &RangeQuery, from: Option<&KeyPoint>) -> Result<Self, Stop> {
+        let mut descriptor = self.descriptor.clone();
+        if let Some(from) = from {
+            self.inside(from)?;
+            let prefix: &[u8] = match query {
+                RangeQuery::List(list) => &list.prefix,
+                RangeQuery::ListWith(list) => &list.keys.prefix,
+                RangeQuery::ListVersions(list) => &list.prefix,
+                RangeQuery::Search(search) => &search.prefix,
+                _ => &[],
+            };
+            let from = KeyPoint::new(from.bucket, prefix.max(&from.key));
+            descriptor.interval.end =
+                listed_interval(self.view.view, &descriptor.interval, &from, prefix)?.end;
+        }
+        descriptor.interval.start = from.cloned().unwrap_or(descriptor.interval.start);
+        Ok(Self::over(descriptor, Source { point: Some(past.point), ..self.view }))
     }
 
     fn migration(&self, query: &MigrationQuery) -> Result<MigrationAnswer, Stop> {
@@ -435,14 +477,24 @@ impl<'a> RangeReader<'a> {
         self.inside(at)?;
         let row = match self.txn.current(at)? {
             Some(row) if row.object == object => row,
-            _ => self.recorded(at, object)?.ok_or(QueryRefusal::NoSuchKey)?,
+            _ => self.recorded(at, object, VersionName::Null)?.ok_or(QueryRefusal::NoSuchKey)?,
         };
         let parts = self.txn.part_window(at, &row, Wanted::StoredBytes(from, to))?;
         Ok(RangeAnswer::Pieces(self.pieces(at, &row, &parts, from, to)?))
     }
 
     /// Finds a content in a bucket with history, for a read that continues.
-    fn recorded(&self, at: &KeyPoint, object: ObjectId) -> Result<Option<ObjectRow>, CatalogError> {
+    fn recorded(
+        &self,
+        at: &KeyPoint,
+        object: ObjectId,
+        version: VersionName,
+    ) -> Result<Option<ObjectRow>, CatalogError> {
+        if let VersionName::Id(id) = version
+            && let Some(row) = self.txn.object_at(at, id.generation, object)?
+        {
+            return Ok(Some(row));
+        }
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), at.bucket))?;
         match known.and_then(|known| known.history) {
             Some(_) => self.txn.content_owner(at, object),
@@ -464,7 +516,7 @@ impl<'a> RangeReader<'a> {
         to: u64,
     ) -> Result<Vec<Piece>, CatalogError> {
         let mut pieces = Pieces::new(from, to, PIECES_MAX);
-        match &row.content {
+        match &*self.txn.content_of(at, row)? {
             ObjectContent::Plain(content) => {
                 pieces.content(
                     &self.txn,

@@ -139,7 +139,7 @@ impl Step<'_, '_> {
                 }
                 let ObjectContent::Plain(content) = &mut record.content else { return Err(lost()) };
                 if replace(&mut content.extents, id, extent) {
-                    return self.edit_version(at, edit, &before, &record);
+                    return self.edit_version(at, edit, &before, &mut record);
                 }
             }
             ExtentOwner::Part { at, upload, number, object } => {

@@ -33,6 +33,7 @@ impl Step<'_, '_> {
                 self.change_attribute(op, *check, Edit::Attribute)
             }
             RangeOp::Replicate(op) => self.replicate(op),
+            RangeOp::RestoreKey(op) => self.restore_key(op),
             _ => Err(Refusal::Unsupported.into()),
         }
     }

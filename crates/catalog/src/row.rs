@@ -4,7 +4,7 @@
 //! apart from records: their first extents in the row, more of them in extent rows, the inline tail in a row of its own.
 
 use crate::CatalogError;
-use crate::history::{HiddenRow, Recording};
+use crate::history::{Author, HiddenRow, Recording};
 use crate::key::{self, VersionKey, family};
 use ashlar_types::encryption::Scheme;
 use ashlar_types::history::Stamp;
@@ -47,6 +47,7 @@ pub(crate) enum ObjectContent {
 /// Format 1 is the version `null`, format 2 one that has an id: their fields are the same, and end
 /// with `content`. Format 3 ends with `attributes`; it is used only if the object has or had some.
 /// Formats 4 and 5 add the stamps. Format 4 omits `revision` and `attributes`, so that lists need not decode it.
+/// Format 6 has all fields.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct ObjectRow {
     pub(crate) size: u64,
@@ -67,6 +68,9 @@ pub(crate) struct ObjectRow {
     pub(crate) since: Stamp,
     /// When its content was committed, if a copy onto itself has changed `since`.
     pub(crate) content_since: Option<Stamp>,
+    pub(crate) author: Option<Box<Author>>,
+    /// Whether a content row owns its content. A plain `content` is then empty.
+    pub(crate) is_shared: bool,
 }
 
 // postcard writes a struct and nested tuples alike: as the fields in order.
@@ -80,18 +84,21 @@ impl Serialize for ObjectRow {
             1 | 2 => (summary, rest).serialize(serializer),
             3 => (summary, rest, self.has_id, attributes).serialize(serializer),
             4 => (summary, rest, self.has_id, stamps).serialize(serializer),
-            _ => (summary, rest, self.has_id, attributes, stamps).serialize(serializer),
+            5 => (summary, rest, self.has_id, attributes, stamps).serialize(serializer),
+            _ => (summary, rest, self.has_id, attributes, stamps, &self.author, self.is_shared)
+                .serialize(serializer),
         }
     }
 }
 
 impl Versioned for ObjectRow {
     const NAME: &'static str = "object row";
-    const VERSION: u8 = 5;
+    const VERSION: u8 = 6;
 
     fn version(&self) -> u8 {
         let has_attributes = self.revision > 0 || !self.attributes.is_empty();
         match (self.since != Stamp::default(), has_attributes) {
+            _ if self.author.is_some() || self.is_shared => 6,
             (true, true) => 5,
             (true, false) => 4,
             (false, true) => 3,
@@ -118,6 +125,8 @@ impl Versioned for ObjectRow {
                 attributes: Attributes::default(),
                 since: Stamp::default(),
                 content_since: None,
+                author: None,
+                is_shared: false,
             }
         };
         Some(match version {
@@ -128,6 +137,15 @@ impl Versioned for ObjectRow {
             4 => whole(Self::NAME, version, body).map(|(fields, has_id, since, content_since)| {
                 Self { since, content_since, ..plain(fields, has_id) }
             }),
+            5 => whole(Self::NAME, version, body).map(
+                |(fields, has_id, (revision, attributes), (since, content_since))| Self {
+                    revision,
+                    attributes,
+                    since,
+                    content_since,
+                    ..plain(fields, has_id)
+                },
+            ),
             _ => return None,
         })
     }
@@ -260,7 +278,7 @@ fn leading_fields<T: DeserializeOwned>(row: &[u8]) -> Result<T, CatalogError> {
             detail,
         })
     };
-    let [1..=5, body @ ..] = row else {
+    let [1..=6, body @ ..] = row else {
         return Err(malformed("unsupported row format".to_owned()));
     };
     let (fields, _rest) =
@@ -279,7 +297,7 @@ pub(crate) enum VersionRow {
 
 /// A delete marker.
 ///
-/// Format 1: without a token. Format 2: with one. Format 3: with a foreign id. Format 4: with a stamp.
+/// Format 1: without a token. Format 2: with one. Format 3: with a foreign id. Format 4: with a stamp. Format 5: with an author.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct MarkerRow {
     pub(crate) generation: Generation,
@@ -290,6 +308,7 @@ pub(crate) struct MarkerRow {
     pub(crate) foreign_id: Option<ForeignId>,
     /// When it was committed, if the range recorded that.
     pub(crate) since: Stamp,
+    pub(crate) author: Option<Box<Author>>,
 }
 
 impl MarkerRow {
@@ -305,16 +324,21 @@ impl Serialize for MarkerRow {
             1 => first.serialize(serializer),
             2 => (first, self.token).serialize(serializer),
             3 => (first, self.token, &self.foreign_id).serialize(serializer),
-            _ => (first, self.token, &self.foreign_id, self.since).serialize(serializer),
+            4 => (first, self.token, &self.foreign_id, self.since).serialize(serializer),
+            _ => (first, self.token, &self.foreign_id, self.since, &self.author)
+                .serialize(serializer),
         }
     }
 }
 
 impl Versioned for MarkerRow {
     const NAME: &'static str = "delete marker row";
-    const VERSION: u8 = 4;
+    const VERSION: u8 = 5;
 
     fn version(&self) -> u8 {
+        if self.author.is_some() {
+            return 5;
+        }
         if self.since != Stamp::default() {
             return 4;
         }
@@ -332,7 +356,12 @@ impl Versioned for MarkerRow {
             token,
             foreign_id: None,
             since: Stamp::default(),
+            author: None,
         };
+        if version == 4 {
+            let stamped = |(fields, foreign_id, since)| Self { foreign_id, since, ..row(fields) };
+            return Some(whole(Self::NAME, version, body).map(stamped));
+        }
         if version == 3 {
             let with_id = |(fields, foreign_id)| Self { foreign_id, ..row(fields) };
             return Some(whole(Self::NAME, version, body).map(with_id));
@@ -438,11 +467,9 @@ impl<'a> Version<'a> {
         }
     }
 
-    pub(crate) fn size(self) -> u64 {
-        match self {
-            Self::Current(row) | Self::Noncurrent(row) => row.size,
-            Self::Marker(_) => 0,
-        }
+    /// What usage counts for its row.
+    pub(crate) fn owned_bytes(self) -> u64 {
+        self.object().filter(|row| !row.is_shared).map_or(0, |row| row.size)
     }
 }
 
@@ -450,15 +477,16 @@ impl<'a> Version<'a> {
 /// are counted.
 pub(crate) fn counted(row: &[u8], value: &[u8]) -> Result<UsageRow, CatalogError> {
     let object = |bytes| UsageRow { objects: 1, bytes, ..UsageRow::default() };
+    let owned_bytes = |value: &[u8]| match value {
+        [6, ..] => Ok(Version::Current(&decode(value)?).owned_bytes()),
+        _ => summary(value).map(|it| it.size),
+    };
     match (row.first(), value) {
-        (Some(&family::CURRENT), _) => Ok(object(summary(value)?.size)),
+        (Some(&family::CURRENT), _) => Ok(object(owned_bytes(value)?)),
         (Some(&family::VERSION), _) if key::is_null_pointer(row) => Ok(UsageRow::default()),
-        (Some(&family::VERSION), [OLDER_OBJECT, older @ ..]) => Ok(object(summary(older)?.size)),
+        (Some(&family::VERSION), [OLDER_OBJECT, older @ ..]) => Ok(object(owned_bytes(older)?)),
         (Some(&family::VERSION), _) => Ok(object(0)),
-        (Some(&family::HIDDEN), _) => {
-            let bytes = HiddenRow::read(value)?.size();
-            Ok(UsageRow { hidden_objects: 1, hidden_bytes: bytes, ..object(bytes) })
-        }
+        (Some(&family::HIDDEN), _) => Ok(HiddenRow::read(value)?.usage()),
         (Some(&family::UPLOAD_STATE), _) => {
             let uploading = match decode(value)? {
                 UploadStateRow::Counted { bytes, .. } => bytes,
@@ -746,7 +774,7 @@ impl Versioned for UsageRow {
     const VERSION: u8 = 3;
 
     fn version(&self) -> u8 {
-        if self.hidden_objects > 0 {
+        if self.hidden_objects > 0 || self.hidden_bytes > 0 {
             return 3;
         }
         if self.uploading > 0 { 2 } else { 1 }

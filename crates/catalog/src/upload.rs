@@ -16,6 +16,7 @@ use crate::row::{
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
+use ashlar_types::history::Action;
 use ashlar_types::lock::DefaultRetention;
 use ashlar_types::{
     AbortUpload, Applied, Attribute, AttributeChange, AttributeKind, Attributes, CompleteUpload,
@@ -372,6 +373,8 @@ impl Step<'_, '_> {
                 .start_retention(of_completed(upload.attributes.clone()), op.modified_ms),
             since: self.history_stamp(),
             content_since: None,
+            author: self.author(Action::Written),
+            is_shared: false,
         })
     }
 

@@ -10,6 +10,7 @@ use crate::row::{MarkerRow, NullRow, ObjectRow, Version, VersionRow};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
+use ashlar_types::history::Action;
 use ashlar_types::lock::LockCheck;
 use ashlar_types::{
     Applied, Delete, DeleteVersion, Generation, KeyPoint, ObjectId, Refusal, VersionId,
@@ -173,13 +174,13 @@ impl Step<'_, '_> {
         self.change(&Change { at, cause, before, after: Some(new), moved: kept.map(Move::Demoted) })
     }
 
-    /// Rewrites an object that may be current, noncurrent or hidden.
+    /// Rewrites an object that may be current, noncurrent or hidden. It leaves `after` as it is stored.
     pub(crate) fn edit_version(
         &mut self,
         at: &KeyPoint,
         edit: Edit,
         before: &ObjectRow,
-        after: &ObjectRow,
+        after: &mut ObjectRow,
     ) -> Result<(), CatalogError> {
         if matches!(edit, Edit::Repair | Edit::ShardLoss | Edit::Recode)
             && self.edit_hidden(at, after)?
@@ -188,8 +189,9 @@ impl Step<'_, '_> {
         }
         let is_current =
             self.txn.current(at)?.is_some_and(|row| row.generation == before.generation);
+        self.record_edit(at, before, after, is_current)?;
         let stored = if is_current { Version::Current } else { Version::Noncurrent };
-        self.change(&Change::edit(at, edit, [before, after].map(stored)))
+        self.change(&Change::edit(at, edit, [before, &*after].map(stored)))
     }
 
     /// A delete marker becomes the newest version.
@@ -220,6 +222,7 @@ impl Step<'_, '_> {
             token: self.kept_token(op),
             foreign_id: None,
             since: self.history_stamp(),
+            author: self.author(Action::Marked),
         };
         self.add_version(at, cause, current, Version::Marker(&marker), versioning)?;
         Ok(Applied::Marked { version })

@@ -80,7 +80,7 @@ pub fn check_snapshot_name(name: &str) -> Result<(), String> {
 pub fn resolve(history: &History, when: &str, now_ms: u64) -> Result<Past, String> {
     let point = if when.starts_with(|first: char| first.is_ascii_alphabetic()) {
         let name = shortened(when);
-        Point::Snapshot(history.snapshot(&name).map_err(|refusal| refusal.to_string())?.number)
+        history.snapshot(&name).map_err(|refusal| refusal.to_string())?.point()
     } else {
         Point::Time(time_in_window(history, when, now_ms)?)
     };

@@ -65,6 +65,16 @@ impl Attributes {
         }
     }
 
+    /// Keeps only the grants to accounts in the ACL.
+    pub fn remove_public_grants(&mut self) {
+        for attribute in &mut self.0 {
+            if let Attribute::Acl(acl) = attribute {
+                acl.grants
+                    .retain(|(grantee, _)| matches!(grantee, crate::access::Grantee::Account(_)));
+            }
+        }
+    }
+
     /// The first apply version that supports this list.
     pub fn apply_version(&self) -> u32 {
         let versions = self.0.iter().map(|attribute| attribute.kind().apply_version());

@@ -2,14 +2,16 @@
 //!
 //! `docs/internals/history.md` describes the protocol. The enums are part of it, and can gain variants.
 
+mod log;
 mod range;
 mod restore;
 
+pub use log::{Action, KeyChange, Log, LogPage};
 pub use range::{
-    Compare, Difference, DifferencePage, HiddenId, HistoryAnswer, HistoryOp, HistoryQuery,
+    Compare, Difference, DifferencePage, Erasure, HiddenId, HistoryAnswer, HistoryOp, HistoryQuery,
     KeyState, Mode, Past, PrunablePage, RangeHistory, Retention, Selection, Side, Stamp,
 };
-pub use restore::{Destination, Restore, RestoreProgress, RestoreState};
+pub use restore::{Destination, Restore, RestoreKey, RestoreProgress, RestoreState};
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,13 @@ pub enum Point {
     Snapshot(u64),
     /// This time, in milliseconds since 1970.
     Time(u64),
+    /// A time that a snapshot keeps readable.
+    Pinned {
+        /// The snapshot's number. Changes after it are excluded, whatever their time.
+        number: u64,
+        /// The time.
+        time_ms: u64,
+    },
 }
 
 /// The setting. It is never removed, because its counters must not restart.
@@ -41,7 +50,7 @@ pub struct History {
     pub since_ms: Option<u64>,
     /// The highest snapshot number that was assigned.
     pub last_number: u64,
-    /// How many snapshots were ever removed.
+    /// How many snapshots were ever removed, or taken of a past time. Both outdate a [`Retention`].
     pub removals: u64,
     /// The snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
@@ -80,6 +89,21 @@ pub enum Origin {
         /// When it is removed.
         expires_ms: u64,
     },
+    /// A command, for a past time.
+    Pinned {
+        /// That time.
+        time_ms: u64,
+    },
+}
+
+impl Snapshot {
+    /// The state that it keeps.
+    pub fn point(&self) -> Point {
+        match self.origin {
+            Origin::Pinned { time_ms } => Point::Pinned { number: self.number, time_ms },
+            _ => Point::Snapshot(self.number),
+        }
+    }
 }
 
 /// Takes snapshots at an interval.
@@ -122,6 +146,9 @@ pub enum HistoryRefusal {
     /// The change would disturb a restore.
     #[error("a restore of the bucket is running; wait for it, or cancel it")]
     RestoreRunning,
+    /// It was pruned or purged.
+    #[error("the bucket's history no longer has this state")]
+    Erased,
 }
 
 impl History {
@@ -162,7 +189,9 @@ impl History {
     /// What a range needs to read `point`; `None` if it is a snapshot that does not exist.
     pub fn past(&self, point: Point) -> Option<Past> {
         let exists = match point {
-            Point::Snapshot(number) => self.complete().any(|snapshot| snapshot.number == number),
+            Point::Snapshot(_) | Point::Pinned { .. } => {
+                self.complete().any(|it| it.point() == point)
+            }
             Point::Time(_) => true,
         };
         exists.then_some(Past { point, removals: self.removals })
@@ -178,6 +207,8 @@ impl History {
         if self.snapshot(name).is_ok() {
             return Err(HistoryRefusal::SnapshotExists(name.to_owned()));
         }
+        self.check_origin(origin)?;
+        self.removals += u64::from(matches!(origin, Origin::Pinned { .. }));
         self.remove_snapshots(|snapshot| snapshot.name == name);
         // The time keeps numbers unique after a recovery has lost the root's latest changes.
         let number = self.last_number.saturating_add(1).max(now_ms);
@@ -191,6 +222,18 @@ impl History {
         });
         self.last_number = number;
         self.check_count().map(|()| number)
+    }
+
+    /// Fails for a snapshot of a time since which the window has not recorded every change.
+    pub fn check_origin(&self, origin: Origin) -> Result<(), HistoryRefusal> {
+        match origin {
+            Origin::Pinned { time_ms }
+                if self.since_ms.is_none_or(|since_ms| since_ms > time_ms) =>
+            {
+                Err(HistoryRefusal::Erased)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails if the bucket has too many snapshots, or would have once its schedule has taken all that it keeps.
@@ -216,7 +259,7 @@ impl History {
     /// Whether a running restore reads the snapshot.
     pub fn is_in_use(&self, snapshot: &Snapshot) -> bool {
         self.running_restore().is_some_and(|restore| {
-            restore.source == Point::Snapshot(snapshot.number)
+            restore.source == snapshot.point()
                 || restore.undo.as_ref().is_some_and(|undo| undo.number == snapshot.number)
         })
     }
@@ -235,7 +278,7 @@ impl History {
         let is_obsolete = |snapshot: &&Snapshot| match snapshot.origin {
             _ if !snapshot.is_complete => now_ms.abs_diff(snapshot.created_ms) > INCOMPLETE_MS_MAX,
             _ if self.is_in_use(snapshot) => false,
-            Origin::Manual => false,
+            Origin::Manual | Origin::Pinned { .. } => false,
             Origin::Restore { expires_ms } => expires_ms < now_ms.min(cluster_ms),
             Origin::Schedule => {
                 let is_surplus = kept == 0;
@@ -259,13 +302,16 @@ impl History {
         if let Some(Restore { source: Point::Time(time_ms), .. }) = self.running_restore() {
             from_ms = from_ms.min(*time_ms);
         }
+        let (pinned, taken): (Vec<_>, Vec<_>) =
+            self.snapshots.iter().partition(|it| matches!(it.origin, Origin::Pinned { .. }));
         Retention {
+            pinned: pinned.into_iter().map(Snapshot::point).collect(),
             from_ms,
             from_cluster_ms: match self.keep_ms {
                 0 => u64::MAX,
                 keep_ms => cluster_ms.saturating_sub(keep_ms),
             },
-            snapshots: self.snapshots.iter().map(|snapshot| snapshot.number).collect(),
+            snapshots: taken.iter().map(|snapshot| snapshot.number).collect(),
             last_number: self.last_number,
             removals: self.removals,
         }

@@ -170,6 +170,8 @@ pub enum RangeOp {
     Replicate(Box<crate::replication::Replicate>),
     /// Configures, snapshots or prunes the history of a bucket.
     History(BucketId, crate::history::HistoryOp),
+    /// Gives a key its past state without copying content, unless it has that state. It needs [`RangeOp::Attributed`].
+    RestoreKey(Box<crate::history::RestoreKey>),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).

@@ -21,6 +21,7 @@ impl RangeOp {
             Self::PutPart(op) => (&op.at, Some(&op.content)),
             Self::Abandon(op) => (&op.at, Some(&op.content)),
             Self::Recode(op) => (op.owner.at(), Some(&op.content)),
+            Self::RestoreKey(op) => (&op.at, None),
             Self::Delete(op) => (&op.at, None),
             Self::DeleteVersion(op) | Self::DeleteVersionWith(op, _) => (&op.at, None),
             Self::CreateUpload(op) => (&op.at, None),
@@ -93,6 +94,7 @@ impl RangeOp {
     pub fn set_bucket_epoch(&mut self, epoch: Epoch) {
         let known = match self {
             Self::Put(op) | Self::PutWith(op, _) => &mut op.bucket_epoch,
+            Self::RestoreKey(op) => &mut op.bucket_epoch,
             Self::Delete(op) => &mut op.bucket_epoch,
             Self::DeleteVersion(op) | Self::DeleteVersionWith(op, _) => &mut op.bucket_epoch,
             Self::CreateUpload(op) => &mut op.bucket_epoch,

@@ -23,6 +23,7 @@ pub struct ApplyVersions {
     /// many parts are freed by several entries. 7: object attributes, paged part lists.
     /// 8: the parts of all open uploads are counted; worker cursors. 9: migration. 10: change feeds.
     /// 11: consumers of change feeds. 12: bucket replication. 13: history, snapshots and search.
+    /// 15: shared content, and the history of attributes.
     pub ranges: u32,
 }
 
@@ -136,6 +137,9 @@ impl RangeOp {
             Self::Feed(crate::feed::FeedOp::Consumer(..)) => NOTIFICATION_VERSIONS.ranges,
             Self::Feed(_) => FEED_VERSIONS.ranges,
             Self::Replication(..) | Self::Replicate(_) => REPLICATION_VERSIONS.ranges,
+            Self::RestoreKey(_) | Self::History(_, crate::history::HistoryOp::Pin { .. }) => {
+                UNDO_VERSIONS.ranges
+            }
             Self::History(..) => HISTORY_VERSIONS.ranges,
             Self::Attributed(_, op) => op.apply_version().max(FEED_VERSIONS.ranges),
             Self::ChangeSlice(_) => QUOTAS.ranges,

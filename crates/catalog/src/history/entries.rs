@@ -2,7 +2,7 @@
 //!
 //! A version keeps its place in it when it is hidden.
 
-use super::rows::{HiddenRow, Removal, parse_key};
+use super::rows::{HiddenRow, Removal, Role, parse_key};
 use crate::key::{self, family};
 use crate::merged::{Cursor, Found, Versions};
 use crate::row::{ObjectRow, VersionRow};
@@ -25,21 +25,30 @@ pub(crate) struct Entry {
     /// Orders the versions that have the same generation.
     pub(crate) id: u128,
     pub(crate) place: Place,
+    /// Of a hidden version.
+    pub(super) role: Role,
     pub(crate) row: VersionRow,
 }
 
 impl Entry {
-    fn live(Found { at, is_current, row }: Found) -> Self {
+    pub(super) fn live(Found { at, is_current, row }: Found) -> Self {
         let id = row.as_older().object().map_or(0, |row| row.object.0);
-        Self { at, id, place: if is_current { Place::Current } else { Place::Noncurrent }, row }
+        Self {
+            at,
+            id,
+            place: if is_current { Place::Current } else { Place::Noncurrent },
+            role: Role::Unrecorded,
+            row,
+        }
     }
 
     fn hidden((key, value): (Vec<u8>, Vec<u8>)) -> Result<Self, CatalogError> {
-        let ((at, id), HiddenRow { removal, row }) = (parse_key(&key)?, HiddenRow::read(&value)?);
-        Ok(Self { at, id, place: Place::Hidden(removal), row })
+        let ((at, id), HiddenRow { removal, role, row }) =
+            (parse_key(&key)?, HiddenRow::read(&value)?);
+        Ok(Self { at, id, place: Place::Hidden(removal), role, row })
     }
 
-    fn order(&self) -> (&KeyPoint, Reverse<Generation>, u128) {
+    pub(super) fn order(&self) -> (&KeyPoint, Reverse<Generation>, u128) {
         (&self.at, Reverse(self.row.generation()), self.id)
     }
 
@@ -58,7 +67,7 @@ impl Entry {
     pub(crate) fn into_owner(self) -> Option<ObjectRow> {
         let is_owner = !self.is_description();
         match self.row {
-            VersionRow::Object(row) if is_owner => Some(row),
+            VersionRow::Object(row) if is_owner && !row.is_shared => Some(row),
             _ => None,
         }
     }
@@ -85,6 +94,30 @@ impl<'a, 'v> Entries<'a, 'v> {
 
     pub(crate) fn of_key(txn: &'a Txn<'v>, at: &KeyPoint) -> Self {
         Self::within(txn, |family| key::key_interval(family, at))
+    }
+
+    /// Allows it to omit versions that did not exist at `point`.
+    pub(super) fn near(mut self, point: Point) -> Self {
+        (self.live.olders.point, self.hidden.point) = (Some(point), Some(point));
+        self
+    }
+
+    /// Skips the versions of the key being read that are newer than `generation`.
+    pub(super) fn skip_newer(&mut self, at: &KeyPoint, generation: Generation) {
+        for next in [&mut self.next_live, &mut self.next_hidden] {
+            next.take_if(|next| next.at == *at && next.row.generation() > generation);
+        }
+        self.live.olders.skip_to(key::version(at, generation).into_bytes());
+        self.hidden.skip_to(key::hidden(at, generation, 0));
+    }
+
+    fn find(mut self, is_wanted: impl Fn(&Entry) -> bool) -> Result<Option<Entry>, CatalogError> {
+        while let Some(entry) = self.next()? {
+            if is_wanted(&entry) {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<Entry>, CatalogError> {
@@ -121,12 +154,30 @@ impl Txn<'_> {
         at: &KeyPoint,
         object: ObjectId,
     ) -> Result<Option<ObjectRow>, CatalogError> {
-        let mut entries = Entries::of_key(self, at);
-        while let Some(entry) = entries.next()? {
-            if let Some(row) = entry.into_owner().filter(|row| row.object == object) {
-                return Ok(Some(row));
-            }
+        match self.content_row(at, object)? {
+            Some(shared) => Ok(shared.into_owner()),
+            None => Ok(self.content_user(at, object)?.and_then(Entry::into_owner)),
         }
-        Ok(None)
+    }
+
+    /// The newest version that owns or shares a content.
+    pub(super) fn content_user(
+        &self,
+        at: &KeyPoint,
+        object: ObjectId,
+    ) -> Result<Option<Entry>, CatalogError> {
+        Entries::of_key(self, at).find(|entry| {
+            !entry.is_description()
+                && entry.row.as_older().object().is_some_and(|row| row.object == object)
+        })
+    }
+
+    /// The newest version that a key had at a point.
+    pub(super) fn newest_at(
+        &self,
+        at: &KeyPoint,
+        point: Point,
+    ) -> Result<Option<Entry>, CatalogError> {
+        Entries::of_key(self, at).near(point).find(|entry| entry.exists_at(point))
     }
 }

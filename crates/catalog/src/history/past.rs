@@ -6,8 +6,40 @@ use crate::row::{ForeignIdRow, NullRow, Version, VersionRow};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Visit};
 use ashlar_types::history::Point;
-use ashlar_types::{KeyPoint, VersionName, encode};
+use ashlar_types::{Generation, Interval, KeyPoint, VersionId, VersionName, encode};
 use std::ops::ControlFlow;
+
+/// A query that lists the past covers this many rows of each family.
+const LISTED_ROWS_MAX: usize = if cfg!(test) { 3 } else { 4096 };
+
+/// The part of a range that one query lists, so that keys which did not exist then cannot make it time out.
+pub(crate) fn listed_interval(
+    view: &dyn View,
+    range: &Interval,
+    from: &KeyPoint,
+    prefix: &[u8],
+) -> Result<Interval, CatalogError> {
+    let mut interval = Interval { start: from.clone(), end: range.end.clone() };
+    for family in [family::CURRENT, family::VERSION, family::HIDDEN] {
+        let (start, end) = key::object_interval(family, &interval);
+        let end =
+            end.into_iter().chain(key::successor(&key::point(family, from.bucket, prefix))).min();
+        if end.as_ref().is_some_and(|end| *end <= start) {
+            break;
+        }
+        let (mut rows, mut last) = (0, None);
+        view.scan_sizes(&start, end.as_deref(), &mut |row, _| {
+            rows += 1;
+            last = (rows == LISTED_ROWS_MAX).then(|| row.to_vec());
+            if last.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        if let Some(row) = last {
+            interval.end =
+                Some(KeyPoint::new(from.bucket, [&key::point_of(&row)?.0.key[..], &[0]].concat()));
+        }
+    }
+    Ok(interval)
+}
 
 pub(crate) struct PastRows<'a> {
     txn: Txn<'a>,
@@ -25,13 +57,44 @@ impl<'a> PastRows<'a> {
     }
 
     pub(crate) fn get(&self, wanted: &[u8]) -> Result<Option<Vec<u8>>, CatalogError> {
-        let (at, _) = key::point_of(wanted)?;
-        let mut found = None;
-        self.walk(Entries::of_key(&self.txn, &at), wanted[0], &mut |at, version| {
+        let (at, rest) = key::point_of(wanted)?;
+        if wanted[0] == family::FOREIGN_ID && self.is_native_id(&at, rest)? {
+            return Ok(None);
+        }
+        let (mut found, last) = (None, version_of(wanted).map(|(_, generation)| generation));
+        self.walk(Entries::of_key(&self.txn, &at), wanted, &mut |at, version| {
             found = row_of(wanted, at, version);
-            if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if found.is_some() || Some(version.generation()) <= last {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         })?;
         Ok(found)
+    }
+
+    /// Whether the id in the key of a row of `j` is that of a version which was not imported. This avoids a search of all versions.
+    fn is_native_id(&self, at: &KeyPoint, id: &[u8]) -> Result<bool, CatalogError> {
+        let [Some(generation), Some(tag)] =
+            [id.get(..8), id.get(8..)].map(|it| it.and_then(key::read_u64))
+        else {
+            return Ok(false);
+        };
+        let (generation, mut is_native) = (Generation(generation), false);
+        self.walk(
+            Entries::of_key(&self.txn, at),
+            &key::version(at, generation),
+            &mut |_, version| {
+                is_native = version.foreign_id().is_none()
+                    && version.name() == VersionName::Id(VersionId { generation, tag });
+                if version.generation() <= generation {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            },
+        )?;
+        Ok(is_native)
     }
 
     /// Scans `c` or `v`. It omits the pointers to `null` versions, which no scan uses.
@@ -42,7 +105,7 @@ impl<'a> PastRows<'a> {
         visit: Visit<'_>,
     ) -> Result<(), CatalogError> {
         let scanned = from[0];
-        // A version's row depends on the newer versions of its key, so whole keys are read.
+        // A version's row depends on the newest version of its key, so the scan starts there.
         let span = |family| {
             let start =
                 key_of(from).map_or_else(|| in_family(family, from), |at| key::of_key(family, &at));
@@ -55,7 +118,7 @@ impl<'a> PastRows<'a> {
             };
             (start, end)
         };
-        self.walk(Entries::within(&self.txn, span), scanned, &mut |at, version| {
+        self.walk(Entries::within(&self.txn, span), from, &mut |at, version| {
             let row = version.key(at);
             if row[0] != scanned || *row < *from {
                 ControlFlow::Continue(())
@@ -67,23 +130,32 @@ impl<'a> PastRows<'a> {
         })
     }
 
-    /// Visits the versions that existed, each in the place that it had then. For `c`, only the newest of each key.
+    /// Visits the versions that existed, each in the place that it had then. If `from` is in `c`, only the newest of each key.
+    /// If it names a version, those between the newest and that one are skipped.
     fn walk(
         &self,
-        mut entries: Entries<'_, '_>,
-        wanted: u8,
+        entries: Entries<'_, '_>,
+        from: &[u8],
         visit: &mut dyn FnMut(&KeyPoint, Version<'_>) -> ControlFlow<()>,
     ) -> Result<(), CatalogError> {
-        let (mut last_key, mut has_null) = (None, false);
+        let (mut entries, start) = (entries.near(self.point), version_of(from));
+        let (mut last, mut has_null) = (None::<(KeyPoint, Generation)>, false);
         while let Some(entry) = entries.next()? {
             if !entry.exists_at(self.point) {
                 continue;
             }
             let Some(Entry { at, row, .. }) = self.with_content(entry)? else { continue };
-            let is_newest = last_key.as_ref() != Some(&at);
-            // If the clocks of two gateways differ, a `null` version can overlap its successor.
+            let newer =
+                last.as_ref().filter(|(key, _)| *key == at).map(|(_, generation)| *generation);
+            let (is_newest, start) =
+                (newer.is_none(), start.as_ref().filter(|(key, _)| *key == at));
+            // If the clocks of two gateways differ, a `null` version or a state of any version can overlap its successor.
             let is_null = row.name() == VersionName::Null;
-            if is_null && has_null && !is_newest {
+            if newer == Some(row.generation())
+                || (is_null
+                    && !is_newest
+                    && (has_null || (start.is_some() && self.has_newer_null(&at, &row)?)))
+            {
                 continue;
             }
             has_null = is_null || (has_null && !is_newest);
@@ -94,12 +166,19 @@ impl<'a> PastRows<'a> {
             if visit(&at, version).is_break() {
                 break;
             }
-            if wanted == family::CURRENT {
+            if from[0] == family::CURRENT {
                 entries.skip_key(&at);
+            } else if let Some((_, generation)) = start.filter(|_| is_newest) {
+                entries.skip_newer(&at, *generation);
             }
-            last_key = Some(at);
+            last = Some((at, row.generation()));
         }
         Ok(())
+    }
+
+    fn has_newer_null(&self, at: &KeyPoint, null: &VersionRow) -> Result<bool, CatalogError> {
+        Ok(!matches!(self.point, Point::Snapshot(_))
+            && self.get(&key::null_pointer(at))? != Some(encode(&NullRow(null.generation()))))
     }
 
     /// Gives an earlier description the content of its owner. `None` if that was erased.
@@ -129,6 +208,13 @@ fn row_of(wanted: &[u8], at: &KeyPoint, version: Version<'_>) -> Option<Vec<u8>>
         return is_target.then(|| encode(&NullRow(generation)));
     }
     (*version.key(at) == *wanted).then(|| version.encode())
+}
+
+/// The version at or just before a bound in `v`.
+fn version_of(bound: &[u8]) -> Option<(KeyPoint, Generation)> {
+    let (at, rest) = key::point_of(bound).ok().filter(|_| bound[0] == family::VERSION)?;
+    let generation = !key::read_u64(rest.get(..8)?)?;
+    (generation > 0).then_some((at, Generation(generation)))
 }
 
 /// The key among whose rows a bound lies; `None` if it lies between two keys.

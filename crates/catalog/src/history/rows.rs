@@ -1,10 +1,10 @@
 //! The stored forms of a range's history state and of a hidden version. See `docs/formats/catalog.md`.
 
-use crate::row::{ObjectRow, Version, VersionRow};
+use crate::row::{ObjectRow, UsageRow, Version, VersionRow};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
-use ashlar_types::history::{History, Mode, Retention, Stamp};
-use ashlar_types::{DecodeError, Generation, KeyPoint, Versioned};
+use ashlar_types::history::{Action, History, Mode, Point, Retention, Stamp};
+use ashlar_types::{DecodeError, Generation, KeyPoint};
 use serde::{Deserialize, Serialize};
 
 /// The part of a `b` row that concerns history.
@@ -41,6 +41,11 @@ impl Recording {
         (self.phase == Phase::Frozen && self.is_on()).then_some(self.snapshot)
     }
 
+    /// Whether every version that existed at this time is still stored.
+    pub(super) fn has_time(self, time_ms: u64) -> bool {
+        self.mode == Mode::All && time_ms >= self.floor_ms
+    }
+
     /// Whether a version that was committed at `since` must outlive its removal.
     pub(super) fn keeps(self, since: Stamp) -> bool {
         match self.mode {
@@ -62,8 +67,28 @@ impl Recording {
     }
 }
 
+/// Who gave a version its state, and how.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Author {
+    pub(crate) principal: String,
+    pub(crate) action: Action,
+}
+
+/// Why a row is in `h`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Role {
+    /// Format 1 does not say.
+    Unrecorded,
+    /// Another version, or another state of this one, has replaced it.
+    Replaced,
+    /// This principal has removed it.
+    Deleted(String),
+    /// It is no version, but the content that so many versions share.
+    Content { live: u64, hidden: u64 },
+}
+
 /// When and how a version was removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removal {
     pub(crate) until: Stamp,
     /// The range's cluster time.
@@ -76,40 +101,55 @@ pub(crate) struct Removal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HiddenRow {
     pub(crate) removal: Removal,
+    pub(crate) role: Role,
     pub(crate) row: VersionRow,
 }
 
-const FORMAT: u8 = 1;
-
 impl HiddenRow {
-    /// The format byte, the removal, and then the version as `v` stores it.
-    pub(crate) fn encode(removal: Removal, version: Version<'_>) -> Vec<u8> {
-        let version = version.object().map_or(version, Version::Noncurrent);
-        [ashlar_types::encode(&removal), version.encode()].concat()
+    /// The format byte, the removal, from format 2 the role, and then the version as `v` stores it.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let head = match &self.role {
+            Role::Unrecorded => postcard::to_extend(&self.removal, vec![1]),
+            role => postcard::to_extend(&(self.removal, role), vec![2]),
+        };
+        [head.expect("writing to a vector cannot fail"), self.row.as_older().encode()].concat()
     }
 
     pub(crate) fn read(value: &[u8]) -> Result<Self, CatalogError> {
         let malformed = |detail: String| {
             let version = value.first().copied().unwrap_or_default();
-            CatalogError::Row(DecodeError::Malformed { name: Removal::NAME, version, detail })
+            CatalogError::Row(DecodeError::Malformed {
+                name: "hidden version row",
+                version,
+                detail,
+            })
         };
-        let [FORMAT, body @ ..] = value else {
-            return Err(malformed("unsupported row format".to_owned()));
+        let head = match value {
+            [1, body @ ..] => {
+                postcard::take_from_bytes(body).map(|(it, row)| ((it, Role::Unrecorded), row))
+            }
+            [2, body @ ..] => postcard::take_from_bytes(body),
+            _ => return Err(malformed("unsupported row format".to_owned())),
         };
-        let (removal, row) =
-            postcard::take_from_bytes(body).map_err(|error| malformed(error.to_string()))?;
-        Ok(Self { removal, row: VersionRow::read(row)? })
+        let ((removal, role), row) = head.map_err(|error| malformed(error.to_string()))?;
+        Ok(Self { removal, role, row: VersionRow::read(row)? })
     }
 
-    /// What usage counts.
-    pub(crate) fn size(&self) -> u64 {
-        if self.removal.is_description { 0 } else { self.row.as_older().size() }
+    /// A shared content counts once, and for the history only if no live version refers to it.
+    pub(crate) fn usage(&self) -> UsageRow {
+        let bytes = if self.removal.is_description { 0 } else { self.row.as_older().owned_bytes() };
+        let (objects, hidden_bytes) = match self.role {
+            Role::Content { live: 0, .. } => (0, bytes),
+            Role::Content { .. } => (0, 0),
+            _ => (1, bytes),
+        };
+        UsageRow { objects, bytes, uploading: 0, hidden_objects: objects, hidden_bytes }
     }
 
     /// The object, if this row owns a content.
     pub(crate) fn into_owner(self) -> Option<ObjectRow> {
         match self.row {
-            VersionRow::Object(row) if !self.removal.is_description => Some(row),
+            VersionRow::Object(row) if !self.removal.is_description && !row.is_shared => Some(row),
             _ => None,
         }
     }
@@ -118,14 +158,13 @@ impl HiddenRow {
         retention.is_in_snapshot(needed_since(self.row.as_older()), self.removal.until)
     }
 
+    pub(super) fn is_needed_at(&self, point: Point) -> bool {
+        needed_since(self.row.as_older()).precedes(point) && !self.removal.until.precedes(point)
+    }
+
     pub(super) fn is_in_window(&self, retention: &Retention) -> bool {
         retention.is_in_window(self.removal.until, self.removal.cluster_ms)
     }
-}
-
-impl Versioned for Removal {
-    const NAME: &'static str = "hidden version row";
-    const VERSION: u8 = FORMAT;
 }
 
 /// The earliest point that may need a version. Its earlier descriptions need its content.

@@ -179,7 +179,8 @@ impl Reader<'_, '_> {
     }
 
     fn inline(&self, at: &KeyPoint, row: &ObjectRow) -> Result<Option<Bytes>, CatalogError> {
-        let ObjectContent::Plain(content) = &row.content else { return Ok(None) };
+        let content = self.txn.content_of(at, row)?;
+        let ObjectContent::Plain(content) = &*content else { return Ok(None) };
         match u64::from(content.tail_bytes) {
             tail if tail != row.size || row.attributes.encryption().is_some() => Ok(None),
             0 => Ok(Some(Bytes::new())),

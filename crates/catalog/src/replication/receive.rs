@@ -8,6 +8,7 @@ use crate::row::{
 use crate::step::{Step, Stop};
 use crate::upload::size_of;
 use crate::{CatalogError, key, lock};
+use ashlar_types::history::Action;
 use ashlar_types::lock::{LockCheck, LockMode, Retention};
 use ashlar_types::replication::{
     Location, MUTABLE_ATTRIBUTES, POSITION_MAX, ReplicaChange, ReplicaContent, ReplicaObject,
@@ -173,6 +174,7 @@ impl Step<'_, '_> {
             token: None,
             foreign_id: arrival.version.attributes.foreign_id().cloned(),
             since: self.history_stamp(),
+            author: self.author(Action::Marked),
         };
         Ok(self.insert_replica(arrival, Cause::Delete, Version::Marker(&marker))?)
     }
@@ -186,7 +188,8 @@ impl Step<'_, '_> {
         self.check_replaceable(arrival)?;
         let Arrival { at, version, slice, .. } = *arrival;
         let mut row = self.replica_row(version, object, content)?;
-        let freed = arrival.replaced.as_ref().map_or(0, |row| self.freed_bytes(row.as_older()));
+        let replaced = arrival.replaced.as_ref().and_then(|row| row.as_older().object());
+        let freed = replaced.map_or(Ok(0), |row| self.freed_bytes(at, row))?;
         match &content.location {
             Location::Plain(content) => {
                 require(row.attributes.plain_size(Self::measure(content)?) == Some(row.size))?;
@@ -248,6 +251,8 @@ impl Step<'_, '_> {
             attributes: self.start_retention(attributes, self.change_time_ms()),
             since: self.history_stamp(),
             content_since: None,
+            author: self.author(Action::Written),
+            is_shared: false,
         })
     }
 
@@ -304,8 +309,8 @@ impl Step<'_, '_> {
             let attributes = merged(&row.attributes, &version.attributes, kind, self.lock_check());
             if attributes != row.attributes {
                 let revision = row.revision.saturating_add(1);
-                let after = ObjectRow { attributes, revision, ..row.clone() };
-                self.edit_version(at, Edit::Attribute, &row, &after)?;
+                let mut after = ObjectRow { attributes, revision, ..row.clone() };
+                self.edit_version(at, Edit::Attribute, &row, &mut after)?;
                 row = after;
             }
         }

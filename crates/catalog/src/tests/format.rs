@@ -48,6 +48,8 @@ fn rows_of_format_1() {
         attributes: Attributes::default(),
         since: Default::default(),
         content_since: None,
+        author: None,
+        is_shared: false,
     };
     let bytes = unhex("01050a0102030405060708090a0b0c0d0e0f10000007030000000101");
     assert_eq!(hex(&encode(&row)), hex(&bytes));

@@ -37,6 +37,8 @@ pub(super) fn object(has_id: bool) -> ObjectRow {
         attributes: Attributes::default(),
         since: Default::default(),
         content_since: None,
+        author: None,
+        is_shared: false,
     }
 }
 
@@ -64,6 +66,7 @@ fn object_rows_of_format_2_and_rows_of_older_versions() {
             token,
             foreign_id: None,
             since: Default::default(),
+            author: None,
         };
         let marker = VersionRow::Marker(row);
         assert_eq!(hex(&marker.as_older().encode()), bytes);

@@ -11,7 +11,10 @@ use crate::state::open_reads::OpenRead;
 use crate::{Client, Failure};
 use ashlar_crc::crc64;
 use ashlar_erasure::Geometry;
-use ashlar_types::{Extent, KeyPoint, ObjectId, Piece, RangeAnswer, RangeQuery, VersionName};
+use ashlar_types::{
+    Extent, KeyPoint, ObjectId, ObjectRecord, Piece, RangeAnswer, RangeQuery, VersionId,
+    VersionName,
+};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
@@ -64,6 +67,12 @@ pub struct ContentName {
 }
 
 impl ContentName {
+    /// The content of an object in a past state. The generation in the id lets a range find it without a search, also for a `null` version.
+    pub fn past(at: KeyPoint, record: &ObjectRecord) -> Self {
+        let id = VersionId::of_object(record.generation, record.object);
+        Self { at, object: record.object, version: Some(VersionName::Id(id)) }
+    }
+
     /// A question for more of its pieces.
     fn pieces(&self, from: u64, to: u64) -> RangeQuery {
         let (at, object) = (self.at.clone(), self.object);

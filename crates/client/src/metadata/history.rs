@@ -5,13 +5,13 @@ use crate::cluster::call::Attempt;
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::history::{
-    Compare, DifferencePage, HiddenId, History, HistoryAnswer, HistoryOp, HistoryQuery,
-    HistoryRefusal, HistoryWork, Mode, PrunablePage, Retention,
+    Compare, DifferencePage, Erasure, HiddenId, History, HistoryAnswer, HistoryOp, HistoryQuery,
+    HistoryRefusal, HistoryWork, Log, LogPage, Mode, PrunablePage, Retention, Selection,
 };
 use ashlar_types::{
     Bucket, BucketId, BucketSetting, HISTORY_VERSIONS, KeyPoint, QueryRefusal, RangeAnswer,
     RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, RootRefusal, SettingChange,
-    SettingKind,
+    SettingKind, UNDO_VERSIONS, bug,
 };
 use std::time::Duration;
 
@@ -151,6 +151,60 @@ impl Client {
         }
     }
 
+    /// The next changes of some keys, from one range.
+    pub async fn history_log(&self, log: Log) -> Result<LogPage, Failure> {
+        self.0.await_versions(UNDO_VERSIONS).await?;
+        let at = KeyPoint::new(log.bucket, &log.from.key[..]);
+        match self.query(&at, RangeQuery::History(HistoryQuery::Log(Box::new(log)))).await? {
+            RangeAnswer::History(HistoryAnswer::Log(page)) => Ok(page),
+            _ => Err(Failure::other_answer("a list of changes")),
+        }
+    }
+
+    /// The next removed versions of the selected keys. With `after_ms`, only those that were written after that time.
+    pub async fn purgeable(
+        &self,
+        bucket: BucketId,
+        selection: &Selection,
+        after_ms: Option<u64>,
+        from: Option<HiddenId>,
+    ) -> Result<PrunablePage, Failure> {
+        let from = from
+            .filter(|it| selection.contains(&it.key))
+            .unwrap_or_else(|| HiddenId::start_of(selection.start().to_vec()));
+        if let (Selection::Key(_), None) = (selection, after_ms) {
+            self.0.await_versions(HISTORY_VERSIONS).await?;
+            return self.prunable(bucket, None, from, true).await;
+        }
+        self.0.await_versions(UNDO_VERSIONS).await?;
+        let (at, erasure) =
+            (KeyPoint::new(bucket, &from.key[..]), Erasure::Purge(selection.clone(), after_ms));
+        self.removed_versions(&at, HistoryQuery::Erasable(bucket, Box::new(erasure), from)).await
+    }
+
+    /// Frees the versions of a page of [`Client::purgeable`], even from snapshots.
+    pub async fn purge_versions(
+        &self,
+        bucket: BucketId,
+        mut versions: &[HiddenId],
+    ) -> Result<(), Failure> {
+        while let Some(first) = versions.first() {
+            let at = KeyPoint::new(bucket, &first.key[..]);
+            self.0
+                .execute_duty(
+                    &at,
+                    RangeOp::History(bucket, HistoryOp::Prune(None, versions.to_vec())),
+                )
+                .await?;
+            // A range that has split since the page was read skips the keys that it no longer has.
+            let (_, range) = self.0.query(&at, RangeQuery::Usage { bucket }).await?;
+            let is_done =
+                |it: &&HiddenId| range.interval.contains(&KeyPoint::new(bucket, &it.key[..]));
+            versions = &versions[versions.iter().take_while(is_done).count()..];
+        }
+        Ok(())
+    }
+
     /// Frees the next versions that `retention` does not need, and returns them.
     pub async fn prune_history(
         &self,
@@ -214,9 +268,25 @@ impl Client {
         is_one_key: bool,
     ) -> Result<PrunablePage, Failure> {
         let at = KeyPoint::new(bucket, &from.key[..]);
-        let query =
-            HistoryQuery::Prunable { bucket, retention: retention.cloned(), from, is_one_key };
-        match self.query(&at, RangeQuery::History(query)).await? {
+        let query = match retention {
+            Some(it) if !it.pinned.is_empty() && !bug!("prune-ignores-pinned-time") => {
+                HistoryQuery::Erasable(
+                    bucket,
+                    Box::new(Erasure::Unneeded(it.clone(), it.pinned.clone())),
+                    from,
+                )
+            }
+            _ => HistoryQuery::Prunable { bucket, retention: retention.cloned(), from, is_one_key },
+        };
+        self.removed_versions(&at, query).await
+    }
+
+    async fn removed_versions(
+        &self,
+        at: &KeyPoint,
+        query: HistoryQuery,
+    ) -> Result<PrunablePage, Failure> {
+        match self.query(at, RangeQuery::History(query)).await? {
             RangeAnswer::History(HistoryAnswer::Prunable(page)) => Ok(page),
             _ => Err(Failure::other_answer("a list of removed versions")),
         }

@@ -6,11 +6,11 @@
 
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
-use ashlar_types::history::Past;
+use ashlar_types::history::{HistoryAnswer, HistoryQuery, Past};
 use ashlar_types::{
     ApplyVersions, AttributeKind, Attributes, BucketId, Epoch, KeyPoint, ListEntry, ListObjects,
-    ListVersions, ListWith, ListedPage, ListedRows, Page, PageWith, RangeAnswer, RangeDescriptor,
-    RangeQuery, UploadEntry, UploadId, VersionEntry, bug, common_prefix,
+    ListVersions, ListWith, ListedPage, ListedRows, Page, PageWith, RangeAnswer, RangeQuery,
+    UNDO_VERSIONS, UploadEntry, UploadId, VersionEntry, bug, common_prefix,
 };
 
 /// A page of the open uploads of a bucket: what [`RangeQuery::ListUploads`] asks, over all ranges.
@@ -261,6 +261,25 @@ impl Inner {
         Ok(kinds)
     }
 
+    /// The answer of the range that holds `at`, and the end of the keys that it covers.
+    async fn list_from(
+        &self,
+        at: &KeyPoint,
+        query: RangeQuery,
+        past: Option<Past>,
+    ) -> Result<(RangeAnswer, Option<KeyPoint>), Failure> {
+        let query = match past {
+            Some(past) if self.uses_versions(UNDO_VERSIONS).await? => {
+                RangeQuery::History(HistoryQuery::List(at.clone(), past, Box::new(query)))
+            }
+            _ => query.at(at.bucket, past),
+        };
+        Ok(match self.query(at, query).await? {
+            (RangeAnswer::History(HistoryAnswer::Listed(answer, end)), _) => (*answer, end),
+            (answer, range) => (answer, range.interval.end.clone()),
+        })
+    }
+
     /// Asks one range after the other until the page is full, or no range is left.
     async fn gather<L: Listing>(
         &self,
@@ -274,8 +293,8 @@ impl Inner {
             let room =
                 list.limit().saturating_sub(u32::try_from(entries.len()).unwrap_or(u32::MAX));
             // when the page is full, one more tells whether it is the last one
-            let query = query(&list, room.max(1), kinds).at(at.bucket, past);
-            let (answer, range) = match self.query(&at, query).await {
+            let query = query(&list, room.max(1), kinds);
+            let (answer, end) = match self.list_from(&at, query, past).await {
                 Err(_) if !entries.is_empty() && bug!("list-ends-at-a-silent-range") => {
                     return Ok(Page { entries, more: false });
                 }
@@ -292,7 +311,7 @@ impl Inner {
             if let Some((last, _)) = entries.last() {
                 list.go_on_behind(last);
             }
-            let next = next_start(&list, &range).filter(|_| !bug!("list-ends-with-its-range"));
+            let next = next_start(&list, end).filter(|_| !bug!("list-ends-with-its-range"));
             let Some(next) = next else {
                 return Ok(Page { entries, more: false });
             };
@@ -325,9 +344,9 @@ fn least_left(list: &impl Listing) -> KeyPoint {
 }
 
 /// Where the list goes on behind a range, if a key of it may lie there.
-fn next_start(list: &impl Listing, range: &RangeDescriptor) -> Option<KeyPoint> {
+fn next_start(list: &impl Listing, end: Option<KeyPoint>) -> Option<KeyPoint> {
     let (bucket, prefix, _) = list.place();
-    let next = range.interval.end.clone()?.max(least_left(list));
+    let next = end?.max(least_left(list));
     let may_hold = next.key[..] <= *prefix || next.key.starts_with(prefix);
     (next.bucket == bucket && may_hold).then_some(next)
 }

@@ -96,7 +96,9 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         RangeQuery::ListWith(list) => list.keys.bucket_epoch = epoch,
         RangeQuery::ListVersions(list) => list.bucket_epoch = epoch,
         RangeQuery::Search(search) => search.bucket_epoch = epoch,
-        RangeQuery::History(HistoryQuery::Read(_, _, query)) => set_bucket_epoch(query, epoch),
+        RangeQuery::History(HistoryQuery::Read(_, _, query) | HistoryQuery::List(_, _, query)) => {
+            set_bucket_epoch(query, epoch)
+        }
         RangeQuery::Pieces { .. }
         | RangeQuery::History(_)
         | RangeQuery::VersionPieces { .. }

@@ -6,7 +6,7 @@
 use crate::cluster::call::Attempt;
 use crate::{Client, Failure};
 use ashlar_types::history::{History, HistoryOp, HistoryRefusal, Origin, Snapshot};
-use ashlar_types::{Bucket, KeyPoint, RangeOp, Refusal};
+use ashlar_types::{Bucket, KeyPoint, RangeOp, Refusal, UNDO_VERSIONS};
 use std::time::Duration;
 
 /// How long a write waits for a snapshot.
@@ -21,15 +21,19 @@ impl Client {
         name: &str,
         origin: Origin,
     ) -> Result<Snapshot, Failure> {
+        if matches!(origin, Origin::Pinned { .. }) {
+            self.0.await_versions(UNDO_VERSIONS).await?;
+        }
         let (mut attempts, mut backoff) = (1, Attempt::new(&self.0));
         loop {
             let begin =
                 |history: &mut History| history.begin_snapshot(name, origin, self.write_time_ms());
             let (number, history) = self.change_history(bucket, begin).await?;
-            let failure = match Box::pin(self.complete_snapshot(bucket, history, number)).await {
-                Ok(snapshot) => return self.await_gateways().await.map(|()| snapshot),
-                Err(failure) => failure,
-            };
+            let failure =
+                match Box::pin(self.complete_snapshot(bucket, history, number, origin)).await {
+                    Ok(snapshot) => return self.await_gateways().await.map(|()| snapshot),
+                    Err(failure) => failure,
+                };
             let is_interrupted =
                 matches!(failure, Failure::Refused(Refusal::History(HistoryRefusal::Interrupted)));
             if !is_interrupted
@@ -48,12 +52,15 @@ impl Client {
         bucket: &Bucket,
         history: History,
         number: u64,
+        origin: Origin,
     ) -> Result<Snapshot, Failure> {
-        let id = bucket.row.bucket;
+        let (id, removals) = (bucket.row.bucket, history.removals);
         let in_ranges = async {
             self.install_history(bucket, history).await?;
             self.history_everywhere(id, HistoryOp::Freeze(number)).await?;
-            self.history_everywhere(id, HistoryOp::Release(number)).await
+            self.history_everywhere(id, HistoryOp::Release(number)).await?;
+            let Origin::Pinned { time_ms } = origin else { return Ok(()) };
+            self.history_everywhere(id, HistoryOp::Pin { time_ms, removals }).await
         };
         // The snapshot does not exist before the root completes it.
         in_ranges.await.map_err(|failure| match failure {
@@ -61,6 +68,7 @@ impl Client {
             other => other,
         })?;
         let complete = |history: &mut History| {
+            history.check_origin(origin)?;
             let found = history.snapshots.iter_mut().find(|snapshot| snapshot.number == number);
             let snapshot = found.ok_or(HistoryRefusal::Interrupted)?;
             snapshot.is_complete = true;

@@ -57,7 +57,7 @@ pub async fn start_restore(
             return Err(HistoryRefusal::RestoreRunning);
         }
         let exists = match source {
-            Point::Snapshot(_) => history.past(source).is_some(),
+            Point::Snapshot(_) | Point::Pinned { .. } => history.past(source).is_some(),
             Point::Time(time_ms) => history.since_ms.is_some_and(|since_ms| since_ms <= time_ms),
         };
         if exists { Ok(()) } else { Err(HistoryRefusal::NoSuchSnapshot(source_name.clone())) }

@@ -1,6 +1,6 @@
 //! Restores one key, unless a client has changed it.
 //!
-//! The stored bytes are copied unchanged, together with the wrapped data key. The copy therefore has the original's ETag,
+//! A restore in place is one command to the range. Otherwise, and before apply version 15, the stored bytes are copied unchanged, together with the wrapped data key. The copy therefore has the original's ETag,
 //! checksums and parts, and no encryption key is needed, not even for SSE-C.
 
 use super::restore::Context;
@@ -10,9 +10,10 @@ use ashlar_host::Shutdown;
 use ashlar_s3::Upload;
 use ashlar_types::access::{Grantee, Permission};
 use ashlar_types::feed::{Method, Requester};
-use ashlar_types::history::{Compare, Difference, KeyState, Past, Point, Selection, Side};
+use ashlar_types::history::{
+    Compare, Difference, KeyState, Past, Point, RestoreKey, Selection, Side,
+};
 use ashlar_types::identity::account_of_owner;
-use ashlar_types::lock::DefaultRetention;
 use ashlar_types::{
     AbortUpload, Attribute, AttributeChange, AttributeKind, Attributes, Bucket, CompleteUpload,
     CreateUpload, Delete, Etag, Generation, KEY_BYTES_MAX, KeyPoint, ObjectAnswer, ObjectId,
@@ -82,7 +83,8 @@ pub(super) struct Copier<'a> {
     pub(super) target: Bucket,
     /// Put before each key in the target.
     pub(super) prefix: &'a str,
-    pub(super) default_retention: Option<DefaultRetention>,
+    /// The state before a restore in place, if versions can share their content.
+    pub(super) undo: Option<Point>,
     pub(super) blocks_public_acls: bool,
     /// Whether the source bucket's ACLs are in force.
     pub(super) has_acls: bool,
@@ -106,6 +108,16 @@ impl Copier<'_> {
 
     /// Gives the key its new state if it still has the old one. Succeeds if it already has the new one.
     pub(super) async fn restore_key(&self, difference: &Difference) -> Result<(), KeyError> {
+        let Some(undo) = self.undo else { return self.copy_key(difference).boxed().await };
+        if self.stop.is_requested() {
+            return Err(KeyError::Stopped);
+        }
+        let mut op = RestoreKey::new(&self.bucket.row, [undo, self.source], difference);
+        op.blocks_public_acls = self.blocks_public_acls;
+        self.execute(&op.at.clone(), RangeOp::RestoreKey(Box::new(op))).await
+    }
+
+    async fn copy_key(&self, difference: &Difference) -> Result<(), KeyError> {
         let Difference { key, old, new, .. } = difference;
         let at = KeyPoint::new(self.target.row.bucket, [self.prefix.as_bytes(), key].concat());
         if at.key.len() > KEY_BYTES_MAX {
@@ -300,7 +312,7 @@ impl Copier<'_> {
     /// Writes the stored bytes again.
     async fn stage(&self, original: Original, objects: u64) -> Result<Staged, KeyError> {
         let Original { read, at, object, stored: (from, to) } = original;
-        let name = ContentName { at, object: object.record.object, version: None };
+        let name = ContentName::past(at, &object.record);
         let bytes = self.context.client.reader(read, name, object.pieces, from, to);
         let bytes = bytes.map_err(|failure| match failure {
             // One unreadable object must not stop the others.
@@ -330,7 +342,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// The copy is a new version, so it has the target's default retention instead of the original's lock.
+    /// A copy has no lock, not even the target's default retention (O5).
     fn attributes(&self, original: &ObjectAnswer) -> Attributes {
         use AttributeKind::{Acl, Encryption, StorageClass, Tags};
         let mut attributes =
@@ -338,13 +350,8 @@ impl Copier<'_> {
         if self.target.row.bucket != self.bucket.row.bucket {
             attributes.change(AttributeChange::Delete(Acl));
         }
-        if let Some(Attribute::Acl(acl)) = attributes.get(Acl).filter(|_| self.blocks_public_acls) {
-            let mut acl = acl.clone();
-            acl.grants.retain(|(grantee, _)| matches!(grantee, Grantee::Account(_)));
-            attributes.change(AttributeChange::Put(Attribute::Acl(acl)));
-        }
-        if let Some(default) = self.default_retention {
-            attributes.change(AttributeChange::Put(Attribute::DefaultRetention(default)));
+        if self.blocks_public_acls {
+            attributes.remove_public_grants();
         }
         attributes
     }
@@ -378,5 +385,5 @@ impl Copier<'_> {
 }
 
 fn fingerprint(state: Option<KeyState>) -> Option<u128> {
-    state.map(|state| state.fingerprint)
+    state.map(KeyState::copied_fingerprint)
 }

@@ -9,8 +9,9 @@ use ashlar_gateway::migration::Importer;
 use ashlar_host::{Host, Shutdown};
 use ashlar_types::history::{
     Compare, Difference, History, Past, Point, Restore, RestoreProgress, RestoreState, Side,
+    Snapshot,
 };
-use ashlar_types::{Bucket, BucketSetting, QueryRefusal, SettingKind};
+use ashlar_types::{Bucket, BucketSetting, QueryRefusal, SettingKind, UNDO_VERSIONS};
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use std::convert::Infallible;
@@ -134,11 +135,7 @@ impl Run<'_> {
                 found.ok_or(Permanent("the destination bucket was deleted"))?
             }
         };
-        let default_retention =
-            match client.bucket_setting(&target, SettingKind::ObjectLock).await? {
-                Some(BucketSetting::ObjectLock(default)) => default,
-                _ => None,
-            };
+        let shares_content = client.apply_versions().await?.include(&UNDO_VERSIONS);
         let block = client.bucket_setting(&target, SettingKind::PublicAccessBlock).await?;
         let blocks_public_acls =
             matches!(block, Some(BucketSetting::PublicAccessBlock(it)) if it.block_public_acls);
@@ -151,7 +148,7 @@ impl Run<'_> {
             removals: &self.removals,
             target,
             prefix: destination.map_or("", |it| &it.prefix),
-            default_retention,
+            undo: self.restore.undo.as_ref().filter(|_| shares_content).map(Snapshot::point),
             principal: &self.restore.principal,
             stop: &self.stop,
             slots: Copier::slots(),

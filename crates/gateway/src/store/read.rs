@@ -38,7 +38,11 @@ impl<C: Cluster> Store<C> {
         };
         let (ObjectAnswer { record, version, pieces, from, to, attributes, .. }, stored) =
             answer.into_object_span().ok_or_else(|| unexpected("a read of an object"))?;
-        let name = ContentName { at: point(&bucket, &place.key), object: record.object, version };
+        let at = point(&bucket, &place.key);
+        let name = match self.past_of(&place.bucket) {
+            Some(_) => ContentName::past(at, &record),
+            None => ContentName { at, object: record.object, version },
+        };
         let streams = if for_copy { 2 } else { 1 };
         let content = self.bytes(read, name, pieces, stored, streams).await?;
         Ok((Found { record: *record, version, from, to, content }, attributes))

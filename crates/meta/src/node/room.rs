@@ -209,6 +209,7 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         RangeOp::Delete(_)
         | RangeOp::Feed(_)
         | RangeOp::History(..)
+        | RangeOp::RestoreKey(_)
         | RangeOp::SetMode(_)
         | RangeOp::DeleteVersion(_)
         | RangeOp::DeleteVersionWith(..)

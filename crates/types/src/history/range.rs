@@ -1,7 +1,7 @@
 //! The commands and queries by which a range records, reads and prunes the history of a bucket.
 
-use super::Point;
-use crate::{BucketId, BucketRow, Etag, Generation, RangeQuery, bug};
+use super::{Log, LogPage, Point};
+use crate::{BucketId, BucketRow, Etag, Generation, RangeAnswer, RangeQuery, bug};
 use serde::{Deserialize, Serialize};
 
 /// Which removed versions a range keeps.
@@ -37,6 +37,7 @@ impl Stamp {
         match point {
             Point::Snapshot(number) => self.snapshot < number,
             Point::Time(time_ms) => self.time_ms <= time_ms,
+            Point::Pinned { number, time_ms } => self.snapshot < number && self.time_ms <= time_ms,
         }
     }
 }
@@ -72,6 +73,18 @@ pub struct Retention {
     pub last_number: u64,
     /// See [`super::History::removals`].
     pub removals: u64,
+    /// The snapshots of past times. Only [`Erasure::Unneeded`] sends them.
+    #[serde(skip)]
+    pub pinned: Vec<Point>,
+}
+
+/// Selects removed versions to free.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Erasure {
+    /// Those that neither the retention nor one of the points needs.
+    Unneeded(Retention, Vec<Point>),
+    /// Those of some keys. With a time, only those that were written after it.
+    Purge(Selection, Option<u64>),
 }
 
 impl Retention {
@@ -120,6 +133,13 @@ pub enum HistoryOp {
     Interrupt(u64),
     /// Frees those of the versions that the retention does not need, or all of them if there is none.
     Prune(Option<Retention>, Vec<HiddenId>),
+    /// Confirms that a time is readable, and from now on ignores retentions that lack its snapshot.
+    Pin {
+        /// The time.
+        time_ms: u64,
+        /// [`super::History::removals`] with that snapshot.
+        removals: u64,
+    },
 }
 
 /// See [`RangeQuery::History`].
@@ -142,6 +162,12 @@ pub enum HistoryQuery {
     },
     /// The state of one bucket, or of all that the range records or has removed versions of.
     Buckets(Option<BucketId>),
+    /// The selected versions from this one on. Like the following queries, it needs apply version 15.
+    Erasable(BucketId, Box<Erasure>, HiddenId),
+    /// The next changes of some keys.
+    Log(Box<Log>),
+    /// A listing of a past state that examines a bounded number of rows, from this key on.
+    List(crate::KeyPoint, Past, Box<RangeQuery>),
 }
 
 /// Some keys of a bucket.
@@ -211,7 +237,8 @@ pub struct KeyState {
     pub modified_ms: u64,
     /// Its entity tag.
     pub etag: Etag,
-    /// Covers what a restore copies: content, encryption, headers, metadata and tags.
+    /// The high half covers content, encryption, headers, metadata and tags. From apply version 15, the low half also covers
+    /// the ACL, the storage class and the locks.
     pub fingerprint: u128,
 }
 
@@ -219,6 +246,11 @@ impl KeyState {
     /// The state of an object with this summary and fingerprint.
     pub fn new(size: u64, modified_ms: u64, etag: Etag, fingerprint: u128) -> Self {
         Self { size, modified_ms, etag, fingerprint }
+    }
+
+    /// The part of the fingerprint that a copy in another bucket has too.
+    pub fn copied_fingerprint(self) -> u128 {
+        self.fingerprint >> 64
     }
 }
 
@@ -303,6 +335,10 @@ pub enum HistoryAnswer {
     Prunable(PrunablePage),
     /// To [`HistoryQuery::Buckets`].
     Buckets(Vec<RangeHistory>),
+    /// To [`HistoryQuery::Log`].
+    Log(LogPage),
+    /// To [`HistoryQuery::List`]: the answer of a range that ends at this key.
+    Listed(Box<RangeAnswer>, Option<crate::KeyPoint>),
 }
 
 impl HiddenId {
@@ -321,14 +357,16 @@ impl HistoryQuery {
     /// The past states that it reads.
     pub fn pasts_mut(&mut self) -> Vec<&mut Past> {
         match self {
-            Self::Read(_, past, _) => vec![past],
+            Self::Read(_, past, _) | Self::List(_, past, _) => vec![past],
             Self::Compare(compare) => {
                 let sides = compare.sides.iter_mut();
                 sides
                     .filter_map(|side| if let Side::Past(past) = side { Some(past) } else { None })
                     .collect()
             }
-            Self::Prunable { .. } | Self::Buckets(_) => Vec::new(),
+            Self::Prunable { .. } | Self::Buckets(_) | Self::Erasable(..) | Self::Log(_) => {
+                Vec::new()
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The stored state of a restore job.
+//! The stored state of a restore job, and its command.
 
-use super::{Point, Selection, Snapshot};
-use crate::{BucketId, BucketName};
+use super::{Difference, KeyState, Point, Selection, Snapshot};
+use crate::{BucketId, BucketName, BucketRow, Epoch, KeyPoint};
 use serde::{Deserialize, Serialize};
 
 /// A job that copies a past state forward.
@@ -120,5 +120,42 @@ impl RestoreProgress {
     /// The keys that it has visited.
     pub fn done_keys(&self) -> u64 {
         self.written + self.deleted + self.conflicts + self.failed
+    }
+}
+
+/// See [`crate::RangeOp::RestoreKey`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RestoreKey {
+    /// The key.
+    pub at: KeyPoint,
+    /// The bucket's configuration epoch as the caller knows it.
+    pub bucket_epoch: Epoch,
+    /// The state before the restore. A key that has changed since is refused.
+    pub undo: Point,
+    /// The key's object in that state.
+    pub old: Option<KeyState>,
+    /// The state to restore.
+    pub source: Point,
+    /// The key's object in that state.
+    pub new: Option<KeyState>,
+    /// Whether the object's ACL loses its public grants.
+    pub blocks_public_acls: bool,
+}
+
+impl RestoreKey {
+    /// Applies a difference between the states `undo` and `source`.
+    pub fn new(bucket: &BucketRow, [undo, source]: [Point; 2], difference: &Difference) -> Self {
+        let (at, Difference { old, new, .. }) =
+            (KeyPoint::new(bucket.bucket, &difference.key[..]), difference);
+        Self {
+            at,
+            bucket_epoch: bucket.epoch,
+            undo,
+            old: *old,
+            source,
+            new: *new,
+            blocks_public_acls: false,
+        }
     }
 }

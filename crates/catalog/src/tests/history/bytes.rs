@@ -34,11 +34,12 @@ fn stamped_objects_and_markers() {
         token: None,
         foreign_id: None,
         since: STAMP,
+        author: None,
     };
     is_kept(&marker, "04040a0000000203");
     let bytes = unhex("01050607000204040a0000000203");
     let hidden = HiddenRow::read(&bytes).unwrap();
-    assert_eq!(HiddenRow::encode(hidden.removal, hidden.row.as_older()), bytes);
+    assert_eq!(hidden.encode(), bytes);
     assert_eq!((hidden.removal.cluster_ms, hidden.row), (7, VersionRow::Marker(marker)));
     is_kept(&UsageRow::from([5, 4, 3, 2, 1]), "030504030201");
 }

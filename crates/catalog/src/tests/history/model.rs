@@ -425,7 +425,8 @@ impl Model {
     }
 
     fn state_at(&self, point: Point) -> &State {
-        let (Point::Snapshot(time_ms) | Point::Time(time_ms)) = point;
+        let (Point::Snapshot(time_ms) | Point::Time(time_ms) | Point::Pinned { time_ms, .. }) =
+            point;
         &self.states[&time_ms]
     }
 

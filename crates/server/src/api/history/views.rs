@@ -28,7 +28,7 @@ pub(super) fn history(bucket: &Bucket, history: &History, now_ms: u64) -> Histor
 
 pub(super) fn snapshot(bucket: &Bucket, snapshot: &Snapshot) -> SnapshotInfo {
     let (origin, expires_ms) = match snapshot.origin {
-        Origin::Manual => ("manual", None),
+        Origin::Manual | Origin::Pinned { .. } => ("manual", None),
         Origin::Schedule => ("schedule", None),
         Origin::Restore { expires_ms } => ("restore", Some(expires_ms)),
     };
@@ -42,7 +42,7 @@ pub(super) fn snapshot(bucket: &Bucket, snapshot: &Snapshot) -> SnapshotInfo {
 /// The name of a snapshot, or a time in UTC.
 pub(super) fn point(point: Point, given: String) -> String {
     match point {
-        Point::Snapshot(_) => given,
+        Point::Snapshot(_) | Point::Pinned { .. } => given,
         Point::Time(time_ms) => timestamp(time_ms).to_string(),
     }
 }
