@@ -821,7 +821,7 @@ impl DataNode {
                 if is_unreferenced {
                     Brought::Lost
                 } else {
-                    Brought::Failed(format!("{extent}: {why}"))
+                    Brought::Failed(moving.explain_wait(extent, &why))
                 }
             }
             Err(error) => {
@@ -950,7 +950,7 @@ impl Moving<'_> {
             return None;
         }
         let mut wanted = wanted(&self.group, slot, has_home, &lists).ok()?;
-        // A failed disk may return, so no extent may be given up as lost.
+        // A failed disk may return, so no extent that it could complete may be given up as lost.
         wanted.values_mut().for_each(|one| one.is_settled = false);
         let degraded =
             self.source.extents_without(group, others.into_iter().collect()).await.ok()?;
@@ -1112,8 +1112,25 @@ impl Moving<'_> {
                 Err(error) => is_certain &= error.is_certain(),
             }
         }
-        let is_certain = is_certain && failure.unknown == 0;
+        let is_certain = (is_certain && failure.unknown == 0) || self.is_beyond_repair(&failure);
         Err(BringError::Gone { is_certain, why: failure.to_string() })
+    }
+
+    /// Whether too few shards would exist even if every failed and dead disk returned with one. Waiting cannot help then,
+    /// whatever references or holds the extent.
+    fn is_beyond_repair(&self, failure: &ColumnFailure) -> bool {
+        let dead = self.group.homes.len() - self.others.len();
+        self.may_skip_unreferenced
+            && self.home.is_none()
+            && failure.found + failure.unknown + dead < failure.needed
+    }
+
+    /// `why` describes only the last read, which may have gone to a working disk.
+    fn explain_wait(&self, extent: ExtentId, why: &str) -> String {
+        match self.others.iter().find(|(_, disk)| self.source.has_failed(*disk)) {
+            Some((_, disk)) => format!("{extent} may need the failed disk {disk}: {why}"),
+            None => format!("{extent}: {why}"),
+        }
     }
 
     async fn bytes_of_home(

@@ -1242,6 +1242,36 @@ async fn l1_a_rebuild_waits_for_a_second_failed_disk_only_if_that_has_the_last_c
     fleet.stop().await;
 }
 
+/// Nothing reports the partial extent as unreferenced, as under a recovery hold.
+#[tokio::test]
+async fn l1_a_rebuild_waits_for_a_partial_extent_only_if_returning_disks_could_complete_it() {
+    for shards in 1..=3 {
+        let fleet = Fleet::start(Profile::RS_4_2, 7).await;
+        fleet.put_extent(1, 100).await;
+        for slot in (2..2 + shards).map(Slot) {
+            assert_eq!(fleet.put(&fleet.group(), 2, slot, 100).await, StatusCode::OK);
+        }
+        fleet.lose(0);
+        let step = fleet.begin_move(SLOT, 6);
+        fleet.all_learn();
+        fleet.away.lock().unwrap().insert(1);
+        let offline = fleet.copy(step).await.unwrap_err();
+        assert!(matches!(offline, CopyError::NotCopied { left: 1, .. }), "{offline}");
+
+        fleet.nodes[1].put_out(fleet.disks[1], "failed").await;
+        let round = fleet.copy(step).await;
+        if shards == 1 {
+            assert_eq!(round.unwrap(), Round::Switched);
+        } else {
+            let why = round.unwrap_err().to_string();
+            assert!(why.contains(&format!("failed disk {}", fleet.disks[1])), "{why}");
+        }
+        assert_has(&fleet, 6, [1]).await;
+        assert!(fleet.has(fleet.disks[2], 2, Slot(2)).await, "nothing is deleted");
+        fleet.stop().await;
+    }
+}
+
 #[tokio::test]
 async fn l1_a_move_from_a_failed_disk_delays_a_rebuild_only_with_three_copies() {
     for profile in [Profile::RS_4_2, Profile::RS_1_2] {
