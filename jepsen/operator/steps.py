@@ -77,9 +77,10 @@ def replace_disk(store: Store, old: Disk) -> None:
 
 def replace_wiped(store: Store) -> None:
     """Replaces the wiped disks at their mount points, one at a time. A node that lost all of them replaces itself."""
-    # During a rebalance, one rebuild may wait for the other disk. The manual then starts both.
+    # During a rebalance or under a recovery's hold, one rebuild may wait for the other disk. The manual then starts both.
     jobs = str(store.until("status", store.status)["jobs"]) if all(node.process for node in store.nodes) else ""
-    mode = "--detach" if "rebalance" in jobs and sum(disk.fault == "wiped" for disk in store.disks) > 1 else "--wait"
+    may_wait = "rebalance" in jobs or store.recoveries > 0
+    mode = "--detach" if may_wait and sum(disk.fault == "wiped" for disk in store.disks) > 1 else "--wait"
     for node in store.nodes:
         wiped = [disk for disk in node.disks if disk.fault == "wiped"]
         is_empty = wiped == node.disks
