@@ -12,8 +12,8 @@ use ashlar_load::Content as Bytes;
 use ashlar_store::ShardKey;
 use ashlar_testkit::{NewNode, TestCluster, TestNode};
 use ashlar_types::{
-    BucketName, Content, Description, Etag, KeyPoint, ObjectId, PlacementGroup, Put, RangeOp, Role,
-    WriteCondition,
+    BucketName, Content, Description, DiskId, Etag, KeyPoint, ObjectId, PlacementGroup, Put,
+    RangeOp, Role, WriteCondition,
 };
 use ashlar_wire::Security;
 use std::collections::BTreeSet;
@@ -400,7 +400,9 @@ async fn d2_audits_under_load_delete_nothing_that_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn d2_what_is_left_in_groups_without_parity_is_counted_before_their_disk_is_given_up() {
-    let never = |config: &mut ashlar::config::NodeConfig| config.data.recode_cycle_seconds = 3600;
+    // When the profile gains parity, re-encoding starts after a fortieth of the cycle.
+    let never =
+        |config: &mut ashlar::config::NodeConfig| config.data.recode_cycle_seconds = 40 * 3600;
     let mut cluster = TestCluster::single_with(1, never).await.unwrap();
     let client = client_of(&cluster);
     client.create_bucket(BUCKET).await.unwrap();
@@ -434,7 +436,9 @@ async fn d2_what_is_left_in_groups_without_parity_is_counted_before_their_disk_i
     let lose = async || {
         let address = cluster.nodes()[0].config().address();
         let member = Member::at(&Host::real(), &address, &Security::Plain);
-        let disks = remains[0].homes.clone();
+        // Some of the groups may have begun to move to a new disk before they were closed.
+        let is_used = |disk: &DiskId| remains.iter().any(|group| group.names(*disk));
+        let disks = map.disks.keys().copied().filter(is_used).collect();
         let ask = ChangeDisks { disks, step: DiskStep::Lose, dry_run: true };
         member.change_disks(&ask).await.unwrap().refusals.join("; ")
     };
