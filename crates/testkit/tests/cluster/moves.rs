@@ -6,7 +6,8 @@ use ashlar::config::NodeConfig;
 use ashlar::disk_add::{Addition, add};
 use ashlar::disk_change::{ChangeDisks, DiskStep, DisksChange};
 use ashlar::disk_replace::{WayOut, foresee, replace};
-use ashlar_host::{CutStyle, Disk as _};
+use ashlar::operator::detach;
+use ashlar_host::{CutStyle, Disk as _, Host};
 use ashlar_load::{Client as S3, Content};
 use ashlar_testkit::{NewNode, TestCluster, TestNode};
 use ashlar_types::{
@@ -406,6 +407,19 @@ pub(crate) async fn change(cluster: &TestCluster, disks: &[DiskId], step: DiskSt
     member(cluster).change_disks(&change).await.unwrap()
 }
 
+/// The metadata archive moves independently of the shards, so this first waits for it, as `disk drain --wait` does.
+async fn remove_drained(cluster: &TestCluster, disks: &[DiskId]) {
+    let (host, member) = (Host::real(), member(cluster));
+    for &disk in disks {
+        let waiting = Box::pin(detach::wait(&host, &member, disk));
+        let waited = tokio::time::timeout(Duration::from_secs(60), waiting).await;
+        let removal = waited.expect("the metadata leaves the disk").unwrap();
+        assert_eq!(removal.refusals, Vec::<String>::new());
+    }
+    let removed = change(cluster, disks, DiskStep::Remove).await;
+    assert!(removed.done, "{removed:?}");
+}
+
 pub(crate) fn disks_of(cluster: &TestCluster, node: usize) -> Vec<DiskId> {
     cluster.nodes()[node].running().unwrap().data().unwrap().stores().keys().copied().collect()
 }
@@ -445,7 +459,7 @@ async fn d4_disks_are_replaced_while_their_node_runs_and_nothing_is_lost() {
     settled(&cluster, emptied).await;
     ledger.join(written_meanwhile(load).await);
     all_in_place(&cluster).await;
-    assert!(change(&cluster, &disks[..1], DiskStep::Remove).await.done);
+    remove_drained(&cluster, &disks[..1]).await;
     let closed = async {
         while disks_of(&cluster, node).contains(&disks[0]) {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -673,8 +687,7 @@ async fn a_node_is_drained_to_empty_under_load() {
     for &disk in &disks {
         assert_eq!(data_bytes(&cluster, disk), 0, "nothing is left behind");
     }
-    let removed = change(&cluster, &disks, DiskStep::Remove).await;
-    assert!(removed.done, "{removed:?}");
+    remove_drained(&cluster, &disks).await;
     cluster.power_off_one(node, CutStyle::DropAll).await.unwrap();
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
 }
