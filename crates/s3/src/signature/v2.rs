@@ -3,6 +3,8 @@
 //! It covers the method, bucket, key, time, `Content-MD5`, `Content-Type`, `x-amz-*` headers and a fixed set of query
 //! parameters. Clients disagree about that set. Here it includes every parameter that selects an operation, so adding
 //! one to a signed URL invalidates the signature. List options, other headers and the body are not covered.
+//!
+//! No client signs the options of our extensions, so a presigned URL cannot use them: see [`check_extensions`].
 
 use super::{
     Authenticated, SigningTime, Validity, is_same, parse_seconds, payload, query_headers, single,
@@ -31,6 +33,8 @@ const SIGNED_OPTIONS: [&str; 9] = [
     "select-type",
     "versionId",
 ];
+/// Extension operations on a bucket whose other parameters decide what they return or do.
+const EXTENSIONS_WITH_OPTIONS: [&str; 4] = ["changes", "events", "replica", "search"];
 
 /// An unverified Version 2 signature.
 pub(crate) struct Signature {
@@ -90,6 +94,9 @@ impl Signature {
         // Placeholder checksums are not removed: anyone could move a real checksum from a header to the query.
         query_headers::move_to_headers(&mut request)?;
         self.compare(&request, secret)?;
+        if self.validity.is_presigned() && request.key.is_none() {
+            check_extensions(&request.query)?;
+        }
         let framing = payload::framing(&request, None)?;
         Ok(Authenticated { request, scope: None, framing })
     }
@@ -113,6 +120,19 @@ impl Signature {
                        and Content-Type, or use Signature Version 4";
         Err(S3Error::new(Code::SignatureDoesNotMatch, message))
     }
+}
+
+/// Refuses extensions with which the holder of a URL could get more than was signed.
+///
+/// Requests that are signed by header are exempt: they are not given to others, and MinIO's clients send
+/// `metadata=true` unsigned.
+fn check_extensions(query: &Query) -> S3Result<()> {
+    let details = (query.get("metadata") == Some("true")).then_some("metadata=true");
+    let found = EXTENSIONS_WITH_OPTIONS.into_iter().find(|name| query.has(name)).or(details);
+    found.map_or(Ok(()), |name| {
+        let message = format!("a presigned URL with ?{name} requires Signature Version 4");
+        Err(S3Error::new(Code::AccessDenied, message))
+    })
 }
 
 fn canonical_headers(headers: &HeaderMap) -> Vec<u8> {

@@ -102,6 +102,48 @@ fn parameters_cannot_be_added_or_hidden() {
 }
 
 #[test]
+fn extensions_cannot_be_added_to_a_url() {
+    let client = populated();
+    for (target, added, code) in [
+        ("/bkt", "metadata=true", "AccessDenied"),
+        ("/bkt/", "list-type=2&%6detadata=tru%65", "AccessDenied"),
+        ("/bkt?versions", "metadata=true&metadata=false", "AccessDenied"),
+        ("/bkt", "search", "SignatureDoesNotMatch"),
+        ("/bkt", "changes", "SignatureDoesNotMatch"),
+        ("/bkt", "changeFeed", "SignatureDoesNotMatch"),
+        ("/bkt", "events=s3:ObjectCreated:*", "SignatureDoesNotMatch"),
+        ("/bkt", "replica", "SignatureDoesNotMatch"),
+        ("/bkt", "x-amz-ashlar-at=v1", "SignatureDoesNotMatch"),
+        ("/bkt/k", "X-Amz-Ashlar-At=v1", "SignatureDoesNotMatch"),
+        ("/bkt/k", "transform=thumb", "SignatureDoesNotMatch"),
+        ("/bkt/k", "attributes", "SignatureDoesNotMatch"),
+        ("/bkt?search", "tag:secret=*", "AccessDenied"),
+        ("/bkt?changes", "temporary", "AccessDenied"),
+        ("/bkt?events", "prefix=", "AccessDenied"),
+        ("/bkt?replica", "from=00", "AccessDenied"),
+    ] {
+        let mut wire = signed(&call("GET", target), true);
+        wire.append_query(added);
+        wire.send(&client).is_error(403, code);
+    }
+}
+
+#[test]
+fn options_that_clients_do_not_sign_still_work() {
+    let client = populated();
+    for (target, added, presigned) in [
+        ("/bkt", "list-type=2&prefix=k&delimiter=/&fetch-owner=true&encoding-type=url", true),
+        ("/bkt", "metadata=false", true),
+        ("/bkt/k", "metadata=true", true),
+        ("/bkt", "list-type=2&prefix=absent&metadata=true", false),
+    ] {
+        let mut wire = signed(&call("GET", target), presigned);
+        wire.append_query(added);
+        wire.send(&client).is(200);
+    }
+}
+
+#[test]
 fn it_can_be_turned_off() {
     let mut client = populated();
     let mut rules = SignatureRules::default();
