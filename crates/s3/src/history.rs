@@ -109,18 +109,9 @@ fn time_in_window(history: &History, text: &str, now_ms: u64) -> Result<u64, Str
     }
 }
 
-/// Reads RFC 3339, a date in UTC, and the forms that fit into a bucket name.
+/// Reads a time with an offset, or a date in UTC.
 pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
-    let text = text.to_ascii_uppercase();
-    match text.split_once('T') {
-        None => text.parse().or_else(|_| format!("{text}T00:00Z").parse()).ok(),
-        Some((date, time)) if time.ends_with('Z') => {
-            format!("{date}T{}", time.replace('-', ":")).parse().ok()
-        }
-        // A hyphen could otherwise be taken for the sign of an offset.
-        Some((_, time)) if !time.contains(':') => None,
-        Some(_) => text.parse().ok(),
-    }
+    crate::time_text::parse(text, None).ok()
 }
 
 /// A time in the form that fits into a name, to the second.
@@ -152,6 +143,7 @@ mod tests {
             "2030-01-31t12-00-00z",
             "2030-01-31T12:00:00Z",
             "2030-01-31T07:00-05:00",
+            "[31/Jan/2030:12:00:00 +0000]",
         ] {
             assert_eq!(read(text), Ok(Point::Time(NOON_MS)), "{text}");
         }
@@ -163,6 +155,7 @@ mod tests {
             ("20300131t120001z", "in the future"),
             ("2030-02-30", "neither"),
             ("2030-01-31t12-00-00", "neither"),
+            ("2030-01-31 11-00", "neither"),
             ("", "neither"),
             ("daily", "no snapshot named"),
         ] {

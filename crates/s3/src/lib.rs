@@ -27,6 +27,7 @@ mod routing;
 pub mod search;
 mod signature;
 pub mod storage;
+pub mod time_text;
 
 pub use compat::backend::{
     Backend, CompleteUpload, List, ListUploads, ListVersions, PutObject, Redescribe,

@@ -2,11 +2,12 @@
 
 use crate::cli::iam::{Printer, Tenant, credentials, read_text, time};
 use crate::cli::output::format::table;
-use anyhow::{Context, Result};
+use crate::cli::when::parse_expiry;
+use anyhow::{Context, Result, bail};
 use ashlar_api::iam::{self as api, CreateKey, Key, KeyPair, NewKey, Secret, UpdateKey};
 use ashlar_host::Host;
+use ashlar_s3::time_text::TimeError;
 use clap::{ArgGroup, Args, Subcommand};
-use jiff::Timestamp;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -49,7 +50,7 @@ enum KeyCommand {
     Expire {
         #[command(flatten)]
         which: Which,
-        /// A duration such as 90d, a date (midnight UTC), an RFC 3339 time, or never.
+        /// A duration such as 90d, a date (midnight UTC), a time (local unless it has an offset), or never.
         when: String,
     },
     /// Delete a key. Its user stays.
@@ -89,7 +90,7 @@ struct NewKeyArgs {
     /// Attach this policy. May be repeated.
     #[arg(long = "policy", value_name = "POLICY")]
     policies: Vec<String>,
-    /// A duration such as 90d, a date (midnight UTC), an RFC 3339 time, or never.
+    /// A duration such as 90d, a date (midnight UTC), a time (local unless it has an offset), or never.
     #[arg(long, value_name = "WHEN", default_value = "never")]
     expires: String,
 }
@@ -139,10 +140,11 @@ fn expiry(text: &str, now_ms: u64) -> Result<Option<u64>> {
     if text.eq_ignore_ascii_case("never") {
         return Ok(None);
     }
-    let after =
-        || now_ms.checked_add(humantime::parse_duration(text).ok()?.as_millis().try_into().ok()?);
-    let at = |text: &str| u64::try_from(text.parse::<Timestamp>().ok()?.as_millisecond()).ok();
-    let time = after().or_else(|| at(text)).or_else(|| at(&format!("{text}T00:00Z")));
+    let time = match parse_expiry(text, now_ms) {
+        Ok(time) => u64::try_from(time.as_millisecond()).ok(),
+        Err(TimeError::Unrecognized) => None,
+        Err(error) => bail!("invalid expiry: {text:?} {error}"),
+    };
     time.filter(|&time| time > now_ms).map(Some).with_context(|| {
         format!("invalid expiry '{text}'; use a future time such as 90d, 2040-01-31 or 2040-01-31T12:00:00Z, or never")
     })

@@ -1,9 +1,9 @@
-//! Reads a past state as people type it, and prints times.
+//! Reads times, durations and past states as people type them, and prints times.
 
-use anyhow::{Context, Result};
+use anyhow::{Result, anyhow, bail};
 use ashlar_host::Host;
 use ashlar_s3::history::timestamp;
-use jiff::civil::{Date, DateTime, Time};
+use ashlar_s3::time_text::{self, TimeError};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use std::time::Duration;
@@ -13,71 +13,60 @@ const EXAMPLES: &str =
 
 /// Returns a snapshot's name unchanged, and a time in RFC 3339 after showing how it was read.
 pub(super) fn parse(host: &Host, text: &str) -> Result<String> {
-    let text = text.trim();
-    let is_name =
-        text.starts_with(|first: char| first.is_ascii_alphabetic()) && !text.contains(' ');
-    announce(host, text)
-        .or_else(|| is_name.then(|| text.to_owned()))
-        .with_context(|| format!("{text:?} is neither a snapshot name nor a time; {EXAMPLES}"))
+    let text = time_text::clean(text);
+    match parse_time(&text, &local_now(host.clock.wall_ms())) {
+        Ok(time) => Ok(announce(&text, time).to_string()),
+        Err(_) if time_text::is_name(&text) => Ok(text),
+        Err(TimeError::Unrecognized) => {
+            bail!("{text:?} is neither a snapshot name nor a time; {EXAMPLES}")
+        }
+        Err(error) => bail!("{text:?} {error}"),
+    }
 }
 
 /// Returns a time in RFC 3339 after showing how it was read.
 pub(super) fn parse_only_time(host: &Host, text: &str) -> Result<String> {
-    announce(host, text.trim()).with_context(|| format!("{text:?} is not a time; {EXAMPLES}"))
+    let text = time_text::clean(text);
+    let time =
+        parse_time(&text, &local_now(host.clock.wall_ms())).map_err(|error| match error {
+            TimeError::Unrecognized => anyhow!("{text:?} is not a time; {EXAMPLES}"),
+            _ => anyhow!("{text:?} {error}"),
+        })?;
+    Ok(announce(&text, time).to_string())
+}
+
+/// Reads an expiry: a duration counts forwards, and a date alone is in UTC. Shows how a local time was read.
+pub(super) fn parse_expiry(text: &str, now_ms: u64) -> Result<Timestamp, TimeError> {
+    let text = time_text::clean(text);
+    if let Some(duration) = parse_duration(&text) {
+        return timestamp(now_ms).checked_add(duration).map_err(|_| TimeError::Unrecognized);
+    }
+    time_text::parse(&text, None).or_else(|_| {
+        time_text::parse(&text, Some(&local_now(now_ms))).map(|time| announce(&text, time))
+    })
+}
+
+fn local_now(now_ms: u64) -> Zoned {
+    timestamp(now_ms).to_zoned(TimeZone::system())
 }
 
 #[allow(clippy::print_stderr, reason = "standard output may be JSON")]
-fn announce(host: &Host, text: &str) -> Option<String> {
-    let now = timestamp(host.clock.wall_ms()).to_zoned(TimeZone::system());
-    let time = parse_time(text, &now)?;
+fn announce(text: &str, time: Timestamp) -> Timestamp {
     eprintln!("Reading {text:?} as {} ({time}).", local(time));
-    Some(time.to_string())
+    time
 }
 
-/// A time without an offset is in the zone of `now`.
-fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let (zone, lower) = (now.time_zone(), text.to_ascii_lowercase());
-    let on = |date: Date, time: &str| {
-        let time = if time.is_empty() { Time::midnight() } else { time_of_day(time)? };
-        zone.to_timestamp(date.to_datetime(time)).ok()
-    };
-    match lower.split_once(' ').map_or((&*lower, ""), |(day, time)| (day, time.trim())) {
-        ("now", "") => return Some(now.timestamp()),
-        ("today", time) => return on(now.date(), time),
-        ("yesterday", time) => return on(now.date().yesterday().ok()?, time),
-        (time, "") if time_of_day(time).is_some() => return on(now.date(), time),
-        _ => {}
-    }
+/// A duration counts backwards. A time without an offset is in the zone of `now`.
+fn parse_time(text: &str, now: &Zoned) -> Result<Timestamp, TimeError> {
+    let lower = text.to_ascii_lowercase();
     let duration = lower.strip_suffix("ago").unwrap_or(&lower).trim();
     // In the original text, `M` means months and `m` minutes.
-    if let Some(duration) = text.get(..duration.len()).and_then(parse_duration) {
-        return now.timestamp().checked_sub(duration).ok();
-    }
-    if text.contains('[') {
-        return text.parse().ok().map(|zoned: Zoned| zoned.timestamp());
-    }
-    parse_date(&lower, zone)
-}
-
-/// A date with an optional time, and an optional offset or abbreviation of the zone.
-fn parse_date(text: &str, zone: &TimeZone) -> Option<Timestamp> {
-    let local = |text: &str| zone.to_zoned(text.parse::<DateTime>().ok()?).ok();
-    let with_offset = match text.rsplit_once(' ') {
-        Some((time, "utc")) => format!("{time}z"),
-        Some((time, offset)) if offset.starts_with(['+', '-']) => format!("{time}{offset}"),
-        Some((time, name)) if name.starts_with(char::is_alphabetic) => {
-            let is_local =
-                |time: &Zoned| time.strftime("%Z").to_string().eq_ignore_ascii_case(name);
-            return local(time).filter(is_local).map(|time| time.timestamp());
+    match text.get(..duration.len()).and_then(parse_duration) {
+        Some(duration) => {
+            now.timestamp().checked_sub(duration).map_err(|_| TimeError::Unrecognized)
         }
-        _ => match text.split_once('t') {
-            Some((date, time)) if time.ends_with('z') => {
-                format!("{date}t{}", time.replace('-', ":"))
-            }
-            _ => text.to_owned(),
-        },
-    };
-    with_offset.parse().ok().or_else(|| local(text).map(|time| time.timestamp()))
+        None => time_text::parse(text, Some(now)),
+    }
 }
 
 /// `humantime` can panic if a sum overflows.
@@ -86,13 +75,6 @@ fn parse_duration(text: &str) -> Option<Duration> {
         .split(|letter: char| !letter.is_ascii_digit() && letter != ' ')
         .all(|number| number.len() <= 11);
     (is_small && text.len() <= 64).then(|| humantime::parse_duration(text).ok())?
-}
-
-/// `14:05`, `9:05` or `14:05:30`.
-fn time_of_day(text: &str) -> Option<Time> {
-    let (hour, rest) = text.split_once(':').filter(|(hour, _)| matches!(hour.len(), 1 | 2))?;
-    let is_plain = rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b':' || byte == b'.');
-    format!("{hour:0>2}:{rest}").parse().ok().filter(|_| is_plain)
 }
 
 /// A time in the local zone, to the second.
@@ -136,6 +118,7 @@ mod tests {
             ("1 day 30 minutes Ago", "2030-01-30T11:30:00Z"),
             ("90s", "2030-01-31T11:58:30Z"),
             ("now", "2030-01-31T12:00:00Z"),
+            ("3pm", "2030-01-31T13:00:00Z"),
             ("9:05", "2030-01-31T07:05:00Z"),
             ("Yesterday 18:00", "2030-01-30T16:00:00Z"),
             ("2030-01-30", "2030-01-29T22:00:00Z"),
@@ -149,7 +132,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse_time(text, &now).map(|time| time.to_string()).as_deref(),
-                Some(expected),
+                Ok(expected),
                 "{text}"
             );
         }
@@ -166,7 +149,21 @@ mod tests {
             "99999y ago",
             "18446744073709551615s 1000000000ns",
         ] {
-            assert_eq!(parse_time(text, &now), None, "{text}");
+            assert!(parse_time(text, &now).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_time_that_a_command_prints_is_read_back() {
+        let time_ms = 1_896_091_200_000;
+        assert_eq!(parse_time(&show(time_ms), &local_now(0)), Ok(timestamp(time_ms)));
+    }
+
+    #[test]
+    fn an_expiry_counts_forwards_and_its_date_is_in_utc() {
+        for text in ["1d", " '1d' ", "1970-01-02", "Fri, 02 Jan 1970 00:00:00 GMT"] {
+            assert_eq!(parse_expiry(text, 0), Ok(timestamp(86_400_000)), "{text}");
+        }
+        assert_eq!(parse_expiry("2040-12-31 14-00", 0), Err(TimeError::Hyphen));
     }
 }

@@ -1,6 +1,7 @@
 //! The query parameters of a search.
 
 use crate::protocol::error::{Code, S3Error, S3Result};
+use crate::time_text::{self, TimeError};
 use ashlar_types::search::{Filter, Pattern};
 use ashlar_types::{KEY_BYTES_MAX, PAGE_ENTRIES_MAX};
 use std::collections::BTreeSet;
@@ -104,8 +105,11 @@ impl Search {
     }
 }
 
-fn time_ms(text: &str) -> Result<u64, &'static str> {
-    let time = crate::history::parse_time(text).ok_or("must be a date or an RFC 3339 time")?;
+fn time_ms(text: &str) -> Result<u64, String> {
+    let time = time_text::parse(text, None).map_err(|error| match error {
+        TimeError::Unrecognized => "must be a date or an RFC 3339 time".to_owned(),
+        _ => error.to_string(),
+    })?;
     Ok(time.as_millisecond().try_into().unwrap_or(0))
 }
 

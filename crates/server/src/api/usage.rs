@@ -6,9 +6,10 @@ use ashlar_api::ApiError;
 use ashlar_api::usage::{GET_USAGE, Usage, UsageQuery, UsageRow};
 use ashlar_auth::Directory;
 use ashlar_control::buckets::stored_bytes;
+use ashlar_s3::time_text;
 use ashlar_types::identity::Account;
 use ashlar_types::metering::{DAY_MS, DailyUsage};
-use jiff::{SignedDuration, civil::Date};
+use jiff::{SignedDuration, civil::Date, tz::Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -90,7 +91,8 @@ pub(super) fn selected_account(
 }
 
 fn parse_day(text: &str) -> Result<u64, ApiError> {
-    text.parse()
+    text.parse::<Date>()
+        .or_else(|_| time_text::parse(text, None).map(|time| Offset::UTC.to_datetime(time).date()))
         .map(day_of)
         .map_err(|_| ApiError::invalid(format!("{text:?} is not a date: use YYYY-MM-DD")))
 }

@@ -10,6 +10,7 @@ use ashlar_api::buckets::SelectBucket;
 use ashlar_api::history::{self as api, Diff, Differences, PlanRestore, RestoreInfo, StartRestore};
 use ashlar_flow::history::{RestorePlan, cancel_restore, start_restore};
 use ashlar_s3::history::{MANAGE, READ, resolve};
+use ashlar_s3::time_text::{self, TimeError};
 use ashlar_types::history::{Compare, Destination, History, Past, Selection, Side};
 use ashlar_types::{Bucket, KEY_BYTES_MAX, ObjectKey, WorkKind};
 use std::collections::BTreeMap;
@@ -134,7 +135,12 @@ fn never_restored(bucket: &Bucket) -> ApiError {
 }
 
 pub(super) fn past(services: &Services, history: &History, when: &str) -> Result<Past, ApiError> {
-    resolve(history, when, services.client.write_time_ms()).map_err(ApiError::invalid)
+    let when = match time_text::parse(when, None) {
+        Ok(time) => time.to_string(),
+        Err(TimeError::Unrecognized) => when.to_owned(),
+        Err(error) => return Err(ApiError::invalid(format!("{when:?} {error}"))),
+    };
+    resolve(history, &when, services.client.write_time_ms()).map_err(ApiError::invalid)
 }
 
 fn selection(prefix: Option<String>, key: Option<String>) -> Result<Selection, ApiError> {
