@@ -11,6 +11,13 @@ pub const LIST_BUCKETS: Operation<Empty, Vec<BucketInfo>> = Operation::get(
     Scope::Cluster,
     "List the buckets of all accounts with their usage",
 );
+/// [`LIST_BUCKETS`] with all fields of its response.
+pub const LIST_BUCKET_DETAILS: Operation<Empty, Vec<BucketDetails>> = Operation::get(
+    LIST_BUCKETS.spec.path,
+    LIST_BUCKETS.spec.action,
+    LIST_BUCKETS.spec.scope,
+    LIST_BUCKETS.spec.summary,
+);
 /// Set or remove the quota of a bucket.
 pub const SET_QUOTA: Operation<SetBucketQuota, Empty> = Operation::post(
     "/buckets/quota",
@@ -38,7 +45,7 @@ pub const SET_PROFILE: Operation<SetBucketProfile, ProfileInfo> = Operation::pos
 pub struct BucketInfo {
     /// The name.
     pub name: String,
-    /// Objects, older versions and delete markers.
+    /// Objects, older versions and delete markers, including those in the history.
     pub objects: u64,
     /// Their total size.
     pub bytes: u64,
@@ -50,6 +57,27 @@ pub struct BucketInfo {
     pub quota_bytes: Option<u64>,
     /// The erasure-coding profile. Null for the cluster's default.
     pub profile: Option<String>,
+}
+
+/// A bucket, and the part of its usage that is history.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BucketDetails {
+    /// The totals and settings.
+    #[serde(flatten)]
+    pub info: BucketInfo,
+    /// The part of `objects` that only the history keeps.
+    #[serde(default)]
+    pub history_versions: u64,
+    /// The part of `bytes` that only the history keeps.
+    #[serde(default)]
+    pub history_bytes: u64,
+}
+
+impl From<BucketInfo> for BucketDetails {
+    fn from(info: BucketInfo) -> Self {
+        Self { info, history_versions: 0, history_bytes: 0 }
+    }
 }
 
 /// Selects a bucket.

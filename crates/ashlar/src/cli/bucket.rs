@@ -13,7 +13,7 @@ use crate::cli::target::{AskArgs, member};
 use anyhow::{Context, Result, bail};
 use ashlar::bucket_usage::SetQuota;
 use ashlar::operator::Member;
-use ashlar_api::buckets::BucketInfo;
+use ashlar_api::buckets::BucketDetails;
 use ashlar_host::Host;
 use ashlar_types::BucketName;
 use bytesize::ByteSize;
@@ -97,7 +97,7 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
 }
 
 async fn list(member: &Member, json: bool) -> Result<()> {
-    print!("{}", buckets(&member.list_buckets().await?, json)?);
+    print!("{}", buckets(&member.list_bucket_details().await?, json)?);
     Ok(())
 }
 
@@ -105,28 +105,37 @@ async fn list(member: &Member, json: bool) -> Result<()> {
 async fn quota(member: &Member, bucket: &str, size: &str, json: bool) -> Result<()> {
     let bucket = BucketName::parse(bucket)?;
     member.set_quota(&SetQuota { bucket: bucket.clone(), limit: size_named(size)? }).await?;
-    let mut report = member.list_buckets().await?;
-    report.retain(|usage| usage.name == bucket.as_str());
+    let mut report = member.list_bucket_details().await?;
+    report.retain(|usage| usage.info.name == bucket.as_str());
     print!("{}", buckets(&report, json)?);
     Ok(())
 }
 
-fn buckets(lines: &[BucketInfo], json: bool) -> Result<String> {
+fn buckets(lines: &[BucketDetails], json: bool) -> Result<String> {
     if json {
         return as_json(&lines);
     }
+    let mut heads = vec!["BUCKET", "OBJECTS", "BYTES", "UPLOADING", "VERSIONS", "QUOTA", "PROFILE"];
+    let has_history = lines.iter().any(|line| line.history_versions > 0);
+    if has_history {
+        heads.extend(["HISTORY VERSIONS", "HISTORY BYTES"]);
+    }
     let rows = lines.iter().map(|line| {
-        vec![
-            line.name.clone(),
-            line.objects.to_string(),
-            bytes(line.bytes),
-            bytes(line.uploading_bytes),
-            line.versions.to_owned(),
-            line.quota_bytes.map_or_else(|| "-".to_owned(), bytes),
-            line.profile.clone().unwrap_or_else(|| "default".to_owned()),
-        ]
+        let info = &line.info;
+        let mut row = vec![
+            info.name.clone(),
+            info.objects.saturating_sub(line.history_versions).to_string(),
+            bytes(info.bytes.saturating_sub(line.history_bytes)),
+            bytes(info.uploading_bytes),
+            info.versions.clone(),
+            info.quota_bytes.map_or_else(|| "-".to_owned(), bytes),
+            info.profile.clone().unwrap_or_else(|| "default".to_owned()),
+        ];
+        if has_history {
+            row.extend([line.history_versions.to_string(), bytes(line.history_bytes)]);
+        }
+        row
     });
-    let heads = ["BUCKET", "OBJECTS", "BYTES", "UPLOADING", "VERSIONS", "QUOTA", "PROFILE"];
     Ok(table(&heads, rows))
 }
 
@@ -189,14 +198,25 @@ mod tests {
         let without = BucketUsage { name: name.clone(), limit: None, ..with };
         let profiles = [(name, Profile { data: 8, parity: 3 })].into();
         let report = views::buckets(&BucketsReport { buckets: vec![with, without], profiles });
+        let mut report: Vec<_> = report.into_iter().map(BucketDetails::from).collect();
         let expected = "\
 BUCKET  OBJECTS  BYTES    UPLOADING  VERSIONS  QUOTA    PROFILE
 photos  3        2.0 KiB  10 B       on        1.0 GiB  default
 tapes   3        2.0 KiB  10 B       on        -        8+3
 ";
         assert_eq!(buckets(&report, false).expect("a table"), expected);
+        report[0].history_versions = 1;
+        report[0].history_bytes = 1024;
+        let expected = "\
+BUCKET  OBJECTS  BYTES    UPLOADING  VERSIONS  QUOTA    PROFILE  HISTORY VERSIONS  HISTORY BYTES
+photos  2        1.0 KiB  10 B       on        1.0 GiB  default  1                 1.0 KiB
+tapes   3        2.0 KiB  10 B       on        -        8+3      0                 0 B
+";
+        assert_eq!(buckets(&report, false).expect("a table"), expected);
         let json = buckets(&report, true).expect("JSON");
         let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        assert_eq!(json[0]["objects"], 3);
+        assert_eq!(json[0]["history_versions"], 1);
         assert_eq!(json[0]["quota_bytes"], 1 << 30);
         assert_eq!(json[1]["quota_bytes"], serde_json::Value::Null);
         assert_eq!(json[1]["profile"], "8+3");

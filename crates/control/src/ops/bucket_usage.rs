@@ -62,7 +62,11 @@ impl Versioned for SetQuota {
 
 /// Counts all buckets.
 pub async fn buckets(client: &Client) -> Result<BucketsReport, Failure> {
-    let buckets = client.buckets().await?;
+    count(client, client.buckets().await?).await
+}
+
+/// Counts these buckets.
+pub async fn count(client: &Client, buckets: Vec<Bucket>) -> Result<BucketsReport, Failure> {
     let own = client.map_now().await?.profiles;
     let profile = |bucket: &Bucket| Some((bucket.name.clone(), *own.get(&bucket.row.bucket)?));
     let profiles = buckets.iter().filter_map(profile).collect();

@@ -1,10 +1,13 @@
 //! Bucket usage, quotas and erasure-coding profiles.
 
+use crate::api::history_usage;
 use crate::api::services::{Routes, Services, failed};
 use crate::operator::operations::{GET_PROFILE_REPORT, Report, SET_PROFILE_REPORT};
 use crate::operator::views;
 use ashlar_admin::Call;
-use ashlar_api::buckets::{self as api, ProfileInfo, SetBucketProfile, SetBucketQuota};
+use ashlar_api::buckets::{
+    self as api, BucketDetails, ProfileInfo, SetBucketProfile, SetBucketQuota,
+};
 use ashlar_api::status::Tolerance;
 use ashlar_api::{ApiError, Empty};
 use ashlar_control::ops::bucket_profile::{AskProfile, ProfileReport, ProfileWish, Redundancy};
@@ -13,9 +16,7 @@ use ashlar_types::BucketName;
 use std::sync::Arc;
 
 pub(super) fn add(routes: &mut Routes) {
-    routes.add(&api::LIST_BUCKETS, |services, _, _| async move {
-        Ok(views::buckets(&bucket_usage::buckets(&services.client).await.map_err(failed)?))
-    });
+    routes.add(&api::LIST_BUCKET_DETAILS, list);
     routes.add(&api::SET_QUOTA, set_quota);
     routes.add(&api::GET_PROFILE, |services, call, request| async move {
         let Report { report } = profile(services, call, request.bucket, None).await?;
@@ -28,6 +29,21 @@ pub(super) fn add(routes: &mut Routes) {
         profile(services, call, request.bucket, None)
     });
     routes.add(&SET_PROFILE_REPORT, set_profile);
+}
+
+async fn list(services: Arc<Services>, _: Call, _: Empty) -> Result<Vec<BucketDetails>, ApiError> {
+    let buckets = services.client.buckets().await.map_err(failed)?;
+    let report = bucket_usage::count(&services.client, buckets.clone()).await.map_err(failed)?;
+    let histories = history_usage::measure(&services, buckets, &report.buckets).await;
+    let mut lines: Vec<_> = views::buckets(&report).into_iter().map(BucketDetails::from).collect();
+    for history in histories.map_err(failed)? {
+        let name = history.bucket.name.as_str();
+        if let Ok(at) = lines.binary_search_by(|line| line.info.name.as_str().cmp(name)) {
+            lines[at].history_versions = history.versions;
+            lines[at].history_bytes = history.bytes;
+        }
+    }
+    Ok(lines)
 }
 
 async fn set_quota(

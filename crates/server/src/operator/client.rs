@@ -18,7 +18,8 @@ use crate::operator::views;
 use crate::sealed::is_sealed;
 use anyhow::{Context, Result, bail};
 use ashlar_api::buckets::{
-    BucketInfo, LIST_BUCKETS, SET_QUOTA, SelectBucket, SetBucketProfile, SetBucketQuota,
+    BucketDetails, BucketInfo, LIST_BUCKET_DETAILS, SET_QUOTA, SelectBucket, SetBucketProfile,
+    SetBucketQuota,
 };
 use ashlar_api::jobs::{Jobs, LIST_JOBS, PAUSE_JOBS, PauseJobs, RESUME_JOBS, ResumeJobs};
 use ashlar_api::metadata::{
@@ -308,9 +309,16 @@ impl Member {
 
     /// The buckets of all accounts, with their usage.
     pub async fn list_buckets(&self) -> Result<Vec<BucketInfo>> {
-        match self.call(SLOW_READ, &LIST_BUCKETS, &Empty {}).await? {
+        Ok(self.list_bucket_details().await?.into_iter().map(|bucket| bucket.info).collect())
+    }
+
+    /// Like [`Member::list_buckets`], with the size of each history. Earlier releases report it as zero.
+    pub async fn list_bucket_details(&self) -> Result<Vec<BucketDetails>> {
+        match self.call(SLOW_READ, &LIST_BUCKET_DETAILS, &Empty {}).await? {
             Some(buckets) => Ok(buckets),
-            None => Ok(views::buckets(&self.buckets().await?)),
+            None => {
+                Ok(views::buckets(&self.buckets().await?).into_iter().map(Into::into).collect())
+            }
         }
     }
 

@@ -9,6 +9,7 @@ mod audit;
 mod backup;
 mod clocks;
 mod cluster;
+mod history_usage;
 mod holds;
 mod proxy;
 mod quotas;

@@ -1,0 +1,37 @@
+//! The admin API shows the space that histories hold.
+
+use crate::cluster::{Cluster, GATEWAY, put};
+use ashlar_server::operator::Member;
+use ashlar_types::history::History;
+use ashlar_types::{BucketName, Content, KeyPoint};
+use ashlar_wire::Security;
+
+/// Writes one key of 100 bytes three times, to the bucket `kept` with a history and to `plain` without one.
+async fn overwrite(cluster: &Cluster) -> Member {
+    let client = cluster.client();
+    let kept = client.create_bucket(&BucketName::parse("kept").unwrap(), "owner").await.unwrap();
+    let change = |history: &mut History| {
+        history.set_keep(86_400_000, client.write_time_ms());
+        Ok(())
+    };
+    let ((), history) = client.change_history(&kept, change).await.unwrap();
+    client.publish_history(&kept, history).await.unwrap();
+    for bucket in [kept.row.bucket, cluster.create_bucket("plain").await] {
+        for byte in 0..3_u8 {
+            let content = Content { extents: Vec::new(), tail: vec![byte; 100].into() };
+            put(client, &KeyPoint::new(bucket, "key"), content, None).await.unwrap();
+        }
+    }
+    Member::at(&cluster.operator, &cluster.machines[GATEWAY].config.address(), &Security::Plain)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bucket_list_has_the_totals_and_the_part_that_is_history() {
+    let cluster = Cluster::start(1, None).await;
+    let lines = overwrite(&cluster).await.list_bucket_details().await.unwrap();
+    let counts: Vec<_> = lines
+        .iter()
+        .map(|it| [it.info.objects, it.info.bytes, it.history_versions, it.history_bytes])
+        .collect();
+    assert_eq!(counts, [[3, 300, 2, 200], [1, 100, 0, 0]]);
+}
