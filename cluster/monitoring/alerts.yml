@@ -115,25 +115,25 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Less than 15% of the disk space is free. Delete objects or run `ashlar disk add`."
+          summary: "Less than 15% of the disk space is free. Run `ashlar disk add`, or delete objects in buckets without a history."
       - alert: AshlarDiskAlmostFull
         expr: min by (job, node, disk) (ashlar_disk_free_bytes / ashlar_disk_capacity_bytes) < 0.05
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "Disk {{ $labels.disk }} of {{ $labels.node }} is too full to take part in rebuilds. Delete objects or run `ashlar disk add`."
+          summary: "Disk {{ $labels.disk }} of {{ $labels.node }} is too full to take part in rebuilds. Run `ashlar disk add`, or delete objects in buckets without a history."
       - alert: AshlarFullSoon
         expr: min by (job) (ashlar_cluster_until_full_seconds) < 7 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "At the current rate the disks are full in {{ $value | humanizeDuration }}. Delete objects or run `ashlar disk add`."
+          summary: "At the current rate the disks are full in {{ $value | humanizeDuration }}. Run `ashlar disk add`, or delete objects in buckets without a history."
       - alert: AshlarBucketNearQuota
         expr: max by (job, bucket) (ashlar_bucket_bytes / ashlar_bucket_quota_bytes) > 0.9
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Bucket {{ $labels.bucket }} uses over 90% of its quota. Delete objects or run `ashlar bucket quota`."
+          summary: "Bucket {{ $labels.bucket }} uses over 90% of its quota. Run `ashlar bucket quota`, or delete objects unless a history keeps them."
       - alert: AshlarMetadataArchiveStalled
         expr: ashlar_metadata_archive_age_seconds > 60
         for: 5m

@@ -31,7 +31,9 @@ pub enum Failure {
         reason: String,
     },
     /// No open placement group has room, or the metadata has none (507).
-    #[error("not enough free disk space for this write; delete objects or add disks")]
+    #[error(
+        "not enough free disk space for this write; add disks, or delete objects in buckets without a history"
+    )]
     NoSpace,
     /// Fewer than k shards of an extent can be read.
     #[error(

@@ -78,7 +78,9 @@ pub enum NotDone {
         reason: String,
     },
     /// Surely not done: it would add rows, and no majority of the range's voters has room for them on its disks. Deletes are taken.
-    #[error("not applied: the metadata disks of most voters are full; delete objects or add space")]
+    #[error(
+        "not applied: the metadata disks of most voters are full; add space, or delete objects in buckets without a history"
+    )]
     NoRoom,
     /// Proposed, and its end is not known. Never to be taken for success or failure.
     #[error("the outcome is unknown: {0}")]

@@ -10,6 +10,7 @@ mod disk_health;
 mod encryption;
 pub(crate) mod gauges;
 mod history;
+mod history_space;
 mod history_usage;
 mod holds;
 mod iam;

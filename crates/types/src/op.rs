@@ -549,7 +549,7 @@ pub enum Refusal {
     MembersChanging,
     /// The range's slice of the bucket's quota has no room for it: get a grant, and send it again.
     #[error(
-        "{growth} more bytes would exceed the bucket's quota: delete objects or raise the quota"
+        "{growth} more bytes would exceed the bucket's quota: raise the quota, or delete objects unless a history keeps them"
     )]
     NoRoom {
         /// By how much the bucket would grow.

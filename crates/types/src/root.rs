@@ -500,7 +500,7 @@ pub enum RootRefusal {
     #[error("object lock needs versioning: enable versioning first, and do not suspend it")]
     LockNeedsVersioning,
     /// The change would take an account above a limit.
-    #[error("the account would exceed its quota ({} = {limit}): delete what it no longer needs, or ask the operator to raise the limit with `ashlar account quota`", resource.name())]
+    #[error("the account would exceed its quota ({} = {limit}): delete what it no longer needs (objects that a history keeps still count), or ask the operator to raise the limit with `ashlar account quota`", resource.name())]
     AccountQuota {
         /// What is limited.
         resource: crate::account_quota::Resource,

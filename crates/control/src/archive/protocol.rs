@@ -48,7 +48,7 @@ pub(super) enum Fault {
     Disabled,
     #[error("a node runs a release without the archive")]
     Unsupported,
-    #[error("data disks are full; delete objects or add disks")]
+    #[error("data disks are full; add disks, or delete objects in buckets without a history")]
     Full,
     #[error("{0}")]
     Failed(String),

@@ -102,7 +102,7 @@ impl Room {
         metrics::gauge!("ashlar_raft_short_of_room").set(f64::from(u8::from(is_short)));
         let dir = self.dir.display();
         if is_short && !was_short {
-            tracing::warn!(%dir, free_bytes, reserve_bytes, "free space on the metadata disk is below the reserve: add space or delete objects");
+            tracing::warn!(%dir, free_bytes, reserve_bytes, "free space on the metadata disk is below the reserve: add space, or delete objects in buckets without a history");
         } else if was_short && !is_short {
             tracing::info!(%dir, free_bytes, "free space on the metadata disk is above the reserve again");
         }

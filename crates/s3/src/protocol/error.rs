@@ -49,7 +49,7 @@ codes! {
     EntityTooLarge = 400, "the object is larger than the allowed maximum";
     EntityTooSmall = 400, "a part other than the last is smaller than 5 MiB";
     IncompleteBody = 400, "the request body is shorter than its declared length";
-    InsufficientStorage = 507, "the cluster is out of disk space; delete objects or add disks";
+    InsufficientStorage = 507, "the cluster is out of disk space; add disks, or delete objects in buckets without a history; `ashlar status` shows whether histories hold the space";
     InternalError = 500, "internal error; search the server log for the request id";
     InvalidAccessKeyId = 403, "the access key does not exist";
     InvalidArgument = 400, "an argument is not valid";
@@ -89,7 +89,7 @@ codes! {
     ObjectLockConfigurationNotFoundError = 404, "the bucket has no object lock configuration";
     OperationAborted = 409, "a conflicting operation on this resource is in progress: try again";
     PreconditionFailed = 412, "at least one precondition failed";
-    QuotaExceeded = 403, "this write would exceed the bucket quota; delete objects, and any history or snapshots that keep them, or raise the quota";
+    QuotaExceeded = 403, "this write would exceed the bucket quota; raise the quota, or delete objects unless the bucket has a history, which keeps and counts them; see `ashlar bucket history`";
     ReplicationConfigurationNotFoundError = 404, "the bucket has no replication configuration";
     RequestHeaderSectionTooLarge = 400, "the headers are larger than 16 KiB";
     RequestTimeout = 400, "the body did not arrive in time";

@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const LOW_SPACE_PERCENT: u64 = 5;
 const DISKS_NAMED_MAX: usize = 6;
-const ADD_SPACE: &str = "delete objects, or add disks with `ashlar disk add`";
+/// The remedy of every shortage of disk space.
+pub(super) const ADD_SPACE: &str =
+    "add disks with `ashlar disk add`, or delete objects in buckets without a history";
 const BRING_BACK: &str = "check the devices, their controller and their mounts, then start or restart the node; keep the contents of every disk";
 
 /// Findings that the status does not contain.

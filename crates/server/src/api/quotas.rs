@@ -58,11 +58,24 @@ async fn set(services: Arc<Services>, call: Call, request: api::SetAccountQuota)
     update.await.map_err(rejected)
 }
 
-/// A note for each limit that an account is above. `counted` is sorted by name.
+/// An account that is near or above its limit on stored bytes or objects.
+pub(super) struct FullAccount {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) resource: Resource,
+    pub(super) used: u64,
+}
+
+/// Whether 90% of a quota is used. Writes fail before all of it is.
+pub(super) fn is_nearly_reached(used: u64, limit: u64) -> bool {
+    used > 0 && used >= limit - limit / 10
+}
+
+/// A note for each limit that an account is above, and the accounts that are full. `counted` is sorted by name.
 pub(super) async fn exceeded(
     services: &Services,
     counted: &[BucketUsage],
-) -> Result<Vec<Problem>, Failure> {
+) -> Result<(Vec<Problem>, Vec<FullAccount>), Failure> {
     let mut usage = services.client.account_usage().await?;
     for bucket in services.client.buckets().await? {
         let Ok(at) = counted.binary_search_by(|one| one.name.cmp(&bucket.name)) else { continue };
@@ -70,20 +83,30 @@ pub(super) async fn exceeded(
         *used.entry(Resource::StoredBytes).or_default() += counted[at].held.used();
         *used.entry(Resource::Objects).or_default() += counted[at].held.objects;
     }
-    let (directory, mut notes) = (services.auth.last_known(), Vec::new());
+    let (directory, mut notes, mut full) = (services.auth.last_known(), Vec::new(), Vec::new());
     for account in directory.accounts() {
         let mut used = usage.remove(&account.id).unwrap_or_default();
         used.insert(Resource::IdentityBytes, directory.identity_bytes(&account.id));
         for (resource, used) in used {
             let (name, limit) = (&account.name, directory.limit(&account.id, resource));
+            let is_storage = matches!(resource, Resource::StoredBytes | Resource::Objects);
+            if is_storage && is_nearly_reached(used, limit) {
+                full.push(FullAccount {
+                    id: account.id.clone(),
+                    name: name.clone(),
+                    resource,
+                    used,
+                });
+            }
+            let what = if is_storage { "objects in buckets without a history" } else { "some" };
             notes.extend((used > limit).then(|| Problem {
                 severity: Health::Healthy,
                 summary: format!("the account {name} is above its quota of {} ({used} of {limit}) and cannot add more", resource.name()),
-                remedy: format!("raise the limit with `ashlar account quota {name}`, or have the account delete some"),
+                remedy: format!("raise the limit with `ashlar account quota {name}`, or have the account delete {what}"),
             }));
         }
     }
-    Ok(notes)
+    Ok((notes, full))
 }
 
 fn resource(name: &str) -> Reply<Resource> {

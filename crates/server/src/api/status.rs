@@ -8,7 +8,7 @@ use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
 use crate::api::uncounted_losses::{self, QuickAudit};
-use crate::api::{disk_health, holds, site_problems, target_problems, targets};
+use crate::api::{disk_health, history_space, holds, site_problems, target_problems, targets};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
@@ -46,7 +46,8 @@ async fn status(
     audit: QuickAudit,
 ) -> Result<Status, ApiError> {
     Box::pin(disk_health::probe_briefly(&services)).await;
-    let Report { mut status, needs_audit, .. } = Box::pin(gather(&services)).await;
+    let Report { mut status, needs_audit, buckets, full_accounts, .. } =
+        Box::pin(gather(&services)).await;
     if needs_audit {
         let audited = async {
             audit.run(&services, &status).await.ok_or(())?;
@@ -56,7 +57,14 @@ async fn status(
         status = audited.unwrap_or(status);
     }
     if status.has_quorum {
-        status.problems.extend(review.notes(&services).await);
+        // Not part of `gather`, which also runs periodically for the metrics.
+        let explained =
+            history_space::explain(&services, &mut status.problems, &buckets, &full_accounts);
+        let (_, notes) = tokio::join!(
+            within(&services, CLUSTER_TIMEOUT / 2, explained),
+            review.notes(&services)
+        );
+        status.problems.extend(notes);
     }
     Ok(status)
 }
@@ -66,6 +74,7 @@ pub(super) struct Report {
     pub(super) status: Status,
     pub(super) buckets: Vec<BucketUsage>,
     pub(super) targets: Vec<TargetInfo>,
+    full_accounts: Vec<quotas::FullAccount>,
     needs_audit: bool,
 }
 
@@ -152,8 +161,9 @@ pub(super) async fn gather(services: &Services) -> Report {
         status.problems.push(target_problems::incomplete());
     }
     let buckets = buckets.map(|report| report.buckets).unwrap_or_default();
-    let notes = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
-    status.problems.extend(notes.unwrap_or_default());
+    let exceeded = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
+    let (notes, full_accounts) = exceeded.unwrap_or_default();
+    status.problems.extend(notes);
     let notes = within(services, timeout / 2, holds::blocked_removals(client, &overview.map)).await;
     status.problems.extend(notes.unwrap_or_default());
     let needs_audit = match status.health {
@@ -163,7 +173,7 @@ pub(super) async fn gather(services: &Services) -> Report {
         Health::Degraded => evidence.uncounted_losses.is_some(),
         Health::Critical => false,
     };
-    Report { status, buckets, targets: targets.targets, needs_audit }
+    Report { status, buckets, targets: targets.targets, full_accounts, needs_audit }
 }
 
 async fn stop_report(

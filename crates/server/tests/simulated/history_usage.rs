@@ -1,6 +1,8 @@
 //! The admin API shows the space that histories hold.
 
 use crate::cluster::{Cluster, GATEWAY, put};
+use ashlar_api::Empty;
+use ashlar_api::status::STATUS;
 use ashlar_server::operator::Member;
 use ashlar_types::history::History;
 use ashlar_types::{BucketName, Content, KeyPoint};
@@ -34,4 +36,20 @@ async fn the_bucket_list_has_the_totals_and_the_part_that_is_history() {
         .map(|it| [it.info.objects, it.info.bytes, it.history_versions, it.history_bytes])
         .collect();
     assert_eq!(counts, [[3, 300, 2, 200], [1, 100, 0, 0]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_names_a_history_only_when_its_quota_is_nearly_reached() {
+    let cluster = Cluster::start(1, None).await;
+    let api = overwrite(&cluster).await.api();
+    let note = "the bucket kept has used most or all of its quota; \
+                history holds 200 B of the 300 B stored (200 B in kept)";
+    for (name, limit, expected) in
+        [("plain", 100, vec![]), ("kept", 1000, vec![]), ("kept", 320, vec![note])]
+    {
+        cluster.client().set_quota(&BucketName::parse(name).unwrap(), Some(limit)).await.unwrap();
+        let status = api.call(&STATUS, &Empty {}).await.unwrap();
+        let summaries = status.problems.iter().map(|problem| problem.summary.as_str());
+        assert_eq!(summaries.filter(|it| it.contains("history")).collect::<Vec<_>>(), expected);
+    }
 }
