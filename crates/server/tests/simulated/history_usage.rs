@@ -1,11 +1,11 @@
 //! The admin API shows the space that histories hold.
 
-use crate::cluster::{Cluster, GATEWAY, put};
+use crate::cluster::{Cluster, GATEWAY};
 use ashlar_api::Empty;
 use ashlar_api::status::STATUS;
 use ashlar_server::operator::Member;
 use ashlar_types::history::History;
-use ashlar_types::{BucketName, Content, KeyPoint};
+use ashlar_types::*;
 use ashlar_wire::Security;
 
 /// Writes one key of 100 bytes three times, to the bucket `kept` with a history and to `plain` without one.
@@ -19,9 +19,21 @@ async fn overwrite(cluster: &Cluster) -> Member {
     let ((), history) = client.change_history(&kept, change).await.unwrap();
     client.publish_history(&kept, history).await.unwrap();
     for bucket in [kept.row.bucket, cluster.create_bucket("plain").await] {
-        for byte in 0..3_u8 {
-            let content = Content { extents: Vec::new(), tail: vec![byte; 100].into() };
-            put(client, &KeyPoint::new(bucket, "key"), content, None).await.unwrap();
+        let at = KeyPoint::new(bucket, "key");
+        for id in 1..=3 {
+            let put = Put {
+                at: at.clone(),
+                bucket_epoch: Epoch(1),
+                condition: WriteCondition::Always,
+                object: ObjectId(id),
+                modified_ms: client.write_time_ms(),
+                etag: Etag { md5: [1; 16], parts: 0 },
+                checksums: Vec::new(),
+                description: Description::default(),
+                content: Content { extents: Vec::new(), tail: vec![7_u8; 100].into() },
+                token: None,
+            };
+            client.execute(None, &at, RangeOp::Put(Box::new(put))).await.unwrap();
         }
     }
     Member::at(&cluster.operator, &cluster.machines[GATEWAY].config.address(), &Security::Plain)
