@@ -41,6 +41,8 @@ mod restored;
 mod revocations;
 mod rows;
 mod sessions;
+mod setting_history;
+mod setting_logs;
 mod settings;
 mod site;
 mod topology;
@@ -69,6 +71,7 @@ pub struct Root {
     account_usage: BTreeMap<String, Amounts>,
     /// Only buckets that have settings.
     settings: BTreeMap<BucketId, BTreeMap<SettingKind, BucketSetting>>,
+    setting_logs: setting_logs::SettingLogs,
     ranges: BTreeMap<RangeId, RangeDescriptor>,
     /// Replicas that move, by range: one of each.
     moves: BTreeMap<RangeId, ReplicaMove>,

@@ -37,6 +37,7 @@ mod root;
 mod root_model;
 mod scripts;
 mod search;
+mod setting_history;
 mod settings;
 mod site;
 mod split;

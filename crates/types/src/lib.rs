@@ -50,6 +50,7 @@ pub mod replication;
 mod root;
 pub mod search;
 pub mod seeded;
+pub mod setting_history;
 mod settings;
 pub mod site;
 mod split;

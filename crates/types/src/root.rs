@@ -342,6 +342,16 @@ pub enum RootOp {
         /// Absolute paths, which replace the recorded ones.
         paths: Vec<String>,
     },
+    /// A change of a setting, with what the bucket's history records about its request. It goes inside [`RootOp::Follow`].
+    /// Around [`RootOp::AdvanceTime`], it states a time by which recording had begun.
+    Attributed {
+        /// The gateway's time, in milliseconds since 1970.
+        time_ms: u64,
+        /// The caller's ARN, or empty.
+        principal: String,
+        /// The change.
+        op: Box<Self>,
+    },
 }
 
 /// One command to the root.
@@ -643,6 +653,10 @@ pub enum RootQuery {
     Holds,
     /// The recorded mount points of a node.
     MountPoints(NodeId),
+    /// The settings of a bucket that may have changed since a point.
+    PastSettings(BucketName, BucketId, crate::history::Point),
+    /// The recorded changes of a bucket's settings.
+    SettingChanges(BucketId),
 }
 
 /// How the root answers.
@@ -715,6 +729,10 @@ pub enum RootAnswer {
     Holds(crate::holds::Holds),
     /// The answer to [`RootQuery::MountPoints`].
     MountPoints(Vec<String>),
+    /// The answer to [`RootQuery::PastSettings`].
+    PastSettings(Result<Vec<crate::setting_history::PastSetting>, RootRefusal>),
+    /// The answer to [`RootQuery::SettingChanges`], oldest first.
+    SettingChanges(Vec<crate::setting_history::RecordedChange>),
 }
 
 /// A session that is open.

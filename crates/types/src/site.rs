@@ -128,6 +128,7 @@ impl RootOp {
             | Self::SetQuota { .. }
             | Self::ChangeSetting { .. }
             | Self::ReplaceSetting { .. } => true,
+            Self::Attributed { op, .. } => op.is_configuration(),
             Self::Identity(IdentityOp::Change { changes, .. }) => {
                 changes.iter().any(|change| is_shared_entity(&change.key()))
             }

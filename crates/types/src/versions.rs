@@ -184,6 +184,7 @@ impl RootOp {
             Self::SetVersioning { .. } => OBJECT_VERSIONS.root,
             Self::AcceptLosses(_) => INCIDENT_VERSIONS.root,
             Self::Identity(op) => op.apply_version(),
+            Self::Attributed { op, .. } => op.apply_version().max(UNDO_VERSIONS.root),
             Self::Follow { op, .. } => op.apply_version().max(REPLICATION_VERSIONS.root),
             Self::CreateBucketWith { settings, .. } => {
                 let versions = settings.iter().map(|setting| setting.kind().apply_version());

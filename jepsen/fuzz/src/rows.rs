@@ -137,6 +137,7 @@ fn read_root(view: &dyn View) {
         RootQuery::Quota(BUCKET),
         RootQuery::Pauses,
         RootQuery::Holds,
+        RootQuery::SettingChanges(BUCKET),
     ] {
         drop(root.query(&question));
     }

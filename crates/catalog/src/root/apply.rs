@@ -6,7 +6,7 @@ use crate::txn::Txn;
 use crate::{CatalogError, View, Writes};
 use ashlar_types::{
     ApplyVersions, Epoch, NodeId, RangeId, RootBatch, RootCommand, RootOp, RootOutcome,
-    RootRefusal, SessionId, encode,
+    RootRefusal, SessionId, UNDO_VERSIONS, encode,
 };
 
 /// How many answers are remembered: minutes of the root's traffic.
@@ -73,13 +73,30 @@ impl Root {
         let judged = if self.head.cluster.is_none() && !bootstrap {
             Err(RootRefusal::NotBootstrapped)
         } else {
-            self.admit(&command.op).and_then(|op| {
-                self.operation(txn, id, op).inspect(|_| self.journal_for_peer(txn, op))
-            })
+            self.admit(&command.op).and_then(|op| self.recorded_operation(txn, id, op))
         };
         let outcome = judged.unwrap_or_else(RootOutcome::Refused);
         self.remember(txn, command.nonce, &outcome);
         outcome
+    }
+
+    /// Applies an operation, and records it for the other site and in the settings history.
+    fn recorded_operation(&mut self, txn: &mut Txn<'_>, id: u64, op: &RootOp) -> Judged {
+        let (op, request) = match op {
+            RootOp::Attributed { time_ms, principal, op } => {
+                (&**op, Some((*time_ms, principal.as_str())))
+            }
+            _ => (op, None),
+        };
+        let before =
+            op.changed_setting().and_then(|(name, setting)| self.setting_before(name, setting));
+        let outcome = self.operation(txn, id, op)?;
+        self.journal_for_peer(txn, op);
+        self.record_setting(txn, before, request);
+        if let (RootOp::AdvanceTime { .. }, Some((time_ms, _))) = (op, request) {
+            self.setting_logs.date_starts(txn, time_ms);
+        }
+        Ok(outcome)
     }
 
     fn remember(&mut self, txn: &mut Txn<'_>, nonce: u128, outcome: &RootOutcome) {
@@ -133,7 +150,7 @@ impl Root {
                 Ok(done())
             }
             RootOp::AdvanceTime { now_ms } => {
-                self.head.time_ms = self.head.time_ms.max(*now_ms);
+                self.advance_time(txn, *now_ms);
                 Ok(done())
             }
             // nothing has ever proposed it: voters change by moves
@@ -172,8 +189,8 @@ impl Root {
             RootOp::EndRange(estate) => self.end_range(txn, estate),
             RootOp::Merge(merged) => self.merge(txn, merged),
             RootOp::Identity(op) => self.identity_op(txn, op),
-            // `admit` has removed the outer one.
-            RootOp::Follow { .. } => Err(RootRefusal::StaleFence),
+            // The callers have removed one wrapper of each kind.
+            RootOp::Follow { .. } | RootOp::Attributed { .. } => Err(RootRefusal::StaleFence),
             RootOp::AddDisk(disk) => self.add_disk(txn, disk),
             RootOp::SetQuota { name, bucket, after, limit } => {
                 self.set_quota(txn, name, *bucket, *after, *limit)
@@ -239,6 +256,9 @@ impl Root {
         let ApplyVersions { root, ranges } = self.versions;
         self.versions = ApplyVersions { root: root.max(to.root), ranges: ranges.max(to.ranges) };
         txn.put(row_key(field::APPLY_VERSIONS, &[]), &ApplyVersionsRow(self.versions));
+        if root < UNDO_VERSIONS.root {
+            self.start_setting_logs(txn);
+        }
         Ok(done())
     }
 }

@@ -75,6 +75,7 @@ impl Root {
             retained_quotas: BTreeMap::new(),
             account_usage: BTreeMap::new(),
             settings: BTreeMap::new(),
+            setting_logs: super::setting_logs::SettingLogs::default(),
             ranges: BTreeMap::new(),
             moves: BTreeMap::new(),
             root_voters: None,
@@ -160,6 +161,7 @@ impl Root {
             field::GROUP_FLOOR => map.group_floor = decode::<GroupFloorRow>(value)?.0,
             field::HOLDS | field::SPARED | field::KEPT_GARBAGE => self.holds.load(*field, value)?,
             field::SETTING => self.load_setting(row, value)?,
+            field::SETTING_LOG => self.setting_logs.load(row, value)?,
             field::USAGE | field::USAGE_REPORT => self.metering.load(row, value)?,
             field::MOUNT_POINTS => self.load_mount_points(value)?,
             field::REMOVAL => {

@@ -57,6 +57,13 @@ impl Root {
             RootQuery::Setting { name, bucket, kind } => {
                 RootAnswer::Setting(self.setting(name, *bucket, *kind))
             }
+            RootQuery::PastSettings(name, bucket, point) => {
+                let found = self.open_bucket(name, *bucket);
+                RootAnswer::PastSettings(found.map(|found| self.past_settings(&found, *point)))
+            }
+            RootQuery::SettingChanges(bucket) => {
+                RootAnswer::SettingChanges(self.setting_logs.changes(*bucket))
+            }
             RootQuery::Time => RootAnswer::Time(self.head.time_ms),
             RootQuery::Journal(query) => RootAnswer::Journal(self.journal_query(query)),
             RootQuery::Spared => RootAnswer::Spared(self.holds().sessions_below()),

@@ -5,6 +5,7 @@ use super::rows::{field, row_key};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Writes};
 use ashlar_types::notification::Notifications;
+use ashlar_types::setting_history::SettingId;
 use ashlar_types::{
     Bucket, BucketId, BucketName, BucketQuota, BucketRow, BucketSetting, BucketState,
     RangeDescriptor, RangeId, SettingChange, SettingKind,
@@ -134,7 +135,9 @@ impl Root {
                 rows.remove(&bucket.row.bucket).filter(|row| row.epoch > bucket.row.epoch)
             {
                 bucket.row = BucketRow { state: bucket.row.state, ..row };
+                let before = self.setting_before(&bucket.name, SettingId::Versioning);
                 self.put_bucket(txn, bucket);
+                self.record_setting(txn, before, None);
             }
         }
         let mut created = Vec::new();

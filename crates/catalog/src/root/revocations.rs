@@ -11,6 +11,7 @@ use crate::{CatalogError, View, Writes};
 use ashlar_types::account_quota::Resource;
 use ashlar_types::identity::{Account, ClusterAccess, Entity, EntityKey, EntityKind};
 use ashlar_types::keyring::{Keyring, NamedKey};
+use ashlar_types::setting_history::SettingId;
 use ashlar_types::{BucketId, LOST, SettingChange, SettingKind};
 use std::collections::BTreeSet;
 
@@ -208,7 +209,9 @@ impl Merge<'_, '_> {
             }
             let before = self.root.setting_bytes(bucket);
             let change = new.map_or(SettingChange::Delete(kind), SettingChange::Put);
+            let replaced = self.root.setting_before(&found.name, SettingId::Stored(kind));
             self.root.write_setting(&mut self.txn, bucket, &change);
+            self.root.record_setting(&mut self.txn, replaced, None);
             let after = self.root.setting_bytes(bucket);
             self.root.charge(&found.owner, Resource::SettingBytes, before, after);
             self.access.paused = true;

@@ -37,6 +37,7 @@ pub(super) mod field {
     pub(crate) const GROUP_FLOOR: u8 = 31;
     pub(crate) const PAUSES: u8 = 32;
     pub(crate) const SETTING: u8 = 33;
+    pub(crate) const SETTING_LOG: u8 = 34;
     pub(crate) const MOUNT_POINTS: u8 = 37;
     pub(crate) const IDENTITY: u8 = 40;
     pub(crate) const JOURNAL: u8 = 41;

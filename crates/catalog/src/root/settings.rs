@@ -1,5 +1,5 @@
 //! Bucket settings: one row per bucket id and kind, so that concurrent changes to different settings
-//! cannot overwrite each other. Apply interprets only the presence of object lock.
+//! cannot overwrite each other. Apply interprets only object lock and what the settings history needs.
 
 use super::rows::{field, row_key};
 use super::{Judged, Root, done};
@@ -114,6 +114,9 @@ impl Root {
         if settings.is_empty() {
             self.settings.remove(&bucket);
         }
+        if kind == SettingKind::History {
+            self.update_setting_log(txn, bucket);
+        }
         self.journal_bucket(txn, bucket);
     }
 
@@ -143,6 +146,7 @@ impl Root {
     /// Removes all settings of a deleted bucket.
     pub(super) fn remove_settings(&mut self, txn: &mut Txn<'_>, bucket: BucketId) {
         self.journal_bucket(txn, bucket);
+        self.setting_logs.remove(txn, bucket);
         for kind in self.settings.remove(&bucket).unwrap_or_default().into_keys() {
             txn.remove(setting_key(bucket, kind));
         }

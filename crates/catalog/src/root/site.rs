@@ -23,7 +23,9 @@ impl Root {
         match (op, self.site(SiteRole::Secondary)) {
             (RootOp::Follow { fence, op }, Some(site)) if site.fence == *fence => Ok(op),
             (RootOp::Follow { .. }, _) => Err(RootRefusal::StaleFence),
-            (_, Some(_)) if self.needs_primary(op) && !bug!("secondary-accepts-settings") => {
+            (_, Some(_))
+                if self.needs_primary(op.unattributed()) && !bug!("secondary-accepts-settings") =>
+            {
                 Err(RootRefusal::SecondarySite)
             }
             _ => Ok(op),

@@ -736,6 +736,8 @@ impl Metadata for FakeNode {
                 RootQuery::InventoryWork(_) => RootAnswer::InventoryWork(Vec::new()),
                 RootQuery::AcceptedLosses(_) => RootAnswer::AcceptedLosses(Vec::new()),
                 RootQuery::MountPoints(_) => RootAnswer::MountPoints(Vec::new()),
+                RootQuery::PastSettings(..) => RootAnswer::PastSettings(Ok(Vec::new())),
+                RootQuery::SettingChanges(_) => RootAnswer::SettingChanges(Vec::new()),
                 RootQuery::TransformTargets(_) => RootAnswer::TransformTargets(Vec::new()),
                 RootQuery::BucketsBeingDeleted => {
                     let bucket = shared.bucket.iter().filter(|bucket| !bucket.is_open());

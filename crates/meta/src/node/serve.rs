@@ -85,19 +85,20 @@ impl Inner {
         }
         let group = self.group_at(RangeId::ROOT, Epoch(0))?;
         check_known(command.op.apply_version(), group.state.apply_version(), "the root range")?;
-        if let Some((name, bucket)) = added_bucket(command.op.unfenced())
+        let op = command.op.unfenced().unattributed();
+        if let Some((name, bucket)) = added_bucket(op)
             && group.is_full()
             && let Some(done) = self.recall_bucket(name, bucket).await?
         {
             return Ok(done);
         }
         if group.is_full()
-            && let Some((query, stored)) = added_setting(command.op.unfenced())
+            && let Some((query, stored)) = added_setting(op)
             && self.root_query(query).await? != stored
         {
             return Err(NotDone::NoRoom);
         }
-        if group.is_full() && self.adds_identity(command.op.unfenced()).await? {
+        if group.is_full() && self.adds_identity(op).await? {
             return Err(NotDone::NoRoom);
         }
         let done =
