@@ -31,4 +31,5 @@ pub use maintenance::moves::ROOM_FOR_MOVES_PER_MILLE;
 pub use metadata::execute::Ticket;
 pub use metadata::listing::ListUploads;
 pub use metadata::root_outage::PreloadCursor;
+pub use metadata::setting_history::with_principal;
 pub use state::open_reads::{OpenRead, OpenReadNumbers};

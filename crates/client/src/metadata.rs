@@ -20,6 +20,7 @@ mod replicas;
 mod replication;
 pub(crate) mod root_outage;
 mod search;
+pub(crate) mod setting_history;
 mod settings;
 mod site;
 mod snapshots;

@@ -27,6 +27,7 @@ use crate::spool::Spool;
 use crate::storage_quota::StorageQuotas;
 use crate::transform::Transformer;
 use ashlar_auth::Auth;
+use ashlar_client::with_principal;
 use ashlar_host::Host;
 use ashlar_s3::access::{BucketSettings, Grant};
 use ashlar_s3::history::PastBucket;
@@ -106,6 +107,11 @@ impl<C: Cluster> Store<C> {
         LockCheck { now_ms: self.now_ms(), bypass_governance: options.bypass_governance }
     }
 
+    /// The ARN of the caller who sent this write, or empty.
+    fn principal(&self) -> &str {
+        self.requester.as_ref().map_or("", |requester| requester.principal.as_str())
+    }
+
     fn now_ms(&self) -> u64 {
         self.host.clock.wall_ms()
     }
@@ -173,7 +179,8 @@ impl<C: Cluster> Storage for Store<C> {
         versioning: Versioning,
     ) -> Result<(), Failure> {
         let bucket = self.bucket_now(name).await?;
-        self.cluster.set_versioning(&bucket, versioning).await.map(|_| ()).map_err(translate)
+        let change = self.cluster.set_versioning(&bucket, versioning);
+        with_principal(self.principal(), change).await.map(|_| ()).map_err(translate)
     }
 
     async fn bucket_setting(
@@ -197,7 +204,7 @@ impl<C: Cluster> Storage for Store<C> {
     }
 
     async fn change_setting(&self, request: SettingRequest<'_>) -> Result<(), Failure> {
-        self.write_setting(request).await
+        with_principal(self.principal(), self.write_setting(request)).await
     }
 
     async fn put(&self, request: PutRequest<'_>, body: Upload) -> Result<Written, Failure> {
@@ -289,7 +296,8 @@ impl<C: Cluster> Storage for Store<C> {
         source: SourceBucket,
         site: u16,
     ) -> Result<(), Failure> {
-        self.linker()?.accept(&self.bucket_now(name).await?, source, site).await
+        let (linker, bucket) = (self.linker()?, self.bucket_now(name).await?);
+        with_principal(self.principal(), linker.accept(&bucket, source, site)).await
     }
 
     async fn put_replica(&self, request: ReplicaRequest<'_>) -> Result<bool, Failure> {

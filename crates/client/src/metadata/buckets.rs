@@ -253,7 +253,7 @@ impl Client {
         let name = &found.name;
         self.0.buckets.forget(name);
         let op = RootOp::SetVersioning { name: name.clone(), bucket: found.row.bucket, versioning };
-        let RootOutcome::Bucket(bucket) = self.0.root(op).await? else {
+        let RootOutcome::Bucket(bucket) = self.root_attributed(op).await? else {
             return Err(Failure::other_answer("the versioning of a bucket"));
         };
         let set = RangeOp::SetBucket(bucket.row.clone());

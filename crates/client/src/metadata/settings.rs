@@ -63,7 +63,8 @@ impl Client {
         let governs_access = SettingKind::GOVERNING_ACCESS.contains(&change.kind());
         let enables_feed = matches!(change.value(), Some(BucketSetting::ChangeFeed(_)));
         let name = bucket.name.clone();
-        self.root(RootOp::ChangeSetting { name, bucket: bucket.row.bucket, change }).await?;
+        self.root_attributed(RootOp::ChangeSetting { name, bucket: bucket.row.bucket, change })
+            .await?;
         // The setting comes first, because range leaders disable a feed that has none.
         if enables_feed {
             Box::pin(self.enable_feed(bucket)).await.map_err(|failure| {
@@ -91,7 +92,8 @@ impl Client {
         let governs_access = SettingKind::GOVERNING_ACCESS.contains(&change.kind());
         let (name, bucket, expected) =
             (bucket.name.clone(), bucket.row.bucket, expected.map(Box::new));
-        match self.root(RootOp::ReplaceSetting { name, bucket, expected, change }).await {
+        match self.root_attributed(RootOp::ReplaceSetting { name, bucket, expected, change }).await
+        {
             Ok(_) => self.await_change(governs_access).await.map(|()| true),
             Err(conflict @ Failure::Root(RootRefusal::BucketBusy)) => {
                 self.await_gateways().await.map(|()| false).map_err(|_| conflict)

@@ -6,7 +6,7 @@ use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::{
     ApplyVersions, Epoch, Node, NodeId, NodeVersions, RangeDescriptor, RangeId, RangeOp,
-    ReplicaReport, Role, RootAnswer, RootOp, RootQuery, Versioned, decode,
+    ReplicaReport, Role, RootAnswer, RootOp, RootQuery, UNDO_VERSIONS, Versioned, decode,
 };
 use ashlar_wire::Class;
 use ashlar_wire::proto::metadata_client::MetadataClient;
@@ -78,7 +78,14 @@ impl Client {
         base: Epoch,
         to: ApplyVersions,
     ) -> Result<(), Failure> {
-        self.root(RootOp::RaiseApplyVersions { base, to }).await.map(|_| ())
+        self.root(RootOp::RaiseApplyVersions { base, to }).await?;
+        // After a failure, the next regular advance of cluster time does the same.
+        if to.root >= UNDO_VERSIONS.root
+            && let Err(failure) = self.advance_time(0).await
+        {
+            tracing::debug!(%failure, "cannot date the start of the settings history");
+        }
+        Ok(())
     }
 
     /// Every range applies by this version from now on, each by an entry of its own. Only behind the root's word that they may.

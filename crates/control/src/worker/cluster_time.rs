@@ -10,7 +10,7 @@ use crate::worker::leading::Leading;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::{Client, Failure};
 use ashlar_host::{Host, Monotonic, Readiness};
-use ashlar_types::{Node, Role, RootOp};
+use ashlar_types::{Node, Role};
 use futures::future::join_all;
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ impl Timekeeper {
             if let Some(clock_ms) = median(&clocks(&self.client, known_ms).await?) {
                 let now_ms = next_time(known_ms, gone, clock_ms);
                 tell_distance(clock_ms, now_ms);
-                self.client.root(RootOp::AdvanceTime { now_ms }).await?;
+                self.client.advance_time(now_ms).await?;
                 known_ms = known_ms.max(now_ms);
                 *advanced = Some(now);
             }

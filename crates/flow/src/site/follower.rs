@@ -9,9 +9,10 @@ use super::state::{LIST_MAX, Pairing, Sender, is_stale_fence};
 use crate::notify::printable;
 use anyhow::{Result, anyhow, ensure};
 use ashlar_api::sites::Conflict;
-use ashlar_client::{Failure, with_fence};
+use ashlar_client::{Failure, with_fence, with_principal};
 use ashlar_types::identity::{Entity, EntityKind, IdentityChange, account_of_owner};
 use ashlar_types::keyring::{KeyRestriction, NamedKey};
+use ashlar_types::site::PEER_ARN;
 use ashlar_types::{BucketId, BucketName, Refusal, Versioning};
 use futures::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +122,8 @@ impl Follower<'_> {
             // This fails if another round has started since the pairing was read, because that may have newer data.
             self.own = self.own.update_fenced(auth, |stored| stored.site.fence += 1).await?;
             (conflicts, kept_accounts) =
-                with_fence(self.own.site.fence, Box::pin(self.apply(update))).await?;
+                with_fence(self.own.site.fence, with_principal(PEER_ARN, self.apply(update)))
+                    .await?;
         }
         let finished = self.own.update_fenced(auth, |Pairing { site, state }| {
             (site.synced_ms, state.applied, state.is_complete) = (now_ms, Some(through), true);

@@ -6,7 +6,7 @@ use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_api::buckets::SelectBucket;
 use ashlar_api::changes::{self as api, ChangeFeed, Changes, ReadChanges};
-use ashlar_client::Failure;
+use ashlar_client::{Failure, with_principal};
 use ashlar_s3::access::{BucketState, explain};
 use ashlar_s3::feed::{Change, LISTINGS, parse_start};
 use ashlar_types::feed::{FeedPage, FeedRequest, FeedSetting, FeedStart};
@@ -44,7 +44,8 @@ async fn set_feed(
         }
         None => SettingChange::Delete(SettingKind::ChangeFeed),
     };
-    services.client.change_bucket_setting(&state.bucket, change).await.map_err(failed)?;
+    let changing = services.client.change_bucket_setting(&state.bucket, change);
+    with_principal(&call.caller.arn(), changing).await.map_err(failed)?;
     Ok(request)
 }
 

@@ -12,6 +12,7 @@ use ashlar_api::replication::{
     NodeTransfers, SelectBucketId, SelectDestination,
 };
 use ashlar_api::{ApiError, Empty};
+use ashlar_client::with_principal;
 use ashlar_flow::job::api_error;
 use ashlar_flow::notify::merge;
 use ashlar_s3::Failure;
@@ -115,7 +116,8 @@ async fn add_rule(
         authorize_rule(&call.caller, &state, &new, &call.origin, &services.config.s3.region)?;
         Ok(setting)
     };
-    Box::pin(services.replicator.change_rules(&state.bucket, edit)).await.map_err(refused)?;
+    let changing = services.replicator.change_rules(&state.bucket, edit);
+    with_principal(&call.caller.arn(), changing).await.map_err(refused)?;
     gather(&services, &state.bucket).await
 }
 
@@ -137,7 +139,8 @@ async fn remove(
             &call,
         )
     };
-    Box::pin(services.replicator.change_rules(&state.bucket, edit)).await.map_err(refused)?;
+    let changing = services.replicator.change_rules(&state.bucket, edit);
+    with_principal(&call.caller.arn(), changing).await.map_err(refused)?;
     gather(&services, &state.bucket).await
 }
 
@@ -147,7 +150,8 @@ async fn remove_sources(
     request: SelectBucket,
 ) -> Reply<BucketReplication> {
     let state = writable(&services, &call, &request.bucket).await?;
-    Box::pin(services.replicator.forget_sources(&state.bucket)).await.map_err(refused)?;
+    let changing = services.replicator.forget_sources(&state.bucket);
+    with_principal(&call.caller.arn(), changing).await.map_err(refused)?;
     gather(&services, &state.bucket).await
 }
 
@@ -160,9 +164,8 @@ async fn resync(
     let link = select(&services, &state.bucket, request.destination.as_deref()).await?;
     authorize_link(&services, &call, &state, &link)?;
     let is_selected = |one: &Destination| one.id == link.destination.id;
-    Box::pin(services.replicator.resync(&state.bucket, is_selected, call.caller.is_root()))
-        .await
-        .map_err(refused)?;
+    let changing = services.replicator.resync(&state.bucket, is_selected, call.caller.is_root());
+    with_principal(&call.caller.arn(), changing).await.map_err(refused)?;
     gather(&services, &state.bucket).await
 }
 

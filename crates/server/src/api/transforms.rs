@@ -6,6 +6,7 @@ use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_api::buckets::SelectBucket;
 use ashlar_api::transforms::{self as api, SetTransform, Transforms};
+use ashlar_client::with_principal;
 use ashlar_s3::access::{BucketState, authorize_transform};
 use ashlar_types::notification::{Target, TargetName};
 use ashlar_types::{BucketSetting, SettingKind};
@@ -63,7 +64,7 @@ async fn set(
         ((!all.is_empty()).then(|| BucketSetting::Transforms(all.clone())), Ok(reply))
     };
     let edited = services.client.edit_bucket_setting(&state.bucket, SettingKind::Transforms, edit);
-    Box::pin(edited).await.map_err(failed)?
+    with_principal(&call.caller.arn(), edited).await.map_err(failed)?
 }
 
 async fn check_target(
