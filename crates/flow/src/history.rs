@@ -3,7 +3,12 @@
 mod commands;
 mod copy;
 mod restore;
+mod settings;
 mod worker;
 
 pub use commands::{RestorePlan, cancel_restore, start_restore};
+pub use settings::{
+    ChangedSetting, SettingOutcome, changed_settings, restore_settings, restore_warnings,
+    settings_log,
+};
 pub use worker::HistoryWorker;

@@ -143,6 +143,38 @@ impl Replicator {
         .await
     }
 
+    /// Returns to the role, rules and sources of a past setting. The link to the other site stays.
+    pub(crate) async fn restore(&self, bucket: &Bucket, past: &Replication) -> Result<(), Failure> {
+        // The first round contacts nobody, so that unwanted rules end even if a past destination is down.
+        for adds_links in [false, true] {
+            self.update(bucket, |old| self.restored(bucket, old, past, adds_links)).await?;
+        }
+        Ok(())
+    }
+
+    async fn restored(
+        &self,
+        bucket: &Bucket,
+        old: Replication,
+        past: &Replication,
+        adds_links: bool,
+    ) -> Result<Replication, Failure> {
+        let mut new = past.clone();
+        (new.revision, new.site) = (old.revision, old.site);
+        new.sources.extend(old.sources.iter().filter(|it| it.is_site()).cloned());
+        new.former_sources = former_sources(&old, &new);
+        new.rules.retain(|rule| adds_links || old.destinations.iter().any(|it| rule.names(it)));
+        for wanted in std::mem::take(&mut new.destinations) {
+            if new.rules.iter().any(|rule| rule.names(&wanted)) {
+                let mut linked = self.resolve(bucket, (&old, &new), wanted.clone()).await?;
+                linked.is_by_root = wanted.is_by_root && linked.endpoint == wanted.endpoint;
+                new.destinations.push(linked);
+            }
+        }
+        new.destinations.extend(old.destinations.into_iter().filter(Destination::is_site));
+        Ok(new)
+    }
+
     pub(super) async fn update<F: Future<Output = Result<Replication, Failure>>>(
         &self,
         bucket: &Bucket,
@@ -266,6 +298,12 @@ async fn link(
             Err(StoreError::Interrupted("the response is not that of an ashlar cluster".to_owned()))
         }
     }
+}
+
+/// The sources that `old` has or had, and `new` lacks.
+fn former_sources(old: &Replication, new: &Replication) -> Vec<BucketId> {
+    let all = old.sources.iter().map(|it| it.bucket).chain(old.former_sources.iter().copied());
+    all.filter(|&bucket| !new.has_source(bucket)).take(SOURCES_MAX).collect()
 }
 
 fn check(setting: &Replication) -> Result<(), Failure> {

@@ -124,22 +124,14 @@ fn setting_changes(local: &BucketCopy, wanted: &BucketCopy) -> Vec<SettingChange
     };
     let mut changes = Vec::from_iter(SettingKind::ALL.iter().filter_map(change));
     // Settings change one at a time, so every restriction of either block holds until the last.
-    let blocks = [local, wanted].map(|copy| match copy.setting(SettingKind::PublicAccessBlock) {
-        Some(BucketSetting::PublicAccessBlock(block)) => *block,
-        _ => PublicAccessBlock::default(),
-    });
+    let [old, new] =
+        [local, wanted].map(|copy| match copy.setting(SettingKind::PublicAccessBlock) {
+            Some(BucketSetting::PublicAccessBlock(block)) => *block,
+            _ => PublicAccessBlock::default(),
+        });
     if differs(SettingKind::PublicAccessBlock) {
         changes.sort_by_key(|change| change.kind() == SettingKind::PublicAccessBlock);
-        changes.insert(0, SettingChange::Put(BucketSetting::PublicAccessBlock(strictest(blocks))));
+        changes.insert(0, SettingChange::Put(BucketSetting::PublicAccessBlock(old.union(new))));
     }
     changes
-}
-
-fn strictest([one, other]: [PublicAccessBlock; 2]) -> PublicAccessBlock {
-    PublicAccessBlock {
-        block_public_acls: one.block_public_acls || other.block_public_acls,
-        ignore_public_acls: one.ignore_public_acls || other.ignore_public_acls,
-        block_public_policy: one.block_public_policy || other.block_public_policy,
-        restrict_public_buckets: one.restrict_public_buckets || other.restrict_public_buckets,
-    }
 }
