@@ -69,7 +69,12 @@ impl Step<'_, '_> {
             HistoryOp::Interrupt(number) if state.frozen() == Some(number) => {
                 state.phase = Phase::Open;
             }
-            HistoryOp::Interrupt(_) => {}
+            HistoryOp::Lifecycle(number, ref batch)
+                if state.snapshot <= number || !state.is_on() =>
+            {
+                return self.lifecycle(batch);
+            }
+            HistoryOp::Interrupt(_) | HistoryOp::Lifecycle(..) => {}
             HistoryOp::Pin { .. } if !self.shares_content() => {
                 return Err(Refusal::Unsupported.into());
             }

@@ -1,5 +1,6 @@
 //! By which version nodes apply what is in the logs (`docs/adr/0022`).
 
+use crate::history::HistoryOp;
 use crate::{
     ChecksumAlgorithm, MERGE_VERSIONS, NodeId, PAUSE_APPLY_VERSION, RangeOp, RootOp,
     SPLIT_APPLY_VERSION, Versioned, Versioning,
@@ -137,7 +138,8 @@ impl RangeOp {
             Self::Feed(crate::feed::FeedOp::Consumer(..)) => NOTIFICATION_VERSIONS.ranges,
             Self::Feed(_) => FEED_VERSIONS.ranges,
             Self::Replication(..) | Self::Replicate(_) => REPLICATION_VERSIONS.ranges,
-            Self::RestoreKey(_) | Self::History(_, crate::history::HistoryOp::Pin { .. }) => {
+            Self::RestoreKey(_)
+            | Self::History(_, HistoryOp::Pin { .. } | HistoryOp::Lifecycle(..)) => {
                 UNDO_VERSIONS.ranges
             }
             Self::History(..) => HISTORY_VERSIONS.ranges,

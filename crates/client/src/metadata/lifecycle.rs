@@ -1,8 +1,9 @@
 //! Reads lifecycle rules and proposes their actions.
 
 use crate::{Client, Failure};
+use ashlar_types::history::HistoryOp;
 use ashlar_types::lifecycle::{Lifecycle, LifecycleBatch};
-use ashlar_types::{Bucket, BucketSetting, KeyPoint, RangeOp, SettingKind};
+use ashlar_types::{Bucket, BucketSetting, KeyPoint, RangeOp, SettingKind, UNDO_VERSIONS};
 
 impl Client {
     /// The current rules of a bucket.
@@ -15,8 +16,35 @@ impl Client {
 
     /// Sends a batch to the range of its first key, which skips the keys of other ranges.
     pub async fn apply_lifecycle(&self, batch: LifecycleBatch) -> Result<(), Failure> {
+        self.send_lifecycle(batch, None).await
+    }
+
+    /// The same if the bucket still has these rules; otherwise returns `false`. A snapshot after that check cancels the batch.
+    pub async fn apply_lifecycle_rules(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        batch: LifecycleBatch,
+    ) -> Result<bool, Failure> {
+        let history = self.history(bucket).await?;
+        let is_fenced = history.revision > 0 && self.0.uses_versions(UNDO_VERSIONS).await?;
+        if self.lifecycle(bucket).await?.as_ref() != Some(rules) {
+            return Ok(false);
+        }
+        self.send_lifecycle(batch, is_fenced.then_some(history.last_number)).await.map(|()| true)
+    }
+
+    async fn send_lifecycle(
+        &self,
+        batch: LifecycleBatch,
+        snapshot: Option<u64>,
+    ) -> Result<(), Failure> {
         let Some((key, _)) = batch.actions.first() else { return Ok(()) };
         let at = KeyPoint::new(batch.bucket, &key[..]);
-        self.0.execute_duty(&at, RangeOp::Lifecycle(batch)).await.map(drop)
+        let op = match snapshot {
+            Some(number) => RangeOp::History(batch.bucket, HistoryOp::Lifecycle(number, batch)),
+            None => RangeOp::Lifecycle(batch),
+        };
+        self.0.execute_duty(&at, op).await.map(drop)
     }
 }

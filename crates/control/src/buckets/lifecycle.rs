@@ -161,12 +161,6 @@ impl LifecycleJob {
         Ok(site.is_none_or(|site| site.applies_lifecycle(self.host.clock.wall_ms())))
     }
 
-    async fn check_rules(&self, bucket: &Bucket, rules: &Lifecycle) -> Result<()> {
-        let current = self.client.lifecycle(bucket).await?;
-        ensure!(current.as_ref() == Some(rules), "the rules have changed");
-        Ok(())
-    }
-
     /// Counts the due actions, so that progress can be shown, and then applies them.
     async fn apply(
         &mut self,
@@ -192,7 +186,6 @@ impl LifecycleJob {
             // The node's own copy can be a second old, which is enough to delete several pages.
             ensure!(!self.client.pauses().await?.hold(WorkKind::Lifecycle, None), "paused");
             ensure!(self.is_responsible().await?, "this site may no longer be the primary");
-            self.check_rules(bucket, rules).await?;
             // A new delete marker starts the noncurrent age of a version, so it must not be backdated.
             let may_add_markers = page.iter().any(|one| matches!(one.action, Action::Expire(_)));
             let now_ms = if may_add_markers {
@@ -203,15 +196,13 @@ impl LifecycleJob {
             // Uploads can be in any range.
             let has_uploads = page.iter().any(|one| matches!(one.action, Action::AbortUpload(_)));
             for chunk in page.chunks(if has_uploads { 1 } else { BATCH_ACTIONS }) {
-                // A restore that has removed the rules does not bring back what they delete after it has started.
-                if !has_uploads {
-                    self.check_rules(bucket, rules).await?;
-                }
                 let actions =
                     chunk.iter().map(|one| (one.key.clone(), one.action.clone())).collect();
-                self.client
-                    .apply_lifecycle(LifecycleBatch { bucket: bucket.row.bucket, now_ms, actions })
-                    .await?;
+                let batch = LifecycleBatch { bucket: bucket.row.bucket, now_ms, actions };
+                ensure!(
+                    self.client.apply_lifecycle_rules(bucket, rules, batch).await?,
+                    "the rules have changed"
+                );
                 chunk.iter().for_each(|planned| job.note_done(planned.size));
                 metrics::counter!("ashlar_lifecycle_actions_total").increment(chunk.len() as u64);
             }

@@ -140,6 +140,9 @@ pub enum HistoryOp {
         /// [`super::History::removals`] with that snapshot.
         removals: u64,
     },
+    /// Applies lifecycle actions, unless the range has a snapshot after this one. Rules that were removed before a snapshot
+    /// therefore change nothing after it.
+    Lifecycle(u64, crate::lifecycle::LifecycleBatch),
 }
 
 /// See [`RangeQuery::History`].
