@@ -27,9 +27,17 @@ impl HistoryReader<'_, '_> {
             }
         });
         let (mut page, mut examined, mut newer) = (LogPage::default(), 0, None::<Entry>);
+        let start = (&at, Reverse(from.generation), from.id);
+        let is_selected = |change: &KeyChange| times_ms.contains(&change.time_ms);
         while let Some(entry) = entries.next()? {
-            if entry.order() < (&at, Reverse(from.generation), from.id) {
+            if entry.order() < start {
                 continue;
+            }
+            // The removal of a page's first version is on the page before, which knows its successor.
+            if entry.order() != start {
+                let successor =
+                    newer.filter(|it| it.at == entry.at).map(|it| it.row.as_older().since());
+                page.changes.extend(removal(&entry, successor).filter(is_selected));
             }
             if examined >= EXAMINED_MAX || page.changes.len() >= PAGE_ENTRIES_MAX as usize {
                 page.next = Some(HiddenId::new(entry.at.key, entry.row.generation(), entry.id));
@@ -37,10 +45,7 @@ impl HistoryReader<'_, '_> {
             }
             examined += 1;
             if !matches!(entry.role, Role::Content { .. }) {
-                let successor =
-                    newer.filter(|it| it.at == entry.at).map(|it| it.row.as_older().since());
-                let changes = removal(&entry, successor).into_iter().chain([commit(&entry)]);
-                page.changes.extend(changes.filter(|it| times_ms.contains(&it.time_ms)));
+                page.changes.extend(Some(commit(&entry)).filter(is_selected));
             }
             newer = Some(entry);
         }
