@@ -230,9 +230,9 @@ impl<'a, 'v> Page<'a, 'v> {
             }
             ObjectContent::Parts(upload) => {
                 let begun = match after {
-                    // The position follows a version that shares this content.
-                    Some(InventoryPosition::VersionPart { number: ALL_PARTS, .. })
-                        if generation == CONTENT_GENERATION =>
+                    // The position is in a version that now shares this content. An audit needs all parts in sequence.
+                    Some(InventoryPosition::VersionPart { generation: last, .. })
+                        if generation == CONTENT_GENERATION && *last != generation =>
                     {
                         0
                     }
