@@ -43,6 +43,8 @@ impl Step<'_, '_> {
                 (self.history_stamp(), None, self.author(action));
         }
         if after.is_shared && before.attributes.storage_class() != after.attributes.storage_class()
+            // A rule for noncurrent versions must not change how the current object is stored.
+            && (is_current || self.txn.current(at)?.is_none_or(|row| row.object != after.object))
         {
             self.follow_class(at, after)?;
         }
