@@ -497,7 +497,7 @@ impl<'a> RangeReader<'a> {
         }
         let known: Option<KnownBucket> = self.txn.get(&key::bucket(self.id(), at.bucket))?;
         match known.and_then(|known| known.history) {
-            Some(_) => self.txn.content_owner(at, object),
+            Some(_) => self.txn.content_owner(at, object, None),
             None => Ok(None),
         }
     }

@@ -4,7 +4,7 @@
 //! latest removal in one block, and is keyed by the block's end. The blocks cover the rows from the newest on without a gap. Stamps need
 //! not follow the order of versions, which clocks and replication would not allow.
 
-use super::rows::HiddenRow;
+use super::rows::{HiddenRow, needed_since};
 use crate::CatalogError;
 use crate::key::{self, family};
 use crate::row::{VersionRow, rows};
@@ -42,7 +42,7 @@ impl Block {
             family::HIDDEN => HiddenRow::read(value).map(|it| (it.row, Some(it.removal.until)))?,
             _ => (VersionRow::read(value)?, None),
         };
-        let (first, since) = (key::point_of(row)?.1.to_vec(), version.as_older().since());
+        let (first, since) = (key::point_of(row)?.1.to_vec(), needed_since(version.as_older()));
         Ok(Self { first, rows: 1, since, until })
     }
 
@@ -160,7 +160,7 @@ impl Step<'_, '_> {
         match series.blocks(self.txn, position, 1)?.pop() {
             Some((end, Block { rows: 0 | 1, .. })) => self.txn.remove(series.block(&end)),
             Some((end, block)) => {
-                self.txn.put(series.block(&end), &Block { rows: block.rows - 1, ..block })
+                self.txn.put(series.block(&end), &Block { rows: block.rows - 1, ..block });
             }
             None => {}
         }
@@ -182,7 +182,7 @@ impl Txn<'_> {
             if skipped < limit {
                 return Ok(series.row(&position));
             }
-            limit = BLOCKS_PER_READ;
+            limit = (2 * limit).min(BLOCKS_PER_READ);
         }
     }
 }

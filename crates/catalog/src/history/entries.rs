@@ -153,23 +153,33 @@ impl Txn<'_> {
         &self,
         at: &KeyPoint,
         object: ObjectId,
+        needed_at: Option<Point>,
     ) -> Result<Option<ObjectRow>, CatalogError> {
         match self.content_row(at, object)? {
             Some(shared) => Ok(shared.into_owner()),
-            None => Ok(self.content_user(at, object)?.and_then(Entry::into_owner)),
+            None => Ok(self.content_user(at, object, needed_at)?.and_then(Entry::into_owner)),
         }
     }
 
-    /// The newest version that owns or shares a content.
+    /// A version that owns or shares a content. The search starts with the blocks that `needed_at` needs.
     pub(super) fn content_user(
         &self,
         at: &KeyPoint,
         object: ObjectId,
+        needed_at: Option<Point>,
     ) -> Result<Option<Entry>, CatalogError> {
-        Entries::of_key(self, at).find(|entry| {
+        let is_user = |entry: &Entry| {
             !entry.is_description()
+                && !matches!(entry.role, Role::Content { .. })
                 && entry.row.as_older().object().is_some_and(|row| row.object == object)
-        })
+        };
+        if let Some(point) = needed_at
+            && let Some(found) = Entries::of_key(self, at).near(point).find(is_user)?
+        {
+            return Ok(Some(found));
+        }
+        // Stamps can be out of order.
+        Entries::of_key(self, at).find(is_user)
     }
 
     /// The newest version that a key had at a point.

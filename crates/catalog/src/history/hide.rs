@@ -58,7 +58,7 @@ impl Step<'_, '_> {
         let is_kept = !is_rewritten && self.keeps(needed_since(version));
         match version {
             Version::Current(row) | Version::Noncurrent(row) if row.is_shared => {
-                self.refer(at, row, (-1, is_kept.into()))?
+                self.refer(at, row, (-1, is_kept.into()))?;
             }
             _ if !is_kept => self.free_version(at, version)?,
             Version::Current(row) => self.own_as_version(at, row)?,

@@ -186,7 +186,8 @@ impl<'a> PastRows<'a> {
         if entry.is_description()
             && let VersionRow::Object(row) = &mut entry.row
         {
-            let Some(owner) = self.txn.content_owner(&entry.at, row.object)? else {
+            let Some(owner) = self.txn.content_owner(&entry.at, row.object, Some(self.point))?
+            else {
                 return Ok(None);
             };
             row.content = owner.content;

@@ -64,7 +64,7 @@ impl Step<'_, '_> {
             _ => return Err(ERASED.into()),
         };
         if entry.is_description() {
-            entry = self.txn.content_user(&op.at, row.object)?.ok_or(ERASED)?;
+            entry = self.txn.content_user(&op.at, row.object, Some(op.source))?.ok_or(ERASED)?;
         }
         row.attributes = row.attributes.select(&STATE_ATTRIBUTES);
         if op.blocks_public_acls {
