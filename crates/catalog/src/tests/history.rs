@@ -1,10 +1,15 @@
 //! History and snapshots in a range: the snapshot protocol, pruning, and their effect on other commands.
 
 mod bytes;
+mod fixture;
+mod log;
 mod model;
+mod pins;
+mod restore;
+mod seeks;
 mod setting;
 
-use super::attributes::self_copy;
+use super::attributes::{retag, self_copy};
 use super::feed::{LEFT, RIGHT, attributed, entry};
 use super::merge::{merge, split};
 use super::support::*;
@@ -15,6 +20,8 @@ use ashlar_types::history::*;
 use ashlar_types::*;
 
 const DONE: Outcome = Outcome::Applied(Applied::Done);
+const CONFLICT: Outcome = Outcome::Refused(Refusal::ConditionFailed);
+const ERASED: Outcome = Outcome::Refused(Refusal::History(HistoryRefusal::Erased));
 const INTERRUPTED: Outcome = Outcome::Refused(Refusal::History(HistoryRefusal::Interrupted));
 
 fn command(op: HistoryOp) -> RangeOp {
@@ -115,6 +122,70 @@ pub(super) fn prune(range: &mut Replicas, retention: Option<&Retention>, only: O
     }
 }
 
+/// Finds and frees the selected versions.
+fn erase(range: &mut Replicas, erasure: &Erasure) {
+    let (retention, start) = match erasure {
+        Erasure::Unneeded(retention, _) => (Some(retention), &[][..]),
+        Erasure::Purge(selection, _) => (None, selection.start()),
+    };
+    let mut next = Some(HiddenId::start_of(start.into()));
+    while let Some(from) = next {
+        let at = KeyPoint::new(BUCKET, &from.key[..]);
+        let query = HistoryQuery::Erasable(BUCKET, Box::new(erasure.clone()), from);
+        let HistoryAnswer::Prunable(page) = ask(range, &at.key, query) else { panic!("no page") };
+        if !page.versions.is_empty() {
+            let id = range.range_at(&at).id;
+            assert_eq!(
+                entry(range, id, command(HistoryOp::Prune(retention.cloned(), page.versions))),
+                DONE
+            );
+        }
+        next = page.next;
+    }
+}
+
+fn differences(range: &Replicas, sides: [Side; 2], selection: &Selection) -> Vec<Difference> {
+    let (mut found, mut next) = (Vec::new(), Some(selection.start().to_vec()));
+    while let Some(from) = next {
+        let compare = Box::new(Compare::new(BUCKET, sides, selection.clone(), from.clone()));
+        let HistoryAnswer::Differences(page) = ask(range, &from, HistoryQuery::Compare(compare))
+        else {
+            panic!("no differences")
+        };
+        found.extend(page.differences);
+        next = page.next;
+    }
+    found
+}
+
+/// The command that restores the key `k`, given the undo point and the source.
+pub(super) fn restore_command(range: &Replicas, points: [Point; 2]) -> Box<RestoreKey> {
+    let sides = points.map(|point| Side::Past(Past::new(point, u64::MAX)));
+    let found = differences(range, sides, &Selection::Key("k".into()));
+    Box::new(RestoreKey::new(&bucket_row(EPOCH), points, &found[0]))
+}
+
+/// Restores `k` from the time `source_ms`. Its old and new objects are those of [`marked_put`].
+fn marked_restore(source_ms: u64, marks: [Option<u8>; 2]) -> RangeOp {
+    let [old, new] =
+        marks.map(|it| it.map(|mark| KeyState::new(5, mark.into(), etag(mark), mark.into())));
+    let difference = Difference::between(b"k", old, new).unwrap();
+    let points = [Point::Snapshot(9), Point::Time(source_ms)];
+    RangeOp::RestoreKey(Box::new(RestoreKey::new(&bucket_row(EPOCH), points, &difference)))
+}
+
+/// The changes of the selected keys, from all pages and ranges.
+pub(super) fn changes(range: &Replicas, mut log: Log) -> Vec<KeyChange> {
+    let mut changes = Vec::new();
+    loop {
+        let query = HistoryQuery::Log(Box::new(log.clone()));
+        let HistoryAnswer::Log(page) = ask(range, &log.from.key, query) else { panic!("no log") };
+        changes.extend(page.changes);
+        let Some(next) = page.next else { return changes };
+        log.from = next;
+    }
+}
+
 fn hidden_id(key: &str, generation: u64, id: u128) -> HiddenId {
     HiddenId::new(key.into(), Generation(generation), id)
 }
@@ -147,6 +218,33 @@ pub(super) fn recorded_commands() -> Vec<RangeOp> {
         attributed(7, delete_version("other", VersionName::Null)),
         configure(3, Mode::Off),
     ]
+}
+
+/// The same from apply version 15.
+pub(super) fn recorded_undo_commands() -> Vec<RangeOp> {
+    let versioned = BucketRow { versioning: Versioning::On, ..bucket_row(EPOCH.next()) };
+    let versions = vec![hidden_id("k", 1, !2), hidden_id("k", 1, !4), hidden_id("k", 0, 1)];
+    let mut ops = vec![
+        configure(1, Mode::All),
+        marked_put("k", 1),
+        attributed(2, RangeOp::ChangeAttribute(retag("k", None, Some("v")))),
+        marked_put("k", 3),
+        command(HistoryOp::Pin { time_ms: 3, removals: 1 }),
+        attributed(4, marked_restore(1, [Some(2), Some(1)])),
+        attributed(4, marked_restore(1, [Some(3), Some(1)])),
+        attributed(5, marked_restore(1, [Some(3), Some(1)])),
+        command(HistoryOp::Prune(Some(keeping(&[], 0, 0)), versions.clone())),
+        command(HistoryOp::Prune(Some(keeping(&[], 0, 1)), versions)),
+        command(HistoryOp::Pin { time_ms: 1, removals: 2 }),
+        attributed(5, marked_restore(1, [Some(3), Some(1)])),
+        RangeOp::SetBucket(versioned),
+        marked_put("k", 6),
+        attributed(7, marked_restore(0, [Some(6), None])),
+        attributed(8, marked_restore(6, [None, Some(6)])),
+    ];
+    ops.extend((9..12).map(|time_ms| attributed(time_ms, delete("k", WriteCondition::Always))));
+    ops.push(attributed(12, delete_version("k", VersionName::Null)));
+    ops
 }
 
 #[test]

@@ -146,14 +146,17 @@ fn of_ranges(version: u32) -> Vec<String> {
         feed(&mut log, super::replication::recorded_commands());
     }
     if version >= HISTORY_VERSIONS.ranges {
-        history(&mut log);
+        history(&mut log, super::history::recorded_commands());
+    }
+    if version >= UNDO_VERSIONS.ranges {
+        history(&mut log, super::history::recorded_undo_commands());
     }
     log.lines
 }
 
-fn history(log: &mut Log) {
+fn history(log: &mut Log, commands: Vec<RangeOp>) {
     (log.range, log.epoch) = (Replicas::applying_by(log.version), EPOCH);
-    for op in super::history::recorded_commands() {
+    for op in commands {
         if let RangeOp::SetBucket(row) = &op {
             log.epoch = row.epoch;
         }
@@ -429,7 +432,20 @@ fn of_root(version: u32) -> Vec<String> {
         named_holds(&mut log);
         log.entry(RootOp::AcceptLosses(vec![ExtentId { session: SessionId(1), counter: 2 }]));
     }
+    if version >= UNDO_VERSIONS.root {
+        pinned_time(&mut log);
+    }
     log.lines
+}
+
+fn pinned_time(log: &mut RootLog) {
+    log.entry(RootOp::RaiseApplyVersions { base: log.map_epoch(), to: UNDO_VERSIONS });
+    let mut history = history::History::default();
+    (history.keep_ms, history.since_ms) = (5, Some(1));
+    history.begin_snapshot("s", history::Origin::Pinned { time_ms: 2 }, 3).unwrap();
+    log.entry(super::history::set_history(BucketId(8), history));
+    let op = Box::new(set_tags(8, Some("one")));
+    log.entry(RootOp::Attributed { time_ms: 4, principal: "ann".into(), op });
 }
 
 fn named_holds(log: &mut RootLog) {

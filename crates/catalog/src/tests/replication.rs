@@ -1,6 +1,7 @@
 //! Replication (C15): what is queued, and that two buckets converge whatever happens to their messages.
 
 mod convergence;
+mod past;
 mod site;
 
 use super::attributes::retag;

@@ -1,7 +1,10 @@
-//! The stored formats of apply version 13 (`docs/formats/catalog.md`).
+//! The stored formats of apply versions 13 and 15 (`docs/formats/catalog.md`).
 
-use super::{command, configure, hidden_id, keeping, prune, recording, snapshot, write};
-use crate::history::HiddenRow;
+use super::fixture::{Fixture, delete_key, tag};
+use super::{
+    command, configure, hidden_id, keeping, marked_restore, prune, recording, snapshot, write,
+};
+use crate::history::{Author, HiddenRow};
 use crate::key::family;
 use crate::row::{MarkerRow, ObjectRow, UsageRow, VersionRow, summary};
 use crate::tests::attributes::{self_copy, tagged};
@@ -118,4 +121,78 @@ fn setting() {
     let restore = format!("0c010d017401016b01036162630e017001{snapshot}01610f00{progress}");
     let bytes = format!("01110201030104080501{snapshot}010a0b01{restore}");
     is_kept(&BucketSetting::History(Box::new(history)), &bytes);
+}
+
+#[test]
+fn objects_and_markers_with_authors() {
+    let fields = hex(&encode(&object(false))[1..]);
+    is_kept(
+        &ObjectRow { is_shared: true, ..object(false) },
+        &format!("06{fields}0000000000000001"),
+    );
+    for (action, bytes) in [
+        (Action::Written, "00"),
+        (Action::Marked, "01"),
+        (Action::Removed, "02"),
+        (Action::Edited(AttributeKind::Acl), "0301"),
+        (Action::Restored, "04"),
+    ] {
+        let author = Some(Box::new(Author { principal: "a".into(), action }));
+        let row = ObjectRow { since: STAMP, author: author.clone(), ..object(true) };
+        is_kept(&row, &format!("06{fields}010000020300010161{bytes}00"));
+        assert_eq!(summary(&encode(&row)).unwrap().size, 9);
+        let marker = MarkerRow { author, ..decode(&unhex("04040a0000000203")).unwrap() };
+        is_kept(&marker, &format!("05040a0000000203010161{bytes}"));
+    }
+}
+
+#[test]
+fn shared_content_roles_and_blocks() {
+    let mut bucket = Fixture::new(Versioning::Off);
+    bucket.put(5);
+    bucket.send(6, tag("v"));
+    bucket.send(7, delete_key());
+    let (key, etag, ann) = ("00000000000000076b0000", "05".repeat(16), "03616e6e");
+    let (version, shared) = ("fffffffffffffffe", format!("01060505{etag}0000050100000000000000"));
+    let [deleted, replaced] =
+        [4_u128, 2].map(|generation| format!("{version}{:032x}", !generation));
+    let content = format!("01010505{etag}0000050000000000016405010402808004050000050000");
+    let expected = [
+        format!("65{key}68{} 0118{deleted}030000010007", "ff".repeat(25)),
+        format!(
+            "68{key}{deleted} 020007e8070002{ann}{shared}0001010001016b017600060001{ann}030001"
+        ),
+        format!("68{key}{replaced} 020006e8070001{shared}00000000050001{ann}0001"),
+        format!("68{key}ffffffffffffffff{:032x} 0200000000030002{content}", 5),
+    ];
+    assert_eq!(history_rows(&bucket), expected);
+
+    let mut bucket = Fixture::new(Versioning::On);
+    bucket.put(5);
+    bucket.send(6, delete_key());
+    let block = format!("65{key}76{} 0108fffffffffffffffd02000500", "ff".repeat(25));
+    assert_eq!(history_rows(&bucket), [block]);
+}
+
+fn history_rows(bucket: &Fixture) -> Vec<String> {
+    let rows = [family::BLOCK, family::HIDDEN].into_iter().flat_map(|it| bucket.range.rows.of(it));
+    rows.map(|(key, value)| format!("{} {}", hex(key), hex(value))).collect()
+}
+
+#[test]
+fn restores_and_pins() {
+    let restore = format!("2d07016b010009000106010504{}000400", "04".repeat(16));
+    for (op, bytes) in [
+        (marked_restore(6, [None, Some(4)]), &restore[..]),
+        (command(HistoryOp::Pin { time_ms: 3, removals: 4 }), "2c07050304"),
+    ] {
+        assert_eq!(op.apply_version(), 15);
+        is_kept(&Command { caller: None, op }, &format!("0100{bytes}"));
+    }
+    is_kept(&CommandReply { index: 9, outcome: super::ERASED }, "0109012905");
+    let mut history = History::default();
+    history.since_ms = Some(1);
+    history.begin_snapshot("s", Origin::Pinned { time_ms: 2 }, 8).unwrap();
+    assert_eq!(postcard::to_allocvec(&history.snapshots[0].point()).unwrap(), [2, 8, 2]);
+    is_kept(&BucketSetting::History(Box::new(history)), "01110000000101080101017308080302000000");
 }
