@@ -69,15 +69,15 @@ impl Step<'_, '_> {
             HistoryOp::Interrupt(number) if state.frozen() == Some(number) => {
                 state.phase = Phase::Open;
             }
+            HistoryOp::Pin { .. } | HistoryOp::Lifecycle(..) if !self.shares_content() => {
+                return Err(Refusal::Unsupported.into());
+            }
             HistoryOp::Lifecycle(number, ref batch)
                 if state.snapshot <= number || !state.is_on() =>
             {
                 return self.lifecycle(batch);
             }
             HistoryOp::Interrupt(_) | HistoryOp::Lifecycle(..) => {}
-            HistoryOp::Pin { .. } if !self.shares_content() => {
-                return Err(Refusal::Unsupported.into());
-            }
             HistoryOp::Pin { time_ms, .. } if !state.has_time(time_ms) => {
                 return Err(Refusal::History(HistoryRefusal::Erased).into());
             }

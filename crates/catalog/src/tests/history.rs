@@ -267,6 +267,23 @@ fn a_frozen_write_keeps_its_extents_and_succeeds_when_it_is_resent() {
 }
 
 #[test]
+fn lifecycle_actions_from_before_a_snapshot_change_nothing_after_it() {
+    let mut range = recording(Mode::All);
+    write(&mut range, "k", 1);
+    snapshot(&mut range, 4);
+    let (version, attributes) = (VersionName::Null, Attributes::default());
+    let scanned = lifecycle::Scanned { version, modified_ms: 1, etag: Some(etag(1)), attributes };
+    let actions = vec![("k".into(), lifecycle::Action::Expire(scanned))];
+    let batch = lifecycle::LifecycleBatch { bucket: BUCKET, now_ms: 2, actions };
+    let expire = |number| command(HistoryOp::Lifecycle(number, batch.clone()));
+    assert_eq!(range.duty(expire(4)), Outcome::Refused(Refusal::Unsupported));
+    range.duty(RangeOp::RaiseApplyVersion { version: UNDO_VERSIONS.ranges });
+    for (number, objects) in [(3, 1), (4, 0)] {
+        assert_eq!((range.duty(expire(number)), range.count(family::CURRENT)), (DONE, objects));
+    }
+}
+
+#[test]
 fn a_write_without_a_time_is_refused() {
     let outcome = recording(Mode::All).send(put_op("k", 1, inline("text")));
     assert_eq!(outcome, Outcome::Refused(Refusal::RequesterRequired));

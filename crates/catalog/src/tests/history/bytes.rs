@@ -180,11 +180,13 @@ fn history_rows(bucket: &Fixture) -> Vec<String> {
 }
 
 #[test]
-fn restores_and_pins() {
+fn restores_pins_and_lifecycle_actions() {
+    let batch = lifecycle::LifecycleBatch { bucket: BucketId(7), now_ms: 4, actions: Vec::new() };
     let restore = format!("2d07016b010009000106010504{}000400", "04".repeat(16));
     for (op, bytes) in [
         (marked_restore(6, [None, Some(4)]), &restore[..]),
         (command(HistoryOp::Pin { time_ms: 3, removals: 4 }), "2c07050304"),
+        (command(HistoryOp::Lifecycle(3, batch)), "2c070603070400"),
     ] {
         assert_eq!(op.apply_version(), 15);
         is_kept(&Command { caller: None, op }, &format!("0100{bytes}"));
