@@ -2,6 +2,17 @@
 //!
 //! A past state is given as the name of a snapshot, or as a time in RFC 3339.
 
+mod log;
+mod purge;
+mod restore;
+
+pub use log::{Activity, ActivityInterval, LogEntries, LogEntry, ReadActivity, ReadLog};
+pub use purge::{Purge, PurgePage, Purged, PurgedPage};
+pub use restore::{
+    LISTED_BYTES_MAX, LISTED_KEYS_MAX, PlanRestore, RestoreInfo, RestoreProblem, RestoreReport,
+    SettingInfo, StartRestore,
+};
+
 use crate::buckets::SelectBucket;
 use crate::{Empty, Operation, Scope};
 use schemars::JsonSchema;
@@ -30,6 +41,27 @@ pub const PURGE: Operation<Purge, Purged> = Operation::post(
     MANAGE,
     Scope::Resource,
     "Erase the overwritten and deleted versions of a key",
+);
+/// Erase or count a page of overwritten and deleted versions.
+pub const PURGE_PAGE: Operation<PurgePage, PurgedPage> = Operation::post(
+    "/buckets/history/purge/page",
+    MANAGE,
+    Scope::Resource,
+    "Erase or count a page of overwritten and deleted versions",
+);
+/// List the changes in the history of a bucket.
+pub const LOG: Operation<ReadLog, LogEntries> = Operation::get(
+    "/buckets/history/log",
+    READ,
+    Scope::Resource,
+    "List the changes in the history of a bucket",
+);
+/// Count the changes of a bucket per interval.
+pub const ACTIVITY: Operation<ReadActivity, Activity> = Operation::get(
+    "/buckets/history/activity",
+    READ,
+    Scope::Resource,
+    "Count the changes of a bucket per interval",
 );
 /// List the keys that differ between two states of a bucket.
 pub const DIFF: Operation<Diff, Differences> = Operation::get(
@@ -60,28 +92,28 @@ pub const START_RESTORE: Operation<StartRestore, RestoreInfo> = Operation::post(
     "/buckets/restore",
     MANAGE,
     Scope::Resource,
-    "Start restoring a past state of a bucket",
+    "Start restoring a past state of a bucket; history:Restore also allows it",
 );
 /// List the keys that a restore would change.
 pub const PLAN_RESTORE: Operation<PlanRestore, Differences> = Operation::post(
     "/buckets/restore/plan",
     READ,
     Scope::Resource,
-    "List the keys that a restore would change",
+    "List the keys that a restore would change; history:Restore also allows it",
 );
 /// Show the latest restore of a bucket.
 pub const GET_RESTORE: Operation<SelectBucket, RestoreInfo> = Operation::get(
     "/buckets/restore",
     READ,
     Scope::Resource,
-    "Show the latest restore of a bucket",
+    "Show the latest restore of a bucket; history:Restore also allows it",
 );
 /// Stop the running restore of a bucket.
 pub const CANCEL_RESTORE: Operation<SelectBucket, RestoreInfo> = Operation::post(
     "/buckets/restore/cancel",
     MANAGE,
     Scope::Resource,
-    "Stop the running restore of a bucket",
+    "Stop the running restore of a bucket; history:Restore also allows it",
 );
 
 /// The history of a bucket.
@@ -120,27 +152,6 @@ pub struct SetWindow {
     pub accept: bool,
 }
 
-/// Selects the key to erase from the history and from all snapshots.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct Purge {
-    /// The name of the bucket.
-    pub bucket: String,
-    /// The key.
-    pub key: String,
-}
-
-/// The result of a purge.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct Purged {
-    /// The versions and delete markers that were erased.
-    pub versions: u64,
-    /// Whether the key still has versions or delete markers in the bucket. They were not erased.
-    pub has_versions: bool,
-}
-
 /// Names a snapshot.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -150,6 +161,9 @@ pub struct SelectSnapshot {
     pub bucket: String,
     /// The name of the snapshot.
     pub name: String,
+    /// For a new snapshot: a time in the window whose state it keeps. By default the present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
 }
 
 /// A snapshot.
@@ -166,6 +180,8 @@ pub struct SnapshotInfo {
     pub expires_ms: Option<u64>,
     /// The name under which S3 clients read it. Null if that would be too long.
     pub s3_bucket: Option<String>,
+    /// The past time whose state it keeps; null if it keeps the state at `created_ms`.
+    pub pinned_ms: Option<u64>,
 }
 
 /// A snapshot schedule.
@@ -220,9 +236,12 @@ pub struct Differences {
     pub differences: Vec<DifferenceInfo>,
     /// Where the next page starts; null at the end.
     pub cursor: Option<String>,
+    /// Only on the first page of what a restore would change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<RestoreReport>,
 }
 
-/// A key whose content, metadata or tags differ.
+/// A key whose content, metadata or attributes differ.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct DifferenceInfo {
@@ -244,96 +263,4 @@ pub struct ObjectInfo {
     pub modified_ms: u64,
     /// Its entity tag, without quotes.
     pub etag: String,
-}
-
-/// Describes a restore.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct StartRestore {
-    /// The name of the bucket.
-    pub bucket: String,
-    /// The state to restore.
-    pub at: String,
-    /// Only keys that start with this.
-    pub prefix: Option<String>,
-    /// Only this key.
-    pub key: Option<String>,
-    /// `BUCKET` or `BUCKET/PREFIX`: copy the objects there, and overwrite nothing. By default, restore in place.
-    pub to: Option<String>,
-}
-
-/// Selects a page of what a restore would change.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct PlanRestore {
-    /// The restore.
-    pub restore: StartRestore,
-    /// The `cursor` of the previous page.
-    pub cursor: Option<String>,
-}
-
-/// A restore job.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct RestoreInfo {
-    /// Identifies it.
-    pub id: String,
-    /// `counting`, `running`, `cancelling`, `finished`, `cancelled` or `failed`.
-    pub state: String,
-    /// The restored state.
-    pub at: String,
-    /// Only keys that start with this.
-    pub prefix: Option<String>,
-    /// Only this key.
-    pub key: Option<String>,
-    /// The destination; null for a restore in place.
-    pub to: Option<String>,
-    /// The snapshot of the state before a restore in place.
-    pub undo: Option<String>,
-    /// The caller who started it.
-    pub principal: String,
-    /// When it was started.
-    pub started_ms: u64,
-    /// The keys to change. It grows while the state is `counting`.
-    pub total_keys: u64,
-    /// The bytes to copy.
-    pub total_bytes: u64,
-    /// Objects that were written, or that the target already had.
-    pub written: u64,
-    /// Their size.
-    pub written_bytes: u64,
-    /// Keys that were deleted.
-    pub deleted: u64,
-    /// Keys that were skipped because a client has changed them, or because the destination has another object.
-    pub conflicts: u64,
-    /// Keys that could not be changed.
-    pub failed: u64,
-    /// The first 20 skipped or failed keys.
-    pub problems: Vec<RestoreProblem>,
-    /// What delays the job, or has ended it.
-    pub error: Option<String>,
-}
-
-/// A key that was not restored.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct RestoreProblem {
-    /// The key.
-    pub key: String,
-    /// The reason.
-    pub reason: String,
-}
-
-impl RestoreInfo {
-    /// Whether the job has not ended.
-    pub fn is_running(&self) -> bool {
-        matches!(&*self.state, "counting" | "running" | "cancelling")
-    }
-
-    /// The keys that it has visited.
-    pub fn done_keys(&self) -> u64 {
-        self.written + self.deleted + self.conflicts + self.failed
-    }
 }
