@@ -158,7 +158,11 @@ impl Checker<'_> {
         let Self { statement, bucket, scope, .. } = *self;
         let targets = resources::targets(&statement.resources, bucket, scope);
         for group in groups {
-            if !group.iter().any(|action| targets.contains(&action.target)) {
+            let denies_purge = !statement.allows
+                && self.policy.kind != Kind::Bucket
+                && targets.contains(&Target::Object)
+                && group.iter().any(|action| action.id == "history:manage");
+            if !denies_purge && !group.iter().any(|action| targets.contains(&action.target)) {
                 let Action { name, target, .. } = group
                     .iter()
                     .find(|action| action.target == Target::Object)

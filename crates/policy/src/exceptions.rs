@@ -28,6 +28,13 @@ impl Policy {
         found || scope.is_spent()
     }
 
+    /// Whether a `Deny` has the action in `Action`, as opposed to omitting it from `NotAction`. Other elements are ignored.
+    pub fn lists_denial(&self, action: &str) -> bool {
+        let (scope, action) = (Scope::new(&()), action.to_ascii_lowercase());
+        let mut denials = self.statements.iter().filter(|it| !it.allows && !it.actions.is_negated);
+        denials.any(|it| it.actions.matches(&action, &scope)) || scope.is_spent()
+    }
+
     /// Whether an `Allow` of the action excludes objects by `NotResource` or by their tags.
     pub fn allows_with_exceptions(&self, action: &str) -> bool {
         let (scope, action) = (Scope::new(&()), action.to_ascii_lowercase());

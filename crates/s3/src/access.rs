@@ -17,6 +17,7 @@ mod manual;
 mod origin;
 mod past;
 pub(crate) mod prefixes;
+mod purge;
 pub(crate) mod replication;
 mod requester;
 mod restore;
@@ -34,6 +35,7 @@ pub use identities::{AccountRef, Identities, StaticIdentities};
 pub use origin::{Origin, Region, TlsVersion};
 pub use past::allows_history;
 pub use prefixes::authorize_transform;
+pub use purge::authorize_purge;
 pub use restore::authorize_restore;
 
 pub(crate) use authorizer::{Authority, Authorizer, Check};

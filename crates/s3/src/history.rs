@@ -12,8 +12,10 @@ pub use crate::protocol::time::timestamp;
 
 /// The action that reads the past.
 pub const READ: &str = "history:Read";
-/// The action that changes the window or the snapshots, or restores.
+/// The action that changes the window or the snapshots, purges or restores.
 pub const MANAGE: &str = "history:Manage";
+/// The action that only restores.
+pub const RESTORE: &str = "history:Restore";
 /// Selects a past state where the bucket name would be too long. It is also accepted as a query parameter.
 pub const AT_HEADER: &str = "x-amz-ashlar-at";
 

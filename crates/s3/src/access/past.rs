@@ -11,7 +11,10 @@ use crate::storage::bucket::BucketState;
 use ashlar_types::BucketName;
 use ashlar_types::history::History;
 
-/// Whether the caller may perform [`history::READ`] or [`history::MANAGE`] on a bucket.
+/// Only a wildcard matches this.
+const UNKNOWN_ACTION: &str = "history:-";
+
+/// Whether the caller may perform [`history::READ`], [`history::MANAGE`] or [`history::RESTORE`] on a bucket.
 ///
 /// The bucket policy has no part in it, because a key with `s3:*` can replace that.
 pub fn allows_history(
@@ -20,9 +23,25 @@ pub fn allows_history(
     action: &str,
     origin: &Origin,
 ) -> bool {
-    !caller.is_anonymous()
-        && caller.account.id == bucket.account()
-        && caller.allows(action, &format!("arn:aws:s3:::{}", bucket.bucket.name), origin)
+    if caller.is_anonymous() || caller.account.id != bucket.account() {
+        return false;
+    }
+    let arn = format!("arn:aws:s3:::{}", bucket.bucket.name);
+    match action {
+        history::RESTORE => allows_restore(caller, &arn, origin),
+        _ => caller.allows(action, &arn, origin),
+    }
+}
+
+/// [`history::MANAGE`] decides unless a policy names [`history::RESTORE`], so that older policies keep their meaning.
+fn allows_restore(caller: &Caller, arn: &str, origin: &Origin) -> bool {
+    let restore = caller.decide(&caller.question(history::RESTORE, arn, origin));
+    let mut own = caller.policies.iter().chain(&caller.session_policies);
+    if restore.is_explicit_deny() && own.any(|policy| policy.lists_denial(history::RESTORE)) {
+        return false;
+    }
+    caller.allows(history::MANAGE, arn, origin)
+        || (restore.is_allowed() && !caller.allows(UNKNOWN_ACTION, arn, origin))
 }
 
 impl Authorizer {
