@@ -14,9 +14,12 @@ const SMALL_BODY_BYTES: usize = 64 << 10;
 const LARGE_BODIES_MAX: usize = 32;
 const CALLS_PER_ACCOUNT: usize = 64;
 /// These read a whole bucket, all of an account's buckets or many policies. An account runs one at a time.
-const SCANS: [&str; 7] = [
+const SCANS: [&str; 10] = [
     search::SEARCH.spec.path,
     history::DIFF.spec.path,
+    history::LOG.spec.path,
+    history::ACTIVITY.spec.path,
+    history::PURGE_PAGE.spec.path,
     history::PLAN_RESTORE.spec.path,
     lifecycle::DRY_RUN.spec.path,
     usage::GET_USAGE.spec.path,

@@ -134,7 +134,7 @@ impl HistoryReader<'_, '_> {
     ) -> KeySpan {
         let end = match selection {
             Selection::Prefix(_) => key::successor(&key::point(family, bucket, selection.start())),
-            Selection::Key(_) => {
+            Selection::Key(_) | Selection::Keys(_) => {
                 key::key_interval(family, &KeyPoint::new(bucket, selection.start())).1
             }
         };

@@ -15,6 +15,10 @@ use ashlar_types::{
 };
 use std::time::Duration;
 
+/// A list of keys is compared in pages, with a query for each key.
+const KEYS_PER_PAGE: usize = 1000;
+const KEYS_AT_ONCE: usize = 50;
+
 impl Client {
     /// The history setting of a bucket.
     pub async fn history(&self, bucket: &Bucket) -> Result<History, Failure> {
@@ -140,8 +144,33 @@ impl Client {
         Ok(ranges.fold((0, 0), |sum, one| (sum.0 + one.versions, sum.1 + one.bytes)))
     }
 
-    /// The next keys that differ between two states, from one range.
-    pub async fn compare_history(&self, mut compare: Compare) -> Result<DifferencePage, Failure> {
+    /// The next keys that differ between two states.
+    pub async fn compare_history(&self, compare: Compare) -> Result<DifferencePage, Failure> {
+        let Selection::Keys(keys) = &compare.selection else {
+            return self.compare_in_range(compare).await;
+        };
+        let left = &keys[keys.partition_point(|key| key.as_bytes() < compare.from.as_slice())..];
+        let (keys, later) = left.split_at(left.len().min(KEYS_PER_PAGE));
+        let mut page = DifferencePage::default();
+        page.next = later.first().map(|key| key.as_bytes().to_vec());
+        for chunk in keys.chunks(KEYS_AT_ONCE) {
+            let mut queries = Vec::new();
+            for key in chunk {
+                let one = Compare::new(
+                    compare.bucket,
+                    compare.sides,
+                    Selection::Key(key.clone()),
+                    Vec::new(),
+                );
+                queries.push(self.compare_in_range(one));
+            }
+            let found = futures::future::try_join_all(queries).await?;
+            page.differences.extend(found.into_iter().flat_map(|it| it.differences));
+        }
+        Ok(page)
+    }
+
+    async fn compare_in_range(&self, mut compare: Compare) -> Result<DifferencePage, Failure> {
         compare.from = compare.selection.start().max(&compare.from).to_vec();
         let at = KeyPoint::new(compare.bucket, &compare.from[..]);
         match self.query(&at, RangeQuery::History(HistoryQuery::Compare(Box::new(compare)))).await?

@@ -4,6 +4,7 @@
 //! checksums and parts, and no encryption key is needed, not even for SSE-C.
 
 use super::restore::Context;
+use super::uploads::new_upload_id;
 use ashlar_client::{ContentName, Failure, OpenRead};
 use ashlar_gateway::migration::Staged;
 use ashlar_host::Shutdown;
@@ -35,6 +36,8 @@ pub(super) enum KeyError {
     Conflict,
     #[error("{0}")]
     Failed(String),
+    #[error("the multipart upload of the copy was aborted")]
+    Aborted,
     /// The restore continues at this key later.
     #[error(transparent)]
     Transient(anyhow::Error),
@@ -48,9 +51,17 @@ impl From<Failure> for KeyError {
             Failure::Refused(Refusal::ConditionFailed | Refusal::NoSuchKey) => Self::Conflict,
             Failure::Refused(Refusal::NoRoom { .. }) => over_quota("bucket"),
             Failure::Refused(Refusal::BucketFenced) => Self::Transient(failure.into()),
-            Failure::Refused(_) | Failure::Query(QueryRefusal::NoSuchKey) => {
-                Self::Failed(failure.to_string())
-            }
+            Failure::Refused(Refusal::NoSuchUpload) => Self::Aborted,
+            Failure::Refused(_)
+            | Failure::Lost { .. }
+            | Failure::Corrupt { .. }
+            | Failure::Query(
+                QueryRefusal::NoSuchKey
+                | QueryRefusal::NoSuchVersion
+                | QueryRefusal::NoSuchPart
+                | QueryRefusal::DeleteMarker { .. }
+                | QueryRefusal::SpanOutside { .. },
+            ) => Self::Failed(failure.to_string()),
             _ => Self::Transient(failure.into()),
         }
     }
@@ -67,7 +78,7 @@ impl From<ashlar_s3::Failure> for KeyError {
     }
 }
 
-/// The restore waits, because the objects that it replaces stay in the history and free nothing.
+/// A copy waits for quota. A restore that shares content needs none.
 fn over_quota(owner: &str) -> KeyError {
     KeyError::Transient(anyhow::anyhow!(
         "the {owner}'s quota is too small for the restored objects; the restore continues once it is raised"
@@ -77,6 +88,7 @@ fn over_quota(owner: &str) -> KeyError {
 pub(super) struct Copier<'a> {
     pub(super) context: &'a Context,
     pub(super) bucket: &'a Bucket,
+    pub(super) restore_id: u64,
     pub(super) source: Point,
     /// See [`Past::removals`].
     pub(super) removals: &'a AtomicU64,
@@ -108,7 +120,13 @@ impl Copier<'_> {
 
     /// Gives the key its new state if it still has the old one. Succeeds if it already has the new one.
     pub(super) async fn restore_key(&self, difference: &Difference) -> Result<(), KeyError> {
-        let Some(undo) = self.undo else { return self.copy_key(difference).boxed().await };
+        let Some(undo) = self.undo else {
+            return match self.copy_key(difference).boxed().await {
+                // The previous root leader aborts all uploads of the restore when it stops.
+                Err(KeyError::Aborted) => self.copy_key(difference).boxed().await,
+                other => other,
+            };
+        };
         if self.stop.is_requested() {
             return Err(KeyError::Stopped);
         }
@@ -218,7 +236,7 @@ impl Copier<'_> {
         condition: WriteCondition,
     ) -> Result<(), KeyError> {
         let (client, bucket_epoch) = (&self.context.client, self.target.row.epoch);
-        let upload = UploadId(self.context.host.random.next_u128());
+        let upload = new_upload_id(&self.context.host, self.restore_id);
         let copying = async {
             let opened = UploadRecord {
                 generation: Generation(0),

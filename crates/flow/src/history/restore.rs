@@ -3,20 +3,21 @@
 //! Both compared states are in the past, so a worker that resumes finds the same differences.
 
 use super::copy::{Copier, KeyError};
+use super::uploads::abort_uploads;
 use anyhow::Result;
 use ashlar_client::{Client, Failure};
 use ashlar_gateway::migration::Importer;
 use ashlar_host::{Host, Shutdown};
 use ashlar_types::history::{
-    Compare, Difference, History, Past, Point, Restore, RestoreProgress, RestoreState, Side,
-    Snapshot,
+    Compare, Difference, History, Past, Point, Restore, RestoreProgress, RestoreState, Selection,
+    Side, Snapshot,
 };
 use ashlar_types::{Bucket, BucketSetting, QueryRefusal, SettingKind, UNDO_VERSIONS};
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,8 +31,13 @@ pub(super) struct Context {
     pub(super) importer: Importer,
 }
 
-/// The progress of a task, which is ahead of the stored one.
-pub(super) type Progress = Arc<Mutex<RestoreProgress>>;
+/// What a task tells its worker.
+#[derive(Default)]
+pub(super) struct Status {
+    /// It is ahead of the stored progress.
+    pub(super) progress: Mutex<RestoreProgress>,
+    pub(super) copies_data: AtomicBool,
+}
 
 /// An error after which the restore is not tried again.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +49,8 @@ struct Run<'a> {
     bucket: &'a Bucket,
     restore: &'a Restore,
     stop: Shutdown,
-    progress: Progress,
+    progress: &'a Mutex<RestoreProgress>,
+    copies_data: bool,
     /// The latest count of removed snapshots. Those of a running restore cannot be removed.
     removals: AtomicU64,
 }
@@ -53,37 +60,46 @@ pub(super) async fn run_restore(
     context: &Context,
     bucket: &Bucket,
     id: u64,
-    (stop, progress): (Shutdown, Progress),
+    (stop, status): (Shutdown, Arc<Status>),
 ) -> Result<()> {
     let history = context.client.history(bucket).await?;
     let Some(restore) = history.running_restore().filter(|restore| restore.id == id) else {
         return Ok(());
     };
+    let copies_data = restore.destination.is_some()
+        || !context.client.apply_versions().await?.include(&UNDO_VERSIONS);
+    status.copies_data.store(copies_data, Ordering::Relaxed);
+    let progress = &status.progress;
     progress.lock().clone_from(&restore.progress);
     if restore.is_cancelled {
         stop.request();
     }
-    let run = Run { context, bucket, restore, stop, progress, removals: history.removals.into() };
+    let run = Run {
+        context,
+        bucket,
+        restore,
+        stop,
+        progress,
+        copies_data,
+        removals: history.removals.into(),
+    };
     let result = tokio::select! {
         biased;
         result = run.advance(&history).boxed() => result,
         never = run.keep_saving().boxed() => match never {},
     };
-    if let Err(error) = &result {
-        let is_gone =
-            matches!(error.downcast_ref(), Some(Failure::Query(QueryRefusal::NoSuchPast)));
-        let mut progress = run.progress.lock();
-        progress.error = Some(error.to_string());
-        if is_gone || error.is::<Permanent>() {
-            progress.state = RestoreState::Failed;
-        }
-    }
-    run.save(true).await?;
-    result
+    // No worker returns to a restore that has ended, so it must not end with an open upload.
+    let cleaned = run.clean_up().boxed().await;
+    let is_clean = cleaned.is_ok();
+    let result = cleaned.and(result);
+    run.conclude(&result);
+    run.save(is_clean).await?;
+    result.map(drop)
 }
 
 impl Run<'_> {
-    async fn advance(&self, history: &History) -> Result<()> {
+    /// Returns whether it has visited every key.
+    async fn advance(&self, history: &History) -> Result<bool> {
         let past = |point| -> Result<Past, Failure> {
             history.past(point).ok_or(Failure::Query(QueryRefusal::NoSuchPast))
         };
@@ -92,6 +108,8 @@ impl Run<'_> {
             Some(undo) => Side::Past(past(Point::Snapshot(undo.number))?),
             None => Side::Empty,
         };
+        // The uploads of a crashed worker may hold the quota that this one needs.
+        self.clean_up().boxed().await?;
         let copier = self.copier().await?;
         while !self.stop.is_requested() {
             let RestoreProgress { state, next_key: from, .. } = self.progress.lock().clone();
@@ -114,28 +132,51 @@ impl Run<'_> {
                 None if is_counting => {
                     (progress.state, progress.next_key) = (RestoreState::Running, Vec::new());
                 }
-                None => {
-                    progress.state = RestoreState::Finished;
-                    let RestoreProgress { written, deleted, conflicts, failed, .. } = *progress;
-                    tracing::info!(bucket = %self.bucket.name, written, deleted, conflicts, failed, "finished a restore");
-                    break;
+                None => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    fn conclude(&self, result: &Result<bool>) {
+        let mut progress = self.progress.lock();
+        match result {
+            Ok(false) => {}
+            Ok(true) => {
+                progress.state = RestoreState::Finished;
+                let RestoreProgress { written, deleted, conflicts, failed, .. } = *progress;
+                tracing::info!(bucket = %self.bucket.name, written, deleted, conflicts, failed, "finished a restore");
+            }
+            Err(error) => {
+                let is_gone =
+                    matches!(error.downcast_ref(), Some(Failure::Query(QueryRefusal::NoSuchPast)));
+                progress.error = Some(error.to_string());
+                if is_gone || error.is::<Permanent>() {
+                    progress.state = RestoreState::Failed;
                 }
             }
+        }
+    }
+
+    /// The bucket to write to, unless it was deleted.
+    async fn target(&self) -> Result<Option<Bucket>> {
+        let Some(wanted) = &self.restore.destination else { return Ok(Some(self.bucket.clone())) };
+        let found = self.context.client.bucket_now(&wanted.name).await?;
+        Ok(found.filter(|it| it.row.bucket == wanted.bucket))
+    }
+
+    async fn clean_up(&self) -> Result<()> {
+        if self.copies_data
+            && let Some(target) = self.target().await?
+        {
+            abort_uploads(&self.context.client, &target, self.restore).await?;
         }
         Ok(())
     }
 
     async fn copier(&self) -> Result<Copier<'_>> {
         let (client, destination) = (&self.context.client, self.restore.destination.as_ref());
-        let target = match destination {
-            None => self.bucket.clone(),
-            Some(wanted) => {
-                let found = client.bucket_now(&wanted.name).await?;
-                let found = found.filter(|it| it.row.bucket == wanted.bucket);
-                found.ok_or(Permanent("the destination bucket was deleted"))?
-            }
-        };
-        let shares_content = client.apply_versions().await?.include(&UNDO_VERSIONS);
+        let target = self.target().await?.ok_or(Permanent("the destination bucket was deleted"))?;
         let block = client.bucket_setting(&target, SettingKind::PublicAccessBlock).await?;
         let blocks_public_acls =
             matches!(block, Some(BucketSetting::PublicAccessBlock(it)) if it.block_public_acls);
@@ -144,11 +185,12 @@ impl Run<'_> {
             has_acls: client.has_acls(self.bucket).await?,
             context: self.context,
             bucket: self.bucket,
+            restore_id: self.restore.id,
             source: self.restore.source,
             removals: &self.removals,
             target,
             prefix: destination.map_or("", |it| &it.prefix),
-            undo: self.restore.undo.as_ref().filter(|_| shares_content).map(Snapshot::point),
+            undo: self.restore.undo.as_ref().filter(|_| !self.copies_data).map(Snapshot::point),
             principal: &self.restore.principal,
             stop: &self.stop,
             slots: Copier::slots(),
@@ -222,6 +264,11 @@ impl Run<'_> {
             }
             if has_stopped && stored.is_cancelled && stored.is_running() {
                 (stored.progress.state, stored.progress.error) = (RestoreState::Cancelled, None);
+            }
+            if !stored.is_running()
+                && let Selection::Keys(keys) = &mut stored.selection
+            {
+                keys.clear();
             }
             Ok(!stored.is_cancelled)
         };

@@ -1,6 +1,6 @@
 //! The worker on the root leader. It gives each restore, and each bucket that needs maintenance, a task of its own.
 
-use super::restore::{Context, Progress, run_restore};
+use super::restore::{Context, Status, run_restore};
 use anyhow::Result;
 use ashlar_client::Client;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
@@ -13,6 +13,8 @@ use ashlar_types::identity::account_of_owner;
 use ashlar_types::{Bucket, BucketId, Cause, Job, WorkKind};
 use futures::FutureExt as _;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +41,7 @@ struct Task {
     handle: TaskHandle,
     stop: Shutdown,
     account: String,
-    progress: Progress,
+    status: Arc<Status>,
 }
 
 impl Drop for Task {
@@ -62,11 +64,13 @@ impl Tasks {
         let restores = self.0.iter().filter(|(id, _)| id.1.is_some());
         restores.fold(None, |job: Option<Job>, (_, task)| {
             let mut job = job.unwrap_or_else(|| Job::new(Cause::of(WorkKind::Restore)));
-            let progress = task.progress.lock();
+            let progress = task.status.progress.lock();
             job.done += progress.done_keys();
             job.left += progress.total_keys.saturating_sub(progress.done_keys());
-            job.done_bytes += progress.written_bytes;
-            job.left_bytes += progress.total_bytes.saturating_sub(progress.written_bytes);
+            if task.status.copies_data.load(Ordering::Relaxed) {
+                job.done_bytes += progress.written_bytes;
+                job.left_bytes += progress.total_bytes.saturating_sub(progress.written_bytes);
+            }
             job.held_up = job.held_up.or_else(|| progress.error.clone());
             Some(job)
         })
@@ -139,9 +143,9 @@ impl HistoryWorker {
     }
 
     fn spawn(&self, bucket: Bucket, restore: Option<u64>) -> Task {
-        let (stop, progress) = (Shutdown::default(), Progress::default());
+        let (stop, status) = (Shutdown::default(), Arc::<Status>::default());
         let (context, account) = (self.context.clone(), account_of_owner(&bucket.owner).to_owned());
-        let shared = (stop.clone(), progress.clone());
+        let shared = (stop.clone(), status.clone());
         let work = async move {
             let result = match restore {
                 Some(id) => run_restore(&context, &bucket, id, shared).boxed().await,
@@ -156,7 +160,7 @@ impl HistoryWorker {
         let shutdown = self.context.host.shutdown.requested();
         let task = futures::future::select(shutdown.boxed(), work.boxed()).map(drop);
         let handle = self.context.host.tasks.spawn(TaskKind::Background("history"), task.boxed());
-        Task { handle, stop, account, progress }
+        Task { handle, stop, account, status }
     }
 }
 

@@ -21,7 +21,12 @@ pub fn authorize_restore(
     destination: Option<&Destination>,
     origin: &Origin,
 ) -> S3Result<()> {
-    let (Selection::Prefix(start) | Selection::Key(start)) = selection;
+    let (Selection::Prefix(start) | Selection::Key(start)) = selection else {
+        let mut keys = selection.texts().iter().cloned().map(Selection::Key);
+        return keys.try_for_each(|key| {
+            authorize_restore(caller, bucket, &key, object, destination, origin)
+        });
+    };
     let source = format!("{ARN_PREFIX}{}/{start}", bucket.bucket.name);
     let require_write = |action: &str, arn: &str| {
         let own = caller.policies.iter().chain(&caller.session_policies);
@@ -54,8 +59,8 @@ fn require(
     allows: impl Fn(&str) -> bool,
 ) -> S3Result<()> {
     let message = match selection {
-        Selection::Key(_) if allows("") => return Ok(()),
-        Selection::Key(_) => format!("this key lacks {action} on {arn}"),
+        Selection::Key(_) | Selection::Keys(_) if allows("") => return Ok(()),
+        Selection::Key(_) | Selection::Keys(_) => format!("this key lacks {action} on {arn}"),
         Selection::Prefix(_) if !allows("") || !allows_samples("", &allows) => {
             format!("this key lacks {action} on {arn}*")
         }

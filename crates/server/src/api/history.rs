@@ -1,6 +1,10 @@
 //! The window, snapshots and schedule of a bucket's history.
 
 pub(super) mod access;
+mod diff;
+mod input;
+mod log;
+mod purge;
 mod restore;
 mod views;
 
@@ -8,8 +12,7 @@ use crate::api::services::{Routes, Services};
 use access::{failed, history_bucket};
 use ashlar_admin::Call;
 use ashlar_api::history::{
-    self as api, HistoryInfo, Purge, Purged, ScheduleInfo, SelectSnapshot, SetSchedule, SetWindow,
-    SnapshotInfo,
+    self as api, HistoryInfo, ScheduleInfo, SelectSnapshot, SetSchedule, SetWindow, SnapshotInfo,
 };
 use ashlar_api::{ApiError, Empty};
 use ashlar_client::Failure;
@@ -17,7 +20,7 @@ use ashlar_s3::history::{MANAGE, READ, check_snapshot_name, past_name};
 use ashlar_types::history::{
     History, HistoryRefusal, Origin, Past, Point, SNAPSHOTS_MAX, Schedule,
 };
-use ashlar_types::{Bucket, ListVersions, ObjectKey, Refusal, VersionEntry};
+use ashlar_types::{Bucket, Refusal};
 use std::sync::Arc;
 
 const YEAR_SECONDS: u64 = 366 * 24 * 3600;
@@ -30,10 +33,12 @@ pub(super) fn add(routes: &mut Routes) {
         describe(&services, &bucket, &history).await
     });
     routes.add(&api::SET_WINDOW, set_window);
-    routes.add(&api::PURGE, purge);
     routes.add(&api::CREATE_SNAPSHOT, create_snapshot);
     routes.add(&api::REMOVE_SNAPSHOT, remove_snapshot);
     routes.add(&api::SET_SCHEDULE, set_schedule);
+    routes.add(&api::DIFF, diff::diff);
+    log::add(routes);
+    purge::add(routes);
     restore::add(routes);
 }
 
@@ -113,37 +118,6 @@ async fn set_window(
     describe_changed(&services, &bucket, &history.await?).await
 }
 
-async fn purge(services: Arc<Services>, call: Call, request: Purge) -> Result<Purged, ApiError> {
-    let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
-    let key = ObjectKey::parse(&request.key).map_err(ApiError::invalid)?;
-    call.set_resource(format!("{}/{}", bucket.name, key.as_str()));
-    // The restore would take the key for absent, and delete it.
-    if services.client.history(&bucket).await.map_err(failed)?.running_restore().is_some() {
-        return Err(ApiError::conflict(HistoryRefusal::RestoreRunning));
-    }
-    let purging = services.client.purge_history(bucket.row.bucket, key.as_str().as_bytes());
-    let mut purged = Purged::default();
-    purged.has_versions = has_versions(&services, &bucket, key.as_str().as_bytes()).await?;
-    purged.versions = purging.await.map_err(failed)?;
-    Ok(purged)
-}
-
-async fn has_versions(services: &Services, bucket: &Bucket, key: &[u8]) -> Result<bool, ApiError> {
-    let list = ListVersions {
-        bucket: bucket.row.bucket,
-        bucket_epoch: bucket.row.epoch,
-        prefix: key.to_vec(),
-        delimiter: None,
-        after: Vec::new(),
-        after_version: None,
-        limit: 1,
-    };
-    let first = services.client.list_versions(list).await.map_err(failed)?.entries.pop();
-    Ok(
-        matches!(first, Some(VersionEntry::Object { key: found, .. } | VersionEntry::Marker { key: found, .. }) if found == key),
-    )
-}
-
 async fn create_snapshot(
     services: Arc<Services>,
     call: Call,
@@ -159,8 +133,24 @@ async fn create_snapshot(
             "the existing bucket {name} would hide this snapshot; choose another name"
         )));
     }
-    let snapshot = services.client.create_snapshot(&bucket, &request.name, Origin::Manual).await;
+    let origin = origin(&services, &bucket, request.at.as_deref()).await?;
+    let snapshot = services.client.create_snapshot(&bucket, &request.name, origin).await;
     Ok(views::snapshot(&bucket, &snapshot.map_err(failed)?))
+}
+
+async fn origin(
+    services: &Services,
+    bucket: &Bucket,
+    at: Option<&str>,
+) -> Result<Origin, ApiError> {
+    let Some(at) = at else { return Ok(Origin::Manual) };
+    let history = services.client.history(bucket).await.map_err(failed)?;
+    match input::past(services, &history, at)?.point {
+        Point::Time(time_ms) => Ok(Origin::Pinned { time_ms }),
+        Point::Snapshot(_) | Point::Pinned { .. } => {
+            Err(ApiError::invalid("`at` must be a time, not a snapshot"))
+        }
+    }
 }
 
 async fn remove_snapshot(
@@ -171,6 +161,9 @@ async fn remove_snapshot(
     let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
     check_snapshot_name(&request.name).map_err(ApiError::invalid)?;
     call.set_resource(format!("{}@{}", bucket.name, request.name));
+    if request.at.is_some() {
+        return Err(ApiError::invalid("`at` applies only to a new snapshot"));
+    }
     let removing = update(&services, &bucket, |history| {
         if history.is_in_use(history.snapshot(&request.name)?) {
             return Err(HistoryRefusal::RestoreRunning);
@@ -229,5 +222,5 @@ pub(super) async fn past_of(
 ) -> Result<Past, ApiError> {
     let state = history_bucket(services, call, bucket, READ).await?;
     let history = services.client.history(&state.bucket).await.map_err(failed)?;
-    restore::past(services, &history, when)
+    input::past(services, &history, when)
 }

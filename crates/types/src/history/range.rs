@@ -180,13 +180,22 @@ pub enum Selection {
     Prefix(String),
     /// Only this one.
     Key(String),
+    /// These, in ascending order. Only for a restore and its comparisons, from apply version 15; ranges get one key at a time.
+    Keys(Vec<String>),
 }
 
 impl Selection {
     /// No selected key is less.
     pub fn start(&self) -> &[u8] {
-        let (Self::Prefix(text) | Self::Key(text)) = self;
-        text.as_bytes()
+        self.texts().first().map(String::as_bytes).unwrap_or_default()
+    }
+
+    /// The prefix, or the keys.
+    pub fn texts(&self) -> &[String] {
+        match self {
+            Self::Prefix(text) | Self::Key(text) => std::slice::from_ref(text),
+            Self::Keys(keys) => keys,
+        }
     }
 
     /// Whether `key` is selected.
@@ -194,6 +203,7 @@ impl Selection {
         match self {
             Self::Prefix(_) => key.starts_with(self.start()),
             Self::Key(_) => key == self.start(),
+            Self::Keys(keys) => keys.binary_search_by(|it| it.as_bytes().cmp(key)).is_ok(),
         }
     }
 }
@@ -382,5 +392,17 @@ impl RangeQuery {
             Some(past) => Self::History(HistoryQuery::Read(bucket, past, Box::new(self))),
             None => self,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_keys_keeps_its_stored_bytes() {
+        let keys = Selection::Keys(vec!["a".into(), "bc".into()]);
+        assert_eq!(postcard::to_extend(&keys, Vec::new()).unwrap(), b"\x02\x02\x01a\x02bc");
+        assert_eq!(["a", "b", "bc"].map(|key| keys.contains(key.as_bytes())), [true, false, true]);
     }
 }

@@ -59,7 +59,7 @@ pub struct RestoreProgress {
     pub next_key: Vec<u8>,
     /// The keys to change.
     pub total_keys: u64,
-    /// The bytes to copy.
+    /// The size of the objects to restore.
     pub total_bytes: u64,
     /// Objects that were written.
     pub written: u64,

@@ -60,7 +60,8 @@ fn warnings(rules: &[Rule], selection: &Selection, now_ms: u64) -> Vec<String> {
 
 fn overlaps(selection: &Selection, filter: &Filter) -> bool {
     let prefix = filter.prefix.as_deref().unwrap_or_default().as_bytes();
-    selection.start().starts_with(prefix) || selection.contains(prefix)
+    selection.texts().iter().any(|it| it.as_bytes().starts_with(prefix))
+        || selection.contains(prefix)
 }
 
 fn objects(filter: &Filter) -> String {

@@ -2,8 +2,9 @@
 
 use ashlar_api::history::{
     DifferenceInfo, HistoryInfo, ObjectInfo, RestoreInfo, RestoreProblem, ScheduleInfo,
-    SnapshotInfo,
+    SettingInfo, SnapshotInfo,
 };
+use ashlar_flow::history::{ChangedSetting, SettingOutcome};
 use ashlar_s3::history::{past_name, timestamp};
 use ashlar_types::Bucket;
 use ashlar_types::history::{
@@ -35,6 +36,9 @@ pub(super) fn snapshot(bucket: &Bucket, snapshot: &Snapshot) -> SnapshotInfo {
     let mut info = SnapshotInfo::default();
     (info.name, info.created_ms) = (snapshot.name.clone(), snapshot.created_ms);
     (info.origin, info.expires_ms) = (origin.to_owned(), expires_ms);
+    if let Origin::Pinned { time_ms } = snapshot.origin {
+        info.pinned_ms = Some(time_ms);
+    }
     info.s3_bucket = past_name(bucket.name.as_str(), &snapshot.name).map(|name| name.to_string());
     info
 }
@@ -62,6 +66,7 @@ pub(super) fn restore(restore: &Restore) -> RestoreInfo {
     match restore.selection.clone() {
         Selection::Prefix(prefix) => info.prefix = Some(prefix).filter(|prefix| !prefix.is_empty()),
         Selection::Key(key) => info.key = Some(key),
+        Selection::Keys(_) => info.has_key_list = true,
     }
     info.to = restore.destination.as_ref().map(|to| match &*to.prefix {
         "" => to.name.to_string(),
@@ -91,5 +96,21 @@ pub(super) fn difference(difference: &Difference) -> DifferenceInfo {
     let mut info = DifferenceInfo::default();
     info.key = String::from_utf8_lossy(&difference.key).into_owned();
     (info.old, info.new) = (difference.old.map(object), difference.new.map(object));
+    info
+}
+
+pub(super) fn setting(setting: &ChangedSetting) -> SettingInfo {
+    let (mut info, last) = (SettingInfo::default(), setting.last_change.as_ref());
+    (info.setting, info.change) = (setting.name.to_owned(), setting.kind.name().to_owned());
+    info.changed_ms = last.map(|change| change.stamp.time_ms);
+    info.principal = last.map(|change| change.principal.clone()).filter(|it| !it.is_empty());
+    (info.is_restorable, info.limitation) = (setting.is_restorable, setting.limitation.clone());
+    info
+}
+
+pub(super) fn setting_outcome(outcome: &SettingOutcome) -> SettingInfo {
+    let mut info = setting(&outcome.setting);
+    info.is_restored = info.is_restorable && outcome.error.is_none();
+    info.error.clone_from(&outcome.error);
     info
 }
