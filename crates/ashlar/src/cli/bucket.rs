@@ -3,8 +3,12 @@
 mod differences;
 mod feed;
 mod history;
+mod key_list;
+mod log;
 mod profile;
+mod purge;
 mod restore;
+mod restore_report;
 mod snapshot;
 mod transform;
 
@@ -62,6 +66,10 @@ enum BucketVerb {
     ///
     /// Applications see no change. The history counts towards quotas.
     History(history::HistoryArgs),
+    /// Show what changed in a bucket, when and by whom, oldest first. With --json, print one object per line.
+    ///
+    /// The column BEFORE has the time to pass to --at for the state just before a change.
+    Log(log::LogArgs),
     /// Take, list, compare, remove and schedule snapshots of a bucket.
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
@@ -79,7 +87,10 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
         BucketVerb::Ls => list(&member, args.ask.json).await,
         BucketVerb::Quota { bucket, size } => quota(&member, &bucket, &size, args.ask.json).await,
         BucketVerb::Feed(options) => feed::run(&member.api(), options, args.ask.json).await,
-        BucketVerb::History(options) => history::run(&member.api(), options, args.ask.json).await,
+        BucketVerb::History(options) => {
+            history::run(&host, &member.api(), options, args.ask.json).await
+        }
+        BucketVerb::Log(options) => log::run(&host, &member.api(), options, args.ask.json).await,
         BucketVerb::Transform(options) => {
             transform::run(&member.api(), options, args.ask.json).await
         }
@@ -87,7 +98,7 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
             snapshot::run(&host, &member.api(), verb, args.ask.json).await
         }
         BucketVerb::Restore(options) => {
-            restore::run(&host, &member.api(), options, args.ask.json).await
+            Box::pin(restore::run(&host, &member.api(), options, args.ask.json)).await
         }
         BucketVerb::Profile { bucket, profile, dry_run, accept, wait } => {
             let how = profile::How { dry_run, accept, wait, json: args.ask.json };

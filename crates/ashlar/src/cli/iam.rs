@@ -59,8 +59,13 @@ pub(crate) fn time(ms: Option<u64>) -> String {
 }
 
 /// Reads a small text file, or standard input for `-`.
-#[allow(clippy::disallowed_types, reason = "the path may be a pipe, which host::Disk cannot read")]
 pub(crate) fn read_text(path: &Path) -> Result<String> {
+    read_text_below(path, INPUT_BYTES_MAX)
+}
+
+/// The same with another limit.
+#[allow(clippy::disallowed_types, reason = "the path may be a pipe, which host::Disk cannot read")]
+pub(crate) fn read_text_below(path: &Path, bytes_max: u64) -> Result<String> {
     let read = || {
         let source: Box<dyn Read> = if path == Path::new("-") {
             Box::new(std::io::stdin())
@@ -68,8 +73,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String> {
             Box::new(std::fs::File::open(path)?)
         };
         let mut bytes = Vec::new();
-        source.take(INPUT_BYTES_MAX).read_to_end(&mut bytes)?;
-        ensure!((bytes.len() as u64) < INPUT_BYTES_MAX, "it has {INPUT_BYTES_MAX} bytes or more");
+        source.take(bytes_max).read_to_end(&mut bytes)?;
+        ensure!((bytes.len() as u64) < bytes_max, "it has {bytes_max} bytes or more");
         decode(&bytes).context("it is not Unicode text; save it as UTF-8")
     };
     read().with_context(|| format!("cannot read {}", path.display()))

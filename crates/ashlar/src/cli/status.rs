@@ -178,7 +178,12 @@ fn job(job: &JobInfo) -> String {
         (.., Some(seconds)) => format!(", about {}", span(seconds)),
         _ => String::new(),
     };
-    format!("{}: {} left{state}", job.work, bytes(job.left_bytes))
+    let left = match job.left_bytes {
+        // A restore in place copies nothing.
+        0 if job.work == "restore" => format!("{} objects", job.left),
+        size => bytes(size),
+    };
+    format!("{}: {left} left{state}", job.work)
 }
 
 /// One line about a scheduled removal.

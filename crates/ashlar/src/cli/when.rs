@@ -26,13 +26,22 @@ pub(super) fn parse(host: &Host, text: &str) -> Result<String> {
 
 /// Returns a time in RFC 3339 after showing how it was read.
 pub(super) fn parse_only_time(host: &Host, text: &str) -> Result<String> {
+    Ok(parse_timestamp(host, text)?.to_string())
+}
+
+/// The same in milliseconds since 1970, or 0 for an earlier time.
+pub(super) fn parse_ms(host: &Host, text: &str) -> Result<u64> {
+    Ok(parse_timestamp(host, text)?.as_millisecond().try_into().unwrap_or(0))
+}
+
+fn parse_timestamp(host: &Host, text: &str) -> Result<Timestamp> {
     let text = time_text::clean(text);
     let time =
         parse_time(&text, &local_now(host.clock.wall_ms())).map_err(|error| match error {
             TimeError::Unrecognized => anyhow!("{text:?} is not a time; {EXAMPLES}"),
             _ => anyhow!("{text:?} {error}"),
         })?;
-    Ok(announce(&text, time).to_string())
+    Ok(announce(&text, time))
 }
 
 /// Reads an expiry: a duration counts forwards, and a date alone is in UTC. Shows how a local time was read.

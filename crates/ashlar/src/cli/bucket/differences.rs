@@ -3,7 +3,7 @@
 use crate::cli::output::format::{bytes, printable};
 use anyhow::Result;
 use ashlar_api::ApiError;
-use ashlar_api::history::Differences;
+use ashlar_api::history::{Differences, RestoreReport};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use std::io::Write as _;
@@ -27,13 +27,14 @@ pub(super) struct Totals {
     pub(super) bytes: u64,
 }
 
-/// Prints a line for each key, with one of `words` for added, changed and removed, or as JSON.
+/// Prints a line for each key, with one of `words` for added, changed and removed, or as JSON. Returns the report of a dry run.
 pub(super) async fn print(
     page: impl AsyncFn(Option<String>) -> Result<Differences, ApiError>,
     words: [&str; 3],
     json: bool,
-) -> Result<Totals> {
-    let (mut totals, mut cursor) = (Totals::default(), None);
+    totals: &mut Totals,
+) -> Result<Option<RestoreReport>> {
+    let (mut report, mut cursor) = (None, None);
     loop {
         let found = page(cursor).await?;
         let mut out = std::io::stdout().lock();
@@ -56,9 +57,9 @@ pub(super) async fn print(
                 )?,
             }
         }
-        cursor = found.cursor;
+        (report, cursor) = (report.or(found.report), found.cursor);
         if cursor.is_none() {
-            return Ok(totals);
+            return Ok(report);
         }
     }
 }

@@ -1,14 +1,17 @@
 //! `ashlar bucket history`.
 
-use crate::cli::output::format::{as_json, bytes, printable};
+use super::purge::{self, PurgeArgs};
+use crate::cli::output::format::{as_json, bytes};
 use crate::cli::when;
 use anyhow::Result;
 use ashlar_api::ApiClient;
 use ashlar_api::buckets::SelectBucket;
-use ashlar_api::history::{GET_HISTORY, HistoryInfo, PURGE, Purge, SET_WINDOW, SetWindow};
-use clap::Args;
+use ashlar_api::history::{GET_HISTORY, HistoryInfo, SET_WINDOW, SetWindow};
+use ashlar_host::Host;
+use clap::{ArgGroup, Args};
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("change").multiple(true))]
 pub(super) struct HistoryArgs {
     /// Bucket name.
     bucket: String,
@@ -16,36 +19,19 @@ pub(super) struct HistoryArgs {
     #[arg(long, value_parser = when::parse_seconds, value_name = "DURATION", group = "change")]
     keep: Option<u64>,
     /// Stop keeping them. Snapshots stay.
-    #[arg(long, group = "change")]
+    #[arg(long, group = "change", conflicts_with = "keep")]
     off: bool,
-    /// Erase the overwritten and deleted versions of one key, also from snapshots.
-    #[arg(long, value_name = "KEY", group = "change")]
-    purge: Option<String>,
-    /// Allow a shorter window, which erases the history outside it.
+    #[command(flatten)]
+    erase: PurgeArgs,
+    /// Allow a shorter window, which erases the history outside it, or purge without asking.
     #[arg(long, requires = "change")]
     accept: bool,
 }
 
-pub(super) async fn run(api: &ApiClient, args: HistoryArgs, json: bool) -> Result<()> {
-    let HistoryArgs { bucket, keep, off, purge, accept } = args;
-    if let Some(key) = purge {
-        let mut request = Purge::default();
-        (request.bucket, request.key) = (bucket, key);
-        let purged = api.call(&PURGE, &request).await?;
-        match json {
-            true => print!("{}", as_json(&purged)?),
-            false => println!(
-                "Erased {} removed versions of {}.",
-                purged.versions,
-                printable(&request.key)
-            ),
-        }
-        if purged.has_versions && !json {
-            println!(
-                "The key still has versions in the bucket. To erase those too, delete each by its version id, and purge again."
-            );
-        }
-        return Ok(());
+pub(super) async fn run(host: &Host, api: &ApiClient, args: HistoryArgs, json: bool) -> Result<()> {
+    let HistoryArgs { bucket, keep, off, erase, accept } = args;
+    if let Some(request) = erase.into_request(host, &bucket)? {
+        return purge::run(api, request, accept, json).await;
     }
     let info = if keep.is_some() || off {
         let mut request = SetWindow::default();

@@ -1,6 +1,6 @@
 //! `ashlar bucket snapshot`.
 
-use super::differences::{self, KeyArgs};
+use super::differences::{self, KeyArgs, Totals};
 use super::history;
 use crate::cli::output::format::{as_json, table};
 use crate::cli::when;
@@ -18,7 +18,13 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 pub(super) enum SnapshotVerb {
     /// Take a snapshot. It copies no data, and S3 clients read it as the bucket BUCKET--at--NAME.
-    Create(NameArgs),
+    Create {
+        #[command(flatten)]
+        snapshot: NameArgs,
+        /// Keep the state at this time in the window, such as "2h ago", instead of the present.
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
+    },
     /// List the snapshots of a bucket.
     Ls {
         /// Bucket name.
@@ -89,8 +95,10 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<()> {
     let output = match verb {
-        SnapshotVerb::Create(args) => {
-            let snapshot = api.call(&CREATE_SNAPSHOT, &select(args)).await?;
+        SnapshotVerb::Create { snapshot, at } => {
+            let mut request = select(snapshot);
+            request.at = at.map(|text| when::parse_only_time(host, &text)).transpose()?;
+            let snapshot = api.call(&CREATE_SNAPSHOT, &request).await?;
             if json { as_json(&snapshot)? } else { created(&snapshot) }
         }
         SnapshotVerb::Ls { bucket } => {
@@ -128,13 +136,17 @@ fn created(SnapshotInfo { name, s3_bucket, .. }: &SnapshotInfo) -> String {
 }
 
 fn listing(snapshots: Vec<SnapshotInfo>) -> String {
+    let mut heads = vec!["NAME", "TAKEN", "ORIGIN", "EXPIRES", "S3 BUCKET"];
+    heads.extend(snapshots.iter().any(|one| one.pinned_ms.is_some()).then_some("PINNED TIME"));
     let rows = snapshots.into_iter().map(|one| {
         let expires = one.expires_ms.map(when::show);
         let [expires, bucket] =
             [expires, one.s3_bucket].map(|text| text.unwrap_or_else(|| "-".to_owned()));
-        vec![one.name, when::show(one.created_ms), one.origin, expires, bucket]
+        let mut row = vec![one.name, when::show(one.created_ms), one.origin, expires, bucket];
+        row.extend(one.pinned_ms.map(when::show));
+        row
     });
-    table(&["NAME", "TAKEN", "ORIGIN", "EXPIRES", "S3 BUCKET"], rows)
+    table(&heads, rows)
 }
 
 async fn diff(host: &Host, api: &ApiClient, args: DiffArgs, json: bool) -> Result<String> {
@@ -148,8 +160,9 @@ async fn diff(host: &Host, api: &ApiClient, args: DiffArgs, json: bool) -> Resul
         request.cursor = cursor;
         api.call(&DIFF, &request).await
     };
-    let [added, changed, removed] =
-        differences::print(page, ["added", "changed", "removed"], json).await?.keys;
+    let mut totals = Totals::default();
+    differences::print(page, ["added", "changed", "removed"], json, &mut totals).await?;
+    let [added, changed, removed] = totals.keys;
     Ok(if json {
         String::new()
     } else {

@@ -1,0 +1,193 @@
+//! `ashlar bucket log`. The changes arrive by key, so it keeps a bounded number of them and sorts those by time.
+
+use super::differences::KeyArgs;
+use crate::cli::output::format::{bytes, printable, table};
+use crate::cli::{prompt, when};
+use anyhow::Result;
+use ashlar_api::ApiClient;
+use ashlar_api::buckets::SelectBucket;
+use ashlar_api::history::{GET_HISTORY, LOG, LogEntry, ReadLog};
+use ashlar_host::Host;
+use clap::Args;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+
+const LIMIT_DEFAULT: u32 = 10_000;
+/// A key's further changes are the first to be left out, so that one key cannot hide the others.
+const FAIR_SHARE: usize = 10;
+
+#[derive(Debug, Args)]
+pub(super) struct LogArgs {
+    /// Bucket name.
+    bucket: String,
+    /// A key. It is a prefix if it ends with a slash, or if there is no such key. Omit for all keys and the bucket's settings.
+    #[arg(value_name = "KEY_OR_PREFIX", conflicts_with_all = ["prefix", "key"])]
+    place: Option<String>,
+    #[command(flatten)]
+    keys: KeyArgs,
+    /// Only changes at or after this time, such as "2h ago".
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only changes at or before this time.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Show at most this many changes: the latest, or with --since the earliest.
+    #[arg(long, value_name = "COUNT", default_value_t = LIMIT_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    limit: u32,
+}
+
+pub(super) async fn run(host: &Host, api: &ApiClient, args: LogArgs, json: bool) -> Result<()> {
+    let time = |text: Option<String>| text.map(|text| when::parse_ms(host, &text)).transpose();
+    let times = (time(args.since)?, time(args.until)?);
+    let mut request = ReadLog::default();
+    (request.bucket, request.prefix, request.key) = (args.bucket, args.keys.prefix, args.keys.key);
+    if let Some(place) = args.place.filter(|place| !place.is_empty()) {
+        select(api, &mut request, place).await?;
+    }
+    (request.since_ms, request.until_ms) = times;
+    if api.call(&GET_HISTORY, &SelectBucket { bucket: request.bucket.clone() }).await?.keep_seconds
+        == 0
+    {
+        prompt::tell(
+            "note: the bucket has no history window, so the log has only what exists now or in a snapshot",
+        );
+    }
+    let keeps_earliest = request.since_ms.is_some();
+    request.per_key = (!keeps_earliest).then_some(u64::from(args.limit.max(LIMIT_DEFAULT)));
+    let mut picker = Picker { limit: args.limit as usize, keeps_earliest, ..Picker::default() };
+    read(api, request, &mut picker).await?;
+    let (seen, entries) = (picker.seen, picker.finish());
+    let omitted = seen - entries.len();
+    print(entries, json)?;
+    if omitted > 0 {
+        prompt::tell(&format!(
+            "note: {omitted} more changes are not shown; use --since, --until, --limit or a key"
+        ));
+    }
+    Ok(())
+}
+
+async fn select(api: &ApiClient, request: &mut ReadLog, place: String) -> Result<()> {
+    let is_folder = place.ends_with('/');
+    request.key = Some(place);
+    if is_folder || api.call(&LOG, &*request).await?.changes.is_empty() {
+        request.prefix = request.key.take();
+    }
+    Ok(())
+}
+
+async fn read(api: &ApiClient, mut request: ReadLog, picker: &mut Picker) -> Result<()> {
+    let is_whole_bucket = request.prefix.is_none() && request.key.is_none();
+    loop {
+        let page = api.call(&LOG, &request).await?;
+        for entry in page.settings.into_iter().filter(|_| is_whole_bucket).chain(page.changes) {
+            picker.push(entry);
+        }
+        for key in page.truncated_keys {
+            prompt::tell(&format!(
+                "note: the older versions of {key:?} were skipped; --since shows them"
+            ));
+        }
+        request.cursor = page.cursor;
+        if request.cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn print(entries: Vec<LogEntry>, json: bool) -> Result<()> {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    if json {
+        for entry in entries {
+            writeln!(out, "{}", serde_json::to_string(&entry)?)?;
+        }
+    } else {
+        let heads = ["TIME", "BEFORE", "CHANGE", "SIZE", "BY", "KEY OR SETTING"];
+        out.write_all(table(&heads, entries.into_iter().map(row)).as_bytes())?;
+    }
+    Ok(out.flush()?)
+}
+
+fn row(entry: LogEntry) -> Vec<String> {
+    let change = match (&entry.setting, &entry.attribute) {
+        (Some(_), _) => format!("setting-{}", entry.action),
+        (None, Some(attribute)) => format!("{}-{attribute}", entry.action),
+        (None, None) => entry.action,
+    };
+    let [size, principal, name] =
+        [entry.size.map(bytes), entry.principal, entry.key.or(entry.setting)]
+            .map(|text| printable(text.as_deref().unwrap_or("-")));
+    vec![entry.time, entry.before, change, size, principal, name]
+}
+
+/// Changes by time, then by key, and then from the oldest version on.
+type Sorted = BTreeMap<(u64, usize, Reverse<usize>), LogEntry>;
+
+/// Keeps the latest or the earliest `limit` changes.
+#[derive(Default)]
+struct Picker {
+    limit: usize,
+    keeps_earliest: bool,
+    seen: usize,
+    key: Option<String>,
+    key_number: usize,
+    /// The share of `key`.
+    current: Sorted,
+    /// The shares of earlier keys.
+    shares: Sorted,
+    surplus: Sorted,
+}
+
+impl Picker {
+    fn push(&mut self, entry: LogEntry) {
+        if entry.key.is_none() || entry.key != self.key {
+            self.shares.extend(std::mem::take(&mut self.current));
+            (self.key, self.key_number) = (entry.key.clone(), self.key_number + 1);
+        }
+        self.seen += 1;
+        self.current.insert((entry.time_ms, self.key_number, Reverse(self.seen)), entry);
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let pop = if self.keeps_earliest { Sorted::pop_last } else { Sorted::pop_first };
+        if self.current.len() > FAIR_SHARE {
+            self.surplus.extend(pop(&mut self.current));
+        }
+        while self.shares.len() + self.surplus.len() > self.limit {
+            pop(if self.surplus.is_empty() { &mut self.shares } else { &mut self.surplus });
+        }
+    }
+
+    fn finish(mut self) -> Vec<LogEntry> {
+        self.shares.append(&mut self.current);
+        self.trim();
+        self.shares.append(&mut self.surplus);
+        self.shares.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_key_hides_no_other_and_needs_bounded_memory() {
+        for (keeps_earliest, busy) in [(true, 2..20_u64), (false, 982..1000)] {
+            let mut picker = Picker { limit: 20, keeps_earliest, ..Picker::default() };
+            let flood = (2..1000).rev().map(|time_ms| ("b", time_ms));
+            for (key, time_ms) in [("a", 1000)].into_iter().chain(flood).chain([("c", 1)]) {
+                let mut entry = LogEntry::default();
+                (entry.key, entry.time_ms) = (Some(key.to_owned()), time_ms);
+                picker.push(entry);
+                assert!(
+                    picker.current.len() + picker.shares.len() + picker.surplus.len()
+                        <= 20 + FAIR_SHARE
+                );
+            }
+            let times: Vec<u64> = picker.finish().iter().map(|entry| entry.time_ms).collect();
+            assert_eq!(times, [vec![1], busy.collect(), vec![1000]].concat());
+        }
+    }
+}
