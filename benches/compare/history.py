@@ -1,4 +1,4 @@
-"""Measure what a bucket's history costs PUT and LIST, and how long a snapshot takes.
+"""Measure what a bucket's history costs PUT and LIST, and how long a snapshot and a restore take.
 
 `rates` compares new clusters in alternating order. `buckets` alternates between two buckets of one cluster: its samples are closer in time,
 but both buckets share the cost of compaction.
@@ -145,26 +145,57 @@ def snapshot_table(arguments: argparse.Namespace, program: Path, load: Path) -> 
     return pages.table(rows + [[f"{count:,}", harness.spread(ours), ratio(ours, times[min(times)])] for count, ours in times.items()])
 
 
+def restore_seconds(bench: Bench, size: int, count: int) -> float:
+    """Delete the objects of one size, and time the command that brings them back."""
+    restore = "restore", BUCKET, f"--prefix=size{size}-"
+    bucket_command(bench, *restore, "--at=empty")
+    machine.flush(bench.server.directory)
+    started = time.monotonic()
+    written = json.loads(bucket_command(bench, *restore, "--at=full"))["written"]
+    if written != count:
+        raise bench.server.failure(0, f"the restore wrote {written} objects instead of {count}")
+    return time.monotonic() - started
+
+
+def restore_table(arguments: argparse.Namespace, program: Path, load: Path) -> str:
+    count = arguments.restore_objects
+    times: dict[int, list[float]] = {0: [], arguments.restore_bytes: []}
+    with cluster(arguments, program, load) as bench:
+        rate(bench, *PUT.arguments(), f"--seconds={WARM_UP_SECONDS}")
+        bucket_command(bench, "snapshot", "create", BUCKET, "empty")
+        for size in times:
+            log(f"writing {count:,} objects of {size:,} bytes")
+            rate(bench, "put", f"--size={size}", f"--prefix=size{size}-", "--concurrency=32", f"--count={count}")
+        bucket_command(bench, "snapshot", "create", BUCKET, "full")
+        for number in range(arguments.rounds):
+            for size in sorted(times, reverse=number % 2 == 1):
+                times[size].append(restore_seconds(bench, size, count))
+    rows = [["Bytes per object", f"Restore of {count:,} objects, s", "Relative to empty objects"]]
+    return pages.table(rows + [[f"{size:,}", harness.spread(ours), ratio(ours, times[0])] for size, ours in times.items()])
+
+
 def ratio(values: list[float], baseline: list[float]) -> str:
     return harness.spread([one / base for one, base in zip(values, baseline, strict=True)])
 
 
-MEASURES = {"rates": rates_table, "buckets": buckets_table, "snapshot": snapshot_table}
+MEASURES = {"rates": rates_table, "buckets": buckets_table, "snapshot": snapshot_table, "restore": restore_table}
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--measures", nargs="+", choices=MEASURES, default=list(MEASURES))
+    add("--measures", nargs="+", choices=MEASURES, default=["rates", "buckets", "snapshot"])
     add("--topology", choices=["one", "six"], default="one")
     add("--rounds", type=int, default=6)
     add("--keys", type=int, default=20_000, help="keys that a PUT sample writes, and that LIST pages through (default: %(default)s)")
     add("--seconds", type=float, default=3, help="length of a LIST sample (default: %(default)s)")
     add("--objects", type=int, nargs="+", default=[10**5, 10**6], metavar="N", help="bucket sizes for snapshots (default: %(default)s)")
+    add("--restore-objects", type=int, default=10**5, metavar="N", help="objects of each size that are restored (default: %(default)s)")
+    add("--restore-bytes", type=int, default=1 << 20, metavar="N", help="the size that is compared with empty objects (default: %(default)s)")
     harness.add_options(parser, "ashlar", "ashlar-load")
     arguments = parser.parse_args()
-    if min(*arguments.objects, arguments.rounds, arguments.keys, arguments.seconds) <= 0:
-        parser.error("--objects, --rounds, --keys and --seconds must be positive")
+    if min(*arguments.objects, arguments.rounds, arguments.keys, arguments.seconds, arguments.restore_objects, arguments.restore_bytes) <= 0:
+        parser.error("counts, sizes and times must be positive")
     return arguments
 
 

@@ -49,10 +49,11 @@ class Tenant:
         self.s3.create_bucket(**self.where, **options)
         return self
 
-    def run(self, *words, stdout=subprocess.PIPE, **environment):
+    def run(self, *words, input=None, stdin=None, stdout=subprocess.PIPE, stderr=subprocess.PIPE, **environment):
         environment |= {"ASHLAR_ACCESS_KEY": self.keys[0], "ASHLAR_SECRET_KEY": self.keys[1]}
         command = [launcher.ASHLAR, *words, "--endpoint", f"http://{self.node.admin}"]
-        return subprocess.run(command, env=launcher.ENV | environment, stdout=stdout, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS, check=False)
+        streams = {"input": input, "stdin": stdin, "stdout": stdout, "stderr": stderr}
+        return subprocess.run(command, env=launcher.ENV | environment, **streams, text=True, timeout=TIMEOUT_SECONDS, check=False)
 
     def command(self, *words, fails=None, **environment):
         """The output of a command that succeeds, or else of one whose error contains `fails`."""

@@ -415,7 +415,8 @@ def a_purge_erases_one_key_from_every_past_state(site):
     moment = compact(instant())
     owner.put({"k": b"now", "k2": b"now"})
     equal(owner.held(), (3, 6))
-    equal([owner.ask("history", "--purge=k")["versions"] for _ in range(2)], [2, 0])
+    equal(owner.ask("history", "--purge=k")["versions"], 2)
+    owner.ask("history", "--purge=k", fails="nothing to erase")
     equal([owner.state("good"), owner.state(moment)], [{"k2": b"22"}] * 2)
     equal((owner.held(), owner.state()), ((1, 2), {"k": b"now", "k2": b"now"}))
 
@@ -471,6 +472,7 @@ def a_restore_skips_what_clients_change_and_can_be_cancelled(site):
         cancelled = owner.ask("restore", "--at=good", "--no-wait")
         assert "paused" in owner.ask("restore", "--status")["error"]
         owner.ask("restore", "--at=good", "--no-wait", fails="is running")
+        owner.ask("history", "--purge-prefix=over", fails="is running")
         for name in "good", cancelled["undo"]:
             owner.ask("snapshot rm", name, fails="is running")
         equal(owner.ask("restore", "--cancel")["state"], "cancelled")
@@ -508,13 +510,16 @@ def a_restore_preserves_every_kind_of_object(site):
         secret = secret | {f"CopySource{name}": value for name, value in secret.items()}
         owner.s3.copy_object(**place, **secret, CopySource=place, MetadataDirective="REPLACE", TaggingDirective="REPLACE", Tagging="a=bad")
     assert_described(owner, wanted, "good")
+    target = Owner(owner.node, owner.keys).with_bucket()
+    owner.restore("good", f"--to={target.bucket}")
+    assert_described(target, wanted)
     equal(owner.restore("good")["written"], len(wanted))
     assert_described(owner, wanted)
     for at, (key, secret) in itertools.product([None, "good"], [("plain-parts", {}), ("customer-parts", CUSTOMER)]):
         equal(owner.read(key, at, PartNumber=2, **secret), b"end")
         equal(owner.read(key, at, Range="bytes=-5", **secret), PART[-2:] + b"end")
     equal(owner.changes("snapshot diff", "good"), {})
-    equal(owner.s3.list_multipart_uploads(**owner.where).get("Uploads"), None)
+    equal(owner.s3.list_multipart_uploads(**target.where).get("Uploads"), None)
 
 
 @check
@@ -599,13 +604,13 @@ def a_command_ends_quietly_if_nobody_reads_its_output(site):
 
 
 @check
-def a_restore_waits_for_room_in_the_quota(site):
+def a_copy_waits_for_room_in_the_quota(site):
     owner = site.owner({"k": PART[:20_000]})
     owner.ask("snapshot create", "good")
     owner.delete("k")
     set_quota = partial(Tenant(owner.node).command, "bucket", "quota", owner.bucket)
     set_quota("30000")
-    owner.ask("restore", "--at=good", "--no-wait")
+    owner.ask("restore", "--at=good", f"--to={owner.bucket}", "--no-wait")
     info = wait("the reason", lambda: ((info := owner.ask("restore", "--status"))["error"] or info["failed"]) and info)
     assert info["state"] == "running" and "quota" in info["error"], info
     set_quota("40000")

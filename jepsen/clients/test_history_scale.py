@@ -1,6 +1,7 @@
-"""A large restore across a crash, snapshots of a Delta Lake table, and the end of a window. Run: test_history_scale.py BINARY [WORD]
+"""Large restores and purges, snapshots of a Delta Lake table, and the end of a window. Run: test_history_scale.py BINARY [WORD]
 
-HISTORY_OBJECTS sets the number of objects to restore.
+HISTORY_OBJECTS sets the number of small objects to restore, HISTORY_LARGE_OBJECTS that of objects of 1 MiB, and HISTORY_MARKERS
+that of delete markers on one key.
 """
 
 import json
@@ -22,6 +23,8 @@ from suite import check, content, equal, refused
 from tenants import Tenant, started
 
 OBJECTS = int(os.environ.get("HISTORY_OBJECTS", "100000"))
+LARGE_OBJECTS = int(os.environ.get("HISTORY_LARGE_OBJECTS", "1000"))
+MARKERS = int(os.environ.get("HISTORY_MARKERS", "1000000"))
 CLIENTS = 32
 RESTORE_SECONDS_MAX = TIMEOUT_SECONDS + OBJECTS / 100
 SNAPSHOTS = 30
@@ -57,15 +60,15 @@ def body_of(number):
     return content(key_of(number), 300_000 if number % 1000 == 1 else 20_000 if number % 50 == 2 else number % 700)
 
 
-def for_each_object(what, action):
+def for_each_object(what, action, count=OBJECTS):
     def work(first):
-        for number in range(first, OBJECTS, CLIENTS):
+        for number in range(first, count, CLIENTS):
             action(number)
 
     began = time.monotonic()
     with ThreadPoolExecutor(CLIENTS) as pool:
         list(pool.map(work, range(CLIENTS)))
-    print(f"{what} {OBJECTS} objects in {time.monotonic() - began:.1f} s")
+    print(f"{what} {count} objects in {time.monotonic() - began:.1f} s")
 
 
 def versions(tenant):
@@ -129,6 +132,70 @@ def one_command_restores_every_object_across_a_crash(new_node):
     for_each_object("verified", lambda number: equal(bytes(obstore.get(objects, key_of(number)).bytes()), body_of(number), key_of(number)))
     # The keys that were visited again after the crash have no second version.
     equal([one["Key"] for one in versions(owner)], list(map(key_of, range(OBJECTS))))
+
+
+def long_command(owner, verb, *words, **options):
+    """Runs `ashlar bucket VERB BUCKET WORDS --json`, and prints how long it took."""
+    command = [launcher.ASHLAR, "bucket", verb, owner.bucket, *words, "--json", f"--endpoint=http://{owner.node.admin}"]
+    keys, began = {"ASHLAR_ACCESS_KEY": owner.keys[0], "ASHLAR_SECRET_KEY": owner.keys[1]}, time.monotonic()
+    seconds = TIMEOUT_SECONDS + max(OBJECTS, LARGE_OBJECTS, MARKERS / 10) / 100
+    output = subprocess.check_output(command, env=launcher.ENV | keys, text=True, timeout=seconds, **options)
+    print(f"{verb} {' '.join(words)} took {time.monotonic() - began:.1f} s")
+    return output
+
+
+def emptied(node, count, body):
+    """A bucket whose objects exist only in the snapshot `full`."""
+    owner = Tenant(node).with_bucket()
+    owner.command("bucket", "snapshot", "create", owner.bucket, "empty")
+    objects = store(owner)
+    for_each_object(f"wrote {len(body)} bytes to each of", lambda number: obstore.put(objects, key_of(number), body), count)
+    owner.command("bucket", "snapshot", "create", owner.bucket, "full")
+    equal(json.loads(long_command(owner, "restore", "--at=empty"))["deleted"], count)
+    return owner
+
+
+@check
+def a_restore_of_large_objects_stores_no_bytes(new_node):
+    node = started(new_node())
+    for body in b"", content("large", 1 << 20):
+        owner = emptied(node, LARGE_OBJECTS, body)
+        owner.command("bucket", "quota", owner.bucket, "1")
+        equal(json.loads(long_command(owner, "restore", "--at=full"))["written"], LARGE_OBJECTS)
+        equal(sum(one["bytes"] for one in json.loads(owner.command("bucket", "ls", "--json"))), LARGE_OBJECTS * len(body))
+        equal(owner.s3.get_object(**owner.where, Key=key_of(LARGE_OBJECTS - 1))["Body"].read(), body)
+
+
+@check
+def a_long_list_is_restored_across_a_crash_and_purged_in_pages(new_node):
+    node = started(new_node())
+    owner = emptied(node, OBJECTS, b"x")
+    listed = owner.command("find", owner.bucket, "--at=full")
+    with ThreadPoolExecutor(1) as pool:
+        restore = pool.submit(long_command, owner, "restore", "--at=full", "--keys=-", input=listed)
+        wait("a third of the keys", lambda: restore.done() or has_object(owner, OBJECTS // 3), RESTORE_SECONDS_MAX)
+        node.kill()
+        started(node)
+        equal(json.loads(restore.result())["written"], OBJECTS)
+    equal(json.loads(long_command(owner, "history", "--purge-prefix=0", "--accept"))["versions"], OBJECTS)
+    equal([owner.command("find", owner.bucket, *words) for words in ([], ["--at=full"])], [listed, ""])
+
+
+@check
+def a_million_delete_markers_hold_up_no_other_key(new_node):
+    owner, keys = Tenant(started(new_node())).with_bucket(), ["a", "b", "c"]
+    owner.s3.put_bucket_versioning(**owner.where, VersioningConfiguration={"Status": "Enabled"})
+    owner.write(*keys)
+    owner.command("bucket", "history", owner.bucket, "--keep=7d")
+    owner.command("bucket", "snapshot", "create", owner.bucket, "good")
+    for batch in [keys] + [["b"] * 1000] * (MARKERS // 1000):
+        equal(owner.s3.delete_objects(**owner.where, Delete={"Objects": [{"Key": key} for key in batch], "Quiet": True}).get("Errors"), None)
+    changes = map(json.loads, long_command(owner, "log").splitlines())
+    equal({one["key"] for one in changes if one["action"] == "delete-marker"}, set(keys))
+    equal(json.loads(long_command(owner, "restore", "--at=good"))["written"], len(keys))
+    for bucket in owner.bucket, f"{owner.bucket}--at--good":
+        equal([one["Key"] for one in owner.s3.list_objects_v2(Bucket=bucket)["Contents"]], keys)
+        equal(owner.s3.get_object(Bucket=bucket, Key="b")["Body"].read(), b"")
 
 
 class Table:

@@ -136,6 +136,7 @@ const CLUSTER: &[Suite] = &[
     script("disks", 100, Load(30)),
     script("encryption", 50, Load(50)),
     script("history", 60, Load(30)),
+    script("undo", 60, Load(30)),
     script("inventory", 30, Load(40)),
     script("lifecycle", 40, Load(20)),
     script("manual", 200, Load(90)),
