@@ -33,7 +33,7 @@ pub struct RestorePlan {
     pub destination: Option<Destination>,
     /// The caller's ARN.
     pub principal: String,
-    /// Whether [`restore_with_settings`] also restores the bucket's settings. A copy never does.
+    /// Whether [`restore_with_settings`] also restores the bucket's settings. It is true by default; a copy ignores it.
     pub settings: bool,
     /// The undo snapshot of an earlier restore, to use instead of a new one. Keys that changed after it are skipped.
     pub undo: Option<Snapshot>,
@@ -67,7 +67,7 @@ impl RestorePlan {
             selection,
             destination: None,
             principal,
-            settings: false,
+            settings: true,
             undo: None,
             may_remove_snapshots: true,
         }
