@@ -4,6 +4,7 @@ import { except, get, me, post } from "./api.js";
 import { h, icon } from "./dom.js";
 import { date, items } from "./format.js";
 import { ask, checkbox, choice, confirm, copyable, editor, field, show } from "./forms.js";
+import { s3Endpoint } from "./s3.js";
 import {
   actions,
   badge,
@@ -193,6 +194,9 @@ export function showSecret(title, { access_key, secret_key, missing_buckets = []
     notice("Copy the secret key now. It cannot be shown again.", "warn"),
     copyable("Access key", access_key),
     copyable("Secret key", secret_key),
+    me.s3
+      ? [copyable("S3 endpoint", s3Endpoint()), copyable("Region", me.s3.region)]
+      : h("p.muted", "This node does not serve S3. Use the address of a gateway node as the endpoint."),
     missing_buckets.length > 0 && h("p.muted", `These buckets do not exist yet: ${missing_buckets.join(", ")}.`),
   ]);
 }

@@ -1,12 +1,19 @@
 // The list of buckets, and the heading of a bucket's pages.
 
-import { allOf, except, get, me, textOf } from "./api.js";
+import { allOf, except, get, me, post, textOf } from "./api.js";
 import { fill, h, icon } from "./dom.js";
-import { NONE, bytes, date } from "./format.js";
-import { ask, checkbox, field } from "./forms.js";
+import { NONE, bytes, count, date } from "./format.js";
+import { ask, checkbox, choice, field } from "./forms.js";
 import { publicBadge } from "./public.js";
 import { s3Xml, xml } from "./s3.js";
-import { actions, badge, button, createButton, empty, heading, link, region, table } from "./ui.js";
+import { actions, badge, button, createButton, empty, heading, link, region, table, toast } from "./ui.js";
+
+const WINDOWS = [
+  ["", "Off"],
+  [86400, "Keep for 1 day"],
+  [7 * 86400, "Keep for 7 days"],
+  [30 * 86400, "Keep for 30 days"],
+];
 
 export function bucketsPage() {
   return [
@@ -51,7 +58,7 @@ function bucketList([listing, usage]) {
   }));
   if (!buckets.length)
     return h(".card", empty("bucket", "No buckets yet", "Create a bucket to start storing objects."));
-  const heads = ["Name", ...(usage.size ? ["Objects", "Size", "Versioning"] : []), "Created", ""];
+  const heads = ["Name", ...(usage.size ? ["Objects", "Size", "History", "Versioning"] : []), "Created", ""];
   const row = ({ name, created, visibility }) => [
     [h("a.name", { href: link("buckets/objects", { bucket: name }) }, icon("bucket"), name), visibility],
     ...(usage.size ? usageCells(usage.get(name)) : []),
@@ -72,9 +79,17 @@ function bucketList([listing, usage]) {
 }
 
 function usageCells(usage) {
-  if (!usage) return [NONE, NONE, NONE];
-  const size = [bytes(usage.bytes), usage.quota_bytes !== null && h("small", ` of ${bytes(usage.quota_bytes)}`)];
-  return [usage.objects.toLocaleString(), size, badge(usage.versions, usage.versions === "on" ? "good" : "plain")];
+  if (!usage) return [NONE, NONE, NONE, NONE];
+  const { history_versions, history_bytes, quota_bytes, versions } = usage;
+  // The totals and the history are not counted at the same instant.
+  const objects = Math.max(0, usage.objects - history_versions);
+  const size = Math.max(0, usage.bytes - history_bytes);
+  return [
+    [objects.toLocaleString(), versions !== "off" && h("small", " with versions")],
+    [bytes(size), quota_bytes !== null && h("small", ` of ${bytes(quota_bytes)}`)],
+    history_versions ? [bytes(history_bytes), h("small", ` in ${count(history_versions, "version")}`)] : NONE,
+    badge(versions, versions === "on" ? "good" : "plain"),
+  ];
 }
 
 function openByName() {
@@ -88,10 +103,12 @@ function openByName() {
 function create() {
   const content = [
     field("Name", "bucket", { required: true, hint: "3 to 63 lowercase letters, digits, hyphens and dots." }),
+    choice("History", "keep", WINDOWS),
+    h("small", "A history lets you undo overwrites and deletions. What it keeps counts towards usage and quotas."),
     checkbox("Keep previous versions of objects", "versioning"),
     checkbox("Enable object lock (versioning then stays on permanently)", "lock"),
   ];
-  const submit = async ({ bucket, versioning, lock }) => {
+  const submit = async ({ bucket, keep, versioning, lock }) => {
     // CreateBucket succeeds on an existing bucket of the same owner, whose versioning must not change.
     if (
       await s3Xml("HEAD", { bucket }).then(
@@ -102,6 +119,10 @@ function create() {
       throw new Error("This bucket already exists.");
     await s3Xml("PUT", { bucket }, null, lock && { "x-amz-bucket-object-lock-enabled": "true" });
     if (versioning && !lock) await setVersioning(bucket, "Enabled");
+    if (keep)
+      await post("/buckets/history", { bucket, keep_seconds: Number(keep) }).catch((error) =>
+        toast(`The bucket was created, but turning on its history failed: ${error.message}`, "bad"),
+      );
     location.hash = link("buckets/objects", { bucket });
   };
   ask({ title: "Create a bucket", content, verb: "Create", submit });

@@ -1,12 +1,12 @@
 // One object: preview, properties, versions and share links. Content is shown only as text or in a media element.
 
-import { except, json, me } from "./api.js";
+import { except, json } from "./api.js";
 import { lockCard, tagCard } from "./attributes.js";
 import { h, icon } from "./dom.js";
 import { NONE, bytes, date } from "./format.js";
 import { ask, choice, copyable, field, show } from "./forms.js";
 import { confirmRestore, pastName } from "./restore.js";
-import { list, s3, s3Url, s3Xml } from "./s3.js";
+import { list, s3, s3Endpoint, s3Url, s3Xml } from "./s3.js";
 import { actions, badge, button, card, empty, facts, region, rowButton, table } from "./ui.js";
 
 const PREVIEW_BYTES = 64 * 1024;
@@ -59,7 +59,7 @@ export function showObject(object) {
 export function share({ bucket, key, versionId }) {
   if (key.split("/").some((part) => part === "." || part === ".."))
     throw new Error("Browsers cannot open a link to a key that contains “.” or “..” as a folder.");
-  const value = localStorage.endpoint ?? `${me.s3.scheme}://${location.hostname}:${me.s3.port}`;
+  const value = s3Endpoint();
   const content = [
     h("p", "Anyone with the link can download this object until the link expires or your key is disabled."),
     choice("Expires after", "seconds", LIFETIMES),

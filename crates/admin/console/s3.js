@@ -1,9 +1,12 @@
 // S3 requests, which the node signs with the session's key. The bucket and key travel as query parameters, because
 // browsers rewrite paths that contain "." or "..".
 
-import { allOf, parseXml, query, request, textOf } from "./api.js";
+import { allOf, me, parseXml, query, request, textOf } from "./api.js";
 
 const PARTS_MAX = 10_000;
+
+/** The address at which clients reach S3: the one last entered for a share link, or this node's. */
+export const s3Endpoint = () => localStorage.endpoint ?? `${me.s3.scheme}://${location.hostname}:${me.s3.port}`;
 
 /** `at` selects a past state of the bucket: a snapshot or a time. */
 export const s3Url = ({ at, ...parameters }) => `s3?${query({ ...parameters, "x-amz-ashlar-at": at })}`;

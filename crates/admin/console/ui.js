@@ -79,7 +79,7 @@ export function table(heads, rows) {
         rows.map((row) =>
           h(
             "tr",
-            row.map((cell) => h("td", cell)),
+            row.map((cell, index) => h("td", { "data-label": typeof heads[index] === "string" && heads[index] }, cell)),
           ),
         ),
       ),

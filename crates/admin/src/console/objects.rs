@@ -54,7 +54,8 @@ struct Share {
 
 impl LocalGateway {
     pub(super) fn describe(&self) -> Value {
-        json!({ "scheme": if self.is_tls { "https" } else { "http" }, "port": self.port })
+        let scheme = if self.is_tls { "https" } else { "http" };
+        json!({ "scheme": scheme, "port": self.port, "region": self.region })
     }
 
     /// Presigns a download. Permissions are checked when the link is used.
