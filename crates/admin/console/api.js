@@ -30,6 +30,9 @@ export async function json(method, url, body) {
 export const get = (path, parameters = {}) => json("GET", `api/v1${path}?${query(parameters)}`);
 export const post = (path, body = {}) => json("POST", `api/v1${path}`, body);
 
+/** The time on the node's clock, which the browser's may not match. */
+export const nodeTime = async () => (await json("GET", "session")).now_ms;
+
 /** Turns some HTTP statuses into null: `await get(…).catch(except(403))`. */
 export const except =
   (...statuses) =>

@@ -5,7 +5,8 @@ import { lockCard, tagCard } from "./attributes.js";
 import { h, icon } from "./dom.js";
 import { NONE, bytes, date } from "./format.js";
 import { ask, choice, copyable, field, show } from "./forms.js";
-import { confirmRestore, pastName } from "./restore.js";
+import { pastName } from "./past.js";
+import { confirmRestore } from "./restore.js";
 import { list, s3, s3Endpoint, s3Url, s3Xml } from "./s3.js";
 import { actions, badge, button, card, empty, facts, region, rowButton, table } from "./ui.js";
 

@@ -25,6 +25,12 @@ export function localTime(time, withSeconds = false) {
   return new Date(time - time.getTimezoneOffset() * 60_000).toISOString().slice(0, withSeconds ? 19 : 16);
 }
 
+/** A local time to the millisecond, in a form that the command line accepts in every locale. */
+export function instant(time) {
+  const value = new Date(time);
+  return `${localTime(value, true).replace("T", " ")}.${String(value.getMilliseconds()).padStart(3, "0")}`;
+}
+
 export function duration(seconds) {
   if (seconds < 120) return `${seconds} s`;
   if (seconds < 7200) return `${Math.ceil(seconds / 60)} min`;

@@ -1,12 +1,13 @@
 // The history of a bucket: its window, snapshots and schedule.
 
-import { get, post } from "./api.js";
+import { except, get, post } from "./api.js";
 import { bucketHeading } from "./buckets.js";
 import { h, icon } from "./dom.js";
-import { NONE, bytes, count, date, localTime, sentence } from "./format.js";
-import { ask, choice, confirm, field, show } from "./forms.js";
-import { confirmRestore, isRunning, restoreCard } from "./restore.js";
-import { actions, badge, button, card, empty, figure, link, region, rowButton, table } from "./ui.js";
+import { NONE, bytes, count, date, instant, sentence } from "./format.js";
+import { ask, choice, confirm, field } from "./forms.js";
+import { browsePast, timeField } from "./past.js";
+import { chooseRestore, confirmRestore, isRunning, restoreCard } from "./restore.js";
+import { actions, badge, button, card, figure, link, notice, region, rowButton, table } from "./ui.js";
 
 const DAY = 86400;
 const UNITS = [
@@ -17,50 +18,31 @@ const UNITS = [
 ];
 
 export function historyPage({ bucket }) {
-  const render = (history) => [
-    figures(history),
-    history.restore && restoreCard(history),
-    card("Retention", null, windowRow(history), scheduleRow(history)),
-    snapshotCard(history),
-  ];
-  const browse = button("Browse the past", () => choosePast({ bucket }));
-  return [bucketHeading(bucket, "History", browse), region(() => load(bucket), render, { live: true })];
-}
-
-/** Asks for a snapshot or a time, and opens `place` in the object browser as it was then. */
-export async function choosePast(place) {
-  const { bucket } = place;
-  const { earliest_ms, snapshots } = await get("/buckets/history", { bucket });
-  const states = snapshots.toReversed().map(({ name, created_ms }) => [name, `${name} (${date(created_ms)})`]);
-  if (earliest_ms !== null) states.unshift(["", "A point in time"]);
-  if (!states.length) {
-    const advice = "Set a window or create a snapshot on the History tab. Earlier changes were not recorded.";
-    return show("Browse the past", empty("job", "This bucket has no history", advice));
-  }
-  const state = choice("State", "snapshot", states, place.at);
-  const time = field("Time", "time", {
-    type: "datetime-local",
-    step: 1,
-    required: true,
-    value: localTime(new Date(Date.parse(place.at?.match(/^\d.*/)) || Date.now()), true),
-    hint: `In your time zone. The history starts at ${date(Math.ceil(earliest_ms / 1000) * 1000, true)}.`,
-  });
-  const onchange = () => {
-    time.hidden = time.querySelector("input").disabled = Boolean(state.querySelector("select").value);
-  };
-  state.addEventListener("change", onchange);
-  onchange();
-  const submit = async (values) => {
-    location.hash = link("buckets/objects", { ...place, at: values.snapshot || new Date(values.time).toJSON() });
-  };
-  ask({ title: "Browse the past", content: [state, time], verb: "Browse", submit });
+  const browse = button("Browse the past", () => browsePast({ bucket }));
+  const restore = button("Restore…", () => chooseRestore({ bucket }));
+  return [bucketHeading(bucket, "History", browse, restore), region(() => load(bucket), render, { live: true })];
 }
 
 async function load(bucket) {
-  const history = await get("/buckets/history", { bucket });
+  const history = await get("/buckets/history", { bucket }).catch((error) => loadRestoreOnly(bucket, error));
   // Only this call reports that restores are paused.
-  if (isRunning(history.restore)) history.restore = await get("/buckets/restore", { bucket });
+  if (history.snapshots && isRunning(history.restore)) history.restore = await get("/buckets/restore", { bucket });
   return history;
+}
+
+/** What a key with `history:Restore` can see without `history:Read`. */
+async function loadRestoreOnly(bucket, error) {
+  if (error.status !== 403) throw error;
+  const latest = get("/buckets/restore", { bucket }).catch(except(404));
+  return { bucket, restore: await latest.catch((other) => Promise.reject(other.status === 403 ? error : other)) };
+}
+
+function render(history) {
+  const restore = history.restore && restoreCard(history);
+  if (!history.snapshots)
+    return [notice("This key can restore the bucket. Showing its history needs `history:Read`.", "info"), restore];
+  const retention = card("Retention", null, windowRow(history), scheduleRow(history));
+  return [figures(history), restore, retention, snapshotCard(history)];
 }
 
 function figures({ keep_seconds, earliest_ms, versions, bytes: size, snapshots }) {
@@ -130,8 +112,8 @@ function scheduleRow({ bucket, schedule: current, snapshots }) {
   );
 }
 
-function snapshotCard({ bucket, snapshots }) {
-  const row = ({ name, created_ms, origin, expires_ms }) => {
+function snapshotCard({ bucket, earliest_ms, snapshots }) {
+  const row = ({ name, created_ms, pinned_ms, origin, expires_ms }) => {
     const href = link("buckets/objects", { bucket, at: name });
     const remove = () =>
       confirm("Remove", `the snapshot ${name}`, "Objects that only this snapshot keeps are erased permanently.", () =>
@@ -139,8 +121,8 @@ function snapshotCard({ bucket, snapshots }) {
       );
     return [
       h("a.name", { href }, icon("job"), name),
-      date(created_ms),
-      badge(sentence(origin)),
+      pinned_ms ? [instant(pinned_ms), h("small.detail", `Taken ${date(created_ms)}`)] : date(created_ms),
+      pinned_ms ? badge("Past time", "info") : badge(sentence(origin)),
       expires_ms ? date(expires_ms) : NONE,
       actions(
         rowButton("Restore", name, () => confirmRestore({ bucket, at: name })),
@@ -150,27 +132,31 @@ function snapshotCard({ bucket, snapshots }) {
   };
   return card(
     "Snapshots",
-    button("Create snapshot", () => createSnapshot(bucket), { symbol: "plus" }),
+    button("Create snapshot", () => createSnapshot(bucket, earliest_ms !== null), { symbol: "plus" }),
     snapshots.length
-      ? table(["Name", "Taken", "Origin", "Expires", ""], snapshots.toReversed().map(row))
+      ? table(["Name", "State of", "Origin", "Expires", ""], snapshots.toReversed().map(row))
       : h("p.setting.muted", "The bucket has no snapshots."),
   );
 }
 
-function createSnapshot(bucket) {
+/** In a bucket with a window, a snapshot can keep a past time. `at` suggests one. */
+export function createSnapshot(bucket, hasWindow, at) {
   const hint = "Up to 48 lowercase letters, digits, hyphens and dots. Start with a letter.";
+  const time = timeField({ hint: "A time in the window, in your time zone. Leave it empty for the present." });
+  if (at) time.set(Date.parse(at));
   const content = [
-    h("p", "A snapshot keeps the current state until you remove it. Writes to the bucket pause briefly."),
+    h("p", "A snapshot keeps one state until you remove it. Writes to the bucket pause briefly."),
     field("Name", "name", { required: true, hint }),
+    hasWindow && time.element,
   ];
-  const submit = ({ name }) => post("/buckets/snapshots", { bucket, name });
+  const submit = ({ name }) => post("/buckets/snapshots", { bucket, name, at: time.read() });
   ask({ title: "Create a snapshot", content, verb: "Create", submit, done: "Snapshot created" });
 }
 
 const unitOf = (seconds) => UNITS.find(([length]) => seconds % length === 0);
 const secondsOf = ({ amount, unit }) => Number(amount) * Number(unit);
 
-function period(seconds) {
+export function period(seconds) {
   const [length, name] = unitOf(seconds);
   return count(seconds / length, name);
 }

@@ -6,12 +6,13 @@ import { downloadLink, share, showObject, versionBadge } from "./details.js";
 import { fill, h, icon } from "./dom.js";
 import { NONE, bytes, count, date } from "./format.js";
 import { ask, checkbox, confirm, field } from "./forms.js";
-import { choosePast } from "./history.js";
+import { period } from "./history.js";
 import { moveEntries } from "./move.js";
-import { confirmRestore, pastName } from "./restore.js";
+import { browsePast, pastName } from "./past.js";
+import { chooseRestore, confirmRestore } from "./restore.js";
 import { inParallel, list, pages, s3 } from "./s3.js";
 import { searchBox } from "./search.js";
-import { actions, button, empty, link, notice, region, rowButton, table, toast } from "./ui.js";
+import { actions, button, empty, link, notice, refresh, region, rowButton, table, toast } from "./ui.js";
 import { acceptDrops, filePicker } from "./upload.js";
 
 const PAGE_ENTRIES = 100;
@@ -42,7 +43,8 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
       { bucket, at, prefix: prefix + filter.value, delimiter: "/", "max-keys": PAGE_ENTRIES, ...cursors.at(-1) },
       versions,
     ).catch((error) => permittedPrefixes(bucket, prefix + filter.value, error));
-  const listing = region(load, ({ entries, next, permitted }) => {
+  const listing = region(load, ({ entries, next, permitted, denial }) => {
+    if (denial) return deniedListing(place, denial);
     if (permitted) return prefixList(place, permitted);
     const shown = entries.filter(({ key, size }) => key !== prefix || size > 0);
     if (!shown.length && !next && cursors.length === 1) {
@@ -61,7 +63,7 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
   const onchange = () => (location.hash = link("buckets/objects", { ...place, versions: versions ? null : 1 }));
   const toggle = checkbox("Show versions", "versions", { checked: Boolean(versions), onchange });
   const browser = h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter, searchBox(place))), listing);
-  const browsePast = button("Browse the past", () => choosePast(place));
+  const browse = button("Browse the past", () => browsePast(place));
   if (at) {
     const restore = button(prefix ? "Restore folder" : "Restore bucket", () => confirmRestore(place));
     const present = h(
@@ -70,13 +72,13 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
       "Back to the present",
     );
     const banner = notice(`You are viewing the bucket as of ${pastName(at)}. It is read-only.`, "info", present);
-    return [bucketHeading(bucket, "Objects", browsePast, restore), banner, browser];
+    return [bucketHeading(bucket, "Objects", browse, restore), banner, browser];
   }
   return [
     bucketHeading(
       bucket,
       "Objects",
-      browsePast,
+      browse,
       button("Download folder", () => downloadFolder(bucket, prefix)),
       button("New folder", () => newFolder(place)),
       filePicker(place),
@@ -89,8 +91,14 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
 async function permittedPrefixes(bucket, prefix, error) {
   if (error.code !== "AccessDenied") throw error;
   const below = (await get("/whoami/prefixes", { bucket })).filter((one) => one.startsWith(prefix) && one !== prefix);
-  if (!below.length) throw error;
+  if (!below.length) return { denial: error.message };
   return { permitted: below.filter((one) => !below.includes(`${one}/`)) };
+}
+
+function deniedListing(place, message) {
+  const advice = h("p.muted", "If a changed bucket policy is the cause, a restore can bring back the earlier settings.");
+  const restore = button("Restore…", () => chooseRestore(place));
+  return [notice(message, "warn", button("Retry", refresh)), !place.at && h(".setting", advice, restore)];
 }
 
 function prefixList({ bucket, at }, prefixes) {
@@ -168,12 +176,24 @@ function newFolder({ bucket, prefix }) {
   ask({ title: "New folder", content: field("Name", "name", { required: true }), verb: "Create", submit });
 }
 
-function deleteEntries({ bucket, versions }, entries) {
+/** Says whether a deletion can be undone. */
+async function recoveryAdvice(bucket, versions) {
+  // A key that cannot read the history may still delete.
+  const history = await get("/buckets/history", { bucket }).catch(() => null);
+  if (history?.earliest_ms)
+    return `The bucket's history keeps deleted objects for ${period(history.keep_seconds)}, so they can be restored. `;
+  const otherwise = versions ? "these versions are deleted permanently" : "this can be undone only if versioning is on";
+  if (!history) return `If the bucket has a history, an administrator can restore from it. Otherwise, ${otherwise}. `;
+  if (history.snapshots.length) return `What a snapshot contains can be restored. Otherwise, ${otherwise}. `;
+  return `The bucket has no history, so ${otherwise}. `;
+}
+
+async function deleteEntries({ bucket, versions }, entries) {
   const folders = entries.filter((entry) => entry.isFolder);
   const progress = h("span.muted", { role: "status" });
   const consequence = [
     folders.length > 0 && `This includes everything in ${count(folders.length, "folder")}. `,
-    versions ? "These versions are deleted permanently. " : "Unless versioning is on, this cannot be undone. ",
+    await recoveryAdvice(bucket, versions),
     progress,
   ];
   confirm(

@@ -5,7 +5,7 @@ import { downloadLink, showObject } from "./details.js";
 import { h, icon } from "./dom.js";
 import { NONE, bytes, count, date, items } from "./format.js";
 import { field, form } from "./forms.js";
-import { pastName } from "./restore.js";
+import { pastName } from "./past.js";
 import { s3 } from "./s3.js";
 import { actions, button, empty, link, notice, region, table } from "./ui.js";
 

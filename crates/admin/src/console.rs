@@ -100,7 +100,8 @@ impl Console {
                 return Ok(target.contain((gateway.call)(Request::from_parts(head, body)).await));
             }
             ("GET", "/session") => {
-                json!({ "s3": self.gateway.as_ref().map(LocalGateway::describe) })
+                let s3 = self.gateway.as_ref().map(LocalGateway::describe);
+                json!({ "s3": s3, "now_ms": self.now_ms() })
             }
             ("GET", "/archive") => return Ok(self.archive(head, key).await?.into_response()),
             ("GET", "/archive/check") => self.archive(head, key).await?.describe(),
