@@ -4,6 +4,7 @@ import { keysPage, policiesPage, usersPage } from "./access.js";
 import { accountsPage } from "./accounts.js";
 import { get, json, me } from "./api.js";
 import { bucketsPage } from "./buckets.js";
+import { changesPage } from "./changes.js";
 import { fill, h, icon } from "./dom.js";
 import { encryptionPage } from "./encryption.js";
 import { show } from "./forms.js";
@@ -30,6 +31,7 @@ const PAGES = [
   { path: "buckets", group: "Storage", title: "Buckets", symbol: "bucket", render: bucketsPage },
   { path: "buckets/objects", render: objectsPage },
   { path: "buckets/search", render: searchPage },
+  { path: "buckets/changes", render: changesPage },
   { path: "buckets/history", render: historyPage },
   { path: "buckets/settings", render: settingsPage },
   { path: "encryption", group: "Storage", title: "KMS keys", symbol: "lock", render: encryptionPage },

@@ -33,7 +33,7 @@ export function bucketHeading(bucket, current, ...controls) {
     return h("a", { href, "aria-current": title === current && "page" }, title);
   };
   const subtitle = [`s3://${bucket} `, publicBadge(bucket)];
-  return [heading(bucket, subtitle, controls), h(".tabs", ["Objects", "History", "Settings"].map(tab))];
+  return [heading(bucket, subtitle, controls), h(".tabs", ["Objects", "Changes", "History", "Settings"].map(tab))];
 }
 
 export async function usageByName() {

@@ -9,6 +9,7 @@ import { pastName } from "./past.js";
 import { confirmRestore } from "./restore.js";
 import { list, s3, s3Endpoint, s3Url, s3Xml } from "./s3.js";
 import { actions, badge, button, card, empty, facts, region, rowButton, table } from "./ui.js";
+import { showVersions } from "./versions.js";
 
 const PREVIEW_BYTES = 64 * 1024;
 const IMAGE_BYTES_MAX = 32 * 1024 * 1024;
@@ -49,8 +50,9 @@ export function showObject(object) {
   const control = at
     ? !versionId && button("Restore", () => confirmRestore(object))
     : button("Share", () => share(object));
+  const past = button("Past versions", () => showVersions(object));
   const content = [
-    h(".row", downloadLink(object, "primary"), control),
+    h(".row", downloadLink(object, "primary"), control, past),
     region(load, (parts) => parts),
     !at && [tagCard(object), lockCard(object), region(loadVersions, (page) => page && versionList(object, page))],
   ];

@@ -2,6 +2,7 @@
 
 import { get, json, query } from "./api.js";
 import { bucketHeading } from "./buckets.js";
+import { deletedList } from "./deleted.js";
 import { downloadLink, share, showObject, versionBadge } from "./details.js";
 import { fill, h, icon } from "./dom.js";
 import { NONE, bytes, count, date } from "./format.js";
@@ -18,7 +19,7 @@ import { acceptDrops, filePicker } from "./upload.js";
 const PAGE_ENTRIES = 100;
 const TYPING_MS = 200;
 
-export function objectsPage({ bucket, prefix = "", versions, start, at }) {
+export function objectsPage({ bucket, prefix = "", versions, deleted, start, at }) {
   // The listing parameters of the current page and those before it.
   let cursors = [{}];
   let typing;
@@ -37,13 +38,13 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
     "aria-label": "Filter by prefix",
     oninput,
   });
-  const place = { bucket, prefix, versions, at };
+  const place = { bucket, prefix, versions, deleted, at };
   const load = () =>
     list(
       { bucket, at, prefix: prefix + filter.value, delimiter: "/", "max-keys": PAGE_ENTRIES, ...cursors.at(-1) },
       versions,
     ).catch((error) => permittedPrefixes(bucket, prefix + filter.value, error));
-  const listing = region(load, ({ entries, next, permitted, denial }) => {
+  const render = ({ entries, next, permitted, denial }) => {
     if (denial) return deniedListing(place, denial);
     if (permitted) return prefixList(place, permitted);
     const shown = entries.filter(({ key, size }) => key !== prefix || size > 0);
@@ -59,10 +60,14 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
       button("Previous", () => turnTo(cursors.slice(0, -1)), { disabled: cursors.length === 1 }),
       button("Next", () => turnTo([...cursors, next]), { disabled: !next }),
     ]);
-  });
-  const onchange = () => (location.hash = link("buckets/objects", { ...place, versions: versions ? null : 1 }));
-  const toggle = checkbox("Show versions", "versions", { checked: Boolean(versions), onchange });
-  const browser = h(".card.browser", h("header", breadcrumbs(place), actions(toggle, filter, searchBox(place))), listing);
+  };
+  const listing = deleted && !at ? deletedList(place, () => filter.value) : region(load, render);
+  const toggles = [viewToggle(place, "versions"), !at && viewToggle(place, "deleted")];
+  const browser = h(
+    ".card.browser",
+    h("header", breadcrumbs(place), actions(toggles, filter, searchBox(place))),
+    listing,
+  );
   const browse = button("Browse the past", () => browsePast(place));
   if (at) {
     const restore = button(prefix ? "Restore folder" : "Restore bucket", () => confirmRestore(place));
@@ -87,6 +92,19 @@ export function objectsPage({ bucket, prefix = "", versions, start, at }) {
   ];
 }
 
+/** Switches between the present objects and `view`, which is "versions" or "deleted". */
+function viewToggle(place, view) {
+  const onchange = () => {
+    location.hash = link("buckets/objects", {
+      ...place,
+      versions: null,
+      deleted: null,
+      [view]: place[view] ? null : 1,
+    });
+  };
+  return checkbox(`Show ${view}`, view, { checked: Boolean(place[view]), onchange });
+}
+
 /** After a listing was denied, finds the places below it that the key may list. */
 async function permittedPrefixes(bucket, prefix, error) {
   if (error.code !== "AccessDenied") throw error;
@@ -96,7 +114,10 @@ async function permittedPrefixes(bucket, prefix, error) {
 }
 
 function deniedListing(place, message) {
-  const advice = h("p.muted", "If a changed bucket policy is the cause, a restore can bring back the earlier settings.");
+  const advice = h(
+    "p.muted",
+    "If a changed bucket policy is the cause, a restore can bring back the earlier settings.",
+  );
   const restore = button("Restore…", () => chooseRestore(place));
   return [notice(message, "warn", button("Retry", refresh)), !place.at && h(".setting", advice, restore)];
 }

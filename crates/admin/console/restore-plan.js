@@ -55,7 +55,8 @@ function summary({ groups, cursor }, more) {
     !isComplete && notice("Only the first keys were compared. The restore may change or delete more.", "warn", more),
     facts(groups.map(({ name, total }) => [`To ${name}`, amount(total)])),
     rows.length > 0 && h(".card.changes", table(["Key", "Change", "Now", "After"], rows)),
-    groups.some(({ total }) => total > KEYS_SHOWN) && h("small", `The first ${KEYS_SHOWN} keys of each kind are shown.`),
+    groups.some(({ total }) => total > KEYS_SHOWN) &&
+      h("small", `The first ${KEYS_SHOWN} keys of each kind are shown.`),
   ];
 }
 

@@ -82,7 +82,7 @@ async function upload(place, files, replace = false) {
   refresh();
   if (stored.length) toast(`Uploaded ${describe(stored)}`);
   if (existing.length) {
-    const warning = h("p.muted", "The name is already in use. Unless versioning is on, the old content is lost.");
+    const warning = h("p.muted", "The name is already in use. Without versioning or a history, the old content is lost.");
     offer(`Replace ${describe(existing)}?`, warning, "Replace", () => upload(place, existing, true));
   }
   if (failed.length) {

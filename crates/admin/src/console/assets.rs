@@ -15,11 +15,14 @@ macro_rules! embed {
 const FILES: &[(&str, &str)] = embed![
     "access.js",
     "accounts.js",
+    "activity.js",
     "api.js",
     "app.js",
     "attributes.js",
     "buckets.js",
+    "changes.js",
     "chart.js",
+    "deleted.js",
     "details.js",
     "dom.js",
     "encryption.js",
@@ -29,6 +32,7 @@ const FILES: &[(&str, &str)] = embed![
     "history.js",
     "index.html",
     "jobs.js",
+    "log.js",
     "logo.svg",
     "migration.js",
     "move.js",
@@ -52,6 +56,7 @@ const FILES: &[(&str, &str)] = embed![
     "targets.js",
     "ui.js",
     "upload.js",
+    "versions.js",
 ];
 
 pub(super) fn find(path: &str) -> Option<Response> {
