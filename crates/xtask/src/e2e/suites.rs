@@ -42,7 +42,7 @@ pub(super) const GROUPS: &[Group] = &[
         &[
             script("console-pages", 200, Load(150)),
             script("console-targets", 60, Load(100)),
-            script("console-history", 60, Load(100)),
+            script("console-history", 150, Load(100)),
             script("console-search", 20, Load(100)),
         ],
     ),
