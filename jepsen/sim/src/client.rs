@@ -131,7 +131,8 @@ impl Client {
             | Work::History
             | Work::Migrate
             | Work::Recovery
-            | Work::Advice => {
+            | Work::Advice
+            | Work::Runaway => {
                 unreachable!("this work has no clients in the history")
             }
         }
@@ -150,7 +151,8 @@ impl Client {
             | Work::History
             | Work::Migrate
             | Work::Recovery
-            | Work::Advice => true,
+            | Work::Advice
+            | Work::Runaway => true,
             Work::Versions => self.audit_versions(gateway).await,
             Work::Buckets => self.audit_buckets(gateway).await,
             Work::Expiry | Work::Locks => self.audit_lifecycle(gateway).await,

@@ -196,6 +196,7 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
             identity_grace_seconds: if options.has_strict_revocation() { 0 } else { 300 },
             lifecycle_day_seconds: if options.work.iter().any(Work::has_lifecycle)
                 || options.work.contains(&Work::History)
+                || options.work.contains(&Work::Runaway)
             {
                 1
             } else {

@@ -5,6 +5,7 @@
 use crate::client::{BUCKET, lifecycle};
 use crate::invariants::{c13, c14, c15, c16, c17, l1, o4};
 use crate::operations::migrate::Migration;
+use crate::operations::runaway::{Prepared, Runaway};
 use crate::options::{Feature, Options, Work};
 use crate::record::Recorder;
 use crate::world::World;
@@ -20,6 +21,7 @@ pub(crate) struct Models {
     failovers: Option<c16::Failovers>,
     snapshots: Option<c17::Snapshots>,
     migration: Option<Migration>,
+    runaway: Option<Runaway>,
     rotations: Option<JoinHandle<o4::Rotations>>,
 }
 
@@ -35,6 +37,11 @@ impl Models {
             o4::save_master_key(world).await?;
             o4::create_named_key(world).await?;
         }
+        // This takes a while, so it precedes the workloads that start clients.
+        let runaway = match has(Work::Runaway) {
+            true => Some(Box::pin(Prepared::new(world, recorder, options)).await?),
+            false => None,
+        };
         if has(Work::History) {
             c17::create_bucket(world, options).await?;
         }
@@ -61,6 +68,7 @@ impl Models {
         if options.has(Feature::Encryption) {
             models.rotations = Some(tokio::spawn(o4::rotate(world.clone(), options.clone())));
         }
+        models.runaway = runaway.map(Prepared::start);
         Ok(models)
     }
 
@@ -71,6 +79,9 @@ impl Models {
         recorder: &Recorder,
         options: &Options,
     ) -> Result<()> {
+        if let Some(runaway) = &self.runaway {
+            runaway.end_faults();
+        }
         if self.failovers.is_some() || self.links.is_some() {
             l1::check_ready(world, recorder, options.nodes.into()).await;
         }
@@ -98,6 +109,9 @@ impl Models {
         // This comes first, because it stops the last writers.
         if let Some(snapshots) = self.snapshots {
             counts.extend(snapshots.check().await?);
+        }
+        if let Some(runaway) = self.runaway {
+            counts.extend(runaway.check(recorder).await?);
         }
         if let Some(rotations) = self.rotations {
             counts

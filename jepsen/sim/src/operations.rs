@@ -1,8 +1,10 @@
 //! Operator procedures: topology changes, migration, recoveries, and acting on the cluster's advice (O1, O3, O4).
 //!
-//! Topology changes and migration run beside the other workloads. Recoveries and advice run in a phase after the other checks,
-//! because a rollback has no place in a linearizable history. That phase is a random sequence of steps on the data that the run
-//! has left, with a writer and faults of its own. It ends at its first finding.
+//! Topology changes, migration and the restore after a runaway key run beside the other workloads.
+//!
+//! Recoveries and advice run in a phase after the other checks, because a rollback has no place in a linearizable history.
+//! That phase is a random sequence of steps on the data that the run has left, with a writer and faults of its own. It ends at
+//! its first finding.
 
 mod access;
 mod admin;
@@ -12,6 +14,7 @@ mod contents;
 mod holds;
 pub(crate) mod migrate;
 mod rollback;
+pub(crate) mod runaway;
 pub(crate) mod topology;
 mod writes;
 

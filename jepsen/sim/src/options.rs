@@ -276,6 +276,8 @@ pub(crate) enum Work {
     Recovery,
     /// After the other checks, nodes and disks are taken away as far as the cluster's advice allows.
     Advice,
+    /// A key with only `s3:*` damages a bucket at random, and one restore undoes that.
+    Runaway,
 }
 
 impl Work {

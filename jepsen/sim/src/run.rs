@@ -249,7 +249,8 @@ fn hands(work: Work) -> Range<u64> {
         | Work::History
         | Work::Migrate
         | Work::Recovery
-        | Work::Advice => 0..0,
+        | Work::Advice
+        | Work::Runaway => 0..0,
     }
 }
 

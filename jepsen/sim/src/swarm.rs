@@ -32,7 +32,7 @@ const EXCLUSIONS: &[Exclusion] = &[
     },
     Exclusion {
         parts: STALL_LIMITS,
-        excludes: |other| matches!(other, Part::Work(Work::History | Work::Large)),
+        excludes: |other| matches!(other, Part::Work(Work::History | Work::Runaway | Work::Large)),
         reason: "stalls are measured on a fixed topology with one data range",
     },
     Exclusion {
@@ -44,6 +44,11 @@ const EXCLUSIONS: &[Exclusion] = &[
         parts: &[Part::Work(Work::Failover)],
         excludes: |other| other == Part::Work(Work::Migrate),
         reason: "a bucket that is being migrated is not sent to the other site, which a handover waits for",
+    },
+    Exclusion {
+        parts: &[Part::Work(Work::Failover)],
+        excludes: |other| other == Part::Work(Work::Runaway),
+        reason: "a secondary site does not restore settings, and a forced promotion may undo restored ones",
     },
 ];
 
@@ -66,7 +71,7 @@ fn percent(part: Part) -> u64 {
         ) => 5,
         Part::Fault(Fault::Kill | Fault::Partition | Fault::Split | Fault::Merge) => 35,
         Part::Fault(_) => 12,
-        Part::Work(Work::Replicate | Work::Failover | Work::History) => 10,
+        Part::Work(Work::Replicate | Work::Failover | Work::History | Work::Runaway) => 10,
         Part::Work(_) => 22,
         Part::Feature(_) => 35,
     }
