@@ -918,6 +918,27 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(26),
     },
     Bug {
+        id: "prune-frees-shared-content",
+        what: "pruning the last hidden version frees content that a live version shares",
+        breaks: "C17",
+        faults: "split --work runaway --think-ms 600",
+        seed: Seed::Sought(&[55, 117, 64]),
+    },
+    Bug {
+        id: "attributes-have-no-history",
+        what: "a change of tags, ACL, storage class or lock also changes past states",
+        breaks: "C17",
+        faults: "split --work runaway --think-ms 600",
+        seed: Seed::Sought(&[55, 117, 64]),
+    },
+    Bug {
+        id: "prune-ignores-pinned-time",
+        what: "pruning frees the versions that only a snapshot of a past time needs",
+        breaks: "C17",
+        faults: "split --work runaway --think-ms 600",
+        seed: Seed::Sought(&[55, 117, 64]),
+    },
+    Bug {
         id: "recovery-replaces-backup-holds",
         what: "a recovery releases the holds of backups",
         breaks: "O3",
