@@ -186,12 +186,10 @@ impl LifecycleJob {
             // The node's own copy can be a second old, which is enough to delete several pages.
             ensure!(!self.client.pauses().await?.hold(WorkKind::Lifecycle, None), "paused");
             ensure!(self.is_responsible().await?, "this site may no longer be the primary");
-            // A new delete marker starts the noncurrent age of a version, so it must not be backdated.
-            let may_add_markers = page.iter().any(|one| matches!(one.action, Action::Expire(_)));
-            let now_ms = if may_add_markers {
-                current_date_ms(&self.client).await?.max(time.passed_ms)
-            } else {
-                time.passed_ms
+            // A change must not be backdated: it would alter past states, and a marker starts the noncurrent age of a version.
+            let now_ms = match page.is_empty() {
+                true => time.passed_ms,
+                false => current_date_ms(&self.client).await?.max(time.passed_ms),
             };
             // Uploads can be in any range.
             let has_uploads = page.iter().any(|one| matches!(one.action, Action::AbortUpload(_)));
