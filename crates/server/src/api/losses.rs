@@ -69,7 +69,8 @@ async fn list(
     let (mut page, mut extents) = (LostPage::default(), Vec::new());
     page.unreachable = found.unreachable;
     page.next = found.next.map(|next| hex::encode(encode(&next)));
-    for (version, loss) in versions.into_iter().zip(&found.losses) {
+    let pairs = versions.into_iter().zip(&found.losses);
+    for (version, loss) in pairs.flat_map(|(all, loss)| all.into_iter().map(move |it| (it, loss))) {
         if loss.is_only_unreadable && !loss.is_accepted && !request.unreadable {
             page.unreachable += 1;
         } else if request.version_id.is_none() || request.version_id == version.version_id {
@@ -77,6 +78,7 @@ async fn list(
             page.lost.push(version);
         }
     }
+    extents.dedup();
     Ok((page, extents))
 }
 
@@ -109,12 +111,12 @@ fn position(token: &str, keys: &Interval) -> Result<LossPosition, ApiError> {
     })
 }
 
-/// One entry for each loss, in the same order.
+/// The versions of each lost content, in the same order. A restore makes several versions share one.
 async fn describe(
     client: &Client,
     buckets: &[Bucket],
     losses: &[Loss],
-) -> Result<Vec<LostVersion>, Failure> {
+) -> Result<Vec<Vec<LostVersion>>, Failure> {
     let by_key: Vec<&[Loss]> = losses.chunk_by(|one, other| one.at == other.at).collect();
     let mut versions = Vec::new();
     for keys in by_key.chunks(KEYS_AT_ONCE) {
@@ -129,7 +131,7 @@ async fn describe_key(
     client: &Client,
     buckets: &[Bucket],
     losses: &[Loss],
-) -> Result<Vec<LostVersion>, Failure> {
+) -> Result<Vec<Vec<LostVersion>>, Failure> {
     let at = &losses[0].at;
     let (name, ids) = match buckets.iter().find(|bucket| bucket.row.bucket == at.bucket) {
         Some(bucket) => {
@@ -137,16 +139,20 @@ async fn describe_key(
         }
         None => (at.bucket.to_string(), BTreeMap::new()),
     };
-    let describe = |loss: &Loss| {
+    let describe = |loss: &Loss, id: Option<&String>| {
         let mut version = LostVersion::default();
         version.bucket.clone_from(&name);
         version.key = String::from_utf8_lossy(&at.key).into_owned();
-        version.version_id = ids.get(&loss.object).cloned();
+        version.version_id = id.cloned();
         version.unreadable = loss.is_only_unreadable;
         (version.bytes, version.accepted) = (loss.bytes, loss.is_accepted);
         version
     };
-    Ok(losses.iter().map(describe).collect())
+    let versions = |loss: &Loss| match ids.get(&loss.object) {
+        Some(ids) => ids.iter().map(|id| describe(loss, Some(id))).collect(),
+        None => vec![describe(loss, None)],
+    };
+    Ok(losses.iter().map(versions).collect())
 }
 
 /// The ids by which S3 clients know these lost versions of one key.
@@ -154,8 +160,8 @@ async fn version_ids(
     client: &Client,
     bucket: &Bucket,
     losses: &[Loss],
-) -> Result<BTreeMap<ObjectId, String>, Failure> {
-    let (at, mut ids) = (&losses[0].at, BTreeMap::new());
+) -> Result<BTreeMap<ObjectId, Vec<String>>, Failure> {
+    let (at, mut ids) = (&losses[0].at, BTreeMap::<_, Vec<_>>::new());
     let mut list = ListVersions {
         bucket: at.bucket,
         bucket_epoch: bucket.row.epoch,
@@ -175,14 +181,14 @@ async fn version_ids(
                 VersionEntry::Marker { key, version, .. } => (key, version, None),
                 VersionEntry::CommonPrefix(_) => continue,
             };
-            if key != at.key || ids.len() == losses.len() {
+            if key != at.key {
                 return Ok(ids);
             }
             if losses.iter().any(|loss| Some(loss.bytes) == size)
                 && let Some(object) = lost_content(client, bucket, losses, version).await?
             {
                 let foreign = attributes.foreign_id().map(|id| id.as_str().to_owned());
-                ids.insert(object, foreign.unwrap_or_else(|| version.to_string()));
+                ids.entry(object).or_default().push(foreign.unwrap_or_else(|| version.to_string()));
             }
             (list.after, list.after_version) = (key, Some(version));
         }
