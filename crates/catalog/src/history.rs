@@ -15,7 +15,7 @@ mod rows;
 mod shared;
 
 pub(crate) use entries::{Entries, Entry, Place};
-pub(crate) use past::{PastRows, listed_interval};
+pub(crate) use past::{Budget, PastRows};
 pub(crate) use read::HistoryReader;
 pub(crate) use rows::{Author, HiddenRow, Recording};
 pub(crate) use shared::CONTENT_GENERATION;

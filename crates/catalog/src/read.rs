@@ -1,7 +1,7 @@
 //! The reads of a range. Each is answered from one view that has applied the read index (R11).
 
 use crate::content::Pieces;
-use crate::history::{Entries, Entry, HistoryReader, listed_interval};
+use crate::history::{Budget, Entries, Entry, HistoryReader};
 use crate::key::{self, family};
 use crate::list::{Listed, OBJECTS, Row, UPLOADS, VERSIONS, Walk, version_page};
 use crate::manifest::{PartWindow, Wanted};
@@ -61,7 +61,8 @@ impl<'a> RangeReader<'a> {
     /// The range in `view`; `None`: it has no rows there.
     pub fn open(view: &'a dyn View, id: RangeId) -> Result<Option<Self>, CatalogError> {
         let descriptor = descriptor_in(view, id)?;
-        Ok(descriptor.map(|descriptor| Self::over(descriptor, Source { view, point: None })))
+        Ok(descriptor
+            .map(|descriptor| Self::over(descriptor, Source { view, point: None, budget: None })))
     }
 
     fn over(descriptor: RangeDescriptor, view: Source<'a>) -> Self {
@@ -285,16 +286,19 @@ impl<'a> RangeReader<'a> {
             HistoryQuery::Read(bucket, past, query) => {
                 self.overlapping(*bucket)?;
                 reader.check(*bucket, *past)??;
-                let from = match &**query {
-                    RangeQuery::Search(search) => Some(KeyPoint::new(*bucket, &search.from[..])),
-                    _ => None,
-                };
-                return self.past(*past, query, from.as_ref())?.answer(query);
+                if let RangeQuery::Search(search) = &**query {
+                    return Ok(self
+                        .list_past(*past, query, &KeyPoint::new(*bucket, &search.from[..]))?
+                        .0);
+                }
+                let view = Source { point: Some(past.point), ..self.view };
+                return Self::over(self.descriptor.clone(), view).answer(query);
             }
             HistoryQuery::List(from, past, query) => {
-                let part = self.past(*past, query, Some(from))?;
+                self.inside(from)?;
                 reader.check(from.bucket, *past)??;
-                HistoryAnswer::Listed(Box::new(part.answer(query)?), part.descriptor.interval.end)
+                let (answer, end) = self.list_past(*past, query, from)?;
+                HistoryAnswer::Listed(Box::new(answer), end)
             }
             HistoryQuery::Log(log) => {
                 self.inside(&KeyPoint::new(log.bucket, &log.from.key[..]))?;
@@ -324,24 +328,24 @@ impl<'a> RangeReader<'a> {
         }))
     }
 
-    /// The range in a past state. With `from`, only the part of it that one listing covers.
-    fn past(&self, past: Past, query: &RangeQuery, from: Option<&KeyPoint>) -> Result<Self, Stop> {
-        let mut descriptor = self.descriptor.clone();
-        if let Some(from) = from {
-            self.inside(from)?;
-            let prefix: &[u8] = match query {
-                RangeQuery::List(list) => &list.prefix,
-                RangeQuery::ListWith(list) => &list.keys.prefix,
-                RangeQuery::ListVersions(list) => &list.prefix,
-                RangeQuery::Search(search) => &search.prefix,
-                _ => &[],
-            };
-            let from = KeyPoint::new(from.bucket, prefix.max(&from.key));
-            descriptor.interval.end =
-                listed_interval(self.view.view, &descriptor.interval, &from, prefix)?.end;
+    /// Lists a past state as if the range started at `from`, and ended at the key that is returned.
+    fn list_past(
+        &self,
+        past: Past,
+        query: &RangeQuery,
+        from: &KeyPoint,
+    ) -> Result<(RangeAnswer, Option<KeyPoint>), Stop> {
+        self.inside(from)?;
+        let (mut part, budget) = (self.descriptor.clone(), Budget::default());
+        part.interval.start = from.clone();
+        let view = Source { point: Some(past.point), ..self.view };
+        let mut answer =
+            RangeReader::over(part.clone(), Source { budget: Some(&budget), ..view }).answer(query);
+        if let Some(end) = budget.end.get() {
+            part.interval.end = Some(end.clone());
+            answer = RangeReader::over(part.clone(), view).answer(query);
         }
-        descriptor.interval.start = from.cloned().unwrap_or(descriptor.interval.start);
-        Ok(Self::over(descriptor, Source { point: Some(past.point), ..self.view }))
+        Ok((answer?, part.interval.end))
     }
 
     fn migration(&self, query: &MigrationQuery) -> Result<MigrationAnswer, Stop> {

@@ -4,7 +4,7 @@
 //! is taken out, what it writes is put in.
 
 use crate::change::Permit;
-use crate::history::PastRows;
+use crate::history::{Budget, PastRows};
 use crate::key::{VersionKey, family};
 use crate::{CatalogError, KeySpan, View, Visit, Writes};
 use ashlar_types::history::Point;
@@ -21,12 +21,13 @@ pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 pub(crate) struct Source<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) point: Option<Point>,
+    pub(crate) budget: Option<&'a Budget>,
 }
 
 impl Source<'_> {
     fn get(self, key: &[u8]) -> Result<Option<Vec<u8>>, CatalogError> {
         match self.point.filter(|_| PastRows::has(key)) {
-            Some(point) => PastRows::new(self.view, point).get(key),
+            Some(point) => PastRows::new(self.view, point, None).get(key),
             None => Ok(self.view.get(key)?),
         }
     }
@@ -39,7 +40,7 @@ impl Source<'_> {
         visit: Visit<'_>,
     ) -> Result<(), CatalogError> {
         match self.point.filter(|_| PastRows::has(from)) {
-            Some(point) => PastRows::new(self.view, point).scan(from, to, visit),
+            Some(point) => PastRows::new(self.view, point, self.budget).scan(from, to, visit),
             None => Ok(self.view.scan(from, to, visit)?),
         }
     }
@@ -68,7 +69,7 @@ pub(crate) struct Txn<'a> {
 
 impl<'a> Txn<'a> {
     pub(crate) fn new(view: &'a dyn View) -> Self {
-        Self::over(Source { view, point: None })
+        Self::over(Source { view, point: None, budget: None })
     }
 
     pub(crate) fn over(view: Source<'a>) -> Self {

@@ -6,49 +6,40 @@ use crate::row::{ForeignIdRow, NullRow, Version, VersionRow};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Visit};
 use ashlar_types::history::Point;
-use ashlar_types::{Generation, Interval, KeyPoint, VersionId, VersionName, encode};
+use ashlar_types::{Generation, KeyPoint, VersionId, VersionName, encode};
+use std::cell::{Cell, OnceCell};
 use std::ops::ControlFlow;
 
-/// A query that lists the past covers this many rows of each family.
-const LISTED_ROWS_MAX: usize = if cfg!(test) { 3 } else { 4096 };
+/// A query that lists the past ends with the key at which it has examined this many versions.
+const EXAMINED_MAX: usize = if cfg!(test) { 16 } else { 8192 };
 
-/// The part of a range that one query lists, so that keys which did not exist then cannot make it time out.
-pub(crate) fn listed_interval(
-    view: &dyn View,
-    range: &Interval,
-    from: &KeyPoint,
-    prefix: &[u8],
-) -> Result<Interval, CatalogError> {
-    let mut interval = Interval { start: from.clone(), end: range.end.clone() };
-    for family in [family::CURRENT, family::VERSION, family::HIDDEN] {
-        let (start, end) = key::object_interval(family, &interval);
-        let end =
-            end.into_iter().chain(key::successor(&key::point(family, from.bucket, prefix))).min();
-        if end.as_ref().is_some_and(|end| *end <= start) {
-            break;
+/// Ends the scans of one query early, so that keys which did not exist then cannot make it time out.
+#[derive(Default)]
+pub(crate) struct Budget {
+    examined: Cell<usize>,
+    /// If set, the answer is invalid, and the query must be repeated for the keys before this one.
+    pub(crate) end: OnceCell<KeyPoint>,
+}
+
+impl Budget {
+    fn spend(&self, at: &KeyPoint) -> bool {
+        self.examined.set(self.examined.get() + 1);
+        if self.examined.get() > EXAMINED_MAX {
+            self.end.get_or_init(|| KeyPoint::new(at.bucket, [&at.key[..], &[0]].concat()));
         }
-        let (mut rows, mut last) = (0, None);
-        view.scan_sizes(&start, end.as_deref(), &mut |row, _| {
-            rows += 1;
-            last = (rows == LISTED_ROWS_MAX).then(|| row.to_vec());
-            if last.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        if let Some(row) = last {
-            interval.end =
-                Some(KeyPoint::new(from.bucket, [&key::point_of(&row)?.0.key[..], &[0]].concat()));
-        }
+        self.end.get().is_none()
     }
-    Ok(interval)
 }
 
 pub(crate) struct PastRows<'a> {
     txn: Txn<'a>,
     point: Point,
+    budget: Option<&'a Budget>,
 }
 
 impl<'a> PastRows<'a> {
-    pub(crate) fn new(view: &'a dyn View, point: Point) -> Self {
-        Self { txn: Txn::new(view), point }
+    pub(crate) fn new(view: &'a dyn View, point: Point, budget: Option<&'a Budget>) -> Self {
+        Self { txn: Txn::new(view), point, budget }
     }
 
     /// Whether the row is of a family that is computed.
@@ -141,6 +132,9 @@ impl<'a> PastRows<'a> {
         let (mut entries, start) = (entries.near(self.point), version_of(from));
         let (mut last, mut has_null) = (None::<(KeyPoint, Generation)>, false);
         while let Some(entry) = entries.next()? {
+            if self.budget.is_some_and(|budget| !budget.spend(&entry.at)) {
+                break;
+            }
             if !entry.exists_at(self.point) {
                 continue;
             }

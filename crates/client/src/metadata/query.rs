@@ -97,7 +97,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         RangeQuery::ListVersions(list) => list.bucket_epoch = epoch,
         RangeQuery::Search(search) => search.bucket_epoch = epoch,
         RangeQuery::History(HistoryQuery::Read(_, _, query) | HistoryQuery::List(_, _, query)) => {
-            set_bucket_epoch(query, epoch)
+            set_bucket_epoch(query, epoch);
         }
         RangeQuery::Pieces { .. }
         | RangeQuery::History(_)
