@@ -335,6 +335,22 @@ def a_past_state_keeps_its_tags_acl_and_storage_class(site):
 
 
 @check
+def a_restore_keeps_public_grants_that_its_source_had_under_a_block(site):
+    owner = site.owner()
+    s3 = owner.s3
+    s3.delete_public_access_block(**owner.where)
+    s3.put_bucket_ownership_controls(**owner.where, OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]})
+    s3.put_object(**owner.where, Key="k", Body=b"good", ACL="public-read")
+    owner.ask("snapshot create", "open")
+    s3.put_public_access_block(**owner.where, PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+    owner.ask("snapshot create", "blocked")
+    for source, is_public in ("blocked", True), ("open", False):
+        owner.delete("k")
+        owner.restore(source)
+        equal(any("URI" in one["Grantee"] for one in s3.get_object_acl(**owner.where, Key="k")["Grants"]), is_public)
+
+
+@check
 def a_restore_names_an_expiry_rule_and_can_remove_it(site):
     owner, key = protected(site, {"k": b"good"})
     set_rule(key, Expiration={"Date": PAST_DATE})

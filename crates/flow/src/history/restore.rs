@@ -12,6 +12,7 @@ use ashlar_types::history::{
     Compare, Difference, History, Past, Point, Restore, RestoreProgress, RestoreState, Selection,
     Side, Snapshot,
 };
+use ashlar_types::setting_history::{SettingId, SettingValue};
 use ashlar_types::{Bucket, BucketSetting, QueryRefusal, SettingKind, UNDO_VERSIONS};
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
@@ -177,9 +178,7 @@ impl Run<'_> {
     async fn copier(&self) -> Result<Copier<'_>> {
         let (client, destination) = (&self.context.client, self.restore.destination.as_ref());
         let target = self.target().await?.ok_or(Permanent("the destination bucket was deleted"))?;
-        let block = client.bucket_setting(&target, SettingKind::PublicAccessBlock).await?;
-        let blocks_public_acls =
-            matches!(block, Some(BucketSetting::PublicAccessBlock(it)) if it.block_public_acls);
+        let blocks_public_acls = self.removes_public_grants(&target).await?;
         Ok(Copier {
             blocks_public_acls,
             has_acls: client.has_acls(self.bucket).await?,
@@ -195,6 +194,21 @@ impl Run<'_> {
             stop: &self.stop,
             slots: Copier::slots(),
         })
+    }
+
+    /// A block of public ACLs spares existing grants. A restore in place therefore keeps those that its source had under one.
+    async fn removes_public_grants(&self, target: &Bucket) -> Result<bool, Failure> {
+        let (client, kind) = (&self.context.client, SettingKind::PublicAccessBlock);
+        let blocks = |setting: &BucketSetting| matches!(setting, BucketSetting::PublicAccessBlock(it) if it.block_public_acls);
+        let blocks_now = client.bucket_setting(target, kind).await?.as_ref().is_some_and(blocks);
+        if !blocks_now || self.restore.destination.is_some() {
+            return Ok(blocks_now);
+        }
+        let changed = client.past_settings(target, self.restore.source).await?;
+        let found = changed.iter().find(|it| it.setting == SettingId::Stored(kind));
+        Ok(found.is_some_and(
+            |it| !matches!(&it.past, Some(SettingValue::Stored(past)) if blocks(past)),
+        ))
     }
 
     /// Returns `false` if it was stopped. It waits for every copy, so that each can abort its upload.

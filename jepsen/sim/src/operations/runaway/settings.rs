@@ -53,7 +53,6 @@ impl Setting {
             Self::Acl => return self.request("PUT").header("x-amz-acl", "authenticated-read"),
             Self::Tags => tags(number),
             Self::Policy => policy("Deny", "s3:DeleteObject", &[&format!("/{unused}*")]),
-            // Under BlockPublicAcls, a restore removes public grants by design.
             Self::PublicAccessBlock => block(dice.pick(&["IgnorePublicAcls", "BlockPublicPolicy"])),
             Self::Cors => cors(number),
             Self::Website => xml("WebsiteConfiguration/IndexDocument/Suffix", &format!("{number}.html")),
