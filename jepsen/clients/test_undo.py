@@ -351,6 +351,25 @@ def a_restore_keeps_public_grants_that_its_source_had_under_a_block(site):
 
 
 @check
+def restoring_a_setting_needs_the_rights_to_write_it(site):
+    owner, _ = protected(site, {"k": b"good"})
+    owner.s3.put_bucket_logging(**owner.where, BucketLoggingStatus={"LoggingEnabled": {"TargetBucket": owner.bucket, "TargetPrefix": "logs/"}})
+    owner.ask("snapshot create", "logged")
+    owner.s3.put_bucket_logging(**owner.where, BucketLoggingStatus={})
+    user = owner.user(allow(["history:Restore", "s3:*"]), deny("s3:PutObject", arn(owner, "logs/*")))
+    user.ask("restore", "--at=logged", "--key=k", "--settings", fails="s3:PutObject")
+    guard = policy(deny("s3:PutBucketTagging", arn(owner), Principal="*"))
+    owner.s3.put_bucket_policy(**owner.where, Policy=guard)
+    owner.ask("snapshot create", "guarded")
+    owner.s3.delete_bucket_policy(**owner.where)
+    owner.s3.put_bucket_tagging(**owner.where, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    owner.s3.put_bucket_policy(**owner.where, Policy=guard)
+    user.ask("restore", "--at=guarded", "--key=k", "--settings", fails="denies s3:PutBucketTagging")
+    owner.restore("guarded", "--key=k", "--settings")
+    refused(404, "NoSuchTagSet", owner.s3.get_bucket_tagging, **owner.where)
+
+
+@check
 def a_restore_names_an_expiry_rule_and_can_remove_it(site):
     owner, key = protected(site, {"k": b"good"})
     set_rule(key, Expiration={"Date": PAST_DATE})

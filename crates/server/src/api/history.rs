@@ -6,6 +6,7 @@ mod input;
 mod log;
 mod purge;
 mod restore;
+mod setting_access;
 mod views;
 
 use crate::api::services::{Routes, Services};

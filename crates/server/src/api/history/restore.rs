@@ -3,6 +3,7 @@
 use super::access::{
     allows, authorize_listing, authorize_restore, failed, history_bucket, history_bucket_for_any,
 };
+use super::setting_access::authorize_settings;
 use super::{diff, input, views};
 use crate::api::services::{Routes, Services};
 use ashlar_admin::Call;
@@ -67,12 +68,11 @@ async fn start(
     let wanted = Wanted::resolve(&services, &call, request, &[RESTORE]).await?;
     authorize_restore(&services, &call, &wanted.state, wanted.source, &wanted.plan).await?;
     let (mut report, changed) = wanted.report(&services).await?;
-    let (bucket, plan) = (wanted.state.bucket, wanted.plan);
-    let with_settings = plan.settings;
-    // The bucket policy is ignored, because it may be the setting to restore.
-    for setting in changed.iter().filter(|it| with_settings && it.is_restorable) {
-        call.authorize(setting.action, &format!("arn:aws:s3:::{}", bucket.name))?;
+    let with_settings = wanted.plan.settings;
+    if with_settings {
+        authorize_settings(&services, &call, &wanted.state, wanted.plan.source, &changed).await?;
     }
+    let (bucket, plan) = (wanted.state.bucket, wanted.plan);
     call.set_resource(format!("{}@{}", bucket.name, plan.source_name));
     let starting = restore_with_settings(&services.auth, Some(&services.replicator), &bucket, plan);
     let started = Box::pin(starting).await.map_err(failed)?;
