@@ -24,7 +24,7 @@ use crate::raft::{Instant, WatchReceiver};
 use ashlar_types::migration::ImportAction;
 use ashlar_types::replication::ReplicationOp;
 use ashlar_types::{
-    BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery, SettingKind,
+    BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery, SettingKind, encode,
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -252,7 +252,6 @@ pub(crate) fn added_bucket(op: &RootOp) -> Option<(&BucketName, BucketId)> {
 }
 
 /// For a command that stores a bucket setting: the query and answer that show it is stored already.
-/// Only then does a full root accept it, so that a retry succeeds again (C7).
 pub(crate) fn added_setting(op: &RootOp) -> Option<(RootQuery, RootAnswer)> {
     let (RootOp::ChangeSetting { name, bucket, change }
     | RootOp::ReplaceSetting { name, bucket, change, .. }) = op
@@ -267,9 +266,25 @@ pub(crate) fn added_setting(op: &RootOp) -> Option<(RootQuery, RootAnswer)> {
     Some((RootQuery::Setting { name: name.clone(), bucket: *bucket, kind: change.kind() }, stored))
 }
 
+/// A full root accepts the stored value, so that a retry succeeds again (C7), and a shorter one, such as no default retention.
+pub(crate) fn needs_space(stored: &RootAnswer, wanted: &RootAnswer) -> bool {
+    stored != wanted && encode(wanted).len() >= encode(stored).len()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_root_accepts_only_the_same_or_a_shorter_setting() {
+        let tags = |value: &str| {
+            let tags = [("key".to_owned(), value.to_owned())].into();
+            RootAnswer::Setting(Ok(Some(ashlar_types::BucketSetting::Tags(tags))))
+        };
+        let needs = ["a", "ab", "cd", "abc"].map(|value| needs_space(&tags("ab"), &tags(value)));
+        assert_eq!(needs, [false, false, true, true]);
+        assert!(needs_space(&RootAnswer::Setting(Ok(None)), &tags("")));
+    }
 
     #[test]
     fn l1_writes_end_where_no_majority_is_left_without_those_that_are_short_of_room() {

@@ -2,7 +2,7 @@
 
 use super::agreement;
 use super::inner::Inner;
-use super::room::{added_bucket, added_setting, adds_rows};
+use super::room::{added_bucket, added_setting, adds_rows, needs_space};
 use crate::group::submission::Submission;
 use crate::group::{Group, NotDone, no_quorum};
 use crate::replica::ledger::{CommandResult, Proposal, Reader, Unanswered};
@@ -94,7 +94,7 @@ impl Inner {
         }
         if group.is_full()
             && let Some((query, stored)) = added_setting(op)
-            && self.root_query(query).await? != stored
+            && needs_space(&self.root_query(query).await?, &stored)
         {
             return Err(NotDone::NoRoom);
         }
