@@ -116,7 +116,7 @@ fn split(keys: BTreeSet<String>) -> Vec<Vec<String>> {
         bytes += key.len();
         match parts.last_mut() {
             Some(part) if part.len() < LISTED_KEYS_MAX && bytes <= LISTED_BYTES_MAX => {
-                part.push(key)
+                part.push(key);
             }
             _ => {
                 bytes = key.len();

@@ -18,8 +18,8 @@ const SNAPSHOT: u64 = 4;
 /// The rows other than blocks that one request may read.
 const ROWS_MAX: usize = 200;
 /// How often it may read each block. A listing of versions seeks a key three times, and each time also the owner of a
-/// description. A block has 2 rows in these tests, and otherwise 128.
-const PASSES_MAX: usize = 6;
+/// description. A listing that reaches its limit runs twice. A block has 2 rows in these tests, and otherwise 128.
+const PASSES_MAX: usize = 2 * 6;
 
 struct Counted<'a> {
     stored: &'a Rows,

@@ -12,7 +12,7 @@ use ashlar_api::buckets::SelectBucket;
 use ashlar_api::history::{
     self as api, Differences, PlanRestore, RestoreInfo, RestoreReport, StartRestore,
 };
-use ashlar_client::Failure;
+use ashlar_client::{Failure, ListUploads};
 use ashlar_flow::history::{
     ChangedSetting, RestorePlan, cancel_restore, changed_settings, restore_warnings,
     restore_with_settings,
@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 /// Either action shows a restore and its dry run.
 const PREVIEW: [&str; 2] = [READ, RESTORE];
+const OPEN_UPLOADS: &str = "open multipart uploads hold space and can overwrite restored objects; find them with `aws s3api list-multipart-uploads`, and abort the unwanted ones";
 
 pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::PLAN_RESTORE, plan);
@@ -47,7 +48,7 @@ async fn plan(
     let (state, selection) = (&wanted.state, &wanted.plan.selection);
     match authorize_listing(&call, state, selection) {
         Err(_) if allows(&call, state, RESTORE) => {
-            authorize_restore(&services, &call, state, wanted.source, &wanted.plan).await?
+            authorize_restore(&services, &call, state, wanted.source, &wanted.plan).await?;
         }
         other => other?,
     }
@@ -170,7 +171,31 @@ impl Wanted {
                 Selection::Keys(keys.texts().iter().map(|key| format!("{prefix}{key}")).collect())
             }
         };
-        restore_warnings(&services.client, &self.target, plan.source, &written, plan.settings).await
+        let mut warnings =
+            restore_warnings(&services.client, &self.target, plan.source, &written, plan.settings)
+                .await?;
+        if self.has_open_uploads(services).await? {
+            warnings.push(OPEN_UPLOADS.to_owned());
+        }
+        Ok(warnings)
+    }
+
+    /// Whether a restore in place of a prefix leaves uploads under it.
+    async fn has_open_uploads(&self, services: &Services) -> Result<bool, Failure> {
+        let (Selection::Prefix(prefix), None) = (&self.plan.selection, &self.plan.destination)
+        else {
+            return Ok(false);
+        };
+        let list = ListUploads {
+            bucket: self.target.row.bucket,
+            bucket_epoch: self.target.row.epoch,
+            prefix: prefix.clone().into_bytes(),
+            delimiter: None,
+            after_key: Vec::new(),
+            after_upload: None,
+            limit: 1,
+        };
+        Ok(!services.client.list_uploads(list).await?.entries.is_empty())
     }
 }
 
