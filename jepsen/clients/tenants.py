@@ -61,6 +61,16 @@ class Tenant:
         assert (done.returncode == 0) == (fails is None) and (fails or "") in done.stderr, f"{words}: {done.stdout}{done.stderr}"
         return done.stderr if done.returncode else done.stdout
 
+    def add_markers(self, key, thousands):
+        """Without the SDK's request id, by which the server takes a repeated delete for a retry."""
+
+        def drop_id(request, **_):
+            del request.headers["amz-sdk-invocation-id"]
+
+        self.s3.meta.events.register("before-send.s3.DeleteObjects", drop_id, unique_id="drop-id")
+        for _ in range(thousands):
+            assert "Errors" not in self.s3.delete_objects(**self.where, Delete={"Objects": [{"Key": key}] * 1000, "Quiet": True})
+
     def write(self, *keys):
         for key in keys:
             self.s3.put_object(**self.where, Key=key)

@@ -72,7 +72,7 @@ class Owner(Tenant):
     def ask(self, verb, *words, fails=None):
         """The JSON that `ashlar bucket VERB BUCKET WORDS` prints, or its error."""
         output = self.command("bucket", *verb.split(), self.bucket, *words, "--json", fails=fails)
-        return output if fails else json.loads(output)
+        return output if fails is not None else json.loads(output)
 
     def changes(self, verb, *words):
         """The old and new size of each key that a diff or a dry run prints."""

@@ -188,14 +188,17 @@ def a_million_delete_markers_hold_up_no_other_key(new_node):
     owner.write(*keys)
     owner.command("bucket", "history", owner.bucket, "--keep=7d")
     owner.command("bucket", "snapshot", "create", owner.bucket, "good")
-    for batch in [keys] + [["b"] * 1000] * (MARKERS // 1000):
-        equal(owner.s3.delete_objects(**owner.where, Delete={"Objects": [{"Key": key} for key in batch], "Quiet": True}).get("Errors"), None)
+    owner.s3.delete_objects(**owner.where, Delete={"Objects": [{"Key": key} for key in keys]})
+    owner.add_markers("b", MARKERS // 1000)
+    equal([one["objects"] for one in json.loads(owner.command("bucket", "ls", "--json"))], [MARKERS + 2 * len(keys)])
     changes = map(json.loads, long_command(owner, "log").splitlines())
     equal({one["key"] for one in changes if one["action"] == "delete-marker"}, set(keys))
     equal(json.loads(long_command(owner, "restore", "--at=good"))["written"], len(keys))
     for bucket in owner.bucket, f"{owner.bucket}--at--good":
         equal([one["Key"] for one in owner.s3.list_objects_v2(Bucket=bucket)["Contents"]], keys)
+        began = time.monotonic()
         equal(owner.s3.get_object(Bucket=bucket, Key="b")["Body"].read(), b"")
+        print(f"a read from {bucket} took {time.monotonic() - began:.3f} s")
 
 
 class Table:

@@ -251,8 +251,7 @@ def many_delete_markers_on_one_key_hold_up_no_other(site):
     owner, key = protected(site, good)
     key.set_versioning("Enabled")
     key.delete("a", "c")
-    for _ in range(2):
-        key.s3.delete_objects(**key.where, Delete={"Objects": [{"Key": "b"}] * 1000, "Quiet": True})
+    key.add_markers("b", 2)
     equal(len(log(owner, "b")), 2001)
     equal({one["key"] for one in log(owner, "--limit=20") if one["action"] == "delete-marker"}, set(good))
     page = admin(owner, "GET", "history/log", per_key=10)
