@@ -17,6 +17,7 @@ mod cursor;
 mod deleted;
 mod feed;
 mod foreign_ids;
+mod growth;
 mod history;
 mod inventory;
 mod key;

@@ -110,6 +110,12 @@ impl<'a> RangeReader<'a> {
         self.recalled(at, |versioning| written(&row, versioning))
     }
 
+    /// Whether a delete, or the removal of an attribute, would only add rows.
+    pub fn removal_adds_rows(&self, op: &RangeOp) -> Result<bool, CatalogError> {
+        let is_inside = op.key().is_some_and(|at| self.inside(at).is_ok());
+        Ok(is_inside && crate::growth::removal_adds_rows(&self.txn, self.id(), op)?)
+    }
+
     /// An attribute change that is already in effect needs no log entry.
     fn recall_attribute(&self, op: &ChangeAttribute) -> Result<Option<CommandReply>, CatalogError> {
         if self.inside(&op.at).is_err() {

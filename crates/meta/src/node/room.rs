@@ -187,9 +187,13 @@ pub(crate) fn due_snapshot(
     due.max_by_key(|group| group.state.log_bytes.load(Ordering::Relaxed)).map(|group| group.range)
 }
 
-/// Whether a command to a range is a write, which adds rows without end. Some that are none add rows, too, and are taken in the reserve:
-/// the completion of an upload, of which each that is open has one, adds less than its parts have; a delete that names no version adds a
-/// marker, where the bucket keeps versions, and whoever deletes to make room is not to be refused.
+/// Whether a removal can count as a write, depending on its key and bucket.
+pub(crate) fn may_add_rows(op: &RangeOp) -> bool {
+    matches!(op.unattributed(), RangeOp::Delete(_) | RangeOp::ChangeAttribute(_))
+}
+
+/// Whether a command to a range is a write, which can add rows without limit. The completion of an upload and the restore of a key add
+/// a bounded number, and may use the reserve.
 pub(crate) fn adds_rows(op: &RangeOp) -> bool {
     match op {
         RangeOp::Put(_)

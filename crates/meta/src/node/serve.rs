@@ -2,7 +2,7 @@
 
 use super::agreement;
 use super::inner::Inner;
-use super::room::{added_bucket, added_setting, adds_rows, needs_space};
+use super::room::{added_bucket, added_setting, adds_rows, may_add_rows, needs_space};
 use crate::group::submission::Submission;
 use crate::group::{Group, NotDone, no_quorum};
 use crate::replica::ledger::{CommandResult, Proposal, Reader, Unanswered};
@@ -28,10 +28,17 @@ impl Inner {
     ) -> Result<CommandReply, NotDone> {
         let group = self.group_at(range, epoch)?;
         check_version(&command.op, group.state.apply_version(), self.known().ranges)?;
-        if adds_rows(&command.op) && group.is_full() {
-            return self.recall(&group, epoch, &command).await;
-        }
-        if adds_rows(&command.op) && group.leader() == Some(self.node) && !self.room.admit(bytes) {
+        let op = &command.op;
+        if (adds_rows(op) || may_add_rows(op))
+            && (group.is_full() || (group.leader() == Some(self.node) && !self.room.admit(bytes)))
+            && (adds_rows(op)
+                || read_at(&group.state, group.confirm_read().await?, epoch, |range| {
+                    range.removal_adds_rows(op)
+                })?)
+        {
+            if group.is_full() {
+                return self.recall(&group, epoch, &command).await;
+            }
             let reason = "the metadata disk is nearly full".to_owned();
             return Err(NotDone::Busy { retry_after_ms: 100, reason });
         }
