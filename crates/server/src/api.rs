@@ -20,6 +20,7 @@ mod key_protection;
 mod lifecycle;
 mod losses;
 mod metadata;
+mod metadata_space;
 mod migration;
 pub(crate) mod minio;
 mod missed_holds;

@@ -1,7 +1,8 @@
-//! Tells when histories hold the space that the disks or a quota lack. It makes no query unless one of them is nearly
-//! full (G1).
+//! Tells when histories hold the space that the disks, the metadata or a quota lack. It makes no query unless one of
+//! them is nearly full (G1).
 
 use crate::api::history_usage::{self, HistoryUsage};
+use crate::api::metadata_space::ENLARGE;
 use crate::api::problems::ADD_SPACE;
 use crate::api::quotas::{FullAccount, is_nearly_reached};
 use crate::api::services::Services;
@@ -19,7 +20,7 @@ const MEANINGFUL_PART: u64 = 10;
 const BUCKETS_NAMED_MAX: usize = 5;
 const NOTES_MAX: usize = 10;
 
-/// Extends the problem about disk space, and adds notes about quotas. `counted` is sorted by name.
+/// Extends the problems about disk and metadata space, and adds notes about quotas. `counted` is sorted by name.
 pub(super) async fn explain(
     services: &Services,
     problems: &mut Vec<Problem>,
@@ -27,21 +28,27 @@ pub(super) async fn explain(
     accounts: &[FullAccount],
 ) -> Result<(), Failure> {
     let disks = problems.iter().position(|problem| problem.remedy == ADD_SPACE);
+    let metadata = problems.iter().position(|problem| problem.remedy.starts_with(ENLARGE));
+    let needs_all = disks.is_some() || metadata.is_some();
     let full = full_buckets(counted);
-    if disks.is_none() && full.is_empty() && accounts.is_empty() {
+    if !needs_all && full.is_empty() && accounts.is_empty() {
         return Ok(());
     }
     let mut buckets = services.client.buckets().await?;
     let ids: BTreeSet<&str> = accounts.iter().map(|account| account.id.as_str()).collect();
     buckets.retain(|bucket| {
-        disks.is_some()
+        needs_all
             || full.contains_key(bucket.name.as_str())
             || ids.contains(account_of_owner(&bucket.owner))
     });
     let mut histories = history_usage::measure(services, buckets, counted).await?;
     histories.sort_by_key(|history| Reverse(history.bytes));
+    let used = counted.iter().map(|bucket| bucket.held.used()).sum();
+    if let Some(at) = metadata {
+        let versions = counted.iter().map(|bucket| bucket.held.objects).sum();
+        explain_metadata(&mut problems[at], &histories, used, versions);
+    }
     if let Some(at) = disks {
-        let used = counted.iter().map(|bucket| bucket.held.used()).sum();
         explain_disks(&mut problems[at], &histories, used);
     }
     let of_accounts = accounts.iter().filter_map(|account| of_account(account, &histories));
@@ -65,6 +72,16 @@ fn explain_disks(problem: &mut Problem, histories: &[HistoryUsage], used: u64) {
     {
         problem.summary = format!("{}; {held}", problem.summary);
         problem.remedy = format!("add disks with `ashlar disk add`; {advice}");
+    }
+}
+
+/// Every version takes metadata space, even an empty one, so both bytes and versions count.
+fn explain_metadata(problem: &mut Problem, histories: &[HistoryUsage], bytes: u64, versions: u64) {
+    for (resource, used) in [(Resource::StoredBytes, bytes), (Resource::Objects, versions)] {
+        if let Some((held, advice)) = describe(histories.iter().collect(), resource, used) {
+            problem.summary = format!("{}; {held}", problem.summary);
+            problem.remedy = format!("{ENLARGE}; {advice}");
+        }
     }
 }
 
@@ -172,6 +189,20 @@ mod tests {
         let at = |text: &str| problem.remedy.find(text).unwrap();
         assert!(at("bucket restore") < at("--purge-after"));
         assert!(!problem.remedy.contains("delete objects"));
+    }
+
+    #[test]
+    fn full_metadata_names_a_history_of_many_empty_versions() {
+        let histories = [history("markers", ACCOUNT, 0)];
+        let mut problem = note("full".to_owned(), ENLARGE.to_owned());
+        explain_metadata(&mut problem, &histories, 9000, 100);
+        assert_eq!(problem.summary, "full");
+        explain_metadata(&mut problem, &histories, 9000, 8);
+        assert_eq!(
+            problem.summary,
+            "full; history holds 7 versions of the 8 versions stored (7 versions in markers)"
+        );
+        assert!(problem.remedy.contains("history markers --purge-after"));
     }
 
     #[test]

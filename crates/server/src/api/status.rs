@@ -3,6 +3,7 @@
 
 use crate::api::all_nodes::ask_all;
 use crate::api::key_protection;
+use crate::api::metadata_space;
 use crate::api::policy_review::PolicyReview;
 use crate::api::problems;
 use crate::api::quotas;
@@ -94,8 +95,9 @@ pub(super) async fn gather(services: &Services) -> Report {
         Box::pin(targets::gather(services, &map, &directory, None)),
     )
     .await;
-    let (pings, assessment, buckets, jobs, removals, replicas, audit) = tokio::join!(
+    let (pings, leaders, assessment, buckets, jobs, removals, replicas, audit) = tokio::join!(
         Box::pin(client.ping_nodes(&map)),
+        Box::pin(client.leaders_now()),
         within(services, timeout, services.auditor.assess(&map, services.config.meta.replicas)),
         within(services, timeout, bucket_usage::buckets(client)),
         within(services, timeout, jobs::gather(client)),
@@ -153,6 +155,7 @@ pub(super) async fn gather(services: &Services) -> Report {
         status.tolerance = Some(Tolerance { disks: -1, nodes: -1, zones: -1 });
     }
     status.problems = problems::find(&status, &evidence);
+    metadata_space::report(&mut status, &overview.map, &leaders, replicas.as_ref());
     status.health = status.problems.first().map_or(Health::Healthy, |worst| worst.severity);
     if !targets.is_complete
         && !targets.targets.is_empty()

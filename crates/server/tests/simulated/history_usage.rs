@@ -1,8 +1,8 @@
 //! The admin API shows the space that histories hold.
 
-use crate::cluster::{Cluster, GATEWAY};
+use crate::cluster::{Cluster, GATEWAY, until};
 use ashlar_api::Empty;
-use ashlar_api::status::STATUS;
+use ashlar_api::status::{Health, STATUS};
 use ashlar_server::operator::Member;
 use ashlar_types::history::History;
 use ashlar_types::*;
@@ -63,5 +63,32 @@ async fn the_status_names_a_history_only_when_its_quota_is_nearly_reached() {
         let status = api.call(&STATUS, &Empty {}).await.unwrap();
         let summaries = status.problems.iter().map(|problem| problem.summary.as_str());
         assert_eq!(summaries.filter(|it| it.contains("history")).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn o1_the_status_reports_metadata_nodes_below_their_reserve() {
+    let cluster = Cluster::start(1, None).await;
+    let api = overwrite(&cluster).await.api();
+    let steps = [
+        (Health::Degraded, "on node-1; history holds 200 B"),
+        (Health::Critical, "on node-1, node-2, so writes are refused; history holds 200 B"),
+    ];
+    for (machine, (severity, text)) in cluster.machines.iter().zip(steps) {
+        let usage = machine.host().disk.usage(&machine.config.dir).unwrap();
+        let capacity = usage.total_bytes - usage.free_bytes + machine.config.meta.reserve_bytes / 2;
+        machine.hardware.disk().set_capacity(Some(capacity));
+        until("the node is below its reserve", async || {
+            let replies = cluster.client().leaders_now().await;
+            replies.get(&machine.node().node()).is_some_and(|reply| reply.is_short_of_room)
+        })
+        .await;
+        let status = api.call(&STATUS, &Empty {}).await.unwrap();
+        let found = status.problems.iter().find(|problem| problem.summary.contains(text));
+        assert_eq!(found.map(|problem| problem.severity), Some(severity), "{:?}", status.problems);
+        assert!(status.health >= severity);
+        if severity == Health::Critical {
+            assert_eq!(status.capacity.usable_free_bytes, 0);
+        }
     }
 }
