@@ -13,6 +13,8 @@ from email.utils import formatdate
 from http.client import HTTPConnection
 from pathlib import Path
 
+import launcher
+from botocore.exceptions import ClientError
 from deployment import BUCKET, Objects, main
 from launcher import ENV, KEYS, Server, run, wait
 from suite import check
@@ -141,6 +143,40 @@ def deleted_inline_objects_free_their_space(node):
 def a_small_disk_full_of_inline_objects_recovers(node):
     node.add_disk("-t", "tmpfs", "-o", "size=256M", "tmpfs")
     node.refills(8000, slice(50, None))
+
+
+@check
+def delete_markers_leave_the_reserve_for_a_restore_and_a_purge(node):
+    def command(*words):
+        done = subprocess.run([launcher.ASHLAR, *words, f"--endpoint=http://{node.admin}"], env=ENV | keys, capture_output=True, text=True, check=False)
+        assert done.returncode == 0 or words == ("status",), done
+        return done.stdout
+
+    def delete(objects):
+        try:
+            answer = node.s3.delete_objects(Bucket=BUCKET, Delete={"Objects": objects, "Quiet": True})
+        except ClientError as error:
+            return {error.response["Error"]["Code"]}
+        return {error["Code"] for error in answer.get("Errors", [])}
+
+    keys = {name.replace("_ROOT", ""): value for name, value in KEYS.items()}
+    node.add_disk("-t", "tmpfs", "-o", "size=128M", "tmpfs")
+    node.start()
+    objects = Objects(node.s3)
+    node.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
+    command("bucket", "history", BUCKET, "--keep=1d")
+    command("bucket", "snapshot", "create", BUCKET, "good")
+    node.delete([one["Key"] for one in node.s3.list_objects_v2(Bucket=BUCKET)["Contents"]])
+    refusals = [delete([{"Key": f"flood/{os.urandom(500).hex()}"} for _ in range(1000)]) for _ in range(80)]
+    assert set().union(*refusals) - {"SlowDown"} == {"InsufficientStorage"}, refusals
+    assert "writes are refused" in command("status")
+    command("bucket", "restore", BUCKET, "--at=good")
+    objects.verify(node.s3)
+    for page in node.s3.get_paginator("list_object_versions").paginate(Bucket=BUCKET, Prefix="flood/"):
+        assert not delete([{"Key": one["Key"], "VersionId": one["VersionId"]} for one in page["DeleteMarkers"]])
+    command("bucket", "history", BUCKET, "--purge-prefix=flood/")
+    wait("space", lambda: node.fill([-1], b"new"))
+    objects.verify(node.s3)
 
 
 @check
