@@ -1,6 +1,6 @@
 //! Starts and cancels a restore.
 
-use super::settings::{SettingOutcome, changed_settings, restore_settings};
+use super::settings::{ChangedSetting, SettingOutcome, changed_settings, restore_settings};
 use crate::replicate::Replicator;
 use ashlar_auth::Auth;
 use ashlar_client::{Client, Failure};
@@ -35,6 +35,8 @@ pub struct RestorePlan {
     pub principal: String,
     /// Whether [`restore_with_settings`] also restores the bucket's settings. It is true by default; a copy ignores it.
     pub settings: bool,
+    /// The changes of settings that were authorised. Any other is reported as failed. `None`, the default, allows all.
+    pub authorized_settings: Option<Vec<ChangedSetting>>,
     /// The undo snapshot of an earlier restore, to use instead of a new one. Keys that changed after it are skipped.
     pub undo: Option<Snapshot>,
     /// Whether the oldest undo snapshots may be removed, which erases history. It is true by default.
@@ -68,6 +70,7 @@ impl RestorePlan {
             destination: None,
             principal,
             settings: true,
+            authorized_settings: None,
             undo: None,
             may_remove_snapshots: true,
         }
@@ -112,7 +115,10 @@ pub async fn restore_with_settings(
             settings_undo = Some(undo_snapshot(client, bucket, &plan, "before-settings").await?);
         }
         // Also without a difference, because an interrupted restore may not have reached all ranges and gateways.
-        settings = restore_settings(auth, replicator, bucket, plan.source, &plan.principal).await?;
+        let authorized = plan.authorized_settings.as_deref();
+        settings =
+            restore_settings(auth, replicator, bucket, plan.source, &plan.principal, authorized)
+                .await?;
     }
     let started = Box::pin(start_restore(auth.host(), client, bucket, plan)).await;
     let restore = started.map_err(|failure| match &settings_undo {

@@ -73,7 +73,8 @@ async fn start(
     if with_settings {
         authorize_settings(&services, &call, &wanted.state, wanted.plan.source, &changed).await?;
     }
-    let (bucket, plan) = (wanted.state.bucket, wanted.plan);
+    let (bucket, mut plan) = (wanted.state.bucket, wanted.plan);
+    plan.authorized_settings = Some(changed);
     call.set_resource(format!("{}@{}", bucket.name, plan.source_name));
     let starting = restore_with_settings(&services.auth, Some(&services.replicator), &bucket, plan);
     let started = Box::pin(starting).await.map_err(failed)?;
