@@ -30,6 +30,7 @@ pub fn parse(text: &str, now: Option<&Zoned>) -> Result<Timestamp, TimeError> {
     match text.to_ascii_lowercase().as_str() {
         "now" => now.map(Zoned::timestamp).ok_or(TimeError::Unrecognized),
         day @ ("today" | "yesterday") => resolve(&Fields::read(day)?, now),
+        epoch if epoch.starts_with('@') => from_epoch(&epoch[1..]).ok_or(TimeError::Unrecognized),
         name if is_name(name) => Err(TimeError::Unrecognized),
         lower => match lower.split_once('[') {
             // The check refuses `14-00`, which jiff reads as an hour and an offset.
@@ -53,6 +54,16 @@ pub fn clean(text: &str) -> String {
 /// Whether a cleaned text has the form of a name: one word that starts with a letter.
 pub fn is_name(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic()) && !text.contains(' ')
+}
+
+/// Seconds since 1970, with up to nine decimals. A recent time in milliseconds is out of range.
+fn from_epoch(text: &str) -> Option<Timestamp> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    if fraction.len() > 9 || !seconds.bytes().chain(fraction.bytes()).all(|it| it.is_ascii_digit())
+    {
+        return None;
+    }
+    Timestamp::new(seconds.parse().ok()?, format!("{fraction:0<9}").parse().ok()?).ok()
 }
 
 fn without_brackets(text: &str) -> Option<&str> {

@@ -61,6 +61,11 @@ impl Authorizer {
         }
     }
 
+    /// Whether the request selects a past state, even one that has since been removed.
+    pub(crate) fn reads_past(&self) -> bool {
+        !matches!(self.past_bucket(), Ok(None))
+    }
+
     /// The past state of the bucket in the URL, or else of the source of a copy.
     pub(super) fn past_bucket(&self) -> S3Result<Option<PastBucket>> {
         let (request, buckets) = (&self.request, self.buckets());

@@ -135,7 +135,10 @@ impl Handler<'_> {
         }
         let expiration = self.expiration(found.record.size, found.record.modified_ms, &attributes);
         let mut answer = self.object_answer(found, wanted, is_part, is_head)?;
-        set_expiration(&mut answer, expiration.filter(|_| version.is_none()));
+        set_expiration(
+            &mut answer,
+            expiration.filter(|_| version.is_none() && !self.authorizer.reads_past()),
+        );
         resources::set_attribute_headers(&mut answer, &self.visible(attributes));
         Ok(answer)
     }

@@ -42,6 +42,8 @@ impl Fields {
     pub(super) fn read(text: &str) -> Result<Self, TimeError> {
         let text = text.replace("a.m", "am").replace("p.m", "pm");
         let text = text.replace(['年', '月'], "-").replace('日', " ");
+        // Go prints both the offset and the name.
+        let text = text.replace("+0000 utc", "+0000");
         let words = text.split_whitespace().map(|word| word.trim_end_matches([',', '.']));
         let (mut words, mut fields) = (words.peekable(), Self::default());
         while let Some(word) = words.next() {
@@ -173,6 +175,10 @@ fn twelve_hour_time(digits: &str, start_hour: i8) -> Option<Time> {
 }
 
 fn zone(word: &str) -> Result<Zone, TimeError> {
+    // The AWS console's form. Without the brackets, POSIX gives the sign the opposite meaning.
+    if let Some(inner) = word.strip_prefix("(utc").and_then(|rest| rest.strip_suffix(')')) {
+        return offset(inner).map(Zone::Offset).ok_or(Unrecognized);
+    }
     let is_abbreviation =
         (2..=5).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphabetic());
     match word {
