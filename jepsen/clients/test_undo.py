@@ -4,8 +4,11 @@ import json
 import mmap
 import os
 import shlex
+import subprocess
+import sys
 import tempfile
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import urlencode
 
@@ -101,6 +104,62 @@ def a_purge_erases_only_what_it_selects(site):
 
 
 @check
+def a_purge_names_the_snapshots_that_may_lose_versions(site):
+    owner = site.owner(keep="1h")
+    owner.ask("snapshot create", "pin", "--at", instant().isoformat())
+    owner.put({"k": b"1"})
+    owner.ask("snapshot create", "good")
+    owner.ask("snapshot create", "later", "--at", instant().isoformat())
+    owner.put({"k": b"2"})
+    equal(len(log(owner, "--since=pin", "--until=later")), 1)
+    for name, error in ("good", "no exact time"), ("typo", "not a time"):
+        owner.ask("history", f"--purge-after={name}", fails=error)
+    for words in ["--dry-run"], []:
+        output = text(owner, "history", "--purge=k", "--purge-after=pin", *words)
+        assert "lacks: good, later\n" in output and "delete it, and" in output, output
+
+
+@check
+def the_script_in_the_manual_removes_bad_writes_and_markers(site):
+    manual = (Path(__file__).resolve().parents[2] / "docs/use/history.md").read_text()
+    script = manual.split("python3 -c '")[1].split("'")[0]
+    owner, key = protected(site, {})
+    key.set_versioning("Enabled")
+    good = dict.fromkeys("ab", b"good")
+    key.put(good | {"gone": b"good"})
+    key.delete("gone")
+    instant()
+    key.put({"a": b"bad", "new": b"bad"})
+    moment = log(owner)[-2]["before"]
+    key.add_markers("b", 1)
+    owner.restore(moment)
+    environment = os.environ | {"AWS_ENDPOINT_URL": owner.s3.meta.endpoint_url, "AWS_EC2_METADATA_DISABLED": "true"}
+    environment |= {"AWS_ACCESS_KEY_ID": owner.keys[0], "AWS_SECRET_ACCESS_KEY": owner.keys[1]}
+    changes = text(owner, "log", "--since", moment, "--json")
+    subprocess.run([sys.executable, "-c", script, owner.bucket, moment], input=changes, env=environment, text=True, timeout=60, check=True)
+    left = owner.s3.list_object_versions(**owner.where)
+    equal(([one["Key"] for one in left["DeleteMarkers"]], {one["Size"] for one in left["Versions"]}), (["gone"], {4}))
+    equal(owner.state(), good)
+
+
+@check
+def a_past_object_has_no_expiry(site):
+    owner, key = protected(site, {"k": b"1"})
+    set_rule(key, Expiration={"Days": 10_000})
+    for read in owner.s3.get_object, owner.s3.head_object:
+        equal(["Expiration" in read(**owner.at(at), Key="k") for at in (None, "good")], [True, False])
+
+
+@check
+def a_carriage_return_ends_a_line_unless_the_list_is_a_key(site):
+    owner, key = protected(site, dict.fromkeys(["a", "b", "b\ra"], b"1"))
+    key.delete("a", "b")
+    restore = partial(text, owner, "restore", "--at=good", "--keys=-")
+    restore(input="b\ra", fails="could mean")
+    assert "2 written" in restore(input="a\rb\r")
+
+
+@check
 def a_purge_asks_on_a_terminal(site):
     owner, key = protected(site, {"k": b"1"})
     key.delete("k")
@@ -111,7 +170,7 @@ def a_purge_asks_on_a_terminal(site):
             done = owner.run("bucket", "history", owner.bucket, "--purge=k", stdin=theirs, stderr=theirs)
             os.write(theirs, b"\nEND\n")
             shown = b"".join(iter(terminal.readline, b"END\r\n"))
-        assert b"erases 1 removed" in shown, shown
+        assert b"erases 1 removed version of" in shown and b"lacks: good" in shown, shown
         equal((bool(done.returncode), owner.held()[0]), (bool(left), left))
 
 
@@ -170,6 +229,7 @@ def the_restore_action_restores_and_erases_nothing(site):
     equal(user.restore("good", "--key=k")["written"], 1)
     for verb, *words in ["history", "--purge=k"], ["history", "--off", "--accept"], ["snapshot rm", "good"], ["snapshot schedule", "--off"]:
         user.ask(verb, *words, fails="history:Manage")
+    owner.command("find", owner.bucket, "--at=good", fails="delete-bucket-policy")
     key.ask("log", fails="history:Read")
     denied(owner.read, "k")
     output = text(owner.user(allow(["history:Restore", "s3:*"])), "restore", "--at=good", "--settings")
@@ -236,8 +296,10 @@ def the_log_shows_who_changed_what_and_the_time_before(site):
         assert line.isprintable(), line
         equal(set(owner.changes("snapshot diff", "good", line.split()[1])), set(state))
     since, until = f"--since={found[1]['time']}", f"--until={found[3]['time']}"
-    for words, wanted in (["z"], [0, 3, 4]), (["z/"], [1]), ([since, until], [1, 2, 3]), (["--limit=2"], [3, 4]), ([since, "--limit=1"], [1]):
+    for words, wanted in (["z"], [0, 3, 4]), (["z/"], [1]), ([since, until], [1, 2, 3]), (["--limit=2"], [2, 3, 4]), ([since, "--limit=1"], [1, 2]):
         equal(log(owner, *words), [found[index] for index in wanted], words)
+    for words, note in (["--limit=2"], "2 earlier changes"), ([since, "--limit=2"], "1 later change is"), (["nope"], "no change"):
+        assert note in owner.run("bucket", "log", owner.bucket, *words).stderr, words
     first = found[0]["time_ms"]
     count = partial(admin, owner, "GET", "history/activity", since_ms=first - 5, until_ms=first + 10**6)
     equal(count(interval_ms=10**6)["intervals"], [{"start_ms": first - 5, "first_ms": first, "writes": 2, "deletes": 1, "edits": 1, "settings": 1}])
@@ -376,7 +438,7 @@ def a_restore_names_an_expiry_rule_and_can_remove_it(site):
     equal(log(owner, "k")[-1]["principal"], "lifecycle")
     for words in ["--dry-run"], []:
         output = text(owner, "restore", "--at=good", *words)
-        assert "lifecycle was added" in output and 'rule "unwanted" will delete' in output, output
+        assert "lifecycle was added since that state, last changed at" in output and 'rule "unwanted" will delete' in output, output
     report = owner.restore("good", "--settings")["report"]
     equal(([(one["setting"], one["is_restored"]) for one in report["settings"]], report["warnings"]), ([("lifecycle", True)], []))
     refused(404, "NoSuchLifecycleConfiguration", owner.s3.get_bucket_lifecycle_configuration, **owner.where)

@@ -13,7 +13,7 @@ export const warningNotices = ({ warnings }) => warnings.map((warning) => notice
 export function changedSettings({ settings }) {
   return settingList("Changed settings", settings, ({ change, changed_ms, principal, limitation }) => [
     badge(change, "warn"),
-    h("small", changed_ms && date(changed_ms, true), principal && [" by ", h("bdi", principal)]),
+    h("small", changed_ms && ["last changed ", date(changed_ms, true)], principal && [" by ", h("bdi", principal)]),
     limitation && h("p.muted", sentence(limitation)),
   ]);
 }

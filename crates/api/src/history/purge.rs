@@ -52,8 +52,10 @@ pub struct PurgedPage {
     pub versions: u64,
     /// Whether `key` still has versions or delete markers in the bucket. They are not erased.
     pub has_versions: bool,
-    /// The snapshots that undo a restore and may contain selected versions.
-    pub undo_snapshots: Vec<String>,
+    /// Whether the bucket never had versioning.
+    pub is_unversioned: bool,
+    /// The snapshots that may contain selected versions. Those that a user has named come first.
+    pub snapshots: Vec<String>,
     /// Where the next page starts; null at the end.
     pub cursor: Option<String>,
 }

@@ -1,6 +1,9 @@
 //! Reads times, durations and past states as people type them, and prints times.
 
 use anyhow::{Result, anyhow, bail};
+use ashlar_api::ApiClient;
+use ashlar_api::buckets::SelectBucket;
+use ashlar_api::history::GET_HISTORY;
 use ashlar_host::Host;
 use ashlar_s3::history::timestamp;
 use ashlar_s3::time_text::{self, TimeError};
@@ -29,9 +32,28 @@ pub(super) fn parse_only_time(host: &Host, text: &str) -> Result<String> {
     Ok(parse_timestamp(host, text)?.to_string())
 }
 
-/// The same in milliseconds since 1970, or 0 for an earlier time.
-pub(super) fn parse_ms(host: &Host, text: &str) -> Result<u64> {
-    Ok(parse_timestamp(host, text)?.as_millisecond().try_into().unwrap_or(0))
+/// Reads a time, or the name of a snapshot of `bucket` that pins one.
+pub(super) async fn parse_time_or_pin(
+    host: &Host,
+    api: &ApiClient,
+    bucket: &str,
+    text: &str,
+) -> Result<Timestamp> {
+    let text = time_text::clean(text);
+    if !time_text::is_name(&text) || parse_time(&text, &local_now(host.clock.wall_ms())).is_ok() {
+        return parse_timestamp(host, &text);
+    }
+    let history = api.call(&GET_HISTORY, &SelectBucket { bucket: bucket.to_owned() }).await?;
+    let Some(snapshot) = history.snapshots.iter().find(|it| it.name == text) else {
+        bail!("{text:?} is not a time or a snapshot of the bucket; {EXAMPLES}");
+    };
+    let Some(time_ms) = snapshot.pinned_ms else {
+        bail!(
+            "the snapshot {text} has no exact time, because it was not created with --at; pick a time from `ashlar bucket log {bucket} --since {}`",
+            timestamp(snapshot.created_ms)
+        );
+    };
+    Ok(announce(&text, timestamp(time_ms)))
 }
 
 fn parse_timestamp(host: &Host, text: &str) -> Result<Timestamp> {

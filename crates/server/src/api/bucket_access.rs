@@ -3,7 +3,7 @@
 use crate::api::services::{Services, failed};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
-use ashlar_policy::Context;
+use ashlar_policy::{Context, Decision, Kind};
 use ashlar_s3::access::{BucketState, explain};
 use ashlar_types::{Attributes, BucketName};
 
@@ -25,9 +25,19 @@ pub(super) async fn authorized_bucket(
         bucket,
     };
     for action in actions {
-        if !explain(&call.caller, &state, None, &Attributes::default(), action, &call.origin, keys)
-            .is_allowed()
+        let object = Attributes::default();
+        let decision = explain(&call.caller, &state, None, &object, action, &call.origin, keys);
+        // Another account must not learn about the policy.
+        if call.caller.account.id.as_str() == state.account()
+            && matches!(&decision, Decision::Denied(by) if by.kind == Kind::Bucket)
         {
+            return Err(ApiError::denied(format!(
+                "the bucket policy of {name} denies {action}; the account's root key can remove it with \
+                 `aws s3api delete-bucket-policy --bucket {name}`, or bring back past settings and objects with \
+                 `ashlar bucket restore {name} --at WHEN --settings`"
+            )));
+        }
+        if !decision.is_allowed() {
             let remedy = match call.source {
                 None => "; for another account's bucket, pass --endpoint and a key of that account",
                 Some(_) => "",

@@ -30,7 +30,7 @@ pub(super) struct HistoryArgs {
 
 pub(super) async fn run(host: &Host, api: &ApiClient, args: HistoryArgs, json: bool) -> Result<()> {
     let HistoryArgs { bucket, keep, off, erase, accept } = args;
-    if let Some(request) = erase.into_request(host, &bucket)? {
+    if let Some(request) = erase.into_request(host, api, &bucket).await? {
         return purge::run(api, request, accept, json).await;
     }
     let info = if keep.is_some() || off {

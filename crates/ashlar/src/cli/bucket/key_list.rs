@@ -21,16 +21,12 @@ pub(super) async fn read(
     restore: &StartRestore,
     path: &Path,
 ) -> Result<Vec<Vec<String>>> {
-    let lines = parse(&read_text_below(path, FILE_BYTES_MAX)?)?;
+    let text = read_text_below(path, FILE_BYTES_MAX)?;
+    let lines = parse(&with_line_feeds(api, restore, text).await?)?;
     let unclear = lines.iter().filter(|readings| readings.len() > 1).flatten().cloned().collect();
     let (mut absent, mut keys) = (BTreeSet::<String>::new(), BTreeSet::new());
     for part in split(unclear) {
-        let mut request = PlanRestore::default();
-        request.restore.clone_from(restore);
-        request.restore.keys = Some(part);
-        absent.extend(
-            api.call(&PLAN_RESTORE, &request).await?.report.unwrap_or_default().unmatched_keys,
-        );
+        absent.extend(unmatched(api, restore, part).await?);
     }
     for readings in lines {
         let mut found = readings.iter().filter(|key| !absent.contains(*key));
@@ -43,6 +39,31 @@ pub(super) async fn read(
         keys.insert(key.clone());
     }
     Ok(split(keys))
+}
+
+async fn unmatched(
+    api: &ApiClient,
+    restore: &StartRestore,
+    keys: Vec<String>,
+) -> Result<Vec<String>> {
+    let mut request = PlanRestore::default();
+    request.restore.clone_from(restore);
+    request.restore.keys = Some(keys);
+    Ok(api.call(&PLAN_RESTORE, &request).await?.report.unwrap_or_default().unmatched_keys)
+}
+
+/// In a text without LF, CR ends a line, unless the whole text is a key in the bucket.
+async fn with_line_feeds(api: &ApiClient, restore: &StartRestore, text: String) -> Result<String> {
+    if text.contains('\n') || !text.contains('\r') {
+        return Ok(text);
+    }
+    if text.len() <= KEY_BYTES_MAX && unmatched(api, restore, vec![text.clone()]).await?.is_empty()
+    {
+        bail!(
+            "the list could mean the single key {text:?}; use the output of `ashlar find --json`"
+        );
+    }
+    Ok(text.replace('\r', "\n"))
 }
 
 /// The keys that each line can mean.

@@ -26,20 +26,22 @@ pub(super) struct LogArgs {
     place: Option<String>,
     #[command(flatten)]
     keys: KeyArgs,
-    /// Only changes at or after this time, such as "2h ago".
+    /// Only changes at or after this time, such as "2h ago" or a pinned snapshot.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only changes at or before this time.
+    /// Only changes at or before this time or pinned snapshot.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Show at most this many changes: the latest, or with --since the earliest.
+    /// Show at most this many changes of keys: the latest, or with --since the earliest.
     #[arg(long, value_name = "COUNT", default_value_t = LIMIT_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     limit: u32,
 }
 
 pub(super) async fn run(host: &Host, api: &ApiClient, args: LogArgs, json: bool) -> Result<()> {
-    let time = |text: Option<String>| text.map(|text| when::parse_ms(host, &text)).transpose();
-    let times = (time(args.since)?, time(args.until)?);
+    let times = (
+        parse_ms(host, api, &args.bucket, args.since).await?,
+        parse_ms(host, api, &args.bucket, args.until).await?,
+    );
     let mut request = ReadLog::default();
     (request.bucket, request.prefix, request.key) = (args.bucket, args.keys.prefix, args.keys.key);
     if let Some(place) = args.place.filter(|place| !place.is_empty()) {
@@ -57,15 +59,24 @@ pub(super) async fn run(host: &Host, api: &ApiClient, args: LogArgs, json: bool)
     request.per_key = (!keeps_earliest).then_some(u64::from(args.limit.max(LIMIT_DEFAULT)));
     let mut picker = Picker { limit: args.limit as usize, keeps_earliest, ..Picker::default() };
     read(api, request, &mut picker).await?;
-    let (seen, entries) = (picker.seen, picker.finish());
-    let omitted = seen - entries.len();
+    let (note, entries) = (picker.note(), picker.finish());
     print(entries, json)?;
-    if omitted > 0 {
-        prompt::tell(&format!(
-            "note: {omitted} more changes are not shown; use --since, --until, --limit or a key"
-        ));
+    if let Some(note) = note {
+        prompt::tell(&note);
     }
     Ok(())
+}
+
+/// Milliseconds since 1970, or 0 for an earlier time.
+async fn parse_ms(
+    host: &Host,
+    api: &ApiClient,
+    bucket: &str,
+    text: Option<String>,
+) -> Result<Option<u64>> {
+    let Some(text) = text else { return Ok(None) };
+    let time = when::parse_time_or_pin(host, api, bucket, &text).await?;
+    Ok(Some(time.as_millisecond().try_into().unwrap_or(0)))
 }
 
 async fn select(api: &ApiClient, request: &mut ReadLog, place: String) -> Result<()> {
@@ -84,6 +95,7 @@ async fn read(api: &ApiClient, mut request: ReadLog, picker: &mut Picker) -> Res
         for entry in page.settings.into_iter().filter(|_| is_whole_bucket).chain(page.changes) {
             picker.push(entry);
         }
+        picker.has_unread |= !page.truncated_keys.is_empty();
         for key in page.truncated_keys {
             prompt::tell(&format!(
                 "note: the older versions of {key:?} were skipped; --since shows them"
@@ -124,12 +136,16 @@ fn row(entry: LogEntry) -> Vec<String> {
 /// Changes by time, then by key, and then from the oldest version on.
 type Sorted = BTreeMap<(u64, usize, Reverse<usize>), LogEntry>;
 
-/// Keeps the latest or the earliest `limit` changes.
+/// Keeps the latest or the earliest `limit` changes of keys, and all changes of settings.
 #[derive(Default)]
 struct Picker {
     limit: usize,
     keeps_earliest: bool,
     seen: usize,
+    /// Whether the node skipped changes, which `seen` lacks.
+    has_unread: bool,
+    /// The history limits their number.
+    settings: Sorted,
     key: Option<String>,
     key_number: usize,
     /// The share of `key`.
@@ -141,7 +157,12 @@ struct Picker {
 
 impl Picker {
     fn push(&mut self, entry: LogEntry) {
-        if entry.key.is_none() || entry.key != self.key {
+        if entry.key.is_none() {
+            self.key_number += 1;
+            self.settings.insert((entry.time_ms, self.key_number, Reverse(0)), entry);
+            return;
+        }
+        if entry.key != self.key {
             self.shares.extend(std::mem::take(&mut self.current));
             (self.key, self.key_number) = (entry.key.clone(), self.key_number + 1);
         }
@@ -160,10 +181,28 @@ impl Picker {
         }
     }
 
+    /// Explains an empty or incomplete log.
+    fn note(&self) -> Option<String> {
+        if self.seen == 0 && self.settings.is_empty() {
+            return Some("note: no change in the history matches".to_owned());
+        }
+        let count = self.seen.saturating_sub(self.limit);
+        let bound = if self.has_unread { "at least " } else { "" };
+        let noun = if count == 1 { "change is" } else { "changes are" };
+        let (side, advice) = match self.keeps_earliest {
+            true => ("later", "pass a later --since"),
+            false => ("earlier", "pass --since TIME to start from that time"),
+        };
+        (count > 0).then(|| {
+            format!("note: {bound}{count} {side} {noun} left out; {advice}, or raise --limit")
+        })
+    }
+
     fn finish(mut self) -> Vec<LogEntry> {
         self.shares.append(&mut self.current);
         self.trim();
         self.shares.append(&mut self.surplus);
+        self.shares.append(&mut self.settings);
         self.shares.into_values().collect()
     }
 }
@@ -171,6 +210,12 @@ impl Picker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_incomplete_count_is_a_lower_bound() {
+        let picker = Picker { limit: 1, seen: 3, has_unread: true, ..Picker::default() };
+        assert!(picker.note().unwrap().contains("at least 2 earlier changes"));
+    }
 
     #[test]
     fn a_busy_key_hides_no_other_and_needs_bounded_memory() {

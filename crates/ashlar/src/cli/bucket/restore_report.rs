@@ -121,7 +121,11 @@ pub(super) fn lines(report: &RestoreReport) -> Vec<String> {
 }
 
 fn setting(info: &SettingInfo) -> String {
-    let change = if is_unknown(info) { "last changed" } else { info.change.as_str() };
+    let change = match (is_unknown(info), info.changed_ms) {
+        (true, _) => "last changed".to_owned(),
+        (false, Some(_)) => format!("{} since that state, last changed", info.change),
+        (false, None) => format!("{} since that state", info.change),
+    };
     let time = info.changed_ms.map(|ms| format!(" at {}", when::show(ms)));
     let author = info.principal.as_ref().map(|principal| format!(" by {principal}"));
     let outcome = match &info.error {

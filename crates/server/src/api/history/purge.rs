@@ -10,8 +10,11 @@ use ashlar_s3::access::authorize_purge;
 use ashlar_s3::history::MANAGE;
 use ashlar_s3::time_text;
 use ashlar_types::history::{HiddenId, History, HistoryRefusal, Origin, PrunablePage, Selection};
-use ashlar_types::{Bucket, ListVersions, VersionEntry};
+use ashlar_types::{Bucket, ListVersions, VersionEntry, Versioning};
 use std::sync::Arc;
+
+/// A snapshot can have writes that are dated after its request, because it takes time and clocks differ.
+const SNAPSHOT_MARGIN_MS: u64 = 60_000;
 
 pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::PURGE, purge_key);
@@ -46,7 +49,8 @@ async fn purge(
     if let Some(key) = &request.key {
         page.has_versions = has_versions(services, &purger.bucket, key.as_bytes()).await?;
     }
-    page.undo_snapshots = undo_snapshots(&history, purger.after_ms);
+    page.is_unversioned = purger.bucket.row.versioning == Versioning::Off;
+    page.snapshots = affected_snapshots(&history, purger.after_ms);
     for _ in 0..queries_max {
         let Some(from) = next.take() else { break };
         let found = match purger.step(services, from).await {
@@ -130,9 +134,14 @@ fn parse_time_ms(text: &str) -> Result<u64, ApiError> {
     u64::try_from(time.as_millisecond()).map_err(|_| ApiError::invalid("`after` is before 1970"))
 }
 
-fn undo_snapshots(history: &History, after_ms: Option<u64>) -> Vec<String> {
-    let undo = history.complete().filter(|it| matches!(it.origin, Origin::Restore { .. }));
-    undo.filter(|it| Some(it.created_ms) >= after_ms).map(|it| it.name.clone()).collect()
+fn affected_snapshots(history: &History, after_ms: Option<u64>) -> Vec<String> {
+    let mut affected = Vec::from_iter(history.complete());
+    affected.retain(|it| match it.origin {
+        Origin::Pinned { time_ms } => Some(time_ms) > after_ms,
+        _ => Some(it.created_ms.saturating_add(SNAPSHOT_MARGIN_MS)) > after_ms,
+    });
+    affected.sort_by_key(|it| matches!(it.origin, Origin::Schedule | Origin::Restore { .. }));
+    affected.iter().map(|it| it.name.clone()).collect()
 }
 
 async fn has_versions(services: &Services, bucket: &Bucket, key: &[u8]) -> Result<bool, ApiError> {
