@@ -10,6 +10,7 @@ use ashlar_types::history::{
     Destination, History, HistoryRefusal, Origin, Point, Restore, Selection, Snapshot,
 };
 use ashlar_types::{Bucket, Refusal, UNDO_VERSIONS};
+use futures::FutureExt as _;
 use std::time::Duration;
 
 /// A restore can be undone for this long, or for the length of the window if that is longer.
@@ -118,9 +119,10 @@ pub async fn restore_with_settings(
         let authorized = plan.authorized_settings.as_deref();
         settings =
             restore_settings(auth, replicator, bucket, plan.source, &plan.principal, authorized)
+                .boxed()
                 .await?;
     }
-    let started = Box::pin(start_restore(auth.host(), client, bucket, plan)).await;
+    let started = start_restore(auth.host(), client, bucket, plan).boxed().await;
     let restore = started.map_err(|failure| match &settings_undo {
         None => failure,
         Some(Snapshot { name, .. }) => Failure::Unknown {

@@ -10,6 +10,7 @@ use ashlar_types::lifecycle::{Lifecycle, TagOrder};
 use ashlar_types::replication::Replication;
 use ashlar_types::setting_history::{SettingId, SettingValue};
 use ashlar_types::{Bucket, BucketSetting, SettingChange, SettingKind};
+use futures::FutureExt as _;
 
 pub(super) struct Writer<'a> {
     pub(super) auth: &'a Auth,
@@ -64,13 +65,13 @@ impl Writer<'_> {
             may_unblock || current.union(wanted) == wanted,
             "public access stays blocked because the policy, ACL or ownership was not restored"
         );
-        Box::pin(self.write(step.found.setting, value)).await
+        self.write(step.found.setting, value).boxed().await
     }
 
     async fn write(&self, setting: SettingId, value: SettingValue) -> Result<()> {
         match (setting, value) {
             (_, SettingValue::Versioning(versioning)) => {
-                Box::pin(self.auth.client().set_versioning_of(self.bucket, versioning)).await?;
+                self.auth.client().set_versioning_of(self.bucket, versioning).boxed().await?;
                 Ok(())
             }
             (_, SettingValue::Lifecycle(rules, order)) => self.lifecycle(rules, order).await,
@@ -113,11 +114,11 @@ impl Writer<'_> {
 
     async fn replication(&self, wanted: &Replication) -> Result<()> {
         let replicator = self.replicator.context("this node cannot change replication")?;
-        Ok(Box::pin(replicator.restore(self.bucket, wanted)).await?)
+        Ok(replicator.restore(self.bucket, wanted).boxed().await?)
     }
 
     async fn change(&self, change: SettingChange) -> Result<()> {
-        Ok(Box::pin(self.auth.client().change_bucket_setting(self.bucket, change)).await?)
+        Ok(self.auth.client().change_bucket_setting(self.bucket, change).boxed().await?)
     }
 }
 
