@@ -38,8 +38,9 @@ const GAIN_MAX: u64 = 128;
 /// Early snapshots are so many times as long apart as they took: where others have room clients write on, and this node
 /// would do nothing else for as long as its disk is short of it.
 const APART_TIMES: u32 = 4;
-/// A snapshot, a compaction and the archive may each rewrite all stored metadata at the same time.
-const CONCURRENT_REWRITES: u64 = 3;
+/// A snapshot, a compaction and the archive may each rewrite all stored metadata at the same time, while deletes in a bucket with a
+/// history write it once more.
+const CONCURRENT_REWRITES: u64 = 4;
 /// A written byte takes up to this much space: in the log, the store, a snapshot, the archive and the reserve, with a margin.
 const SPACE_PER_BYTE: u64 = 16;
 /// Always allowed between two measurements, so that a nearly full disk fills up instead of delaying writes indefinitely.
@@ -325,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_reduced_reserve_grows_with_the_metadata_up_to_the_configured_size() {
-        for (stored_bytes, reserve_bytes) in [(10, 100), (200, 600), (5000, 1000)] {
+        for (stored_bytes, reserve_bytes) in [(10, 100), (200, 800), (5000, 1000)] {
             let room = Room::new(PathBuf::new(), 100, 1000);
             room.note(reserve_bytes, stored_bytes);
             assert!(!room.is_short());
