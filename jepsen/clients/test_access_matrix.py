@@ -252,12 +252,17 @@ class Matrix:
             accepted["other account"] = refused.pop("other account")[0]
         for kind, signer in SIGNERS.items():
             built = self.prepare(operation, bucket)
-            for caller, (keys, code) in refused.items():
+            # Version 2 does not sign the options of these extensions, so no caller may presign them.
+            is_unsigned = kind == "V2 query" and re.search(r"\?(changes|replica|search)\b", built[1])
+            denied = {caller: (keys, "AccessDenied") for caller, keys in accepted.items() if is_unsigned}
+            for caller, (keys, code) in (refused | denied).items():
                 answer = self.send(built, signer, keys)
                 # These report a denial for each key.
-                status = 200 if operation in ("DeleteObjects", "PutReplicas") and caller == "forbidden" else 403
+                status = 200 if operation in ("DeleteObjects", "PutReplicas") and caller == "forbidden" and not is_unsigned else 403
                 if (answer.status, code_of(operation, answer)) != (status, None if built[0] == "HEAD" else code):
                     yield operation, kind, caller, answer.status, answer.code
+            if is_unsigned:
+                continue
             for caller, keys in accepted.items():
                 answer = self.send(built if caller == "owner" else self.prepare(operation, bucket), signer, keys)
                 is_unset = answer.status == 404 and re.search("ChangeFeed|Configuration|Policy|TagSet|Transform", answer.code or "")
