@@ -215,7 +215,7 @@ def a_user_has_only_its_permissions_until_its_key_is_disabled(cluster, page):
     expect(page.get_by_text("Copy the secret key now")).to_be_visible()
     labels = {"endpoint_url": "S3 endpoint", "region_name": "Region", "aws_access_key_id": "Access key", "aws_secret_access_key": "Secret key"}
     shown = {name: page.get_by_role("textbox", name=label).input_value() for name, label in labels.items()}
-    equal(shown["endpoint_url"], cluster.endpoints[1])
+    equal(shown["endpoint_url"], cluster.endpoints[0], "the second node is the first gateway")
     equal(cluster.client(**shown).list_objects_v2(Bucket="example")["KeyCount"], 0)
 
 
