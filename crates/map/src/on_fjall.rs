@@ -53,6 +53,10 @@ const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 const WORKERS: usize = 1;
 /// A full compaction leaves this much free, or a sixteenth of a small disk.
 const FREE_BYTES_MIN: u64 = 1 << 30;
+/// fjall compacts when level 0 has this many tables.
+const LEVEL_0_TABLES: u64 = 4;
+/// Up to this size, each of fjall's own compactions may rewrite the whole store.
+const ONE_LEVEL_BYTES_MAX: u64 = 256 << 20;
 
 pub(crate) struct FjallMap {
     /// First, so that its thread ends before the database closes.
@@ -173,12 +177,37 @@ impl FjallMap {
         writer.wait_for_capacity()?;
         self.views.commit(changes)?;
         self.finder.note_removals(changes);
-        writer.seal_if_full()
+        if writer.seal_if_full()? && self.must_compact_early(&writer) {
+            self.flush_sealed()?;
+            self.compact_fully()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a small store may lack the space for a full level 0, a compaction's output and a snapshot. fjall stops for good if one
+    /// of its own compactions fills the disk. A full compaction after every memtable needs less space, and can be cancelled.
+    fn must_compact_early(&self, writer: &Flusher) -> bool {
+        let bytes = self.rows.disk_space();
+        let needed_bytes = LEVEL_0_TABLES * writer.seal_bytes() + 2 * bytes;
+        bytes <= ONE_LEVEL_BYTES_MAX
+            && RealDisk.usage(&self.dir).is_ok_and(|usage| usage.free_bytes < needed_bytes)
+    }
+
+    fn compact_fully(&self) -> fjall::Result<Outcome> {
+        let (db, dir) = (self.db.clone(), self.dir.clone());
+        let must_cancel = move || is_backlogged(&db) || !has_free_space(&dir, 0);
+        let outcome = full_compaction::run(&self.rows, must_cancel)?;
+        self.remove_replaced_tables()?;
+        Ok(outcome)
     }
 
     /// Makes all earlier batches durable. Writes continue meanwhile.
     fn flush(&self) -> fjall::Result<()> {
         self.seal()?;
+        self.flush_sealed()
+    }
+
+    fn flush_sealed(&self) -> fjall::Result<()> {
         let flushing = self.rows.tree.get_flush_lock();
         let watermark = self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
         self.rows.tree.flush(&flushing, watermark)?;
@@ -212,13 +241,11 @@ impl FjallMap {
             self.dead.put_off();
             return Ok(());
         }
-        let (db, dir) = (self.db.clone(), self.dir.clone());
-        let must_cancel = move || is_backlogged(&db) || !has_free_space(&dir, 0);
         let put_off = |error| {
             self.dead.put_off();
             failed(&error)
         };
-        if full_compaction::run(&self.rows, must_cancel).map_err(put_off)? == Outcome::Cancelled {
+        if self.compact_fully().map_err(put_off)? == Outcome::Cancelled {
             tracing::info!(bytes, "full compaction cancelled by write load or low disk space");
             self.dead.put_off();
             return Ok(());

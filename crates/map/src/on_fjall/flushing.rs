@@ -79,12 +79,17 @@ impl Flusher {
         Ok(())
     }
 
-    pub(super) fn seal_if_full(&self) -> fjall::Result<()> {
-        if self.rows.tree.active_memtable().size() > self.seal_bytes.get() {
-            self.seal()
-        } else {
-            Ok(())
+    pub(super) fn seal_bytes(&self) -> u64 {
+        self.seal_bytes.get()
+    }
+
+    /// Returns whether the memtable was full.
+    pub(super) fn seal_if_full(&self) -> fjall::Result<bool> {
+        let is_full = self.rows.tree.active_memtable().size() > self.seal_bytes();
+        if is_full {
+            self.seal()?;
         }
+        Ok(is_full)
     }
 
     /// Seals the active memtable and requests its flush.
