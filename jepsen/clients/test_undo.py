@@ -446,6 +446,14 @@ def a_restore_names_an_expiry_rule_and_can_remove_it(site):
 
 
 @check
+def a_restore_warns_of_open_uploads_under_its_prefix(site):
+    owner, key = protected(site, {"a/k": b"good", "b/k": b"good"})
+    key.s3.create_multipart_upload(**key.where, Key="a/k")
+    outputs = [text(owner, "restore", "--at=good", "--dry-run", f"--prefix={prefix}") for prefix in ("a/", "b/")]
+    equal(["open multipart uploads" in output for output in outputs], [True, False])
+
+
+@check
 def an_unreadable_object_does_not_hold_up_a_copy(site):
     node, word = started(site.new_node()), b"this content is lost"
     owner = Owner(node).with_bucket()

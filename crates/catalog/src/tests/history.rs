@@ -2,6 +2,7 @@
 
 mod bytes;
 mod fixture;
+mod growth;
 mod log;
 mod model;
 mod pins;
