@@ -73,8 +73,10 @@ pub const SEARCH_VERSIONS: ApplyVersions = HISTORY_VERSIONS;
 pub const INCIDENT_VERSIONS: ApplyVersions = ApplyVersions { root: 14, ranges: 14 };
 /// The first versions in which attributes and settings have a history, and a restore in place copies no data.
 pub const UNDO_VERSIONS: ApplyVersions = ApplyVersions { root: 15, ranges: 15 };
+/// The first versions that keep refused events and replicate every attribute of a version.
+pub const DELIVERY_VERSIONS: ApplyVersions = ApplyVersions { root: 16, ranges: 16 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = UNDO_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = DELIVERY_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
