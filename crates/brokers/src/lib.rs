@@ -49,6 +49,17 @@ pub struct Message {
     pub body: Bytes,
 }
 
+/// What became of one message. The texts contain no credentials.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// The broker has stored it.
+    Accepted,
+    /// The broker will not store this message, for example because of its size. It may accept others.
+    Refused(String),
+    /// It may or may not have been stored, and can be sent again.
+    Failed(String),
+}
+
 /// Invalid settings or a failed attempt. The text contains no credentials.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -102,6 +113,15 @@ impl Broker {
     pub async fn publish(&mut self, messages: &[Message]) -> Result<(), BrokerError> {
         let result = self.send(messages.into()).await;
         result.map_err(|error| BrokerError(describe(&error, self.password.as_deref())))
+    }
+
+    /// Like [`Self::publish`], but returns one outcome for each message, in the order of `messages`.
+    pub async fn publish_each(&mut self, messages: &[Message]) -> Vec<Outcome> {
+        let outcome = match self.publish(messages).await {
+            Ok(()) => Outcome::Accepted,
+            Err(error) => Outcome::Failed(error.0),
+        };
+        vec![outcome; messages.len()]
     }
 
     async fn send(&mut self, messages: Arc<[Message]>) -> Result<()> {
