@@ -6,8 +6,10 @@ use crate::tls::Trust;
 use crate::{Kind, Settings};
 use anyhow::{Context, Result, bail, ensure};
 use percent_encoding::percent_decode_str;
+use rustls::sign::CertifiedKey;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use url::Url;
 
 const ENCODING_HINT: &str = "percent-encode special characters in the user and password";
@@ -29,7 +31,7 @@ impl Server {
         Ok(Self { host: host.trim_matches(['[', ']']).to_owned(), port })
     }
 
-    pub(crate) fn is_ipv6(&self) -> bool {
+    fn is_ipv6(&self) -> bool {
         self.host.contains(':')
     }
 
@@ -45,7 +47,7 @@ impl fmt::Display for Server {
     }
 }
 
-/// A decoded URL with its password and certificate authorities. Empty parts are `None`.
+/// A decoded URL with its password and certificates. Empty parts are `None`.
 pub(crate) struct Address {
     pub(crate) kind: Kind,
     scheme: String,
@@ -63,7 +65,10 @@ pub(crate) struct Address {
 
 impl Address {
     /// Splits the URL itself, because a list of hosts is not standard syntax.
-    pub(crate) fn parse(settings: Settings<'_>) -> Result<Self> {
+    pub(crate) fn parse(
+        settings: Settings<'_>,
+        certificate: Option<Arc<CertifiedKey>>,
+    ) -> Result<Self> {
         let (scheme, rest) = settings.url.split_once("://").unwrap_or_default();
         let scheme = scheme.to_ascii_lowercase();
         let (kind, is_tls, default_port) = look_up(&scheme)?;
@@ -86,17 +91,17 @@ impl Address {
             password: given_password.or(decode(password)?),
             path: decode(path)?,
             parameters: parse_query(query)?,
-            trust: Trust::new(settings.ca_pem)?,
+            trust: Trust::new(settings.ca_pem, certificate)?,
         };
         address.check_tls()?;
         Ok(address)
     }
 
-    /// Certificate authorities without TLS suggest that the operator expects encryption. PostgreSQL selects TLS by a parameter.
+    /// Certificates without TLS suggest that the operator expects encryption. PostgreSQL selects TLS by a parameter.
     fn check_tls(&self) -> Result<()> {
         ensure!(
-            self.is_tls || self.kind == Kind::Postgres || !self.trust.has_own_authorities(),
-            "certificate authorities were given, but the URL does not use TLS: use `{}s://`",
+            self.is_tls || self.kind == Kind::Postgres || !self.trust.has_certificates(),
+            "certificates were given, but the URL does not use TLS: use `{}s://`",
             self.scheme
         );
         Ok(())

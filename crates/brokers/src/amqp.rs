@@ -1,18 +1,23 @@
 //! AMQP 0-9-1: one persistent, mandatory message for each event, with publisher confirms.
+#![expect(clippy::disallowed_types, reason = "the client libraries run outside `host`")]
+
+mod confirms;
 
 use crate::address::{Address, Server};
-use crate::connection::{Connector, Session};
-use crate::{CLIENT_NAME, Message};
-use amqprs::callbacks::{ChannelCallback, ConnectionCallback};
+use crate::connection::{Connector, Entry, Session};
+use crate::{CLIENT_NAME, Message, Outcome};
+use amqprs::BasicProperties;
 use amqprs::channel::{BasicPublishArguments, Channel, ConfirmSelectArguments};
 use amqprs::connection::{Connection, OpenConnectionArguments};
 use amqprs::error::Error;
+use amqprs::security::SecurityCredentials;
 use amqprs::tls::TlsAdaptor;
-use amqprs::{Ack, BasicProperties, Cancel, Close, CloseChannel, Nack, Return};
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use async_trait::async_trait;
-use std::collections::BTreeSet;
-use tokio::sync::watch;
+use confirms::{Confirms, Event, Listener};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
 /// The limit of a short string. The library panics beyond it.
 const NAME_BYTES_MAX: usize = 255;
@@ -20,6 +25,9 @@ const NAME_BYTES_MAX: usize = 255;
 const HEARTBEAT_SECONDS: u16 = 10;
 /// How the library describes a connection that the peer has closed.
 const CLOSED: [&str; 3] = ["peer shutdown", "reset by peer", "close_notify"];
+/// The most messages that await their confirms.
+const WINDOW: usize = 1000;
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Amqp {
     address: Address,
@@ -49,6 +57,9 @@ impl Amqp {
             .virtual_host(&self.virtual_host)
             .connection_name(CLIENT_NAME)
             .heartbeat(HEARTBEAT_SECONDS);
+        if self.address.user.is_none() && self.address.trust.has_client_certificate() {
+            arguments.credentials(SecurityCredentials::new_external());
+        }
         if self.address.is_tls {
             arguments
                 .tls_adaptor(TlsAdaptor::new(self.address.trust.connector()?, server.host.clone()));
@@ -74,14 +85,15 @@ fn check_name(what: &str, name: &str) -> Result<()> {
 #[async_trait(?Send)]
 impl Connector for Amqp {
     async fn connect(&self) -> Result<Box<dyn Session>> {
-        let (sender, confirms) = watch::channel(Confirms::default());
+        // Each message causes at most two events.
+        let (sender, events) = mpsc::channel(2 * WINDOW);
         let connection = self.open().await?;
         connection.register_callback(Listener(sender.clone())).await?;
         let channel = connection.open_channel(None).await?;
         channel.register_callback(Listener(sender)).await?;
         channel.confirm_select(ConfirmSelectArguments::default()).await?;
-        let route = self.route.clone();
-        Ok(Box::new(Publisher { channel, _connection: connection, route, confirms, sent: 0 }))
+        let (route, confirms) = (self.route.clone(), Confirms::default());
+        Ok(Box::new(Publisher { channel, _connection: connection, route, events, confirms }))
     }
 }
 
@@ -90,148 +102,61 @@ struct Publisher {
     _connection: Connection,
     route: BasicPublishArguments,
     /// It closes when the library's tasks end and drop the listeners.
-    confirms: watch::Receiver<Confirms>,
-    /// The delivery tag of the latest message.
-    sent: u64,
+    events: mpsc::Receiver<Event>,
+    confirms: Confirms,
+}
+
+impl Publisher {
+    async fn send(&mut self, window: &[Entry]) {
+        for entry in window.iter().filter(|entry| entry.outcome().is_none()) {
+            let message = entry.message();
+            self.confirms.add(entry.clone());
+            let publish = self.channel.basic_publish(
+                properties(message),
+                message.body.to_vec(),
+                self.route.clone(),
+            );
+            if publish.await.is_err() {
+                // The remaining events have the earlier confirms and the reason.
+                break;
+            }
+        }
+    }
+
+    /// Returns whether all confirms have arrived in time.
+    async fn await_confirms(&mut self, deadline: Instant) -> Result<bool> {
+        while self.confirms.is_waiting() {
+            let Ok(event) = timeout_at(deadline, self.events.recv()).await else {
+                return Ok(false);
+            };
+            self.confirms.apply(event.context("the connection was lost")?)?;
+        }
+        Ok(true)
+    }
 }
 
 #[async_trait(?Send)]
 impl Session for Publisher {
-    async fn publish(&mut self, messages: &[Message]) -> Result<()> {
-        for message in messages {
-            let properties = BasicProperties::default()
-                .with_persistence(true)
-                .with_content_type("application/json")
-                .with_message_id(&message.id)
-                .with_timestamp(message.time_ms / 1000)
-                .finish();
-            let publish =
-                self.channel.basic_publish(properties, message.body.to_vec(), self.route.clone());
-            publish.await.context("the connection was lost")?;
-            self.sent += 1;
+    /// During a resource alarm, RabbitMQ stops reading, and stores the messages later. Each new connection would add a copy, so
+    /// late confirms do not end the session. Heartbeats detect a dead broker.
+    async fn publish(&mut self, entries: &[Entry]) -> Result<()> {
+        let (deadline, mut windows) = (Instant::now() + CONFIRM_TIMEOUT, entries.chunks(WINDOW));
+        self.confirms.resume(entries);
+        while self.await_confirms(deadline).await? {
+            let Some(window) = windows.next() else { return Ok(()) };
+            self.send(window).await;
         }
-        let is_settled = |state: &Confirms| state.failure.is_some() || state.through >= self.sent;
-        let state =
-            self.confirms.wait_for(is_settled).await.ok().context("the connection was lost")?;
-        match &state.failure {
-            Some(failure) => bail!("{failure}"),
-            None => Ok(()),
-        }
-    }
-}
-
-/// What the broker has said about the messages of a channel.
-#[derive(Default)]
-struct Confirms {
-    /// All delivery tags up to this one are acknowledged.
-    through: u64,
-    /// Tags that were acknowledged out of order.
-    later: BTreeSet<u64>,
-    /// The first failure. The broker returns an unroutable message before it acknowledges it.
-    failure: Option<String>,
-}
-
-impl Confirms {
-    fn acknowledge(&mut self, tag: u64, is_multiple: bool) {
-        if is_multiple {
-            self.through = self.through.max(tag);
-            self.later.retain(|&later| later > tag);
-        } else {
-            self.later.insert(tag);
-        }
-        while self.later.remove(&(self.through + 1)) {
-            self.through += 1;
-        }
-    }
-}
-
-struct Listener(watch::Sender<Confirms>);
-
-impl Listener {
-    fn fail(&self, failure: String) {
-        self.0.send_modify(|state| {
-            state.failure.get_or_insert(failure);
-        });
-    }
-
-    /// Also keeps the library from replying, which panics if the connection has been lost in the meantime.
-    fn refuse<T>(&self, failure: String) -> Result<T, Error> {
-        self.fail(failure.clone());
-        Err(Error::ChannelUseError(failure))
-    }
-}
-
-#[async_trait]
-impl ConnectionCallback for Listener {
-    async fn close(&mut self, _: &Connection, close: Close) -> Result<(), Error> {
-        self.fail(format!("the broker closed the connection: {}", close.reply_text()));
+        let reason = "the broker does not confirm messages: check its memory and disk alarms";
+        entries.iter().for_each(|entry| entry.settle(Outcome::Failed(reason.to_owned())));
         Ok(())
     }
-
-    async fn blocked(&mut self, _: &Connection, reason: String) {
-        self.fail(format!("the broker blocks publishers: {reason}"));
-    }
-
-    async fn unblocked(&mut self, _: &Connection) {}
-
-    async fn secret_updated(&mut self, _: &Connection) {}
 }
 
-#[async_trait]
-impl ChannelCallback for Listener {
-    async fn close(&mut self, _: &Channel, close: CloseChannel) -> Result<(), Error> {
-        self.refuse(format!("the broker closed the channel: {}", close.reply_text()))
-    }
-
-    async fn cancel(&mut self, _: &Channel, _: Cancel) -> Result<(), Error> {
-        self.refuse("the broker cancelled a consumer that does not exist".to_owned())
-    }
-
-    async fn flow(&mut self, _: &Channel, _: bool) -> Result<bool, Error> {
-        self.refuse("the broker paused the channel".to_owned())
-    }
-
-    async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
-        self.0.send_modify(|state| state.acknowledge(ack.delivery_tag(), ack.mutiple()));
-    }
-
-    async fn publish_nack(&mut self, _: &Channel, _: Nack) {
-        self.fail("the broker rejected a message: check whether the queue is full".to_owned());
-    }
-
-    async fn publish_return(
-        &mut self,
-        _: &Channel,
-        returned: Return,
-        _: BasicProperties,
-        _: Vec<u8>,
-    ) {
-        let (key, reason) = (returned.routing_key(), returned.reply_text());
-        self.fail(format!(
-            "no queue receives the routing key `{key}` ({reason}): declare or bind one"
-        ));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_gap_in_the_confirms_holds_back_later_ones() {
-        let mut confirms = Confirms::default();
-        let steps = [
-            (2, false, 0),
-            (5, false, 0),
-            (1, false, 2),
-            (7, false, 2),
-            (4, true, 5),
-            (8, true, 8),
-        ];
-        for (tag, is_multiple, through) in steps {
-            confirms.acknowledge(tag, is_multiple);
-            assert_eq!(confirms.through, through, "after {tag}");
-        }
-        assert!(confirms.later.is_empty());
-    }
+fn properties(message: &Message) -> BasicProperties {
+    BasicProperties::default()
+        .with_persistence(true)
+        .with_content_type("application/json")
+        .with_message_id(&message.id)
+        .with_timestamp(message.time_ms / 1000)
+        .finish()
 }

@@ -1,38 +1,23 @@
 //! Kafka: one record for each message, acknowledged by all in-sync replicas.
 #![expect(clippy::disallowed_types, reason = "the client libraries run outside `host`")]
 
-use crate::address::{Address, Server};
-use crate::connection::{Connector, Session};
-use crate::{CLIENT_NAME, Message};
-use anyhow::{Context, Result, anyhow, bail, ensure};
+mod leader;
+mod protocol;
+
+use crate::address::Address;
+use crate::connection::{Connector, Entry, Session};
+use anyhow::{Result, bail, ensure};
 use async_trait::async_trait;
-use futures::{StreamExt, TryStreamExt, future, stream};
-use rskafka::chrono::DateTime;
-use rskafka::client::error::{Error, ProtocolError};
-use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
-use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
-use rskafka::record::Record;
-use rskafka::{BackoffConfig, BackoffError, ConnectionError};
-use rustls::ClientConfig;
+use futures::future;
+use leader::{Leader, Routed};
+use protocol::Dialer;
+use rskafka::client::{Credentials, SaslConfig};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 const TOPIC_BYTES_MAX: usize = 249;
-/// Half of the default `message.max.bytes`.
-const BATCH_BYTES_MAX: usize = 512 << 10;
-/// An upper bound for the framing of a record and its header.
-const RECORD_OVERHEAD: usize = 40;
-const CONCURRENT_PARTITIONS: usize = 32;
 /// How long new partitions may go unnoticed. It is the default of Kafka's own producer.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
-/// Long enough for the creation of a topic. Without a deadline the library retries for ever.
-const BACKOFF: BackoffConfig = BackoffConfig {
-    init_backoff: Duration::from_millis(100),
-    max_backoff: Duration::from_millis(400),
-    base: 3.0,
-    deadline: Some(Duration::from_secs(1)),
-};
 
 pub(crate) struct Kafka {
     address: Address,
@@ -43,10 +28,6 @@ pub(crate) struct Kafka {
 impl Kafka {
     pub(crate) fn new(address: Address, topic: &str) -> Result<Self> {
         address.refuse_path()?;
-        ensure!(
-            !(address.is_tls && address.servers.iter().any(Server::is_ipv6)),
-            "`kafkas://` cannot verify an IPv6 address: use a host name"
-        );
         let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         ensure!(
             topic.len() <= TOPIC_BYTES_MAX
@@ -55,19 +36,6 @@ impl Kafka {
             "a Kafka topic has up to {TOPIC_BYTES_MAX} ASCII letters, digits, dots, underscores and hyphens, and is not `.` or `..`"
         );
         Ok(Self { sasl: sasl(&address)?, address, topic: topic.to_owned() })
-    }
-
-    fn builder(&self, server: &Server, tls: Option<&Arc<ClientConfig>>) -> ClientBuilder {
-        let mut builder = ClientBuilder::new(vec![server.to_string()])
-            .client_id(CLIENT_NAME)
-            .backoff_config(BACKOFF);
-        if let Some(tls) = tls {
-            builder = builder.tls_config(tls.clone());
-        }
-        if let Some(sasl) = &self.sasl {
-            builder = builder.sasl_config(sasl.clone());
-        }
-        builder
     }
 }
 
@@ -87,125 +55,53 @@ fn sasl(address: &Address) -> Result<Option<SaslConfig>> {
 #[async_trait(?Send)]
 impl Connector for Kafka {
     async fn connect(&self) -> Result<Box<dyn Session>> {
-        let tls = self.address.is_tls.then(|| self.address.trust.client_config().map(Arc::new));
-        let tls = tls.transpose()?;
-        // The library would try the servers in turn, and wait for one that does not respond.
-        let attempt = |server| Box::pin(self.builder(server, tls.as_ref()).build());
-        let first = future::select_ok(self.address.servers.iter().map(attempt));
-        let (client, _) = first.await.map_err(connect_error)?;
-        let (topic, partitions) = (self.topic.clone(), Vec::new());
-        Ok(Box::new(Producer { client, topic, partitions, refreshed: None }))
+        let tls = self.address.is_tls.then(|| self.address.trust.connector()).transpose()?;
+        let dialer = Dialer { tls, sasl: self.sasl.clone() };
+        let attempts = self.address.servers.iter().map(|server| Box::pin(dialer.connect(server)));
+        let link = future::select_ok(attempts).await?.0;
+        let layout = link.layout(&self.topic).await?;
+        let brokers = layout.brokers.into_iter().map(|(id, server)| (id, Leader::new(server)));
+        Ok(Box::new(Producer {
+            dialer,
+            topic: self.topic.clone(),
+            partitions: layout.partitions,
+            brokers: brokers.collect(),
+            opened: Instant::now(),
+        }))
     }
 }
 
-/// Keeps the cause, without the library's account of its retries.
-fn connect_error(error: Error) -> anyhow::Error {
-    match error {
-        Error::Connection(ConnectionError::RetryFailed(BackoffError::DeadlineExceded {
-            source,
-            ..
-        })) => anyhow!(source),
-        error => error.into(),
-    }
-}
-
+/// Uses the metadata from its start. After an error, the next session reads it again.
 struct Producer {
-    client: Client,
+    dialer: Dialer,
     topic: String,
-    /// By partition number. Each has its own connection, which opens on first use.
-    partitions: Vec<Option<PartitionClient>>,
-    refreshed: Option<Instant>,
-}
-
-impl Producer {
-    async fn refresh(&mut self) -> Result<()> {
-        let mut count = self.partition_count().await?;
-        if count == 0 {
-            // A request for the topic creates it if the cluster has `auto.create.topics.enable`.
-            let created = self.client.partition_client(&self.topic, 0, UnknownTopicHandling::Retry);
-            created
-                .await
-                .context("the topic is not available: create it and allow writes to it")?;
-            count = self.partition_count().await?;
-        }
-        ensure!(count > 0, "the topic has no partitions yet");
-        self.partitions.resize_with(count, || None);
-        self.refreshed = Some(Instant::now());
-        Ok(())
-    }
-
-    async fn partition_count(&self) -> Result<usize> {
-        let topics = self.client.list_topics().await?;
-        let topic = topics.iter().find(|topic| topic.name == self.topic);
-        Ok(topic.map_or(0, |topic| topic.partitions.len()))
-    }
+    /// See [`protocol::Layout::partitions`].
+    partitions: Vec<(i32, i32)>,
+    brokers: BTreeMap<i32, Leader>,
+    opened: Instant,
 }
 
 #[async_trait(?Send)]
 impl Session for Producer {
-    async fn publish(&mut self, messages: &[Message]) -> Result<()> {
-        if self.refreshed.is_none_or(|time| time.elapsed() > METADATA_AGE_MAX) {
-            self.refresh().await?;
+    async fn publish(&mut self, entries: &[Entry]) -> Result<()> {
+        ensure!(self.opened.elapsed() < METADATA_AGE_MAX, "the metadata has expired");
+        let mut by_leader = BTreeMap::<i32, Vec<Routed<'_>>>::new();
+        for entry in entries {
+            let index = partition_of(entry.message().key.as_bytes(), self.partitions.len());
+            let (partition, leader) = self.partitions[index];
+            by_leader.entry(leader).or_default().push(Routed { partition, entry });
         }
-        let groups = group_by_partition(messages, self.partitions.len())?;
-        let (client, topic) = (&self.client, &self.topic);
-        let work = (0..).zip(&mut self.partitions).zip(groups);
-        stream::iter(work.filter(|(_, records)| !records.is_empty()))
-            .map(|((number, slot), records)| async move {
-                let open = client.partition_client(topic, number, UnknownTopicHandling::Error);
-                let partition = match slot {
-                    Some(partition) => partition,
-                    None => slot.insert(Box::pin(open).await?),
-                };
-                produce(partition, &records).await
-            })
-            .buffer_unordered(CONCURRENT_PARTITIONS)
-            .try_collect()
-            .await
-    }
-}
-
-fn group_by_partition(messages: &[Message], count: usize) -> Result<Vec<Vec<Record>>> {
-    // Kafka may refuse or soon delete a record that carries the time of an old event.
-    let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
-    let timestamp = DateTime::from_timestamp_millis(now_ms).context("the clock is out of range")?;
-    let mut groups = vec![Vec::new(); count];
-    for message in messages {
-        groups[partition_of(message.key.as_bytes(), count)].push(Record {
-            key: Some(message.key.clone().into_bytes()),
-            value: Some(message.body.to_vec()),
-            headers: BTreeMap::from([("id".to_owned(), message.id.clone().into_bytes())]),
-            timestamp,
-        });
-    }
-    Ok(groups)
-}
-
-/// Sends the records in batches, and halves the batches while the topic refuses their size.
-async fn produce(partition: &PartitionClient, mut records: &[Record]) -> Result<()> {
-    let mut count_max = records.len();
-    while !records.is_empty() {
-        let (batch, rest) = records.split_at(batch_len(records).min(count_max));
-        match Box::pin(partition.produce(batch.to_vec(), Compression::NoCompression)).await {
-            Ok(_) => records = rest,
-            Err(Error::ServerError {
-                protocol_error: ProtocolError::MessageTooLarge | ProtocolError::RecordListTooLarge,
-                ..
-            }) if batch.len() > 1 => count_max = batch.len() / 2,
-            Err(error) => return Err(error.into()),
+        let mut sends = Vec::new();
+        for (id, leader) in &mut self.brokers {
+            if let Some(routed) = by_leader.remove(id) {
+                sends.push(leader.publish(&self.dialer, &self.topic, routed));
+            }
         }
+        // One leader's failure must not cancel the requests to the others.
+        future::join_all(sends).await.into_iter().collect::<Result<()>>()?;
+        ensure!(by_leader.is_empty(), "a partition has no leader");
+        Ok(())
     }
-    Ok(())
-}
-
-/// The number of leading records that fit in a batch, but at least one.
-fn batch_len(records: &[Record]) -> usize {
-    let mut bytes = 0;
-    let fitting = records.iter().take_while(|record| {
-        bytes += record.approximate_size() + RECORD_OVERHEAD;
-        bytes <= BATCH_BYTES_MAX
-    });
-    fitting.count().max(1)
 }
 
 /// The partition that Kafka's own producer chooses.
@@ -247,16 +143,5 @@ mod tests {
         for (key, hash) in expected {
             assert_eq!(murmur2(key.as_bytes()).cast_signed(), hash, "{key}");
         }
-    }
-
-    #[test]
-    fn a_batch_stays_within_the_size_limit_but_is_never_empty() {
-        let records = |count, bytes| {
-            let (value, timestamp) = (Some(vec![0; bytes]), DateTime::UNIX_EPOCH);
-            vec![Record { key: None, value, headers: BTreeMap::new(), timestamp }; count]
-        };
-        assert_eq!(batch_len(&records(1000, 100)), 1000);
-        assert_eq!(batch_len(&records(1000, 1024 - RECORD_OVERHEAD)), 512);
-        assert_eq!(batch_len(&records(2, BATCH_BYTES_MAX)), 1);
     }
 }

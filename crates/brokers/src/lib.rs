@@ -5,6 +5,7 @@
 
 mod address;
 mod amqp;
+mod compat;
 mod connection;
 mod kafka;
 mod nats;
@@ -17,7 +18,8 @@ mod tls;
 use address::Address;
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use connection::{Connection, Connector};
+use connection::{Connection, Connector, Deadline, Entry};
+use rustls::sign::CertifiedKey;
 use std::sync::Arc;
 
 /// How the brokers see this client.
@@ -77,11 +79,19 @@ pub struct Broker {
 impl Broker {
     /// Validates the settings, without any I/O.
     pub fn new(settings: Settings<'_>) -> Result<Self, BrokerError> {
-        Self::validate(settings).map_err(|error| BrokerError(describe(&error, None)))
+        Self::with_client_certificate(settings, None)
     }
 
-    fn validate(settings: Settings<'_>) -> Result<Self> {
-        let address = Address::parse(settings)?;
+    /// Like [`Self::new`], with a certificate to present when the broker asks for one.
+    pub fn with_client_certificate(
+        settings: Settings<'_>,
+        certificate: Option<Arc<CertifiedKey>>,
+    ) -> Result<Self, BrokerError> {
+        Self::validate(settings, certificate).map_err(|error| BrokerError(describe(&error, None)))
+    }
+
+    fn validate(settings: Settings<'_>, certificate: Option<Arc<CertifiedKey>>) -> Result<Self> {
+        let address = Address::parse(settings, certificate)?;
         let (endpoint, password) = (address.endpoint(), address.password.clone());
         let (kind, topic) = (address.kind, settings.topic);
         if topic.is_empty() {
@@ -107,33 +117,41 @@ impl Broker {
         self.endpoint.clone()
     }
 
-    /// Connects if necessary, and succeeds once the broker has stored all messages. Their order is not kept.
+    /// Connects if necessary, and returns the outcomes in the order of `messages`. The broker may store them in any order.
     ///
-    /// The caller limits the time. After an error or a cancellation, the next call uses a new connection.
-    pub async fn publish(&mut self, messages: &[Message]) -> Result<(), BrokerError> {
-        let result = self.send(messages.into()).await;
-        result.map_err(|error| BrokerError(describe(&error, self.password.as_deref())))
-    }
-
-    /// Like [`Self::publish`], but returns one outcome for each message, in the order of `messages`.
+    /// Returns within 25 seconds. After a connection error or a cancellation, the next call uses a new connection.
     pub async fn publish_each(&mut self, messages: &[Message]) -> Vec<Outcome> {
-        let outcome = match self.publish(messages).await {
-            Ok(()) => Outcome::Accepted,
-            Err(error) => Outcome::Failed(error.0),
-        };
-        vec![outcome; messages.len()]
+        let entries: Vec<_> = messages.iter().cloned().map(Entry::new).collect();
+        let error = self.send(&entries).await.err();
+        let password = self.password.as_deref();
+        let failure = error.map_or_else(
+            || "the broker did not acknowledge the message".to_owned(),
+            |error| describe(&error, password),
+        );
+        let outcomes = entries.iter().map(|entry| match entry.outcome() {
+            Some(Outcome::Accepted) => Outcome::Accepted,
+            Some(Outcome::Refused(text)) => Outcome::Refused(redact(text, password)),
+            Some(Outcome::Failed(text)) => Outcome::Failed(redact(text, password)),
+            None => Outcome::Failed(failure.clone()),
+        });
+        outcomes.collect()
     }
 
-    async fn send(&mut self, messages: Arc<[Message]>) -> Result<()> {
-        // Brokers close idle connections, so only a failure on a new connection is reported.
-        if let Some(connection) = self.connection.take()
-            && connection.publish(messages.clone()).await.is_ok()
-        {
-            self.connection = Some(connection);
-            return Ok(());
+    async fn send(&mut self, entries: &[Entry]) -> Result<()> {
+        let deadline = Deadline::start();
+        // Brokers close idle connections, so messages that get no outcome on an old connection are sent on a new one.
+        if let Some(connection) = self.connection.take() {
+            match connection.publish(entries, deadline).await {
+                Ok(()) => {
+                    self.connection = Some(connection);
+                    return Ok(());
+                }
+                Err(error) if deadline.has_passed() => return Err(error),
+                Err(_) => {}
+            }
         }
         let connection = Connection::start(self.connector.clone())?;
-        connection.publish(messages).await?;
+        connection.publish(entries, deadline).await?;
         self.connection = Some(connection);
         Ok(())
     }
@@ -169,8 +187,10 @@ fn describe(error: &anyhow::Error, password: Option<&str>) -> String {
             text = format!("{text}: {cause}");
         }
     }
-    if let Some(password) = password {
-        text = text.replace(password, "***");
-    }
+    redact(&text, password)
+}
+
+fn redact(text: &str, password: Option<&str>) -> String {
+    let text = password.map_or_else(|| text.to_owned(), |password| text.replace(password, "***"));
     text.replace(char::is_control, " ")
 }

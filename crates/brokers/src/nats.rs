@@ -1,13 +1,15 @@
 //! NATS JetStream: one message for each event, acknowledged by the stream that captures the subject.
 
 use crate::address::Address;
-use crate::connection::{Connector, Session};
-use crate::{CLIENT_NAME, Message};
+use crate::connection::{Connector, Entry, Session};
+use crate::{CLIENT_NAME, Outcome};
 use anyhow::{Result, bail, ensure};
-use async_nats::jetstream::context::PublishErrorKind;
+use async_nats::jetstream::ErrorCode;
+use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::{ConnectOptions, Event, Subject, jetstream};
 use async_trait::async_trait;
+use std::error::Error as _;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -78,32 +80,50 @@ struct Publisher {
 
 #[async_trait(?Send)]
 impl Session for Publisher {
-    async fn publish(&mut self, messages: &[Message]) -> Result<()> {
+    async fn publish(&mut self, entries: &[Entry]) -> Result<()> {
         tokio::select! {
             biased;
             Some(event) = self.failures.recv() => bail!("the connection failed: {event}"),
-            result = send(&self.context, &self.subject, messages) => result,
+            result = send(&self.context, &self.subject, entries) => result,
         }
     }
 }
 
-async fn send(context: &jetstream::Context, subject: &Subject, messages: &[Message]) -> Result<()> {
+async fn send(context: &jetstream::Context, subject: &Subject, entries: &[Entry]) -> Result<()> {
     // The library blocks at 5,000 acknowledgements that nobody has awaited.
-    for window in messages.chunks(1000) {
-        let mut acks = Vec::with_capacity(window.len());
-        for message in window {
-            let publish =
-                PublishMessage::build().message_id(&message.id).payload(message.body.clone());
-            acks.push(context.send_publish(subject.clone(), publish).await?);
-        }
-        for ack in acks {
-            match ack.await {
-                Err(error) if error.kind() == PublishErrorKind::StreamNotFound => {
-                    bail!("no JetStream stream captures the subject `{subject}`: create one")
-                }
-                result => result?,
-            };
-        }
+    for window in entries.chunks(1000) {
+        let sends = window.iter().map(|entry| send_one(context, subject, entry));
+        futures::future::join_all(sends).await.into_iter().collect::<Result<()>>()?;
     }
     Ok(())
+}
+
+async fn send_one(context: &jetstream::Context, subject: &Subject, entry: &Entry) -> Result<()> {
+    let message = entry.message();
+    let publish = PublishMessage::build().message_id(&message.id).payload(message.body.clone());
+    let acknowledged = match context.send_publish(subject.clone(), publish).await {
+        Ok(ack) => ack.await,
+        Err(error) => Err(error),
+    };
+    entry.settle(match acknowledged {
+        Ok(_) => Outcome::Accepted,
+        Err(error) => outcome_of(error, subject)?,
+    });
+    Ok(())
+}
+
+/// Fails if the error concerns the connection.
+fn outcome_of(error: PublishError, subject: &Subject) -> Result<Outcome> {
+    let reply = error.source().and_then(|source| source.downcast_ref::<jetstream::Error>());
+    Ok(match (error.kind(), reply.map(jetstream::Error::error_code)) {
+        (PublishErrorKind::MaxPayloadExceeded, _)
+        | (_, Some(ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)) => {
+            Outcome::Refused(error.to_string())
+        }
+        (PublishErrorKind::StreamNotFound, _) => Outcome::Failed(format!(
+            "no JetStream stream captures the subject `{subject}`: create one"
+        )),
+        (_, Some(_)) => Outcome::Failed(error.to_string()),
+        (_, None) => return Err(error.into()),
+    })
 }

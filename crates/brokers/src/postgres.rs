@@ -1,8 +1,8 @@
 //! PostgreSQL: one row for each message, in a table that is created if it is missing.
 
 use crate::address::Address;
-use crate::connection::{Connector, Session, spawn};
-use crate::{CLIENT_NAME, Message};
+use crate::connection::{Connector, Entry, Session, spawn};
+use crate::{CLIENT_NAME, Outcome};
 use anyhow::{Context, Result, bail, ensure};
 use async_trait::async_trait;
 use tokio_postgres::config::SslMode;
@@ -47,10 +47,8 @@ fn ssl_mode(address: &Address) -> Result<SslMode> {
     match address.only_parameter("sslmode")? {
         None | Some("require") => Ok(SslMode::Require),
         Some("prefer") => Ok(SslMode::Prefer),
-        Some("disable") if address.trust.has_own_authorities() => {
-            bail!(
-                "certificate authorities were given, but the URL does not use TLS: remove `sslmode=disable`"
-            )
+        Some("disable") if address.trust.has_certificates() => {
+            bail!("certificates were given, but the URL does not use TLS: remove `sslmode=disable`")
         }
         Some("disable") => Ok(SslMode::Disable),
         Some(_) => bail!(
@@ -136,16 +134,39 @@ impl Inserter {
 
 #[async_trait(?Send)]
 impl Session for Inserter {
-    async fn publish(&mut self, messages: &[Message]) -> Result<()> {
-        let columns = Columns::of(messages)?;
-        match self.insert(&columns).await {
-            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
+    /// A statement stores all of its rows or none, so a refused batch is halved until the refused rows are alone.
+    async fn publish(&mut self, entries: &[Entry]) -> Result<()> {
+        let mut batches = vec![entries];
+        while let Some(batch) = batches.pop() {
+            let columns = Columns::of(batch)?;
+            let mut result = self.insert(&columns).await;
+            if result.as_ref().is_err_and(|error| error.code() == Some(&SqlState::UNDEFINED_TABLE))
+            {
                 self.create_table().await?;
-                Ok(self.insert(&columns).await?)
+                result = self.insert(&columns).await;
             }
-            result => Ok(result?),
+            let Err(error) = result else {
+                batch.iter().for_each(|entry| entry.settle(Outcome::Accepted));
+                continue;
+            };
+            match (refusal(&error), batch) {
+                (None, _) => return Err(error.into()),
+                (Some(reason), [entry]) => entry.settle(Outcome::Refused(reason)),
+                (Some(_), _) => batches.extend(batch.chunks(batch.len().div_ceil(2))),
+            }
         }
+        Ok(())
     }
+}
+
+/// The reason, if a row's content caused the error: a data exception, a constraint, or a trigger's exception.
+fn refusal(error: &tokio_postgres::Error) -> Option<String> {
+    let error = error.as_db_error()?;
+    let is_about_row =
+        ["22", "23", "P0001"].into_iter().any(|class| error.code().code().starts_with(class));
+    // No value is null, so this means that the table has a further column, and accepts no row.
+    let is_about_table = *error.code() == SqlState::NOT_NULL_VIOLATION;
+    (is_about_row && !is_about_table).then(|| error.message().to_owned())
 }
 
 #[derive(Default)]
@@ -157,9 +178,9 @@ struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    fn of(messages: &'a [Message]) -> Result<Self> {
+    fn of(entries: &'a [Entry]) -> Result<Self> {
         let mut columns = Self::default();
-        for message in messages {
+        for message in entries.iter().map(Entry::message) {
             columns.ids.push(&message.id);
             columns.times_ms.push(message.time_ms.try_into()?);
             // `text` cannot hold NUL. The event has the exact key.

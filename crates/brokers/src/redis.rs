@@ -1,8 +1,8 @@
 //! Redis: one stream entry for each message.
 
-use crate::Message;
+use crate::Outcome;
 use crate::address::{Address, Server};
-use crate::connection::{Connector, Session, spawn};
+use crate::connection::{Connector, Entry, Session, spawn};
 use anyhow::{Context, Result, anyhow, ensure};
 use async_trait::async_trait;
 use redis::aio::MultiplexedConnection;
@@ -100,9 +100,9 @@ struct Appender {
 
 #[async_trait(?Send)]
 impl Session for Appender {
-    async fn publish(&mut self, messages: &[Message]) -> Result<()> {
-        let mut pipeline = redis::Pipeline::with_capacity(messages.len());
-        for message in messages {
+    async fn publish(&mut self, entries: &[Entry]) -> Result<()> {
+        let mut pipeline = redis::Pipeline::with_capacity(entries.len());
+        for message in entries.iter().map(Entry::message) {
             pipeline.cmd("XADD").arg(&self.stream);
             if let Some(length) = self.length_max {
                 pipeline.arg("MAXLEN").arg("~").arg(length);
@@ -111,10 +111,15 @@ impl Session for Appender {
             pipeline.arg("event").arg(&*message.body);
         }
         // `query_async` would list the error of every command.
-        let replies = self.connection.send_packed_commands(&pipeline, 0, messages.len()).await?;
-        for reply in replies {
-            reply.extract_error()?;
+        let replies = self.connection.send_packed_commands(&pipeline, 0, entries.len()).await?;
+        // Errors such as `READONLY` and `OOM` concern the server, and a new connection may reach another.
+        let mut result = Ok(());
+        for (entry, reply) in entries.iter().zip(replies) {
+            match reply.extract_error() {
+                Ok(_) => entry.settle(Outcome::Accepted),
+                Err(error) => result = Err(anyhow!(error)),
+            }
         }
-        Ok(())
+        result
     }
 }

@@ -20,8 +20,17 @@ fn refusal(settings: Settings<'_>) -> String {
     }
 }
 
+pub(crate) fn message(id: usize, bytes: usize) -> Message {
+    Message {
+        id: id.to_string(),
+        key: "bucket/key".to_owned(),
+        time_ms: 0,
+        body: vec![b'1'; bytes].into(),
+    }
+}
+
 fn messages() -> [Message; 1] {
-    [Message { id: "1".to_owned(), key: "bucket/key".to_owned(), time_ms: 0, body: "{}".into() }]
+    [message(1, 1)]
 }
 
 #[test]
@@ -47,10 +56,10 @@ fn the_endpoint_has_only_the_scheme_hosts_and_ports() {
 #[test]
 fn credentials_are_decoded_and_a_separate_password_wins() {
     let in_url = settings("amqp://a%40b:p%2F:@,+@host/v%2Fh", "events");
-    let address = Address::parse(in_url).unwrap();
+    let address = Address::parse(in_url, None).unwrap();
     assert_eq!(address.login().unwrap(), Some(("a@b".to_owned(), "p/:@,+".to_owned())));
     assert_eq!(address.path.as_deref(), Some("v/h"));
-    let address = Address::parse(Settings { password: Some("%2F"), ..in_url }).unwrap();
+    let address = Address::parse(Settings { password: Some("%2F"), ..in_url }, None).unwrap();
     assert_eq!(address.password.as_deref(), Some("%2F"));
 }
 
@@ -69,7 +78,6 @@ fn an_invalid_url_is_refused_with_advice_and_without_the_password() {
         ("kafka://a?sasl=plain", "needs a user"),
         ("kafka://u:hunter2@a?sasl=gssapi", "`scram-sha-512`"),
         ("kafka://a?password=hunter2", "only `sasl`"),
-        ("kafkas://[::1]", "use a host name"),
         ("nats://hunter2@a", "token as the password"),
         ("nats://a?hunter2", "no parameters"),
         ("amqp://a,b", "only one host"),
@@ -167,4 +175,36 @@ async fn a_cancelled_call_closes_its_connection_to_a_silent_server() {
         let end = socket.read_to_end(&mut Vec::new()).await;
         assert!(end.is_ok(), "{url}: {end:?}");
     }
+}
+
+/// Accepts this many messages on each connection, and then loses it.
+struct Flaky(usize);
+
+#[async_trait::async_trait(?Send)]
+impl Connector for Flaky {
+    async fn connect(&self) -> Result<Box<dyn connection::Session>> {
+        Ok(Box::new(Self(self.0)))
+    }
+}
+
+#[async_trait::async_trait(?Send)]
+impl connection::Session for Flaky {
+    async fn publish(&mut self, entries: &[Entry]) -> Result<()> {
+        for entry in entries {
+            anyhow::ensure!(self.0 > 0, "lost");
+            self.0 -= 1;
+            entry.settle(Outcome::Accepted);
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_lost_connection_neither_discards_nor_repeats_accepted_messages() {
+    let mut broker = Broker::new(settings("redis://a", "events")).unwrap();
+    broker.connector = Arc::new(Flaky(2));
+    assert_eq!(broker.publish_each(&messages()).await, [Outcome::Accepted]);
+    let outcomes = broker.publish_each(&[2, 3, 4, 5].map(|id| message(id, 1))).await;
+    let lost = Outcome::Failed("lost".to_owned());
+    assert_eq!(outcomes, [Outcome::Accepted, Outcome::Accepted, Outcome::Accepted, lost]);
 }
