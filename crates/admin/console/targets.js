@@ -102,6 +102,15 @@ function errorRow(target) {
   return h("", h("h3", label(target), " ", h("small", date(last_error_ms))), h("p.muted", last_error));
 }
 
+function certificateFields() {
+  const optional = { rows: 3, required: false };
+  return [
+    editor("Certificate authorities (PEM)", "ca_pem", "", optional),
+    editor("Client certificate (PEM)", "client_cert_pem", "", optional),
+    editor("Client key (PEM)", "client_key_pem", "", { ...optional, autocomplete: "off" }),
+  ];
+}
+
 function add() {
   const secret = { type: "password", autocomplete: "new-password" };
   const content = [
@@ -119,7 +128,7 @@ function add() {
       h(
         ".stack",
         field("Signing secret", "signing_secret", { ...secret, hint: "For a webhook. By default it is generated." }),
-        editor("Certificate authorities (PEM)", "ca_pem", "", { rows: 3, required: false }),
+        ...certificateFields(),
       ),
     ),
     checkbox("Replace an existing target, and keep its rules and backlog", "replace"),
@@ -145,7 +154,7 @@ function addStore() {
         ".stack",
         field("Region", "region", { placeholder: "us-east-1" }),
         field("Bandwidth in MiB/s", "bandwidth", { type: "number", min: 0, step: "any", placeholder: "Unlimited" }),
-        editor("Certificate authorities (PEM)", "ca_pem", "", { rows: 3, required: false }),
+        ...certificateFields(),
       ),
     ),
     checkbox("Replace an existing target, and keep its rules and backlog", "replace"),

@@ -69,6 +69,12 @@ pub struct AddTarget {
     pub signing_secret: Option<Secret>,
     /// Further certificate authorities to trust, as PEM.
     pub ca_pem: Option<String>,
+    /// A client certificate for mutual TLS, followed by any intermediate certificates, as PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_cert_pem: Option<String>,
+    /// The unencrypted private key of `client_cert_pem`, as PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_key_pem: Option<Secret>,
     /// Replaces an existing target of this name. Its rules and backlog stay.
     pub replace: bool,
 }

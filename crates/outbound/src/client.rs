@@ -1,5 +1,6 @@
 //! Sends requests.
 
+use crate::certificate::ClientCertificate;
 use crate::connector::{Connector, Origin};
 use crate::error::OutboundError;
 use crate::guard::AddressGuard;
@@ -71,6 +72,13 @@ impl Outbound {
             .roots
             .add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
         self.require_roots()
+    }
+
+    /// Presents a certificate to servers that ask for one.
+    #[must_use]
+    pub fn with_client_certificate(mut self, certificate: ClientCertificate) -> Self {
+        self.connector.certificate = Some(certificate);
+        self
     }
 
     fn require_roots(self) -> io::Result<Self> {

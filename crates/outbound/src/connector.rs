@@ -1,11 +1,13 @@
 //! Opens connections. It resolves the host once, checks every address and dials a checked one, so a second DNS answer
 //! cannot redirect a request.
 
+use crate::certificate::ClientCertificate;
 use crate::error::{OutboundError, timed_out};
 use crate::guard::AddressGuard;
 use ashlar_host::{Connection, Host};
 use futures::future::select_ok;
 use http::Uri;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
 use std::io;
@@ -52,6 +54,7 @@ pub(crate) struct Connector {
     guard: Option<AddressGuard>,
     pub(crate) roots: RootCertStore,
     pub(crate) trusts_system: bool,
+    pub(crate) certificate: Option<ClientCertificate>,
     tls: OnceCell<TlsConnector>,
 }
 
@@ -62,6 +65,7 @@ impl Connector {
             guard,
             roots: RootCertStore::empty(),
             trusts_system: true,
+            certificate: None,
             tls: OnceCell::new(),
         }
     }
@@ -134,13 +138,16 @@ impl Connector {
             let system = self.host.tasks.run_blocking(rustls_native_certs::load_native_certs).await;
             roots.add_parsable_certificates(system.certs);
         }
-        let config = ClientConfig::builder_with_provider(
+        let builder = ClientConfig::builder_with_provider(
             rustls::crypto::aws_lc_rs::default_provider().into(),
         )
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+        .with_root_certificates(roots);
+        let config = match self.certificate.clone() {
+            Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+            None => builder.with_no_client_auth(),
+        };
         Ok(Arc::new(config).into())
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! It follows no redirect and uses no proxy or ambient credentials.
 
+mod certificate;
 mod client;
 mod connector;
 mod error;
@@ -13,6 +14,7 @@ mod signing;
 #[cfg(test)]
 mod tests;
 
+pub use certificate::{ClientCertificate, client_certificate};
 pub use client::Outbound;
 pub use error::OutboundError;
 pub use guard::AddressGuard;

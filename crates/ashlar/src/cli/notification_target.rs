@@ -25,7 +25,7 @@ pub(crate) struct TargetArgs {
 #[derive(Debug, Subcommand)]
 enum TargetCommand {
     /// Add a webhook, a message broker or an S3 store, and print its ARN. The target is not contacted.
-    Add(AddArgs),
+    Add(Box<AddArgs>),
     /// Send a test message, and fail unless the target acknowledges it. For an S3 store, test its key.
     Test {
         /// Name of the target.
@@ -76,6 +76,12 @@ struct AddArgs {
     /// PEM file of further authorities to trust for the target.
     #[arg(long, value_name = "FILE")]
     target_ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate to present to the target, followed by any intermediate certificates.
+    #[arg(long, value_name = "FILE", requires = "client_key_file")]
+    client_cert_file: Option<PathBuf>,
+    /// PEM file with the unencrypted private key of the client certificate, or - for standard input.
+    #[arg(long, value_name = "FILE", requires = "client_cert_file")]
+    client_key_file: Option<PathBuf>,
     /// Replace the target of this name. Its rules and backlog stay.
     #[arg(long)]
     replace: bool,
@@ -88,6 +94,9 @@ impl AddArgs {
         request.signing_secret =
             secret(self.signing_secret_file.as_deref(), "ASHLAR_TARGET_SIGNING_SECRET")?;
         request.ca_pem = self.target_ca_file.as_deref().map(read_text).transpose()?;
+        request.client_cert_pem = self.client_cert_file.as_deref().map(read_text).transpose()?;
+        request.client_key_pem =
+            self.client_key_file.as_deref().map(read_text).transpose()?.map(Secret);
         request.bandwidth_bytes_per_second =
             self.bandwidth.as_deref().map(size_named).transpose()?.flatten();
         (request.access_key, request.region) = (self.store_access_key, self.store_region);

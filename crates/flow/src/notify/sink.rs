@@ -12,7 +12,7 @@ use std::time::Duration;
 const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The content of [`Target::sealed_secrets`], as JSON. A field that is added later needs a default.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Secrets {
     pub(crate) url: String,
     pub(crate) password: Option<String>,
@@ -22,6 +22,8 @@ pub(crate) struct Secrets {
     pub(crate) region: Option<String>,
     /// In bytes per second.
     pub(crate) bandwidth: Option<u64>,
+    pub(crate) client_cert_pem: Option<String>,
+    pub(crate) client_key_pem: Option<String>,
 }
 
 pub(super) struct Sink {
@@ -80,12 +82,14 @@ impl Sink {
                 "the URL must start with https:// or http://; only the cluster's operator can add a broker"
             );
             ensure!(secrets.signing_secret.is_none(), "only a webhook has a signing secret");
-            let broker = Broker::new(Settings {
+            let settings = Settings {
                 url: &secrets.url,
                 topic: target.topic.as_deref().unwrap_or_default(),
                 password: secrets.password.as_deref(),
                 ca_pem: target.ca_pem.as_deref(),
-            })?;
+            };
+            let certificate = super::targets::client_certificate(secrets)?;
+            let broker = Broker::with_client_certificate(settings, certificate)?;
             (target.kind, target.endpoint) = (broker.kind().to_owned(), broker.endpoint());
             Client::Broker(Box::new(broker))
         };

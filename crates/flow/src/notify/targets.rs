@@ -11,7 +11,8 @@ use ashlar_api::targets::{AddTarget, AddedTarget, Backlog};
 use ashlar_auth::{Auth, Directory};
 use ashlar_brokers::Message;
 use ashlar_host::Host;
-use ashlar_outbound::Outbound;
+use ashlar_outbound::{ClientCertificate, Outbound};
+use ashlar_types::DELIVERY_VERSIONS;
 use ashlar_types::identity::{Account, EntityKind};
 use ashlar_types::notification::{Target, TargetName};
 use parking_lot::Mutex;
@@ -22,6 +23,7 @@ const TARGETS_MAX: usize = 100;
 /// For each of the URL, the topic and the password.
 pub(crate) const TEXT_BYTES_MAX: usize = 4096;
 pub(crate) const CA_BYTES_MAX: usize = 64 << 10;
+const CLIENT_PEM_BYTES_MAX: usize = 16 << 10;
 const ERROR_CHARS_MAX: usize = 500;
 
 /// Creates the HTTP client of a target. The argument is [`Target::is_operator_target`].
@@ -170,7 +172,7 @@ impl Targets {
     }
 
     pub(crate) fn new_store(&self, target: Target, secrets: &Secrets) -> Result<Store> {
-        let outbound = (self.new_outbound)(target.is_operator_target)?;
+        let outbound = self.outbound(&target, secrets)?;
         Store::new(self.host(), target, secrets, outbound)
     }
 
@@ -225,8 +227,16 @@ impl Targets {
     }
 
     fn sink(&self, target: Target, secrets: &Secrets) -> Result<Sink> {
-        let outbound = (self.new_outbound)(target.is_operator_target)?;
+        let outbound = self.outbound(&target, secrets)?;
         Sink::new(self.host(), target, secrets, outbound)
+    }
+
+    fn outbound(&self, target: &Target, secrets: &Secrets) -> Result<Outbound> {
+        let outbound = (self.new_outbound)(target.is_operator_target)?;
+        Ok(match client_certificate(secrets)? {
+            Some(certificate) => outbound.with_client_certificate(certificate),
+            None => outbound,
+        })
     }
 
     async fn signing_secret_of(&self, target: Option<&Target>) -> Result<Option<String>> {
@@ -250,6 +260,10 @@ async fn store(
     secrets: &Secrets,
     old: Option<Target>,
 ) -> Result<()> {
+    if secrets.client_cert_pem.is_some() {
+        // An older node would connect without the certificate.
+        auth.client().await_versions(DELIVERY_VERSIONS).await?;
+    }
     target.sealed_secrets = auth.seal(&binding(&target), &serde_json::to_vec(secrets)?).await?;
     let update = auth.update(|directory, changes| {
         let stored = directory.get::<Target>(&target.id);
@@ -276,6 +290,8 @@ fn secrets_of(request: &AddTarget) -> Result<Secrets> {
     let text = |secret: &Option<Secret>| secret.clone().map(|secret| secret.0);
     let url = text(&request.url).context("a target needs a URL")?;
     let (password, signing_secret) = (text(&request.password), text(&request.signing_secret));
+    let (client_cert_pem, client_key_pem) =
+        (request.client_cert_pem.clone(), text(&request.client_key_pem));
     for (what, value, limit) in [
         ("URL", Some(&url), TEXT_BYTES_MAX),
         ("topic", request.topic.as_ref(), TEXT_BYTES_MAX),
@@ -283,6 +299,8 @@ fn secrets_of(request: &AddTarget) -> Result<Secrets> {
         ("access key", request.access_key.as_ref(), TEXT_BYTES_MAX),
         ("region", request.region.as_ref(), TEXT_BYTES_MAX),
         ("CA file", request.ca_pem.as_ref(), CA_BYTES_MAX),
+        ("client certificate", client_cert_pem.as_ref(), CLIENT_PEM_BYTES_MAX),
+        ("client key", client_key_pem.as_ref(), CLIENT_PEM_BYTES_MAX),
     ] {
         if value.is_some_and(|value| !(1..=limit).contains(&value.len())) {
             bail!("the {what} must have 1 to {limit} bytes");
@@ -297,7 +315,22 @@ fn secrets_of(request: &AddTarget) -> Result<Secrets> {
         access_key,
         region,
         bandwidth,
+        client_cert_pem,
+        client_key_pem,
     })
+}
+
+pub(super) fn client_certificate(secrets: &Secrets) -> Result<Option<ClientCertificate>> {
+    let (chain, key) = match (&secrets.client_cert_pem, &secrets.client_key_pem) {
+        (Some(chain), Some(key)) => (chain, key),
+        (None, None) => return Ok(None),
+        _ => bail!("a client certificate and its key must be given together"),
+    };
+    ensure!(
+        !secrets.url.to_ascii_lowercase().starts_with("http://"),
+        "a client certificate was given, but the URL does not use TLS: use `https://`"
+    );
+    Ok(Some(ashlar_outbound::client_certificate(chain, key)?))
 }
 
 fn entity_of(name: &TargetName, request: &AddTarget, is_operator: bool) -> Target {

@@ -236,5 +236,7 @@ fn secrets(address: &Invitation) -> Secrets {
         access_key: Some(address.access_key.clone()),
         region: Some(address.region.clone()),
         bandwidth: address.bandwidth,
+        client_cert_pem: None,
+        client_key_pem: None,
     }
 }
