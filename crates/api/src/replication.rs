@@ -158,7 +158,7 @@ pub struct Difference {
     pub key: String,
     /// The version id; absent for a mirror.
     pub version: Option<String>,
-    /// `missing` or `extra` at the destination, or what differs: `content`, `tags` or `lock`.
+    /// `missing` or `extra` at the destination, or what differs: `content`, `tags`, `lock`, and between sites `acl` or `class`.
     pub kind: String,
 }
 

@@ -24,7 +24,7 @@ impl Step<'_, '_> {
             let before = row.clone();
             row.attributes.change(op.change.clone());
             row.revision = row.revision.saturating_add(1);
-            self.stamp(op.at.bucket, &mut row, op.change.kind())?;
+            self.stamp(op.at.bucket, &before, &mut row, op.change.kind())?;
             self.edit_version(&op.at, edit, &before, &mut row)?;
         }
         Ok(applied)
@@ -51,8 +51,8 @@ pub(crate) fn target(
 }
 
 pub(crate) fn is_mutable(kind: AttributeKind) -> bool {
-    use AttributeKind::{Description, Encryption, ForeignId, ReplicationStatus, Stamps};
-    !matches!(kind, Encryption | ForeignId | Stamps | ReplicationStatus | Description)
+    use AttributeKind::{AclStamp, Description, Encryption, ForeignId, ReplicationStatus, Stamps};
+    !matches!(kind, Encryption | ForeignId | Stamps | AclStamp | ReplicationStatus | Description)
 }
 
 /// Whether the row already has the requested value.

@@ -258,7 +258,7 @@ impl Step<'_, '_> {
             after.attributes.change(change.clone());
             if after != before {
                 after.revision = after.revision.saturating_add(1);
-                self.stamp(op.at.bucket, &mut after, change.kind())?;
+                self.stamp(op.at.bucket, &before, &mut after, change.kind())?;
                 self.edit_version(&op.at, Edit::Attribute, &before, &mut after)?;
             }
         }

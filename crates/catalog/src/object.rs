@@ -167,6 +167,7 @@ impl Step<'_, '_> {
             row.attributes.clone_from(attributes);
         }
         row.attributes.change(AttributeChange::Delete(AttributeKind::Stamps));
+        row.attributes.change(AttributeChange::Delete(AttributeKind::AclStamp));
         self.record_edit(&op.at, &before, &mut row, true)?;
         let rows = [&before, &row].map(Version::Current);
         self.change(&Change::edit(&op.at, Edit::Redescribe, rows))?;

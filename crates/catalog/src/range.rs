@@ -384,7 +384,7 @@ impl Range {
                 self.collect_done(txn, extents);
                 Ok(Applied::Done)
             }
-            RangeOp::RaiseApplyVersion { version } => self.raise_apply_version(*version),
+            RangeOp::RaiseApplyVersion { version } => self.raise_apply_version(txn, *version),
             RangeOp::ReportHash => Ok(Applied::Done),
             RangeOp::Repaired { extent, slots } => self.step(txn).repaired(extent, *slots),
             RangeOp::MarkLost(op) => self.step(txn).mark_lost(op),
@@ -450,10 +450,14 @@ impl Range {
     }
 
     /// A version that this binary lacks stops the replica: others will apply by it.
-    fn raise_apply_version(&mut self, version: u32) -> Result<Applied, Stop> {
+    fn raise_apply_version(&mut self, txn: &mut Txn<'_>, version: u32) -> Result<Applied, Stop> {
         if version > self.known {
             let (found, known) = (version, self.known);
             return Err(Stop::Failed(CatalogError::ApplyVersion { found, known }));
+        }
+        let with_acls = ashlar_types::DELIVERY_VERSIONS.ranges;
+        if self.head.apply_version < with_acls && version >= with_acls {
+            self.step(txn).start_acl_scans()?;
         }
         self.head.apply_version = self.head.apply_version.max(version);
         Ok(Applied::Done)

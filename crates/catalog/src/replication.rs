@@ -2,9 +2,11 @@
 //!
 //! `docs/internals/bucket-replication.md` describes the protocol.
 
+mod merge;
 mod queue;
 mod read;
 mod receive;
+mod retention;
 mod rows;
 mod scan;
 mod tombstones;
@@ -22,7 +24,7 @@ use ashlar_types::replication::{
 };
 use ashlar_types::{
     Applied, Attribute, AttributeChange, AttributeKind, BucketId, BucketRow, BucketState,
-    Generation, KeyPoint, REPLICATION_VERSIONS, Refusal, bug,
+    DELIVERY_VERSIONS, Generation, KeyPoint, REPLICATION_VERSIONS, Refusal, bug,
 };
 use rows::{ConfigRow, ScanStart};
 
@@ -126,16 +128,33 @@ impl Step<'_, '_> {
     pub(crate) fn stamp(
         &self,
         bucket: BucketId,
+        before: &ObjectRow,
         row: &mut ObjectRow,
         kind: AttributeKind,
     ) -> Result<(), CatalogError> {
-        if self.is_replicated && MUTABLE_ATTRIBUTES.contains(&kind) {
+        if !self.is_replicated {
+            return Ok(());
+        }
+        let (site, time_ms) = (self.site(bucket)?, self.change_time_ms());
+        if kind == AttributeKind::Acl && self.replicates_all_attributes() {
+            let position = position_after(row.attributes.acl_stamp(), time_ms, site);
+            row.attributes.change(AttributeChange::Put(Attribute::AclStamp(position)));
+        } else if MUTABLE_ATTRIBUTES.contains(&kind) {
             let mut stamps = row.attributes.stamps();
-            let site = self.site(bucket)?;
-            stamps.raise(kind, position_after(stamps.get(kind), self.change_time_ms(), site));
+            let position = if kind == AttributeKind::Retention && self.replicates_all_attributes() {
+                retention::stamp_after(&before.attributes, &row.attributes, time_ms)
+            } else {
+                position_after(stamps.get(kind), time_ms, site)
+            };
+            stamps.raise(kind, position);
             row.attributes.change(AttributeChange::Put(Attribute::Stamps(stamps)));
         }
         Ok(())
+    }
+
+    /// Whether ACLs and governance bypasses are replicated.
+    fn replicates_all_attributes(&self) -> bool {
+        self.head.apply_version >= DELIVERY_VERSIONS.ranges
     }
 
     fn site(&self, bucket: BucketId) -> Result<u16, CatalogError> {

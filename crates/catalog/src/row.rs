@@ -166,7 +166,7 @@ fn whole<T: DeserializeOwned>(
 }
 
 /// The fields of format 1, and the optional field that format 2 appends to them.
-fn with_optional_field<T: DeserializeOwned, U: DeserializeOwned>(
+pub(crate) fn with_optional_field<T: DeserializeOwned, U: DeserializeOwned>(
     name: &'static str,
     version: u8,
     body: &[u8],

@@ -1,7 +1,7 @@
 //! The protocol by which a bucket sends replicas to another cluster, and the parts of S3 that a sender needs.
 //!
 //! All requests go to `/BUCKET?replica`: GET describes or lists the bucket, PUT links a source to it, and POST carries
-//! [`Message`]s. `docs/formats/replication.md` has the encoding.
+//! [`Message`]s. `docs/formats/replication.md` has the encoding. The enums can gain variants.
 
 pub(crate) mod frame;
 mod mirror;
@@ -22,6 +22,8 @@ use serde::{Deserialize, Serialize};
 
 /// The query parameter of every request.
 pub const PARAMETER: &str = "replica";
+/// Asks a GET for [`Response::SiteVersions`]. Releases that do not replicate ACLs ignore it.
+pub const SITE_PARAMETER: &str = "site";
 /// The content type of every response. Other stores ignore the parameter, and answer with a listing.
 pub const MEDIA_TYPE: &str = "application/vnd.ashlar.replica";
 
@@ -66,6 +68,8 @@ pub enum Action {
     Complete(UploadId, ReplicaVersion),
     /// Discards an upload.
     Abort(UploadId),
+    /// Removes a version whose governance retention was bypassed at this position.
+    RemoveBypassed(Tombstone, Generation),
 }
 
 /// The result of one [`Message`].
@@ -92,6 +96,26 @@ pub enum Response {
     Versions(Vec<Fingerprint>, Option<Bookmark>),
     /// To a POST: one reply for each message.
     Replies(Vec<Reply>),
+    /// To a GET of the other site with [`SITE_PARAMETER`]. Without `from`, it is empty.
+    SiteVersions(Vec<(Fingerprint, SiteFingerprint)>, Option<Bookmark>),
+}
+
+/// The attributes that must be equal only between paired sites.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteFingerprint {
+    /// A hash of the owner and the ACL.
+    pub acl: u64,
+    /// A hash of the storage class.
+    pub class: u64,
+}
+
+impl SiteFingerprint {
+    /// That of a version.
+    pub fn of(version: &ReplicaVersion) -> Self {
+        let of = |kind| hash(&version.attributes.get(kind));
+        Self { acl: of(AttributeKind::Acl), class: of(AttributeKind::StorageClass) }
+    }
 }
 
 /// What a comparison needs to know about a version.

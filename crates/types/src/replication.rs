@@ -1,4 +1,6 @@
 //! Bucket replication: the setting, and the form in which ranges store it. See `docs/internals/bucket-replication.md`.
+//!
+//! The enums are part of the protocol, and can gain variants.
 
 mod queue;
 mod version;

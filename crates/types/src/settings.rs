@@ -164,6 +164,8 @@ table! {
     ReplicationStatus(crate::replication::Status) since crate::REPLICATION_VERSIONS.ranges,
     /// Added to the entries of a listing or search, except for objects with SSE-C. It is never stored as an attribute.
     Description(Box<crate::Description>) since crate::SEARCH_VERSIONS.ranges,
+    /// The position of the last change to the ACL in a replicated bucket. Only apply changes it.
+    AclStamp(crate::Generation) since crate::DELIVERY_VERSIONS.ranges,
 }
 
 impl Versioned for BucketSetting {

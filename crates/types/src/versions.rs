@@ -139,7 +139,8 @@ impl RangeOp {
             Self::SetMode(_) | Self::Import(_) => MIGRATION_VERSIONS.ranges,
             Self::Feed(crate::feed::FeedOp::Consumer(..)) => NOTIFICATION_VERSIONS.ranges,
             Self::Feed(_) => FEED_VERSIONS.ranges,
-            Self::Replication(..) | Self::Replicate(_) => REPLICATION_VERSIONS.ranges,
+            Self::Replication(..) => REPLICATION_VERSIONS.ranges,
+            Self::Replicate(op) => op.change.apply_version(),
             Self::RestoreKey(_)
             | Self::History(_, HistoryOp::Pin { .. } | HistoryOp::Lifecycle(..)) => {
                 UNDO_VERSIONS.ranges

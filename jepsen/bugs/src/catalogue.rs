@@ -890,6 +890,20 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(2),
     },
     Bug {
+        id: "retentions-are-joined",
+        what: "a site combines the mode of one retention with the date of another",
+        breaks: "C16",
+        faults: "split --work failover",
+        seed: Seed::Sought(&[1, 2, 3]),
+    },
+    Bug {
+        id: "marker-deletes-at-mirror",
+        what: "a delete marker removes the object from an unversioned mirror that gets no deletes",
+        breaks: "C15",
+        faults: "split --work replicate",
+        seed: Seed::Sought(&[1, 2, 3]),
+    },
+    Bug {
         id: "objects-overtake-settings",
         what: "a primary sends objects before the secondary has their configuration",
         breaks: "C16",

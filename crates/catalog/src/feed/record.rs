@@ -57,7 +57,7 @@ fn kind_of(change: &Change<'_>) -> Option<EventKind> {
         Cause::Edit(Edit::Attribute | Edit::Transition) => {
             let [before, after] = [change.before?.object()?, change.after?.object()?];
             let differs = |kind: &AttributeKind| {
-                *kind != AttributeKind::Stamps
+                !matches!(kind, AttributeKind::Stamps | AttributeKind::AclStamp)
                     && before.attributes.get(*kind) != after.attributes.get(*kind)
             };
             let kind = AttributeKind::ALL.iter().copied().find(differs)?;

@@ -14,8 +14,8 @@ use ashlar_types::replication::{
     QueueBacklog, QueueEntry, ReplicationAnswer, ReplicationQuery, Status,
 };
 use ashlar_types::{
-    Attribute, AttributeChange, BucketId, BucketState, KeyPoint, LOST, QueryRefusal, RangeAnswer,
-    RangeDescriptor, RangeId, VersionName, decode,
+    Attribute, AttributeChange, BucketId, BucketState, DELIVERY_VERSIONS, KeyPoint, LOST,
+    QueryRefusal, RangeAnswer, RangeDescriptor, RangeId, VersionName, decode,
 };
 use bytes::Bytes;
 
@@ -124,6 +124,9 @@ impl Reader<'_, '_> {
         let next = last.map_or(lane.end, |(sequence, _)| sequence + 1);
         let head: Option<HeadRow> = self.txn.get(&key::state(name.range, HEAD_FIELD))?;
         let head = head.ok_or(CatalogError::Inconsistent("a range state row is missing"))?;
+        // Earlier apply versions would not queue the revocation of an ACL that was sent.
+        let sends_acls =
+            link.destination.is_site() && head.apply_version >= DELIVERY_VERSIONS.ranges;
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (sequence, row) in rows {
             if bytes > PAGE_BYTES {
@@ -131,7 +134,10 @@ impl Reader<'_, '_> {
             }
             let Some(pending) = self.pending(name, &row)? else { continue };
             let at = KeyPoint::new(name.bucket, row.key);
-            let state = self.item_state(&link, &at, row.item)?;
+            let mut state = self.item_state(&link, &at, row.item)?;
+            if !sends_acls && let ItemState::Version(version, _) = &mut state {
+                version.remove_site_attributes();
+            }
             let is_selected = match &state {
                 // A change of the tags is sent even if the object no longer matches.
                 ItemState::Version(version, _) if version.object.is_some() => {
@@ -175,7 +181,12 @@ impl Reader<'_, '_> {
             return Ok(ItemState::Version(Box::new(version.to_replica()), content));
         }
         let row = self.txn.tombstone(at, item)?.filter(|_| !link.is_mirror());
-        Ok(row.map_or(ItemState::Absent, |row| ItemState::Tombstone(row.tombstone)))
+        Ok(match row.map(|row| (row.tombstone, row.bypass.filter(|_| link.is_two_way))) {
+            Some((tombstone, Some(bypass))) => ItemState::Bypassed(tombstone, bypass),
+            Some((tombstone, None)) => ItemState::Tombstone(tombstone),
+            None if link.is_mirror() && !link.sends_deletes(&at.key) => ItemState::Hidden,
+            None => ItemState::Absent,
+        })
     }
 
     fn inline(&self, at: &KeyPoint, row: &ObjectRow) -> Result<Option<Bytes>, CatalogError> {

@@ -1,5 +1,7 @@
 //! Merges the versions and tombstones of another bucket. The result does not depend on their order or repetition.
 
+use super::merge::{copy_attribute, merged, merged_acl};
+use super::retention;
 use super::rows::item_of;
 use crate::change::{Cause, Change, Edit};
 use crate::row::{
@@ -9,7 +11,7 @@ use crate::step::{Step, Stop};
 use crate::upload::size_of;
 use crate::{CatalogError, key, lock};
 use ashlar_types::history::Action;
-use ashlar_types::lock::{LockCheck, LockMode, Retention};
+use ashlar_types::lock::LockCheck;
 use ashlar_types::replication::{
     Location, MUTABLE_ATTRIBUTES, POSITION_MAX, ReplicaChange, ReplicaContent, ReplicaObject,
     ReplicaRefusal, ReplicaVersion, Replicate, Tombstone, is_expiration_marker, precedes_positions,
@@ -66,7 +68,12 @@ impl Step<'_, '_> {
         self.sender = Some(op.source);
         let (version, content) = match &op.change {
             ReplicaChange::Tombstone(tombstone) => {
-                return self.merge_tombstone(&op.at, *tombstone, relation);
+                return self.merge_tombstone(&op.at, *tombstone, None, relation);
+            }
+            ReplicaChange::Bypassed(tombstone, bypass) => {
+                require(self.replicates_all_attributes())?;
+                let bypass = relation.is_two_way.then_some(*bypass);
+                return self.merge_tombstone(&op.at, *tombstone, bypass, relation);
             }
             ReplicaChange::Version(version, content) => (version, content.as_ref()),
         };
@@ -302,25 +309,53 @@ impl Step<'_, '_> {
             return Err(CONFLICT.into());
         }
         let VersionRow::Object(mut row) = stored else { return Ok(()) };
-        for kind in MUTABLE_ATTRIBUTES {
-            if kind == AttributeKind::LegalHold && relation.keeps_hold(&row.attributes) {
-                continue;
-            }
-            let attributes = merged(&row.attributes, &version.attributes, kind, self.lock_check());
-            if attributes != row.attributes {
-                let revision = row.revision.saturating_add(1);
-                let mut after = ObjectRow { attributes, revision, ..row.clone() };
-                self.edit_version(at, Edit::Attribute, &row, &mut after)?;
-                row = after;
+        // A refused command must write nothing, so all merges precede the first edit.
+        let (mut steps, mut latest) = (Vec::new(), row.attributes.clone());
+        for kind in MUTABLE_ATTRIBUTES.into_iter().chain([AttributeKind::Acl]) {
+            let next = self.merge_attribute(&latest, &version.attributes, kind, relation)?;
+            if next != latest {
+                steps.push(next.clone());
+                latest = next;
             }
         }
+        for attributes in steps {
+            let revision = row.revision.saturating_add(1);
+            let mut after = ObjectRow { attributes, revision, ..row.clone() };
+            self.edit_version(at, Edit::Attribute, &row, &mut after)?;
+            row = after;
+        }
         Ok(())
+    }
+
+    fn merge_attribute(
+        &self,
+        own: &Attributes,
+        other: &Attributes,
+        kind: AttributeKind,
+        relation: Relation,
+    ) -> Result<Attributes, Refusal> {
+        let (now, has_all) = (self.lock_check(), self.replicates_all_attributes());
+        Ok(match kind {
+            // Gateways accept an ACL only from the other site.
+            AttributeKind::Acl if has_all => merged_acl(own, other),
+            AttributeKind::Acl => own.clone(),
+            AttributeKind::LegalHold if relation.keeps_hold(own) => own.clone(),
+            AttributeKind::Retention if has_all && !bug!("retentions-are-joined") => {
+                if relation.is_two_way {
+                    retention::merge_two_way(own, other, now)?
+                } else {
+                    retention::merge_one_way(own, other, now)
+                }
+            }
+            _ => merged(own, other, kind, now),
+        })
     }
 
     fn merge_tombstone(
         &mut self,
         at: &KeyPoint,
         tombstone: Tombstone,
+        bypass: Option<Generation>,
         relation: Relation,
     ) -> Result<Applied, Stop> {
         require(is_position(tombstone.position))?;
@@ -342,14 +377,19 @@ impl Step<'_, '_> {
                 {
                     locks.change(AttributeChange::Delete(AttributeKind::LegalHold));
                 }
-                self.check_unlocked(&locks, self.lock_check())?;
+                let bypass_governance = bypass.is_some_and(|it| retention::is_bypassed(&locks, it));
+                self.check_unlocked(&locks, LockCheck { bypass_governance, ..self.lock_check() })?;
             }
             self.remove_stored(at, Cause::DeleteVersion, self.txn.current(at)?.as_ref(), &found)?;
         }
-        let stored = self.txn.tombstone(at, item_of(name, position))?.map(|row| row.tombstone);
-        let highest = stored.filter(|stored| stored.position > position).unwrap_or(tombstone);
+        let stored = self.txn.tombstone(at, item_of(name, position))?;
+        let bypass = bypass.max(stored.and_then(|row| row.bypass));
+        let highest = stored
+            .map(|row| row.tombstone)
+            .filter(|stored| stored.position > position)
+            .unwrap_or(tombstone);
         if !bug!("delete-without-tombstone") {
-            self.put_tombstone(at, highest, true)?;
+            self.put_tombstone(at, highest, bypass, true)?;
         }
         self.abort_obsolete(at, name, position)?;
         Ok(Applied::Done)
@@ -372,39 +412,6 @@ fn check_version(version: &ReplicaVersion, versioning: Versioning) -> Result<(),
 
 fn is_position(position: Generation) -> bool {
     position > Generation(0) && position <= POSITION_MAX
-}
-
-/// The stored attributes with one kind merged. The later change wins, except that an active retention never shortens.
-fn merged(own: &Attributes, other: &Attributes, kind: AttributeKind, now: LockCheck) -> Attributes {
-    let (mut result, mut stamps) = (own.clone(), own.stamps());
-    let position = other.stamps().get(kind).min(POSITION_MAX);
-    let takes_other = match (kind, own.active_retention(now), other.active_retention(now)) {
-        (AttributeKind::Retention, Some(own), Some(other)) => {
-            result.change(AttributeChange::Put(Attribute::Retention(joined(own, other))));
-            false
-        }
-        (AttributeKind::Retention, Some(_), None) => false,
-        (AttributeKind::Retention, None, Some(_)) => true,
-        _ => position > stamps.get(kind),
-    };
-    if takes_other {
-        copy_attribute(&mut result, other, kind);
-    }
-    if position > stamps.get(kind) {
-        stamps.raise(kind, position);
-        result.change(AttributeChange::Put(Attribute::Stamps(stamps)));
-    }
-    result
-}
-
-/// The weakest retention that includes both.
-fn joined(one: Retention, other: Retention) -> Retention {
-    let mode = if one.mode == LockMode::Compliance { one.mode } else { other.mode };
-    Retention { mode, until_ms: one.until_ms.max(other.until_ms) }
-}
-
-fn copy_attribute(to: &mut Attributes, from: &Attributes, kind: AttributeKind) {
-    to.change(from.get(kind).cloned().map_or(AttributeChange::Delete(kind), AttributeChange::Put));
 }
 
 fn require(is_valid: bool) -> Result<(), Refusal> {

@@ -3,13 +3,15 @@
 //! Tombstones and unsent items lie in an object family, so they follow their key. Only the order of the items is keyed by range.
 
 use crate::key::{self, family};
-use crate::row::{ObjectContent, Version, rows};
+use crate::row::{ObjectContent, Version, rows, with_optional_field};
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan};
 use ashlar_types::replication::{
     Bookmark, Config, Item, Lane, LinkId, ReplicaObject, ReplicaVersion, Tombstone,
 };
-use ashlar_types::{BucketId, Generation, KeyPoint, RangeId, VersionId, VersionName, Versioned};
+use ashlar_types::{
+    BucketId, DecodeError, Generation, KeyPoint, RangeId, VersionId, VersionName, Versioned,
+};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -38,6 +40,8 @@ pub(super) enum ScanStart {
     Versions(Bookmark),
     /// At this row of `o`.
     Tombstones(Vec<u8>),
+    /// Only versions with an ACL are queued.
+    Acls(Bookmark),
 }
 
 impl Default for ScanStart {
@@ -92,6 +96,30 @@ pub(super) struct TombstoneRow {
     pub(super) sender: Option<BucketId>,
     /// `None` while a destination has yet to get it.
     pub(super) expires_ms: Option<u64>,
+    /// The position at which the version's governance retention was last bypassed. Only format 2 has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) bypass: Option<Generation>,
+}
+
+impl Versioned for TombstoneRow {
+    const NAME: &'static str = "tombstone row";
+    const VERSION: u8 = 2;
+
+    fn version(&self) -> u8 {
+        if self.bypass.is_some() { 2 } else { 1 }
+    }
+
+    fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
+        let row = |((tombstone, time_ms, is_shared, sender, expires_ms), bypass)| Self {
+            tombstone,
+            time_ms,
+            is_shared,
+            sender,
+            expires_ms,
+            bypass,
+        };
+        with_optional_field(Self::NAME, version, body).map(|fields| fields.map(row))
+    }
 }
 
 rows! {
@@ -99,7 +127,6 @@ rows! {
     ProgressRow: "replication progress row",
     QueueRow: "replication queue row",
     PendingRow: "unsent item row",
-    TombstoneRow: "tombstone row",
 }
 
 pub(crate) fn config_key(range: RangeId, bucket: BucketId) -> Vec<u8> {
@@ -181,7 +208,9 @@ impl Version<'_> {
                     description: row.description.clone(),
                     has_parts: matches!(row.content, ObjectContent::Parts(_)),
                 }),
-                attributes: row.attributes.clone().select(ReplicaVersion::ATTRIBUTES),
+                attributes: row.attributes.clone().select(
+                    &[ReplicaVersion::ATTRIBUTES, ReplicaVersion::SITE_ATTRIBUTES].concat(),
+                ),
             },
             Self::Marker(row) => ReplicaVersion {
                 position,

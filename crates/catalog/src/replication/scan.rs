@@ -1,15 +1,16 @@
 //! Queues the versions that existed before a destination was added or resynchronised. A missing key deletes nothing.
 
 use super::queue::{Queues, Unsent};
-use super::rows::{self, ScanStart, TombstoneRow};
+use super::rows::{self, ConfigRow, ScanStart, TombstoneRow};
 use crate::CatalogError;
 use crate::key::{self, family};
 use crate::merged::{Found, Versions};
 use crate::row::VersionRow;
+use crate::split::bucket_of;
 use crate::step::Step;
 use crate::txn::Txn;
 use ashlar_types::replication::{Bookmark, Item, Link};
-use ashlar_types::{BucketId, Interval, KeyPoint, decode};
+use ashlar_types::{AttributeKind, BucketId, Interval, KeyPoint, decode};
 
 /// Part of apply: changing it needs a new apply version.
 const ROWS_PER_COMMAND: usize = if cfg!(test) { 3 } else { 256 };
@@ -63,14 +64,53 @@ impl Step<'_, '_> {
             Some(ScanStart::Tombstones(from)) => {
                 queues.scan_tombstones(bucket, link, from, now_ms)?
             }
+            Some(ScanStart::Acls(from)) => queues.scan_acls(bucket, &from, now_ms)?,
             None => None,
         };
         queues.save();
         Ok(())
     }
+
+    /// Starts to send the other site the ACLs that earlier apply versions did not replicate.
+    pub(crate) fn start_acl_scans(&mut self) -> Result<(), CatalogError> {
+        for (row, value) in self.txn.rows_under(&key::of_range(family::LINKS, self.range))? {
+            let bucket = bucket_of(&row)?;
+            if row != rows::config_key(self.range, bucket) || !self.interval.overlaps_bucket(bucket)
+            {
+                continue;
+            }
+            let ConfigRow(config) = decode(&value)?;
+            for link in config.links.iter().filter(|link| link.destination.is_site()) {
+                let mut queues = self.queues(bucket, link.destination.id)?;
+                queues.progress.scan = Some(match queues.progress.scan {
+                    Some(_) => ScanStart::default(),
+                    None => ScanStart::Acls(Bookmark::default()),
+                });
+                queues.save();
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Queues<'_, '_, '_> {
+    fn scan_acls(
+        &mut self,
+        bucket: BucketId,
+        from: &Bookmark,
+        now_ms: u64,
+    ) -> Result<Option<ScanStart>, CatalogError> {
+        let step = &self.step;
+        let (page, next) = step.txn.versions_from(bucket, step.interval, from, ROWS_PER_COMMAND)?;
+        for Found { at, row, .. } in page {
+            let version = row.as_older();
+            if version.object().is_some_and(|it| it.attributes.get(AttributeKind::Acl).is_some()) {
+                self.add(&at, version.item(), Unsent::Attributes, now_ms)?;
+            }
+        }
+        Ok(next.map(ScanStart::Acls))
+    }
+
     fn scan_versions(
         &mut self,
         bucket: BucketId,

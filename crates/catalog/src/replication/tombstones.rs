@@ -37,12 +37,13 @@ impl Step<'_, '_> {
         &mut self,
         at: &KeyPoint,
         tombstone: Tombstone,
+        bypass: Option<Generation>,
         is_shared: bool,
     ) -> Result<(), CatalogError> {
         let item = rows::item_of(tombstone.name, tombstone.position);
         self.remove_tombstone(at, item)?;
         let (time_ms, sender) = (self.change_time_ms(), self.sender);
-        let row = TombstoneRow { tombstone, time_ms, is_shared, sender, expires_ms: None };
+        let row = TombstoneRow { tombstone, time_ms, is_shared, sender, expires_ms: None, bypass };
         self.txn.put(rows::tombstone_key(at, item), &row);
         self.schedule_tombstone(at, item)
     }

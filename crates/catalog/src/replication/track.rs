@@ -1,6 +1,7 @@
 //! Queues a change for the destinations of its bucket, in the same batch as the change.
 
 use super::queue::Unsent;
+use super::retention::last_bypass;
 use crate::CatalogError;
 use crate::change::{Cause, Change, Edit, Move};
 use crate::row::{ObjectRow, Version};
@@ -53,7 +54,9 @@ impl Step<'_, '_> {
         }
         let has_peers = !config.sources.is_empty() || !config.links.iter().all(Link::is_mirror);
         if change.after.is_none() && has_peers && !bug!("delete-without-tombstone") {
-            self.put_tombstone(at, tombstone_of(version, self.is_expiration()), is_shared)?;
+            let removed = version.object().filter(|_| self.replicates_all_attributes());
+            let bypass = removed.and_then(|row| last_bypass(&row.attributes, time_ms));
+            self.put_tombstone(at, tombstone_of(version, self.is_expiration()), bypass, is_shared)?;
         }
         Ok(())
     }
@@ -109,6 +112,7 @@ fn of_edit(link: &Link, change: &Change<'_>, [before, after]: [&ObjectRow; 2]) -
         differs(&AttributeKind::Tags) && matches!(change.after, Some(Version::Current(_)))
     } else {
         MUTABLE_ATTRIBUTES.iter().chain(&[AttributeKind::Stamps]).any(differs)
+            || (link.destination.is_site() && differs(&AttributeKind::AclStamp))
     };
     let selects = |row: &ObjectRow| link.sends_object(&change.at.key, &row.attributes);
     match (is_relevant, selects(before), selects(after)) {

@@ -1,5 +1,6 @@
 //! Replication (C15): what is queued, and that two buckets converge whatever happens to their messages.
 
+mod attributes;
 mod convergence;
 mod past;
 mod site;
@@ -324,7 +325,7 @@ fn a_key_whose_request_may_still_reach_a_mirror_is_checked_again() {
         from.acknowledge(&second, TransferResult::Done);
     }
     let queued = [Lane::Waiting, Lane::Recheck].map(|lane| from.queue(lane)).concat();
-    assert!(matches!(queued[..], [QueueEntry { state: ItemState::Absent, .. }]), "{queued:?}");
+    assert!(matches!(queued[..], [QueueEntry { state: ItemState::Hidden, .. }]), "{queued:?}");
 }
 
 #[test]
@@ -336,7 +337,7 @@ fn a_mirror_follows_the_version_that_a_permanent_delete_uncovers() {
     from.send(delete("k", WriteCondition::Always));
     let newest = from.put("k");
     from.send(delete_version("k", newest));
-    assert!(matches!(from.queue(Lane::Waiting)[..], [QueueEntry { state: ItemState::Absent, .. }]));
+    assert!(matches!(from.queue(Lane::Waiting)[..], [QueueEntry { state: ItemState::Hidden, .. }]));
 }
 
 #[test]
@@ -432,7 +433,7 @@ fn an_entry_from_a_backup_is_marked_until_its_key_changes() {
 }
 
 #[test]
-fn c15_concurrent_retentions_converge_on_one_that_includes_both() {
+fn r9_concurrent_retentions_are_joined_before_apply_version_16() {
     let [mut one, mut two] = pair(Versioning::On);
     let retention =
         |mode, days| Attribute::Retention(Retention { mode, until_ms: START_MS + days * DAY_MS });

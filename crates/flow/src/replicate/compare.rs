@@ -6,12 +6,12 @@ use crate::source::{ListQuery, Source as _};
 use anyhow::{Context as _, Result, anyhow, bail};
 use ashlar_api::replication::{Comparison, Difference};
 use ashlar_outbound::Body;
-use ashlar_s3::replica::{Fingerprint, Response};
+use ashlar_s3::replica::{Fingerprint, Response, SITE_PARAMETER, SiteFingerprint};
 use ashlar_types::encryption::Scheme;
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::notification::TargetName;
 use ashlar_types::replication::{Bookmark, Link, ReplicaVersion};
-use ashlar_types::{Bucket, Generation};
+use ashlar_types::{AttributeKind, Bucket, Generation};
 use http::Method;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,6 +20,9 @@ const MIRROR_PAGE_KEYS: u32 = 256;
 
 /// Sorts as a listing does. A mirror has only the highest position of each key.
 type Place = (Vec<u8>, Reverse<u64>);
+
+/// A version in an ashlar cluster. Only an upgraded paired site sends the second part.
+type PeerVersion = (Fingerprint, Option<SiteFingerprint>);
 
 /// A page of one side, which is complete before `end`.
 struct Side<T> {
@@ -60,7 +63,7 @@ impl Replicator {
             Side { entries, end: next.as_ref().map(start_of) },
             peer_page(&store, bucket, link, &from).await?,
         );
-        Ok(differences(link, local, remote, against_peer, |copy| Some(copy.version.clone())))
+        Ok(differences(link, local, remote, against_peer, |(copy, _)| Some(copy.version.clone())))
     }
 }
 
@@ -89,18 +92,27 @@ async fn peer_page(
     bucket: &Bucket,
     link: &Link,
     from: &Bookmark,
-) -> Result<Side<Fingerprint>> {
+) -> Result<Side<PeerVersion>> {
     let (source, key) = (bucket.row.bucket.0.to_string(), hex::encode(&from.key));
     let older_than = from.older_than.map(|position| position.0.to_string());
     let mut query = vec![("source", &*source), ("from", &key)];
     query.extend(older_than.as_deref().map(|position| ("older-than", position)));
+    query.extend(link.destination.is_site().then_some((SITE_PARAMETER, "")));
     let response =
         store.call_peer(Method::GET, &link.destination.bucket, &query, Body::default()).await?;
-    let Some(Response::Versions(page, next)) = response else {
-        bail!("the target did not answer as an ashlar cluster does")
+    let (page, next): (Vec<PeerVersion>, _) = match response {
+        Some(Response::Versions(page, next)) => {
+            (page.into_iter().map(|copy| (copy, None)).collect(), next)
+        }
+        Some(Response::SiteVersions(page, next)) => {
+            (page.into_iter().map(|(copy, site)| (copy, Some(site))).collect(), next)
+        }
+        _ => bail!("the target did not answer as an ashlar cluster does"),
     };
-    let entries =
-        page.into_iter().map(|copy| ((copy.key.clone(), Reverse(copy.position.0)), copy)).collect();
+    let entries = page
+        .into_iter()
+        .map(|(copy, site)| ((copy.key.clone(), Reverse(copy.position.0)), (copy, site)))
+        .collect();
     advancing(Side { entries, end: next.as_ref().map(start_of) }, from)
 }
 
@@ -152,7 +164,7 @@ fn differences<T>(
     link: &Link,
     local: Side<ReplicaVersion>,
     mut remote: Side<T>,
-    differs: impl Fn(&[u8], &ReplicaVersion, &T) -> Option<&'static str>,
+    differs: impl Fn(&Link, &ReplicaVersion, &T) -> Option<&'static str>,
     id_of: impl Fn(&T) -> Option<String>,
 ) -> Comparison {
     let end = local.end.into_iter().chain(remote.end).min();
@@ -168,7 +180,7 @@ fn differences<T>(
             continue;
         }
         comparison.compared += 1;
-        if let Some(kind) = copy.map_or(Some("missing"), |copy| differs(key, &version, &copy)) {
+        if let Some(kind) = copy.map_or(Some("missing"), |copy| differs(link, &version, &copy)) {
             let id = (!link.is_mirror()).then(|| Fingerprint::of(Vec::new(), &version).version);
             found.insert(place, (kind, id));
         }
@@ -194,21 +206,31 @@ fn differences<T>(
     comparison
 }
 
-fn against_peer(key: &[u8], version: &ReplicaVersion, copy: &Fingerprint) -> Option<&'static str> {
-    let own = Fingerprint::of(key.to_vec(), version);
-    // The destination's default retention applies to a version that has none.
+fn against_peer(
+    link: &Link,
+    version: &ReplicaVersion,
+    (copy, site): &PeerVersion,
+) -> Option<&'static str> {
+    let (own, own_site) = (Fingerprint::of(Vec::new(), version), SiteFingerprint::of(version));
+    // A one-way destination may add its own retention to a version that never had one.
+    let may_add_retention = !link.is_two_way
+        && own.retention.is_none()
+        && version.attributes.stamps().get(AttributeKind::Retention) == Generation(0);
     let has_other_lock =
-        own.is_held != copy.is_held || own.retention.is_some_and(|it| Some(it) != copy.retention);
+        own.is_held != copy.is_held || (own.retention != copy.retention && !may_add_retention);
+    let has_unsent_acl = link.destination.is_site() && version.has_site_attributes();
     let checks = [
         ("content", (&own.version, own.content) != (&copy.version, copy.content)),
         ("tags", own.tags != copy.tags),
         ("lock", has_other_lock),
+        ("acl", site.map_or(has_unsent_acl, |it| it.acl != own_site.acl)),
+        ("class", site.is_some_and(|it| it.class != own_site.class)),
     ];
     checks.into_iter().find(|(_, differs)| *differs).map(|(kind, _)| kind)
 }
 
 fn against_mirror(
-    _: &[u8],
+    _: &Link,
     version: &ReplicaVersion,
     (size, etag): &(u64, String),
 ) -> Option<&'static str> {
@@ -219,4 +241,39 @@ fn against_mirror(
         .encryption()
         .is_none_or(|it| it.scheme == Scheme::Managed && !object.has_parts);
     (object.size != *size || (has_digest && object.etag.to_string() != *etag)).then_some("content")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::Attribute;
+    use ashlar_types::access::Acl;
+    use ashlar_types::lock::{LockMode, Retention};
+    use ashlar_types::replication::Destination;
+
+    #[test]
+    fn both_sites_report_an_attribute_that_only_one_has() {
+        let link = Link { destination: Destination::default(), rules: vec![], is_two_way: true };
+        let version = |attribute: Option<Attribute>| ReplicaVersion {
+            position: Generation(1),
+            tag: None,
+            modified_ms: 1,
+            object: None,
+            attributes: attribute.into_iter().collect(),
+        };
+        let compare = |own: &ReplicaVersion, other: &ReplicaVersion| {
+            let copy = (Fingerprint::of(Vec::new(), other), Some(SiteFingerprint::of(other)));
+            against_peer(&link, own, &copy)
+        };
+        for (kind, attribute) in [
+            ("lock", Attribute::Retention(Retention { mode: LockMode::Governance, until_ms: 9 })),
+            ("lock", Attribute::LegalHold(true)),
+            ("acl", Attribute::Acl(Acl::private("1"))),
+            ("class", Attribute::StorageClass("GLACIER".to_owned())),
+        ] {
+            let (with, without) = (version(Some(attribute)), version(None));
+            assert_eq!([compare(&with, &without), compare(&without, &with)], [Some(kind); 2]);
+            assert_eq!(compare(&with, &with), None);
+        }
+    }
 }

@@ -7,7 +7,7 @@ use ashlar_s3::replica::{mirror_headers, tagging_document};
 use ashlar_s3::xml;
 use ashlar_types::encryption::Scheme;
 use ashlar_types::replication::{ItemState, Lane, QueueEntry, ReplicaObject, ReplicaVersion};
-use ashlar_types::{AttributeKind, PartSummary, Span};
+use ashlar_types::{AttributeKind, PartSummary, Span, bug};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -90,6 +90,12 @@ impl Mirror<'_> {
                 )),
                 _ => Ok(()),
             };
+        }
+        if entry.state == ItemState::Hidden
+            && !bug!("marker-deletes-at-mirror")
+            && !self.keeps_versions().await?
+        {
+            return Ok(());
         }
         if entry.predates_restore
             && let Some(outcome) = self.keep_newer(key, entry).await?
@@ -198,6 +204,16 @@ impl Mirror<'_> {
         Current { key, object, .. }: Current<'_>,
     ) -> Result<Option<HeaderMap>, Error> {
         Ok(self.head(key).await?.filter(|headers| has_content(headers, object)))
+    }
+
+    /// Whether a DeleteObject is known to only add a delete marker. Versioning can be suspended, so this is not cached.
+    async fn keeps_versions(&self) -> Result<bool, Error> {
+        let request = self.request(Method::GET, "", &[("versioning", "")]);
+        match self.store.send(request, Body::default()).await.map_err(Error::from) {
+            Ok((_, document)) => Ok(is_fully_versioned(&document)),
+            Err(Error::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn delete(&self, key: &str) -> Outcome {
@@ -313,7 +329,36 @@ impl Mirror<'_> {
     }
 }
 
+/// MinIO can exclude keys from versioning.
+fn is_fully_versioned(document: &[u8]) -> bool {
+    xml::parse(document).is_ok_and(|root| {
+        root.raw_text("Status") == Some("Enabled")
+            && root.raw_text("ExcludeFolders") != Some("true")
+            && root.children.iter().all(|child| child.name != "ExcludedPrefixes")
+    })
+}
+
 fn has_content(headers: &HeaderMap, object: &ReplicaObject) -> bool {
     let has = |name, value: String| headers.get(name).is_some_and(|found| *found == value);
     has(ETAG, format!("\"{}\"", object.etag)) && has(CONTENT_LENGTH, object.size.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_mirror_keeps_versions_only_if_versioning_covers_every_key() {
+        let keeps = |inner: &str| {
+            let document = format!("<VersioningConfiguration>{inner}</VersioningConfiguration>");
+            super::is_fully_versioned(document.as_bytes())
+        };
+        assert!(keeps("<Status>Enabled</Status>"));
+        for inner in [
+            "",
+            "<Status>Suspended</Status>",
+            "<Status>Enabled</Status><ExcludeFolders>true</ExcludeFolders>",
+            "<Status>Enabled</Status><ExcludedPrefixes><Prefix>a</Prefix></ExcludedPrefixes>",
+        ] {
+            assert!(!keeps(inner), "{inner}");
+        }
+    }
 }

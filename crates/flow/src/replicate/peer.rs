@@ -5,8 +5,8 @@ use super::transfer::{Error, Outcome, PARTS_AT_ONCE, Route, collect, key_of};
 use ashlar_outbound::Body;
 use ashlar_s3::Found;
 use ashlar_s3::replica::{
-    Action, MEDIA_TYPE, Message, PARAMETER, Reply, Response, append_frame, streamed_frame,
-    without_secrets,
+    Action, MEDIA_TYPE, Message, PARAMETER, Reply, Response, SITE_PARAMETER, append_frame,
+    streamed_frame, without_secrets,
 };
 use ashlar_types::encryption::Scheme;
 use ashlar_types::replication::{ItemState, QueueEntry, ReplicaVersion};
@@ -23,8 +23,10 @@ const BATCH_BYTES: usize = 768 << 10;
 const READS_AT_ONCE: usize = 8;
 
 pub(super) struct Peer<'a> {
-    pub(super) route: &'a Route,
-    pub(super) store: &'a Store,
+    route: &'a Route,
+    store: &'a Store,
+    /// The other site runs a release that refuses ACLs.
+    omits_acls: bool,
 }
 
 impl Store {
@@ -45,7 +47,23 @@ impl Store {
     }
 }
 
-impl Peer<'_> {
+impl<'a> Peer<'a> {
+    /// Asks the destination whether it accepts ACLs, if any of `entries` has one.
+    pub(super) async fn new(
+        route: &'a Route,
+        store: &'a Store,
+        entries: &[QueueEntry],
+    ) -> Result<Self, Error> {
+        let mut omits_acls = false;
+        if entries.iter().any(has_acl) {
+            let (bucket, query) = (&route.destination.bucket, [(SITE_PARAMETER, "")]);
+            let response = store.call_peer(Method::GET, bucket, &query, Body::default()).await;
+            let response = response.map_err(|error| Error::Link(error.to_string()))?;
+            omits_acls = !matches!(response, Some(Response::SiteVersions(..)));
+        }
+        Ok(Self { route, store, omits_acls })
+    }
+
     pub(super) async fn send_small(&self, entries: &[QueueEntry]) -> Vec<Outcome> {
         let mut replies = self
             .exchange(entries.iter().map(|entry| (entry, entry.has_new_content)).collect())
@@ -58,7 +76,45 @@ impl Peer<'_> {
             .filter(|reply| lacks(reply))
             .zip(again)
             .for_each(|(old, new)| *old = new);
-        replies.into_iter().map(|reply| reply.and_then(done)).collect()
+        self.repeat_with_bypass(entries, &mut replies).await;
+        let outcomes = replies.into_iter().map(|reply| reply.and_then(done));
+        outcomes
+            .zip(entries)
+            .map(|(sent, entry)| sent.and_then(|()| self.check_complete(entry)))
+            .collect()
+    }
+
+    /// Repeats refused deletes with their governance bypass. Older releases cannot decode that, so it has its own request.
+    async fn repeat_with_bypass(
+        &self,
+        entries: &[QueueEntry],
+        replies: &mut [Result<Reply, Error>],
+    ) {
+        let (mut batch, mut indexes) = (Vec::new(), Vec::new());
+        for (index, entry) in entries.iter().enumerate() {
+            if let ItemState::Bypassed(tombstone, bypass) = entry.state
+                && matches!(replies[index], Ok(Reply::Refused(_)))
+            {
+                let action = Action::RemoveBypassed(tombstone, bypass);
+                append_frame(&mut batch, &self.message(&key_of(entry), action), &[]);
+                indexes.push(index);
+            }
+        }
+        if indexes.is_empty() {
+            return;
+        }
+        if let Ok(all) = self.post_batch(batch, indexes.len()).await {
+            indexes.into_iter().zip(all).for_each(|(index, reply)| replies[index] = Ok(reply));
+        }
+    }
+
+    /// A version that was sent without its ACL stays queued.
+    fn check_complete(&self, entry: &QueueEntry) -> Outcome {
+        if self.omits_acls && has_acl(entry) {
+            let text = "the other site has the object, but needs an upgrade to store its ACL";
+            return Err(Error::Refused(text.to_owned()));
+        }
+        Ok(())
     }
 
     /// Sends entries in batches, each with or without its content, and returns one reply for each.
@@ -115,8 +171,10 @@ impl Peer<'_> {
     ) -> Result<Option<(Message, Bytes)>, Error> {
         let key = key_of(entry);
         let (action, content) = match &entry.state {
-            ItemState::Absent | ItemState::Unselected => return Ok(None),
-            ItemState::Tombstone(tombstone) => (Action::Remove(*tombstone), Bytes::new()),
+            ItemState::Absent | ItemState::Hidden | ItemState::Unselected => return Ok(None),
+            ItemState::Tombstone(tombstone) | ItemState::Bypassed(tombstone, _) => {
+                (Action::Remove(*tombstone), Bytes::new())
+            }
             ItemState::Version(version, _) if !with_content || version.object.is_none() => {
                 (Action::Describe(self.outgoing(version, None)), Bytes::new())
             }
@@ -137,6 +195,11 @@ impl Peer<'_> {
     }
 
     pub(super) async fn send_large(&self, entry: &QueueEntry) -> Outcome {
+        self.transfer_large(entry).await?;
+        self.check_complete(entry)
+    }
+
+    async fn transfer_large(&self, entry: &QueueEntry) -> Outcome {
         let (ItemState::Version(version, _), key) = (&entry.state, &key_of(entry)) else {
             return Ok(());
         };
@@ -213,6 +276,9 @@ impl Peer<'_> {
     /// `found` has the decrypted checksums.
     fn outgoing(&self, version: &ReplicaVersion, found: Option<&Found>) -> ReplicaVersion {
         let mut version = without_secrets(version.clone());
+        if self.omits_acls {
+            version.remove_site_attributes();
+        }
         let Some(object) = &mut version.object else { return version };
         if let Some(found) = found {
             object.checksums.clone_from(&found.record.checksums);
@@ -263,6 +329,10 @@ impl Peer<'_> {
             _ => Ok(Vec::new()),
         }
     }
+}
+
+fn has_acl(entry: &QueueEntry) -> bool {
+    matches!(&entry.state, ItemState::Version(version, _) if version.has_site_attributes())
 }
 
 fn done(reply: Reply) -> Outcome {

@@ -1,6 +1,7 @@
 //! What the transfers to both kinds of destination share: their results, and reading the source.
 
 use super::handle::Replicator;
+use super::peer::Peer;
 use super::store::{Store, is_confidential};
 use crate::site::state::Pairing;
 use ashlar_gateway::migration::Importer;
@@ -111,7 +112,13 @@ impl Route {
         entries: &[QueueEntry],
     ) -> Vec<Outcome> {
         match self.destination.remote {
-            Some(_) => super::peer::Peer { route: self, store }.send_small(entries).await,
+            Some(_) => match Peer::new(self, store, entries).await {
+                Ok(peer) => peer.send_small(entries).await,
+                Err(error) => {
+                    let errors = std::iter::once(error).chain(std::iter::repeat(Error::Skipped));
+                    errors.take(entries.len()).map(Err).collect()
+                }
+            },
             None => super::mirror::Mirror { route: self, store, lane }.send_small(entries).await,
         }
     }
@@ -123,7 +130,9 @@ impl Route {
         entry: &QueueEntry,
     ) -> Outcome {
         match self.destination.remote {
-            Some(_) => super::peer::Peer { route: self, store }.send_large(entry).await,
+            Some(_) => {
+                Peer::new(self, store, std::slice::from_ref(entry)).await?.send_large(entry).await
+            }
             None => super::mirror::Mirror { route: self, store, lane }.send(entry).await,
         }
     }

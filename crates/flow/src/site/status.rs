@@ -181,6 +181,7 @@ fn role(is_primary: bool) -> Role {
     if is_primary { Role::Primary } else { Role::Secondary }
 }
 
+/// A lost delete leaves a difference until the next resync.
 fn is_drained(backlog: &Backlog) -> bool {
-    backlog.events == 0 && !backlog.is_scanning
+    backlog.events == 0 && !backlog.is_scanning && backlog.last_loss_ms.is_none()
 }

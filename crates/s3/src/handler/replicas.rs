@@ -59,7 +59,8 @@ impl Handler<'_> {
             }
             let (message, content) = split_frame(&mut batch)?;
             let length = content.len() as u64;
-            let message = validate(&message.action, length).map(|()| message);
+            let message = validate(&message.action, length, self.authorizer.is_site_transfer())
+                .map(|()| message);
             let body = Upload::copied(stream::iter([Ok(content)]).boxed(), length).held();
             receiving.push((message, body));
         }
@@ -75,8 +76,11 @@ impl Handler<'_> {
         super::objects::check_size(
             length.saturating_sub(stored_length(OBJECT_BYTES_MAX) - OBJECT_BYTES_MAX),
         )?;
-        validate(&message.action, length)?;
-        let (authorizer, needs) = (Arc::clone(&self.authorizer), Needs::of(&message.action));
+        validate(&message.action, length, self.authorizer.is_site_transfer())?;
+        let (authorizer, needs) = (
+            Arc::clone(&self.authorizer),
+            Needs::of(&message.action, self.replicates_back(source)),
+        );
         let key = parse_key(&message.key)?;
         // The policies may have changed while the content arrived.
         let confirmation = stream::once(async move { needs.require(&authorizer, &key) })
@@ -89,7 +93,8 @@ impl Handler<'_> {
         let receiving = async {
             let Message { key, resync_ms, action } = message?;
             let place = Place { bucket: self.bucket()?.clone(), key: parse_key(&key)? };
-            Needs::of(&action).require(&self.authorizer, &place.key)?;
+            Needs::of(&action, self.replicates_back(source))
+                .require(&self.authorizer, &place.key)?;
             Delivery { handler: self, place, source, resync_ms }.run(action, body).await
         };
         Box::pin(receiving).await.unwrap_or_else(|error: S3Error| {
@@ -113,6 +118,9 @@ impl Delivery<'_, '_> {
         match action {
             Action::Remove(tombstone) => {
                 self.merge(ReplicaChange::Tombstone(tombstone), None).await
+            }
+            Action::RemoveBypassed(tombstone, bypass) => {
+                self.merge(ReplicaChange::Bypassed(tombstone, bypass), None).await
             }
             Action::Describe(version) => {
                 self.check_locks(&version)?;

@@ -3,7 +3,9 @@
 use super::Handler;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::Answer;
-use crate::replica::{Fingerprint, Offer, Response, authorize_rule};
+use crate::replica::{
+    Fingerprint, Offer, Response, SITE_PARAMETER, SiteFingerprint, authorize_rule,
+};
 use crate::storage::failure::done;
 use crate::storage::upload::Upload;
 use ashlar_types::replication::{Bookmark, ReplicaRefusal, Replication};
@@ -43,6 +45,12 @@ impl Handler<'_> {
         })
     }
 
+    /// Whether the bucket also replicates to this source.
+    pub(super) fn replicates_back(&self, source: BucketId) -> bool {
+        let mut destinations = self.replication().into_iter().flat_map(|it| &it.destinations);
+        destinations.any(|it| it.remote == Some(source))
+    }
+
     pub(crate) async fn link_source(&self, body: Upload) -> S3Result<Answer> {
         let refused = |message: &str| Err(S3Error::new(Code::InvalidBucketState, message));
         let offer = decode::<Offer>(&body.xml(self.storage).await?.0).ok();
@@ -65,7 +73,11 @@ impl Handler<'_> {
 
     pub(crate) async fn list_replicas(&self) -> S3Result<Answer> {
         let query = &self.request.query;
+        let is_for_site = query.has(SITE_PARAMETER) && self.caller.is_other_site();
         let Some(from) = query.get("from") else {
+            if is_for_site {
+                return Ok(Response::SiteVersions(Vec::new(), None).into_answer());
+            }
             return Ok(Response::Bucket(self.state()?.bucket.row.bucket).into_answer());
         };
         self.linked_source()?;
@@ -77,6 +89,12 @@ impl Handler<'_> {
             key.ok_or_else(|| S3Error::new(Code::InvalidArgument, "the query is not valid"))?;
         let from = Bookmark { key, older_than: self.request.number("older-than")?.map(Generation) };
         let (page, next) = done(self.storage.list_replicas(self.bucket()?, from).await)?;
+        if is_for_site {
+            let page = page
+                .into_iter()
+                .map(|(key, it)| (Fingerprint::of(key, &it), SiteFingerprint::of(&it)));
+            return Ok(Response::SiteVersions(page.collect(), next).into_answer());
+        }
         let page = page.into_iter().map(|(key, version)| Fingerprint::of(key, &version));
         Ok(Response::Versions(page.collect(), next).into_answer())
     }

@@ -170,6 +170,23 @@ mod tests {
         assert_eq!(split_frame(&mut batch.into()).unwrap(), (message(), "some text".into()));
     }
 
+    #[test]
+    fn the_variants_of_apply_version_16_keep_their_bytes() {
+        use crate::replica::{Response, SiteFingerprint};
+        use ashlar_types::replication::Tombstone;
+        use ashlar_types::{Generation, VersionName};
+        let (position, hold_position) = (Generation(4), Generation(5));
+        let tombstone =
+            Tombstone { position, name: VersionName::Null, hold_position, is_expiration: false };
+        let action = Action::RemoveBypassed(tombstone, Generation(6));
+        let all = (
+            action,
+            Response::SiteVersions(Vec::new(), None),
+            SiteFingerprint { acl: 8, class: 9 },
+        );
+        assert_eq!(hex::encode(postcard::to_allocvec(&all).unwrap()), "0704000500060300000809");
+    }
+
     #[tokio::test]
     async fn any_changed_or_missing_byte_is_detected() {
         let mut batch = Vec::new();

@@ -203,6 +203,10 @@ pub enum ItemState {
     Absent,
     /// The rules have changed, and no longer send it.
     Unselected,
+    /// It was removed, and its governance retention was bypassed at this position.
+    Bypassed(Tombstone, Generation),
+    /// A delete marker hides the key of a mirror that gets no permanent deletes.
+    Hidden,
 }
 
 /// The unsent items of one destination in one range. Large numbers are estimates.

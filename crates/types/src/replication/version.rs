@@ -42,7 +42,7 @@ pub fn precedes_positions(generation: Generation) -> bool {
 pub struct Stamps {
     /// In a replica, its position. In a staged upload, the position of the version that it becomes.
     pub replica_of: Option<Generation>,
-    /// The position of the last change to each of [`MUTABLE_ATTRIBUTES`], or 0.
+    /// The position of the last change to each of [`MUTABLE_ATTRIBUTES`], or 0. Extending a retention does not count.
     positions: [Generation; 4],
 }
 
@@ -59,12 +59,27 @@ impl Stamps {
         }
     }
 
+    /// Replaces that position.
+    pub fn set(&mut self, kind: AttributeKind, position: Generation) {
+        if let Some(index) = Self::index(kind) {
+            self.positions[index] = position;
+        }
+    }
+
     fn index(kind: AttributeKind) -> Option<usize> {
         MUTABLE_ATTRIBUTES.iter().position(|known| *known == kind)
     }
 }
 
 impl Attributes {
+    /// The position of the last change to the ACL, or 0.
+    pub fn acl_stamp(&self) -> Generation {
+        match self.get(AttributeKind::AclStamp) {
+            Some(Attribute::AclStamp(position)) => *position,
+            _ => Generation(0),
+        }
+    }
+
     /// The replication state, which is empty unless it is stored.
     pub fn stamps(&self) -> Stamps {
         match self.get(AttributeKind::Stamps) {
@@ -85,7 +100,7 @@ pub struct ReplicaVersion {
     pub modified_ms: u64,
     /// `None` for a delete marker.
     pub object: Option<ReplicaObject>,
-    /// Those of [`ReplicaVersion::ATTRIBUTES`].
+    /// Those of [`ReplicaVersion::ATTRIBUTES`] and [`ReplicaVersion::SITE_ATTRIBUTES`].
     pub attributes: Attributes,
 }
 
@@ -105,7 +120,7 @@ pub struct ReplicaObject {
 }
 
 impl ReplicaVersion {
-    /// The attributes that are replicated. An ACL is not, because it names the accounts of one cluster.
+    /// The attributes that every destination gets.
     pub const ATTRIBUTES: &[AttributeKind] = &[
         AttributeKind::Tags,
         AttributeKind::StorageClass,
@@ -115,6 +130,19 @@ impl ReplicaVersion {
         AttributeKind::ForeignId,
         AttributeKind::Stamps,
     ];
+
+    /// The attributes that only the other site gets, because no other cluster has the same accounts.
+    pub const SITE_ATTRIBUTES: &[AttributeKind] = &[AttributeKind::Acl, AttributeKind::AclStamp];
+
+    /// Whether it has any of [`Self::SITE_ATTRIBUTES`].
+    pub fn has_site_attributes(&self) -> bool {
+        Self::SITE_ATTRIBUTES.iter().any(|kind| self.attributes.get(*kind).is_some())
+    }
+
+    /// Removes [`Self::SITE_ATTRIBUTES`].
+    pub fn remove_site_attributes(&mut self) {
+        self.attributes = std::mem::take(&mut self.attributes).select(Self::ATTRIBUTES);
+    }
 
     /// The name by which requests address it.
     pub fn name(&self) -> VersionName {
@@ -160,6 +188,19 @@ pub enum ReplicaChange {
     Version(ReplicaVersion, Option<ReplicaContent>),
     /// Removes a version.
     Tombstone(Tombstone),
+    /// Removes a version whose governance retention was bypassed at this position.
+    Bypassed(Tombstone, Generation),
+}
+
+impl ReplicaChange {
+    pub(crate) fn apply_version(&self) -> u32 {
+        let is_new = match self {
+            Self::Version(version, _) => version.has_site_attributes(),
+            Self::Tombstone(_) => false,
+            Self::Bypassed(..) => true,
+        };
+        if is_new { crate::DELIVERY_VERSIONS.ranges } else { crate::REPLICATION_VERSIONS.ranges }
+    }
 }
 
 /// The stored content of a new replica.

@@ -59,6 +59,7 @@ pub(super) fn message(sender: u8, entry: &QueueEntry) -> RangeOp {
             )
         }
         ItemState::Tombstone(tombstone) => ReplicaChange::Tombstone(tombstone),
+        ItemState::Bypassed(tombstone, bypass) => ReplicaChange::Bypassed(tombstone, bypass),
         other => panic!("nothing is sent for {other:?}"),
     };
     replicate(sender, &entry.key, change)

@@ -18,6 +18,7 @@ const SEALED_BYTES_MAX: usize = 128;
 const RETENTION_MS_MAX: u64 = 253_402_300_799_999;
 
 const WRITE: &str = "s3:ReplicateObject";
+const BYPASS: &str = "s3:BypassGovernanceRetention";
 
 /// The actions that a message needs.
 #[derive(Clone)]
@@ -30,17 +31,19 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    pub(super) fn of(action: &Action) -> Self {
+    /// Only a two-way source can pass a governance bypass on.
+    pub(super) fn of(action: &Action, is_two_way: bool) -> Self {
         let deletes = |not_denied| Self {
             allowed: "s3:ReplicateDelete",
             not_denied,
             attributes: Attributes::default(),
         };
         match action {
-            Action::Remove(tombstone) => {
+            Action::Remove(tombstone) | Action::RemoveBypassed(tombstone, _) => {
                 let mut actions = vec!["s3:DeleteObjectVersion"];
                 actions.extend((tombstone.name == VersionName::Null).then_some("s3:DeleteObject"));
                 actions.extend((tombstone.hold_position.0 > 0).then_some("s3:PutObjectLegalHold"));
+                actions.extend(matches!(action, Action::RemoveBypassed(..)).then_some(BYPASS));
                 deletes(actions)
             }
             Action::Describe(version)
@@ -60,7 +63,9 @@ impl Needs {
                     (AttributeKind::LegalHold, "s3:PutObjectLegalHold"),
                 ];
                 let changed = protected.into_iter().filter(|it| changes(it.0)).map(|it| it.1);
-                let not_denied = changed.chain(["s3:PutObject"]).collect();
+                let may_bypass = is_two_way && stamps.get(AttributeKind::Retention).0 > 0;
+                let not_denied =
+                    changed.chain(["s3:PutObject"]).chain(may_bypass.then_some(BYPASS)).collect();
                 Self { allowed: WRITE, not_denied, attributes: attributes.clone() }
             }
             // The beginning and the completion of the upload are checked with its attributes.
@@ -86,7 +91,10 @@ impl Needs {
 }
 
 /// `content_bytes` is the length of the frame's content.
-pub(super) fn validate(action: &Action, content_bytes: u64) -> S3Result<()> {
+pub(super) fn validate(action: &Action, content_bytes: u64, is_from_site: bool) -> S3Result<()> {
+    let is_accepted = |version: &ReplicaVersion| {
+        is_valid(version) && (is_from_site || !version.has_site_attributes())
+    };
     let is_valid = match action {
         Action::Object(version) => {
             let stored = |size| match version.attributes.encryption() {
@@ -95,18 +103,21 @@ pub(super) fn validate(action: &Action, content_bytes: u64) -> S3Result<()> {
                 }
                 _ => size,
             };
-            is_valid(version)
+            is_accepted(version)
                 && version.object.as_ref().is_some_and(|it| stored(it.size) == content_bytes)
         }
         Action::Part(_, number, checksum) => {
             (1..=10_000).contains(number) && checksum.iter().all(is_checksum)
         }
         _ if content_bytes > 0 => false,
-        Action::Describe(version) => is_valid(version),
+        Action::Describe(version) => is_accepted(version),
         Action::Begin(version) | Action::Complete(_, version) => {
-            is_valid(version) && version.object.is_some()
+            is_accepted(version) && version.object.is_some()
         }
         Action::Remove(tombstone) => is_position(tombstone.position),
+        Action::RemoveBypassed(tombstone, bypass) => {
+            is_position(tombstone.position) && is_position(*bypass)
+        }
         Action::Abort(_) => true,
     };
     is_valid
@@ -138,7 +149,8 @@ fn is_attribute(attribute: &Attribute) -> bool {
         Attribute::Stamps(stamps) => {
             AttributeKind::ALL.iter().all(|kind| stamps.get(*kind) <= POSITION_MAX)
         }
-        Attribute::LegalHold(_) => true,
+        Attribute::AclStamp(position) => is_position(*position),
+        Attribute::LegalHold(_) | Attribute::Acl(_) => true,
         _ => false,
     }
 }
@@ -176,7 +188,7 @@ mod tests {
             attributes,
         };
         change(&mut version);
-        validate(&Action::Object(version), content_bytes).is_ok()
+        validate(&Action::Object(version), content_bytes, false).is_ok()
     }
 
     #[test]
@@ -189,6 +201,7 @@ mod tests {
         assert!(!check(4, |it| it.modified_ms = u64::MAX));
         assert!(!check(0, |it| it.object = None));
         assert!(!with(Attribute::Acl(Acl::private("111111111111"))));
+        assert!(!with(Attribute::AclStamp(Generation(1))));
         assert!(!with(Attribute::StorageClass("../x".into())));
     }
 }
