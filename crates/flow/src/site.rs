@@ -9,6 +9,7 @@ pub(crate) mod gate;
 mod handle;
 mod identities;
 mod journal;
+mod outcome;
 mod pair;
 mod promote;
 mod protocol;

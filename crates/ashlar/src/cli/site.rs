@@ -214,7 +214,8 @@ fn promoted(promotion: &Promotion) -> String {
              The other site did not hand over: {}\n\
              Its configuration was last confirmed: {}. When it returns with a lower term, it becomes the secondary, \
              sends its remaining objects, and lists the configuration changes that it discards. Until then, or until \
-             `ashlar site unpair --force`, lifecycle rules are not applied.",
+             `ashlar site unpair --force`, lifecycle rules are not applied.\n\
+             Notification events that it had not delivered are lost unless it returns; see `ashlar target ls --all`.",
             printable(error),
             promotion.synced_ms.map_or_else(|| "unknown".to_owned(), |ms| time(Some(ms)))
         ),

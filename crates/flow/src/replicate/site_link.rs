@@ -2,6 +2,8 @@
 
 use super::handle::Replicator;
 use anyhow::Result;
+use ashlar_api::ApiError;
+use ashlar_s3::Failure;
 use ashlar_types::replication::{Destination, LinkId, Replication, SourceBucket};
 use ashlar_types::site::PEER;
 use ashlar_types::{Bucket, BucketId, BucketName};
@@ -81,6 +83,9 @@ impl Replicator {
             change(&mut setting);
             std::future::ready(Ok(setting))
         });
-        Ok(Box::pin(update).await?)
+        Box::pin(update).await.map_err(|failure| match failure {
+            Failure::Unknown(reason) => ApiError::unknown(reason).into(),
+            other => other.into(),
+        })
     }
 }

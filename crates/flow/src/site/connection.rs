@@ -21,7 +21,15 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(40);
 /// The other site has refused a request that it understood.
 #[derive(Debug, thiserror::Error)]
 #[error("the other site answered: {0}")]
-pub(super) struct Refused(String);
+pub(super) struct Refused(pub(super) String);
+
+/// The other site did not answer in time.
+#[derive(Debug, thiserror::Error)]
+#[error("{url} did not answer within {seconds} s")]
+pub(super) struct TimedOut {
+    pub(super) url: String,
+    pub(super) seconds: u64,
+}
 
 pub(super) struct Connection<'a> {
     pub(super) auth: &'a Auth,
@@ -52,8 +60,7 @@ impl Connection<'_> {
         let sending =
             store.send(store.request(Method::POST, "", "", &[(PARAMETER, "")]), body.into());
         let sent = self.auth.host().clock.timeout(timeout, Box::pin(sending)).await;
-        let sent =
-            sent.map_err(|_| anyhow!("{url} did not answer within {} s", timeout.as_secs()))?;
+        let sent = sent.map_err(|_| TimedOut { url: url.clone(), seconds: timeout.as_secs() })?;
         let (headers, body) = sent.with_context(|| format!("the request to {url} failed"))?;
         ensure!(
             headers.get(CONTENT_TYPE).is_some_and(|kind| kind == MEDIA_TYPE),

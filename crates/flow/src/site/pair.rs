@@ -3,12 +3,14 @@
 use super::connection::Connection;
 use super::handle::Sites;
 use super::journal;
+use super::outcome::{may_be_applied, unknown};
 use super::protocol::{Invitation, Query};
 use super::state::{Pairing, Sender, own_cluster};
 use crate::notify::{CA_BYTES_MAX, Secrets, TEXT_BYTES_MAX, binding};
 use crate::replicate::{Store, StoreError, is_confidential};
 use anyhow::{Context as _, Result, bail, ensure};
 use ashlar_api::sites::Pair;
+use ashlar_auth::Directory;
 use ashlar_s3::SecretKey;
 use ashlar_types::REPLICATION_VERSIONS;
 use ashlar_types::identity::{EntityKind, FIRST_ACCOUNT};
@@ -50,19 +52,30 @@ impl Sites {
         let query = Query::Pair(Box::new(invitation.clone()));
         let sender =
             Sender { restore_epoch: auth.last_known().restore_epoch(), ..own.sender(auth) };
-        let (peer, _) = connection.exchange(sender, query).await?;
+        let (peer, _) = match connection.exchange(sender, query).await {
+            Err(error) if may_be_applied(&error) => {
+                let advice =
+                    "it is unknown whether the other cluster is paired; repeat the command";
+                return Err(unknown(error, advice));
+            }
+            result => result?,
+        };
         if invitation.is_new {
             (own.state.peer_cluster, own.state.peer_restore_epoch) =
                 (peer.cluster, peer.restore_epoch);
         }
         let address = Invitation { url: request.url.clone(), ..invitation };
         let stored = self.store(old.as_ref(), own, &address).await;
-        let own = stored
-            .context("the other cluster is paired, but this one is not; repeat the command")?;
+        let own = stored.map_err(|error| {
+            unknown(
+                error,
+                "the other cluster is paired, but this one may not be; repeat the command",
+            )
+        })?;
         let probe = Box::pin(async { self.connect().await?.ask(&own, Query::Probe).await }).await;
-        probe.map(drop).context(
-            "the pairing is stored, but does not work; check --own-url, and repeat the command",
-        )
+        let advice =
+            "the pairing is stored, but does not work; check --own-url, and repeat the command";
+        probe.map(drop).map_err(|error| unknown(error, advice))
     }
 
     async fn invitation(&self, request: &Pair, is_new: bool) -> Result<Invitation> {
@@ -184,6 +197,7 @@ impl Sites {
         let update = auth.update(|directory, changes| {
             let stored = Pairing::stored(directory)?;
             ensure!(id(stored.as_ref()) == id(old), "the pairing was changed at the same time");
+            let abandoned_ms = stored.as_ref().and_then(|it| it.state.abandoned_ms);
             let mut own =
                 stored.filter(|it| it.is_paired() && it.id() == new.id()).unwrap_or_else(|| {
                     let mut new = new.clone();
@@ -191,6 +205,7 @@ impl Sites {
                     (new.site.fence, new.state.primary_since) =
                         (directory.revision(), directory.revision());
                     new.state.restore_epoch = directory.restore_epoch();
+                    new.state.abandoned_ms = abandoned_ms;
                     new
                 });
             own.site.key = Some(key.clone());
@@ -210,15 +225,22 @@ impl Sites {
             connection.ask(&own, Query::Unpair).await
         };
         let is_peer_unpaired = Box::pin(asking).await.is_ok();
-        self.end_pairing(&own).await.map(|()| is_peer_unpaired)
+        let advice = "the pairing may have ended in either site; repeat the command with --force";
+        let ended = self.end_pairing(&own, is_peer_unpaired).await;
+        ended.map(|()| is_peer_unpaired).map_err(|error| unknown(error, advice))
     }
 
-    /// The worker then unlinks the buckets.
-    pub(super) async fn end_pairing(&self, own: &Pairing) -> Result<()> {
+    /// The worker then unlinks the buckets. Without contact, the other site's undelivered events count as lost.
+    pub(super) async fn end_pairing(&self, own: &Pairing, has_contact: bool) -> Result<()> {
+        let now_ms = self.host().clock.wall_ms();
         let update = self.auth().update(|directory, changes| {
             if let Some(mut stored) = Pairing::stored(directory)?.filter(|it| it.id() == own.id()) {
                 stored.change_role(SiteRole::Unpaired);
                 stored.site.key = None;
+                stored.state.failover_ms = None;
+                if !has_contact && has_notification_targets(directory) {
+                    stored.state.abandoned_ms = Some(now_ms);
+                }
                 changes.put(stored.entity()?);
                 changes.delete(EntityKind::Target, &Site::target().to_string());
             }
@@ -226,6 +248,10 @@ impl Sites {
         });
         Box::pin(update).await
     }
+}
+
+fn has_notification_targets(directory: &Directory) -> bool {
+    directory.accounts().any(|owner| directory.list::<Target>(&owner.id).any(|it| !it.is_store()))
 }
 
 fn secrets(address: &Invitation) -> Secrets {

@@ -3,15 +3,24 @@
 use super::connection::Connection;
 use super::follower::Purpose;
 use super::handle::Sites;
+use super::outcome::unknown;
 use super::protocol::Query;
 use super::state::{Pairing, is_stale_fence};
 use crate::notify::printable;
 use anyhow::{Context as _, Result, anyhow, ensure};
+use ashlar_api::ApiError;
 use ashlar_api::sites::Promotion;
 use ashlar_types::bug;
 use std::time::Duration;
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
+const HANDOVER_FAILED: &str = "this site was not promoted, and it is unknown whether the other has stepped down; repeat the \
+    command, or pass --force to discard its last configuration changes";
+const PROMOTION_FAILED: &str = "it is unknown whether this site was promoted; repeat the command";
+const EITHER_IS_NEWER: &str = "this site was restored from a time when the sites had no contact, so either may have the newer \
+    configuration; to use the other's, promote that site, or pass --force to keep this one's";
+const INCOMPLETE: &str = "this site has never had a complete copy of the configuration; to use it on its own, run \
+    `ashlar site unpair --force`";
 
 impl Sites {
     /// If the other site answers, its last changes are copied first. Only `force` overrides a failure of that.
@@ -31,9 +40,7 @@ impl Sites {
                     false => self.take_over_in_time(&connection).await,
                 };
                 match handover {
-                    Err(error) if !force => return Err(error.context(
-                        "this site was not promoted, and the other may have stepped down; repeat the command, or pass --force to discard its last configuration changes",
-                    )),
+                    Err(error) if !force => return Err(failed(error, HANDOVER_FAILED)),
                     handover => handover,
                 }
             }
@@ -44,16 +51,21 @@ impl Sites {
         let overrules = own.is_primary() && force && promotion.handover_error.is_some();
         promotion.was_primary = own.is_primary() && !overrules;
         if !promotion.was_primary {
-            promotion.synced_ms = Pairing::load(self.auth()).await?.synced_ms();
+            let stored = Pairing::load(self.auth()).await;
+            promotion.synced_ms = stored.map_err(|it| failed(it, PROMOTION_FAILED))?.synced_ms();
             let seen = own.state.term;
             // A site that has stepped down may not have heard of the term that followed.
             let has_stepped_down = own.state.was_primary && !own.state.is_restored;
             let may_be_behind = has_stepped_down && promotion.handover_error.is_some();
             peer_term = peer_term.max(seen + u64::from(overrules || may_be_behind));
             let revision = || self.auth().last_known().revision();
-            own = own
-                .update(self.auth(), |stored| promote(stored, seen, peer_term, revision()))
-                .await?;
+            let failover_ms =
+                promotion.handover_error.is_some().then(|| self.host().clock.wall_ms());
+            let update = own.update(self.auth(), |stored| {
+                stored.state.failover_ms = failover_ms;
+                promote(stored, seen, peer_term, revision())
+            });
+            own = update.await.map_err(|it| failed(it, PROMOTION_FAILED))?;
             tracing::warn!(term = own.state.term, "this site is now the primary");
         }
         promotion.term = own.state.term;
@@ -78,7 +90,7 @@ impl Sites {
             }
             ensure!(
                 peer.is_primary || !(own.state.is_restored && own.state.was_primary),
-                "this site was restored from a time when the sites had no contact, so either may have the newer configuration; to use the other's, promote that site"
+                ApiError::conflict(EITHER_IS_NEWER)
             );
             match self.follow(connection, own, &peer, Purpose::Handover).await {
                 Ok(()) if !peer.is_primary => return Ok(()),
@@ -98,13 +110,16 @@ impl Sites {
     }
 }
 
+/// The other site may have stepped down before any failure, except an explicit refusal.
+fn failed(error: anyhow::Error, advice: &'static str) -> anyhow::Error {
+    let is_refusal = error.downcast_ref::<ApiError>().is_some_and(|it| it.status == 409);
+    if is_refusal { error } else { unknown(error, advice) }
+}
+
 /// `seen` is the term in which the promotion was decided.
 fn promote(stored: &mut Pairing, seen: u64, peer_term: u64, revision: u64) -> Result<()> {
     // The other site would follow it, and lose its identities.
-    ensure!(
-        stored.state.is_complete,
-        "this site has never had a complete copy of the configuration; to use it on its own, run `ashlar site unpair --force`"
-    );
+    ensure!(stored.state.is_complete, ApiError::conflict(INCOMPLETE));
     if !stored.is_primary() || stored.state.term == seen {
         stored.promote(peer_term, revision);
     }

@@ -5,7 +5,7 @@ use super::handle::Sites;
 use super::protocol::{Answer, Changes, Progress, Query, Report, Request, Response};
 use super::state::{Pairing, Sender};
 use super::status::Outgoing;
-use super::{identities, journal};
+use super::{identities, journal, outcome};
 use anyhow::{Context as _, Result, bail, ensure};
 use ashlar_client::Failure;
 use ashlar_s3::access::Caller;
@@ -33,7 +33,7 @@ impl Sites {
         outgoing: impl Future<Output = Outgoing> + Send,
     ) -> Vec<u8> {
         let result = Box::pin(self.serve(caller, body, outgoing)).await;
-        encode(&Response(result.map_err(|error| format!("{error:#}"))))
+        encode(&Response(result.map_err(|error| outcome::describe(&error))))
     }
 
     async fn serve(
@@ -75,7 +75,7 @@ impl Sites {
                 Answer::Done
             }
             Query::Probe => self.connect().await?.progress(&own).await.map(|_| Answer::Done)?,
-            Query::Unpair => self.end_pairing(&own).await.map(|()| Answer::Done)?,
+            Query::Unpair => self.end_pairing(&own, true).await.map(|()| Answer::Done)?,
             Query::Changes { after, wait } => Answer::Changes(self.changes(after, wait).await?),
             Query::Entities(after) => self.entities(after).await?,
             Query::Buckets(after) => self.bucket_page(after).await?,

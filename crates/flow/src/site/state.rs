@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The length of each list in the state.
 pub(super) const LIST_MAX: usize = 100;
+/// How long the loss of a site's events is reported after the pairing with it has ended.
+const ABANDONED_SHOWN_MS: u64 = 24 * 3_600_000;
 pub(super) const NOT_PAIRED: &str = "this cluster is not paired; see `ashlar site pair`";
 
 /// The site entity with its decoded state.
@@ -54,6 +56,23 @@ pub(super) struct State {
     pub(super) conflicts: Vec<Conflict>,
     pub(super) discarded: Vec<String>,
     pub(super) discarded_ms: u64,
+    /// When this site was promoted without a handover, if the other has not answered since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failover_ms: Option<u64>,
+    /// When a pairing was ended without contact. A new pairing inherits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) abandoned_ms: Option<u64>,
+    /// The buckets of an ended pairing are unlinked, and the state is kept only for `abandoned_ms`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unlinked: bool,
+}
+
+impl State {
+    /// See [`super::Sites::event_loss_ms`].
+    pub(super) fn event_loss_ms(&self, now_ms: u64) -> Option<u64> {
+        let is_recent = |time_ms: &u64| now_ms.abs_diff(*time_ms) < ABANDONED_SHOWN_MS;
+        self.failover_ms.max(self.abandoned_ms.filter(is_recent))
+    }
 }
 
 /// What each message tells about its sender.

@@ -2,6 +2,7 @@
 
 use super::follower::{HEARTBEAT_MS, Purpose};
 use super::handle::Sites;
+use super::outcome::unknown;
 use super::state::{Pairing, Sender, is_stale_fence};
 use crate::notify::printable;
 use crate::replicate::SiteLink;
@@ -40,6 +41,9 @@ impl Worker for SiteWorker {
         let known = Pairing::stored(&auth.last_known())?.filter(|_| !auth.last_known().is_paused());
         let Some(known) = known else { return Ok(Next::Regular) };
         if !known.is_paired() {
+            if known.state.is_unlinked && sites.event_loss_ms().is_some() {
+                return Ok(Next::Regular);
+            }
             return Box::pin(sites.unlink_all()).await.map(|()| Next::Regular);
         }
         let own = Pairing::load(auth).await?;
@@ -69,7 +73,15 @@ impl Sites {
     async fn contact(&self, own: Pairing) -> Result<()> {
         let connection = self.connect().await?;
         let (peer, progress) = connection.progress(&own).await?;
+        let failover_ms = own.state.failover_ms;
         let mut own = own.observe(self.auth(), &peer).await?;
+        if failover_ms.is_some() {
+            // The other site is back, and delivers its own events.
+            let clear = |stored: &mut Pairing| {
+                stored.state.failover_ms.take_if(|time_ms| Some(*time_ms) == failover_ms);
+            };
+            own = own.update_fenced(self.auth(), clear).await?;
+        }
         if peer.restore_epoch != own.state.peer_restore_epoch {
             own = self.resync_all(&own, &peer).await?;
         }
@@ -130,7 +142,12 @@ impl Sites {
             self.replicator.unlink_site(bucket, false).await?;
         }
         let update = self.auth().update(|directory, changes| {
-            if Pairing::stored(directory)?.is_some_and(|stored| !stored.is_paired()) {
+            let ended = Pairing::stored(directory)?.filter(|stored| !stored.is_paired());
+            let Some(mut stored) = ended else { return Ok(()) };
+            if stored.state.event_loss_ms(self.host().clock.wall_ms()).is_some() {
+                stored.state.is_unlinked = true;
+                changes.put(stored.entity()?);
+            } else {
                 changes.delete(EntityKind::Site, Site::ID);
             }
             Ok(())
@@ -170,6 +187,7 @@ impl Sites {
             site.fence += 1;
             Ok(())
         });
-        update.await.map(drop)
+        let advice = "the merge may have started; see `ashlar site status`";
+        update.await.map(drop).map_err(|error| unknown(error, advice))
     }
 }

@@ -45,7 +45,9 @@ async fn pair(services: Arc<Services>, call: Call, request: Pair) -> Reply<SiteS
         ));
     }
     Box::pin(services.sites.pair(&request)).await.map_err(api_error)?;
-    status(&services).await
+    status(&services).await.map_err(|error| {
+        ApiError::unknown(format!("the sites are paired, but their state is unknown: {error}"))
+    })
 }
 
 async fn unpair(services: Arc<Services>, _: Call, request: Force) -> Reply<Unpairing> {

@@ -149,6 +149,13 @@ pub(super) async fn gather(
         .into_iter()
         .map(|(name, backlog)| view(directory, region, name, backlog))
         .collect();
+    // The other site's backlog cannot be counted from here.
+    let loss_ms = services.sites.event_loss_ms();
+    for TargetInfo { kind, backlog, .. } in &mut all.targets {
+        if kind.as_str() != Target::STORE && !backlog.buckets.is_empty() {
+            backlog.last_loss_ms = backlog.last_loss_ms.max(loss_ms);
+        }
+    }
     all.targets.sort_by(|one, other| one.account.cmp(&other.account));
     all
 }
