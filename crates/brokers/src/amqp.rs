@@ -41,6 +41,10 @@ impl Amqp {
     pub(crate) fn new(address: Address, routing_key: &str) -> Result<Self> {
         let exchange = address.only_parameter("exchange")?.unwrap_or_default();
         let virtual_host = address.path.as_deref().unwrap_or("/").to_owned();
+        ensure!(
+            !(routing_key.is_empty() && exchange.is_empty()),
+            "the topic is empty: name a queue, or add `?exchange=NAME` to the URL"
+        );
         check_name("routing key", routing_key)?;
         check_name("exchange", exchange)?;
         check_name("virtual host", &virtual_host)?;

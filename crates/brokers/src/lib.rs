@@ -94,7 +94,7 @@ impl Broker {
         let address = Address::parse(settings, certificate)?;
         let (endpoint, password) = (address.endpoint(), address.password.clone());
         let (kind, topic) = (address.kind, settings.topic);
-        if topic.is_empty() {
+        if topic.is_empty() && kind != Kind::Amqp {
             bail!("the topic is empty: name the topic, subject, routing key, stream or table");
         }
         let connector: Arc<dyn Connector> = match kind {

@@ -115,6 +115,7 @@ fn topics_follow_the_rules_of_their_broker() {
         }
         assert!(refusal(settings(url, "")).contains("empty"));
     }
+    assert!(Broker::new(settings("amqp://a?exchange=amq.fanout", "")).is_ok());
     let long = "a".repeat(256);
     for url in [format!("amqp://a/{long}"), format!("amqp://a?exchange={long}")] {
         assert!(refusal(settings(&url, "events")).contains("up to 255 "));

@@ -62,6 +62,13 @@ impl Readiness {
         !conditions.is_empty() && conditions.values().all(Option::is_none)
     }
 
+    /// Whether the node would be ready without this condition.
+    pub fn is_ready_except(&self, condition: &str) -> bool {
+        let conditions = self.conditions.lock();
+        let mut others = conditions.iter().filter(|(name, _)| **name != condition).peekable();
+        others.peek().is_some() && others.all(|(_, reason)| reason.is_none())
+    }
+
     /// Sets the probable cause of unmet conditions. It is listed first among the reasons and does not affect readiness.
     pub fn set_cause(&self, cause: Option<String>) {
         *self.cause.lock() = cause;

@@ -2,5 +2,6 @@
 
 pub mod admin;
 pub mod archive;
+pub mod notify;
 pub mod policy;
 mod sealed;

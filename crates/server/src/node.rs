@@ -12,6 +12,7 @@ mod enrolment;
 mod internal_port;
 mod listeners;
 mod metadata_disks;
+mod minio_targets;
 mod outbound;
 mod parts;
 mod s3_port;
@@ -122,7 +123,7 @@ impl RunningNode {
         policy: Option<Bootstrap>,
         copies: Option<Arc<Copies>>,
     ) -> Result<Self> {
-        let (best_profile, policy) = (policy.is_some(), policy.unwrap_or(Bootstrap::IfNew));
+        let (is_server, policy) = (policy.is_some(), policy.unwrap_or(Bootstrap::IfNew));
         let sign_on = sign_on::providers(&host, &config)?;
         let (setup, internal, conversion) =
             Box::pin(Setup::prepare(host, config, policy, copies)).await?;
@@ -131,7 +132,10 @@ impl RunningNode {
         let mut runner = background::runner(&parts);
         background::monitor_external_key(&mut runner, &parts.services);
         internal_port::start(&mut runner, &parts, internal);
-        background::start(&mut runner, &parts, best_profile)?;
+        background::start(&mut runner, &parts, is_server)?;
+        if is_server {
+            minio_targets::start(&mut runner, &parts.services);
+        }
         let mut s3 = s3_port::start(&mut runner, &parts, sign_on.clone()).await?;
         admin_port::start(&mut runner, &parts, s3.local.take(), s3.tls.clone(), sign_on).await?;
         Ok(Self::new(parts, s3, runner))

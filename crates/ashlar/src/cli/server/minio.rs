@@ -27,6 +27,8 @@ const HINTS: &[(&str, &str)] = &[
 pub(super) fn warn_of_ignored_variables() {
     let used = RootKey::variables();
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    // The node reports on these itself.
+    let names = names.filter(|name| !name.starts_with("MINIO_NOTIFY_"));
     for name in names.filter(|name| name.starts_with("MINIO_")).collect::<BTreeSet<_>>() {
         if !used.contains(&name.strip_suffix("_FILE").unwrap_or(&name)) {
             let hint = HINTS.iter().find(|(prefix, _)| name.starts_with(prefix));
