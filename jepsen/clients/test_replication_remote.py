@@ -87,6 +87,28 @@ def minio_gets_the_current_objects_with_their_metadata_and_tags(sites):
 
 
 @check
+def without_deletes_a_mirror_loses_nothing(sites):
+    source, mirror = sites.new_account(0).versioned(), MinioBucket(sites).with_bucket()
+    source.replicate(mirror)
+    source.delete("uncovered")
+    versions = {key: source.put(key) for key in ("marked", "removed", "suspended", "uncovered", "versioned")}
+    source.settle()
+    source.delete("marked")
+    for key in "removed", "uncovered":
+        source.delete(key, versions[key])
+    source.s3.put_bucket_versioning(**source.where, VersioningConfiguration={"Status": "Suspended"})
+    source.delete("suspended")
+    source.replication("resync")
+    source.settle()
+    equal(mirror.current_keys(), list(versions))
+
+    mirror.s3.put_bucket_versioning(**mirror.where, VersioningConfiguration={"Status": "Enabled"})
+    source.delete("versioned")
+    source.settle()
+    equal([mirror.current_keys(), [one["Key"] for one in mirror.listing() if "ETag" in one]], [list(versions)[:-1], list(versions)])
+
+
+@check
 def a_mirror_is_compared_and_repaired_and_catches_up_after_a_kill(sites):
     source, mirror = sites.new_account(0).with_bucket(), MinioBucket(sites).with_bucket()
     write_many(source, [f"key-{number:03}" for number in range(300)])

@@ -14,6 +14,7 @@ from replicas import (
     Link,
     assert_same,
     eventually,
+    in_background,
     put_parts,
     tag_set,
     without_metadata,
@@ -391,6 +392,89 @@ def only_the_site_that_accepts_a_write_sends_its_notification(clusters):
 
     eventually(lambda: set(sizes()), {1, 2})
     equal(sizes(), [1, 2])
+
+
+@check
+def retentions_and_their_bypasses_follow_and_no_lock_is_invented(clusters):
+    primary, secondary = clusters.paired()
+    bucket = primary.new_account().with_bucket(ObjectLockEnabledForBucket=True)
+    copy, tomorrow = secondary.view(bucket), datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
+    wanted = {mode: {"Mode": mode, "RetainUntilDate": tomorrow} for mode in ("COMPLIANCE", "GOVERNANCE")} | {"removed": {}}
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": datetime(2099, 1, 1, tzinfo=UTC)}
+    versions = {key: bucket.put(key, **lock) for key in [*wanted, "deleted"]}
+    primary.sync()
+    for key, retention in wanted.items():
+        bucket.s3.put_object_retention(**bucket.at(key), Retention=retention, BypassGovernanceRetention=True)
+        copy.s3.put_object_tagging(**copy.at(key), Tagging=tag_set(a="b"))
+    copy.delete("deleted", versions["deleted"], BypassGovernanceRetention=True)
+    primary.sync()
+    for key, retention in wanted.items():
+        found = copy.s3.head_object(**copy.at(key))
+        equal([found.get("ObjectLockMode"), found.get("ObjectLockRetainUntilDate")], [retention.get("Mode"), retention.get("RetainUntilDate")], key)
+    assert_same(bucket, copy, 3)
+    equal([primary.compare(), secondary.compare()], [3, 3])
+
+
+@check
+def object_acls_and_their_revocation_follow(clusters):
+    primary, secondary = clusters.paired()
+    bucket, stranger = primary.new_account().with_bucket(ObjectOwnership="ObjectWriter"), primary.new_account()
+    bucket.s3.delete_public_access_block(**bucket.where)
+    copy, stranger.bucket = secondary.view(bucket), bucket.bucket
+    for size in SIZES:
+        bucket.put(str(size), size, ACL="public-read")
+    put_parts(bucket.s3, bucket.at("parts"), [5 * MIB, 1], ACL="public-read")
+    primary.sync()
+    for key in bucket.current_keys():
+        equal(*(without_metadata(view.s3.get_object_acl(**view.at(key))) for view in (bucket, copy)))
+        equal(read(secondary.view(stranger), key), read(bucket, key))
+        copy.s3.put_object_acl(**copy.at(key), ACL="private")
+    primary.sync()
+    for key in bucket.current_keys():
+        refused(403, "AccessDenied", read, stranger, key)
+    equal([primary.compare(), secondary.compare()], [len(SIZES) + 1] * 2)
+
+
+@check
+def the_undelivered_events_of_a_lost_site_are_reported_until_it_returns(clusters):
+    old, new = clusters.paired()
+    hook = clusters.stack.enter_context(Webhook()).start()
+    tenant = old.new_account().with_bucket()
+    arn = json.loads(tenant.command("target", "add", "hook", hook.url, "--json"))["arn"]
+    rule = {"QueueArn": arn, "Events": ["s3:ObjectCreated:*"]}
+    tenant.s3.put_bucket_notification_configuration(**tenant.where, NotificationConfiguration={"QueueConfigurations": [rule]})
+    hook.respond = lambda _: 503
+    tenant.put("k")
+    old.sync()
+
+    def reports_loss():
+        [target] = json.loads(new.view(tenant).command("target", "ls", "--json"))["targets"]
+        return target["backlog"]["last_loss_ms"] is not None
+
+    assert not reports_loss()
+    with stopped(old):
+        assert "Notification events" in new.command("site", "promote")
+        assert reports_loss()
+        hook.respond = lambda _: 200
+    eventually(lambda: [request.key for request in hook.acknowledged() if request.message.get("Records")], ["k"], "events")
+    eventually(reports_loss, False)
+    old.kill()
+    new.site("unpair", "--force")
+    eventually(lambda: new.view(tenant).status()["destinations"], [], "destinations")
+    assert reports_loss()
+
+
+@check
+def a_pairing_without_an_answer_has_an_unknown_outcome(clusters):
+    first, second = clusters.unpaired()
+    listener = clusters.stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+
+    def hang_up():
+        with listener.accept()[0] as connection:
+            connection.recv(MIB)
+
+    in_background(hang_up)
+    first.pair(second, url=f"http://127.0.0.1:{listener.getsockname()[1]}", fails="unknown whether the other cluster is paired")
 
 
 @check

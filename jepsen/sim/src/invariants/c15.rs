@@ -3,6 +3,7 @@
 //! The run's bucket has a mirror from the start, and gets a one-way destination during the faults. Another pair of buckets
 //! replicates both ways while both sites write.
 
+mod archive;
 mod copies;
 pub(crate) mod setup;
 pub(crate) mod state;
@@ -34,6 +35,7 @@ pub(crate) struct Links {
     mirror: Option<[Side; 2]>,
     two_way: [Side; 2],
     copies: Vec<[Side; 2]>,
+    archive: JoinHandle<Option<String>>,
     late_link: JoinHandle<Option<()>>,
     writers: Vec<JoinHandle<Writes>>,
 }
@@ -66,12 +68,14 @@ impl Links {
         }
         let mirror = (!options.work.contains(&Work::Uploads)).then_some(mirror);
         if let Some([from, to]) = &mirror {
-            setup::mirror(from, to).await.context("cannot add a mirror")?;
+            setup::mirror(from, to, true).await.context("cannot add a mirror")?;
         }
         let mut copies = Vec::new();
         for bucket in other_buckets(options) {
             copies.push(copies::link(first, second, bucket).await?);
         }
+        let archived = archive::link(first, second).await?;
+        let archive = tokio::spawn(archive::run(archived, options.clone()));
         site.start_faults(first);
         let ([from, to], delay) = (one_way.clone(), Dice::new(options.seed).millis(0, 10_000));
         let late_link = tokio::spawn(async move {
@@ -82,7 +86,16 @@ impl Links {
             let side = two_way[number % 2].clone();
             tokio::spawn(writer::write(side, number as u64, options.clone()))
         });
-        Ok(Self { writers: writers.collect(), site, one_way, mirror, two_way, copies, late_link })
+        Ok(Self {
+            writers: writers.collect(),
+            site,
+            one_way,
+            mirror,
+            two_way,
+            copies,
+            archive,
+            late_link,
+        })
     }
 
     /// Waits until replication no longer holds back the lifecycle rules.
@@ -108,6 +121,9 @@ impl Links {
         self.site.heal(&self.one_way[0].world).await?;
         if self.late_link.await?.is_none() {
             recorder.find(ID, "cannot add a rule".to_owned());
+        }
+        if let Some(key) = self.archive.await? {
+            recorder.find(ID, format!("a mirror without deletes has lost {key}"));
         }
         let writes = futures::future::try_join_all(self.writers).await?;
         tokio::time::sleep(LATE_REQUESTS).await;

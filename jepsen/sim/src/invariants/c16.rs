@@ -3,6 +3,7 @@
 //! Both sites write objects and try to change users, buckets and tags, while each is promoted at random times.
 
 mod admin;
+mod attributes;
 mod order;
 mod role;
 
@@ -38,6 +39,7 @@ pub(crate) struct Failovers {
     /// Returns the terms that began with a handover, and the changes that it made meanwhile.
     promoter: JoinHandle<(BTreeSet<u64>, Done)>,
     writers: Vec<JoinHandle<Writes>>,
+    editors: Vec<JoinHandle<Vec<attributes::Request>>>,
     admins: Vec<JoinHandle<Done>>,
     watchers: Vec<JoinHandle<()>>,
 }
@@ -57,11 +59,13 @@ impl Failovers {
         let sites = [first.clone(), second.world.clone()];
         setup::create(first, SHARED, true).await?;
         setup::create(first, order::BUCKET, false).await?;
+        setup::create_with_lock(&Side::new(first, attributes::BUCKET)).await?;
         pair(&sites).await.context("cannot pair the sites")?;
         let has_buckets = || async { status(first).await.filter(|it| it.is_in_sync) };
         eventually(has_buckets).await.context("the new secondary does not get in sync")?;
         second.start_faults(first);
         let (mut writers, mut admins, mut watchers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut editors = Vec::new();
         for (number, site) in (0..).zip(&sites) {
             let dice = |salt: u64| Dice::new(options.seed ^ (number + salt) << 40);
             writers.push(tokio::spawn(writer::write(
@@ -69,6 +73,7 @@ impl Failovers {
                 number,
                 options.clone(),
             )));
+            editors.push(tokio::spawn(attributes::write(site.clone(), number, dice(7))));
             admins.push(tokio::spawn(admin::run(site.clone(), dice(1), recorder.clone())));
             watchers.push(tokio::spawn(order::write(site.clone(), dice(3))));
             watchers.push(tokio::spawn(order::watch(site.clone(), recorder.clone())));
@@ -78,7 +83,7 @@ impl Failovers {
             Dice::new(options.seed ^ 5 << 40),
             recorder.clone(),
         ));
-        Ok(Self { second, sites, promoter, writers, admins, watchers })
+        Ok(Self { second, sites, promoter, writers, editors, admins, watchers })
     }
 
     /// Makes the first site the primary, so that it accepts configuration changes and applies lifecycle rules.
@@ -114,6 +119,8 @@ impl Failovers {
         let writes = futures::future::try_join_all(self.writers).await?;
         let mut done = futures::future::try_join_all(self.admins).await?;
         done.push(racing);
+        let edits = futures::future::try_join_all(self.editors).await?;
+        let edits = Vec::from_iter(edits.into_iter().flatten());
         futures::future::try_join_all(self.watchers).await?;
         let sites = &self.sites;
         match eventually(|| settle(sites)).await {
@@ -122,6 +129,9 @@ impl Failovers {
                     "term {term}, of which {} began with a handover",
                     handovers.len()
                 ));
+                if let Err(problem) = attributes::check(sites, &edits).await {
+                    recorder.find(ID, problem);
+                }
                 let is_kept =
                     |written: u64| (written + 1..=term).all(|term| handovers.contains(&term));
                 if let Err(problem) = compare(sites, &writes, &done, is_kept, recorder).await {

@@ -5,20 +5,15 @@ use super::{ID, converged, setup};
 use crate::client::lifecycle::LOCKED;
 use crate::invariants::c14::eventually;
 use crate::record::Recorder;
-use crate::run::once_supported;
 use crate::world::World;
 use anyhow::{Context as _, Result};
-use ashlar_types::{BucketSetting, Versioning};
+use ashlar_types::Versioning;
 use std::collections::BTreeSet;
 
 pub(super) async fn link(first: &World, second: &World, bucket: &str) -> Result<[Side; 2]> {
     let (from, to) = (Side::new(first, bucket), Side::new(second, bucket));
     if bucket == LOCKED {
-        let (name, settings) = (to.bucket.clone(), vec![BucketSetting::ObjectLock(None)]);
-        let creating = to.ask(0, |it| async move {
-            once_supported(|| it.create_bucket_with(&name, "ashlar", settings.clone())).await
-        });
-        creating.await.context("cannot create a bucket with object lock")?;
+        setup::create_with_lock(&to).await?;
     } else {
         let source = from.find().await.context("the source bucket is missing")?;
         setup::create(second, bucket, source.row.versioning == Versioning::On).await?;

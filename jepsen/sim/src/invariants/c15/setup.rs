@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result};
 use ashlar_api::iam::Secret;
 use ashlar_api::replication::{ADD_RULE, AddRule};
 use ashlar_api::targets::{ADD_TARGET, AddTarget};
-use ashlar_types::Versioning;
 use ashlar_types::replication::{Destination, LinkId, Rule};
+use ashlar_types::{BucketSetting, Versioning};
 
 /// Each site's name for the other.
 const TARGET: &str = "other";
@@ -32,6 +32,14 @@ pub(crate) async fn create(world: &World, name: &str, is_versioned: bool) -> Res
     });
     created.await.context("cannot create a bucket")?;
     Ok(side)
+}
+
+pub(crate) async fn create_with_lock(side: &Side) -> Result<()> {
+    let (name, settings) = (side.bucket.clone(), vec![BucketSetting::ObjectLock(None)]);
+    let creating = side.ask(0, |it| async move {
+        once_supported(|| it.create_bucket_with(&name, "ashlar", settings.clone())).await
+    });
+    creating.await.context("cannot create a bucket with object lock")
 }
 
 pub(super) async fn add_target(from: &World, to: &World) -> Option<()> {
@@ -58,11 +66,11 @@ pub(super) async fn link(from: &Side, to: &Side) -> Option<()> {
 }
 
 /// Stores the setting that another kind of store would get. The API would recognise the cluster.
-pub(super) async fn mirror(from: &Side, to: &Side) -> Option<()> {
+pub(super) async fn mirror(from: &Side, to: &Side, deletes: bool) -> Option<()> {
     let (mut rule, mut destination) = (Rule::default(), Destination::default());
     (rule.id, rule.priority) = ("mirror".to_owned(), Some(1));
     (rule.target, rule.bucket) = (TARGET.to_owned(), to.bucket.to_string());
-    (rule.is_enabled, rule.sends_markers, rule.sends_deletes) = (true, true, true);
+    (rule.is_enabled, rule.sends_markers, rule.sends_deletes) = (true, true, deletes);
     (destination.target, destination.bucket) = (rule.target.clone(), rule.bucket.clone());
     (destination.id, destination.endpoint) = (LinkId(1), endpoint(&to.world));
     let bucket = from.find().await?;

@@ -69,14 +69,20 @@ impl Side {
     }
 
     pub(crate) async fn versions(&self) -> Option<Versions> {
-        let (id, mut all) = (self.find().await?.row.bucket, Versions::new());
+        let all = self.replicas().await?.into_iter();
+        Some(all.map(|(key, version)| ((key, version.position), summary(&version))).collect())
+    }
+
+    /// The keys and versions, with all replicated attributes.
+    pub(crate) async fn replicas(&self) -> Option<Vec<(String, ReplicaVersion)>> {
+        let (id, mut all) = (self.find().await?.row.bucket, Vec::new());
         let mut next = Some(Bookmark::default());
         while let Some(from) = next {
             let listing =
                 ask(&self.world, 0, |it| async move { it.replica_versions(id, from).await });
             let (page, rest) = listing.await?.ok()?;
             for (key, version) in page {
-                all.insert((String::from_utf8(key).ok()?, version.position), summary(&version));
+                all.push((String::from_utf8(key).ok()?, version));
             }
             next = rest;
         }
