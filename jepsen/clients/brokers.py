@@ -23,6 +23,8 @@ from launcher import run, wait
 HOST = "127.0.0.1"
 TOOLS = Path(__file__).resolve().parents[2] / "target/tools-brokers/usr"
 USER = "publisher"
+# Only the event of a long key that needs escapes exceeds it.
+MESSAGE_BYTES_MAX = 3400
 # nats-py causes a warning whenever it closes a TLS connection.
 logging.getLogger("asyncio").setLevel(logging.ERROR)
 
@@ -40,13 +42,26 @@ def free_ports(count):
         return [stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1] for _ in range(count)]
 
 
+def client_certificate(directory):
+    """Returns the paths of a new authority, and of a certificate and key that it has issued to `USER`."""
+    new_key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    for command in (
+        f"req -x509 {new_key} -subj /CN=authority -keyout ca.key -out ca.crt",
+        f"req {new_key} -subj /CN={USER} -keyout client.key -out client.csr",
+        "x509 -req -in client.csr -CA ca.crt -CAkey ca.key -set_serial 1 -out client.crt",
+    ):
+        run("openssl", *command.split(), cwd=directory)
+    return directory / "ca.crt", directory / "client.crt", directory / "client.key"
+
+
 class Broker:
-    """A broker that accepts plain and TLS connections with one password."""
+    """A broker that accepts plain and TLS connections with one password. With `is_mutual`, TLS needs a client certificate."""
 
     topic = "events"
 
-    def __init__(self, directory):
-        self.dir = directory
+    def __init__(self, directory, is_mutual=False):
+        self.dir, self.is_mutual = directory, is_mutual
+        self.client_ca, self.client_chain, self.client_key = client_certificate(directory)
         self.password = f"{secrets.token_hex(8)}/@:%"
         self.chain, self.key = directory / "server.crt", directory / "server.key"
         request = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -addext subjectAltName=IP:{HOST}"
@@ -105,6 +120,8 @@ class Redis(Server):
     def command(self):
         flags = f"--bind {HOST} --port {self.port} --tls-port {self.tls_port} --tls-auth-clients no --appendonly yes --appendfsync always"
         flags += f" --tls-cert-file {self.chain} --tls-key-file {self.key} --user default off --user {USER} on >{self.password} ~* +@all"
+        if self.is_mutual:
+            flags += f" --tls-auth-clients yes --tls-ca-cert-file {self.client_ca}"
         return [TOOLS / "bin/redis-server", *flags.split()]
 
     def url(self, tls=False):
@@ -129,6 +146,8 @@ class Nats(Server):
     def command(self):
         settings = {"listen": f"{HOST}:{self.port}", "jetstream": {"store_dir": str(self.dir)}, "authorization": self.login}
         settings |= {"tls": {"cert_file": str(self.chain), "key_file": str(self.key)}, "allow_non_tls": True}
+        if self.is_mutual:
+            settings["tls"] |= {"verify": True, "ca_file": str(self.client_ca)}
         (self.dir / "nats.conf").write_text(json.dumps(settings, indent=1))
         return [TOOLS / "sbin/nats-server", "--config", "nats.conf"]
 
@@ -139,13 +158,14 @@ class Nats(Server):
     def call(self, action):
         async def session():
             trust = ssl.create_default_context(cafile=self.chain)
+            trust.load_cert_chain(self.client_chain, self.client_key)
             async with await nats.connect(f"nats://{HOST}:{self.port}", tls=trust, allow_reconnect=False, **self.login) as client:
                 return await action(client.jetstream(timeout=60))
 
         return asyncio.run(session())
 
     def prepare(self):
-        self.call(lambda streams: streams.add_stream(name="events", subjects=[self.topic]))
+        self.call(lambda streams: streams.add_stream(name="events", subjects=[self.topic], max_msg_size=MESSAGE_BYTES_MAX))
 
     def read(self):
         async def fetch(streams):
@@ -168,9 +188,13 @@ class RabbitMq(Server):
             "default_user": USER,
             "default_pass": self.password,
             "default_vhost": "a/b",
+            "max_message_size": MESSAGE_BYTES_MAX,
         }
+        if self.is_mutual:
+            settings |= {"ssl_options.cacertfile": self.client_ca, "ssl_options.verify": "verify_peer", "ssl_options.fail_if_no_peer_cert": "true"}
+            settings |= {"auth_mechanisms.1": "PLAIN", "auth_mechanisms.2": "EXTERNAL", "ssl_cert_login_from": "common_name"}
         (self.dir / "rabbitmq.conf").write_text("".join(f"{name} = {value}\n" for name, value in settings.items()))
-        (self.dir / "plugins").write_text("[].")
+        (self.dir / "plugins").write_text("[rabbitmq_auth_mechanism_ssl]." if self.is_mutual else "[].")
         # Debian's `erl` script has the installed paths built in.
         [self.erts] = TOOLS.glob("lib/erlang/erts-*/bin")
         (self.dir / "erl").symlink_to(self.erts / "erlexec")
@@ -242,9 +266,12 @@ class Postgres(Server):
                 shutil.chown(path, self.account)
         flags = f"--pgdata data --username {USER} --pwfile password --auth scram-sha-256 --encoding UTF8 --locale C --no-sync"
         run(self.programs / "initdb", *flags.split(), cwd=self.dir, user=self.account)
+        if self.is_mutual:
+            (self.dir / "data/pg_hba.conf").write_text("hostssl all all all cert\nhostnossl all all all scram-sha-256\n")
 
     def command(self):
         flags = f"-D data -h {HOST} -p {self.port} --unix_socket_directories= --jit=off --ssl=on --ssl_cert_file={self.chain} --ssl_key_file={self.key}"
+        flags += f" --ssl_ca_file={self.client_ca}"
         # With this setting, the crash loses rows unless the publisher overrides it.
         return [self.programs / "postgres", *flags.split(), "--synchronous_commit=off", "--wal_writer_delay=10s"]
 

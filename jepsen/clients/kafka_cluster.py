@@ -1,6 +1,6 @@
 """librdkafka's mock cluster, because neither Debian nor conda-forge has a Kafka broker.
 
-The mock has no TLS or SASL, so a gateway in front of each broker adds them.
+The mock has no TLS, SASL, size limit or throttle, so a gateway in front of each broker adds them.
 """
 
 import contextlib
@@ -11,17 +11,18 @@ import socketserver
 import ssl
 import struct
 import threading
+import time
 from pathlib import Path
 
 import confluent_kafka
 import scramp
-from brokers import HOST, USER, Broker, Stored
+from brokers import HOST, MESSAGE_BYTES_MAX, USER, Broker, Stored
 
 [LIBRARY] = map(ctypes.CDLL, (Path(confluent_kafka.__file__).parents[1] / "confluent_kafka.libs").glob("librdkafka*"))
 LIBRARY.rd_kafka_new.restype = LIBRARY.rd_kafka_mock_cluster_new.restype = ctypes.c_void_p
 LIBRARY.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
 PRODUCE, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 0, 17, 18, 36
-MESSAGE_TOO_LARGE, AUTHENTICATION_FAILED = 10, 58
+MESSAGE_TOO_LARGE, NOT_ENOUGH_REPLICAS, AUTHENTICATION_FAILED = 10, 19, 58
 BROKERS, PARTITIONS = (1, 2, 3), 7
 
 
@@ -50,6 +51,7 @@ class Session(socketserver.BaseRequestHandler):
     """Handles TLS and SASL, and passes the other requests to a broker."""
 
     is_authenticated = False
+    throttled_until = 0
 
     def handle(self):
         self.cluster = self.server.cluster
@@ -84,7 +86,26 @@ class Session(socketserver.BaseRequestHandler):
                 return struct.pack(">hhi", AUTHENTICATION_FAILED, -1, 0)
         if not self.is_authenticated:
             raise ConnectionAbortedError
+        if kind == PRODUCE and request[10 : 10 + name_length] == b"ashlar":
+            assert version == 7, version
+            return self.produce(request[: -len(body)], body, forward)
         return forward(request)
+
+    def produce(self, header, body, forward):
+        """Forwards each partition's batch unless it is too large. The request has one topic and no transaction."""
+        if time.monotonic() < self.throttled_until:
+            self.cluster.has_early_request = True
+        topic_end = 14 + int.from_bytes(body[12:14])
+        rest, results = body[topic_end + 4 :], []
+        while rest:
+            partition, size = struct.unpack_from(">ii", rest)
+            batch, rest = rest[: 8 + size], rest[8 + size :]
+            if size > MESSAGE_BYTES_MAX:
+                results.append(struct.pack(">ih3q", partition, MESSAGE_TOO_LARGE, -1, -1, -1))
+            else:
+                results.append(forward(header + body[:topic_end] + (1).to_bytes(4) + batch)[-34:-4])
+        self.throttled_until = time.monotonic() + self.cluster.throttle_ms / 1000
+        return body[8 : topic_end + 4] + b"".join(results) + self.cluster.throttle_ms.to_bytes(4)
 
     def authenticate(self, message):
         if self.mechanism == "PLAIN":
@@ -103,9 +124,15 @@ class Session(socketserver.BaseRequestHandler):
 
 
 class Kafka(Broker):
+    throttle_ms = 0
+    has_early_request = False
+
     def configure(self):
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.tls.load_cert_chain(self.chain, self.key)
+        if self.is_mutual:
+            self.tls.verify_mode = ssl.CERT_REQUIRED
+            self.tls.load_verify_locations(self.client_ca)
         self.mechanisms = set()
         self.owner = ctypes.c_void_p(LIBRARY.rd_kafka_new(0, None, None, ctypes.c_size_t(0)))
         self.cluster = ctypes.c_void_p(LIBRARY.rd_kafka_mock_cluster_new(self.owner, len(BROKERS)))

@@ -10,11 +10,21 @@ from urllib.parse import quote, unquote_plus
 
 import confluent_kafka
 import launcher
-from brokers import Nats, Postgres, RabbitMq, Redis
+from brokers import (
+    HOST,
+    MESSAGE_BYTES_MAX,
+    USER,
+    Nats,
+    Postgres,
+    RabbitMq,
+    Redis,
+    client_certificate,
+)
 from deployment import main
-from kafka_cluster import MESSAGE_TOO_LARGE, Kafka
+from kafka_cluster import NOT_ENOUGH_REPLICAS, Kafka
 from launcher import TIMEOUT_SECONDS, wait
 from suite import check, equal
+from webhooks import Webhook
 
 BUCKET = "bucket"
 ODD_KEYS = ["nul\0", "'); DROP TABLE events; --", 'a b/+%2F"\\u0000', "a\r\nPUB x 0\r\n", "*", "a.>", "\u00e9\U0001f600", "k" * 1024]
@@ -28,8 +38,8 @@ class Site:
         node.start().ready()
         node.s3.create_bucket(Bucket=BUCKET)
 
-    def start(self, kind):
-        return self.stack.enter_context(kind(Path(self.stack.enter_context(tempfile.TemporaryDirectory()))))
+    def start(self, kind, **options):
+        return self.stack.enter_context(kind(Path(self.stack.enter_context(tempfile.TemporaryDirectory())), **options))
 
     def target(self, *words, password=None):
         command = [launcher.ASHLAR, "target", *words, "--member", self.node.disks]
@@ -65,6 +75,16 @@ class Site:
         equal(found.keys() - self.written, set(), "events without a write")
         return found
 
+    def backlog(self):
+        [target] = json.loads(self.target("ls", "--json").stdout)["targets"]
+        return target["backlog"]
+
+    def queue_up(self, broker, keys, topic=None):
+        """Writes while the target's password is wrong, so that the events are then sent in batches."""
+        self.notify(self.add(broker, "main", broker.url(), topic=topic, password="not-the-password"))
+        self.write(keys)
+        self.add(broker, "main", broker.url(), "--replace", topic=topic)
+
     def accepts(self, name):
         done = self.target("test", name)
         equal(done.returncode, 0, done.stderr)
@@ -86,14 +106,22 @@ def numbered(prefix, count):
     return [f"{prefix}/{index}" for index in range(count)]
 
 
-def for_each_broker(function):
-    for kind in Kafka, Nats, RabbitMq, Redis, Postgres:
+def for_each_broker(function, kinds=(Kafka, Nats, RabbitMq, Redis, Postgres), **options):
+    for kind in kinds:
 
         def one(place, kind=kind):
-            function(place, place.start(kind))
+            function(place, place.start(kind, **options))
 
         one.__name__ = f"{kind.__name__.lower()}_{function.__name__}"
         check(one)
+
+
+def for_each_broker_with_mutual_tls(function):
+    for_each_broker(function, is_mutual=True)
+
+
+def identity(chain, key):
+    return "--client-cert-file", chain, "--client-key-file", key
 
 
 @for_each_broker
@@ -135,13 +163,135 @@ def needs_a_trusted_certificate_and_the_right_password(place, broker):
         assert password not in shown + listed.stdout + place.node.log(), "a password is shown"
 
 
+@for_each_broker_with_mutual_tls
+def accepts_a_client_certificate(place, broker):
+    url, trust = broker.url(tls=True), ("--target-ca-file", broker.chain)
+    flags = *trust, *identity(broker.client_chain, broker.client_key)
+    place.add(broker, "anonymous", url, *trust)
+    place.refuses("anonymous", "cannot connect")
+    place.add(broker, "main", url, *flags)
+    place.accepts("main")
+    plain = place.target("add", "plain", broker.url(), "--topic", broker.topic, *flags[2:], password=broker.password)
+    assert "does not use TLS" in plain.stderr, plain.stderr
+    if isinstance(broker, RabbitMq):
+        place.node.ask("target", "add", "external", url.replace(f"{USER}@", ""), "--topic", broker.topic, *flags)
+        place.accepts("external")
+
+
+@check
+def a_webhook_accepts_a_client_certificate_whose_key_stays_secret(place):
+    hook, directory = place.stack.enter_context(Webhook()), place.node.dir
+    authority, chain, key = client_certificate(directory)
+    trust = "--target-ca-file", hook.use_tls(directory, authority)
+    hook.start()
+    place.node.ask("target", "add", "anonymous", hook.url, *trust)
+    place.refuses("anonymous", "the test failed")
+    shown = place.node.ask("target", "add", "main", hook.url, *trust, *identity(chain, key))
+    place.accepts("main")
+    for url, files, cause in (
+        (hook.url, (authority, key), "does not match"),
+        (hook.url, (key, key), "certificate must be in PEM"),
+        (hook.url, (chain, chain), "unencrypted"),
+        (hook.url.replace("https", "http"), (chain, key), "does not use TLS"),
+    ):
+        done = place.target("add", "invalid", url, *identity(*files))
+        assert done.returncode != 0 and cause in done.stderr, done.stderr
+        shown += done.stderr
+    assert key.read_text().splitlines()[2] not in shown + place.node.ask("target", "ls", "--json") + place.node.log(), "the key is shown"
+
+
+@check
+def minio_variables_add_targets_of_different_types_with_one_id(place):
+    kafka, redis, hook = place.start(Kafka), place.start(Redis), place.stack.enter_context(Webhook()).start()
+    kinds = {
+        "WEBHOOK": {"ENDPOINT": hook.url, "AUTH_TOKEN": "first-token", "QUEUE_LIMIT": "10"},
+        "KAFKA": {"BROKERS": kafka.servers, "TOPIC": kafka.topic, "SASL": "on", "SASL_USERNAME": USER, "SASL_PASSWORD": kafka.password},
+        "REDIS": {"ADDRESS": f"{HOST}:{redis.port}", "KEY": redis.topic, "USER": USER, "PASSWORD": redis.password},
+        "MQTT": {},
+    }
+    env = {f"MINIO_NOTIFY_{kind}_{name}_PRIMARY": value for kind, options in kinds.items() for name, value in (options | {"ENABLE": "on"}).items()}
+    place.node.stop()
+    place.node.start(**env).ready()
+    place.notify("arn:minio:sqs::PRIMARY:kafka")
+    place.write(["first"])
+    place.delivered(kafka)
+    place.accepts("PRIMARY-redis")
+    for text in "MQTT_ENABLE_PRIMARY is ignored", "QUEUE_LIMIT_PRIMARY is ignored", "PRIMARY-redis writes a stream":
+        place.node.says(text)
+    for text in "BROKERS_PRIMARY is ignored", "first-token", kafka.password:
+        assert text not in place.node.log(), text
+    place.node.stop()
+    place.node.start(**env | {"MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_PRIMARY": "second-token"}).ready()
+    place.node.says("PRIMARY-kafka from MINIO_NOTIFY_* is unchanged")
+    place.notify("arn:minio:sqs::PRIMARY:webhook")
+    place.write(["second"])
+    wait("the event", hook.acknowledged)
+    equal([(one.key, one.headers["authorization"]) for one in hook.acknowledged()], [("second", "Bearer second-token")])
+
+
+@check
+def minio_variables_apply_before_a_new_cluster_is_ready(place):
+    hook = place.stack.enter_context(Webhook()).start()
+    place.node.stop()
+    place.node.wipe()
+    place.node.start(MINIO_NOTIFY_WEBHOOK_ENABLE="on", MINIO_NOTIFY_WEBHOOK_ENDPOINT=hook.url)
+    wait("readiness", place.node.is_ready)
+    place.node.s3.create_bucket(Bucket=BUCKET)
+    place.notify("arn:minio:sqs::_:webhook")
+    place.write(["key"])
+    wait("the event", hook.acknowledged)
+
+
+def delivers_the_rest_of_a_batch_with_an_oversized_event(place, broker):
+    if isinstance(broker, Postgres):
+        limit = f"CHECK (length(event::text) < {MESSAGE_BYTES_MAX})"
+        broker.sql(f"CREATE TABLE events (id text PRIMARY KEY, event_time timestamptz, key text, event jsonb {limit})")
+    oversized = "%" * 1024
+    place.queue_up(broker, [*numbered("before", 20), oversized, *numbered("after", 100)])
+    place.written.remove(oversized)
+    # RabbitMQ closes the channel without confirming the messages before it.
+    copies_max = 2 if isinstance(broker, RabbitMq) else 1
+    assert max(map(len, place.delivered(broker).values())) <= copies_max, "an event was repeated"
+
+
+for_each_broker(delivers_the_rest_of_a_batch_with_an_oversized_event, kinds=(Kafka, Nats, RabbitMq, Postgres))
+
+
+@check
+def kafka_stores_each_event_once_despite_throttles_and_errors(place):
+    broker = place.start(Kafka)
+    broker.throttle_ms = 50
+    broker.refuse_writes(NOT_ENOUGH_REPLICAS, 3)
+    place.queue_up(broker, numbered("key", 100))
+    place.delivered(broker)
+    wait("an empty backlog", lambda: place.backlog()["events"] == 0)
+    equal(len(broker.read()), 100, "records")
+    assert not broker.has_early_request, "a request ignored the throttle"
+
+
+@check
+def rabbitmq_gets_each_event_once_through_a_short_queue(place):
+    broker, ids = place.start(RabbitMq), []
+    with broker.channel() as channel:
+        channel.queue_declare("short", durable=True, arguments={"x-max-length": 10, "x-overflow": "reject-publish"})
+        place.queue_up(broker, numbered("key", 40), topic="short")
+        wait("a full queue", lambda: channel.queue_declare("short", passive=True).method.message_count == 10)
+
+        def is_drained():
+            is_sent = place.backlog()["events"] == 0
+            ids.extend(one.message_id for _, one, _ in iter(lambda: channel.basic_get("short", auto_ack=True), (None, None, None)))
+            equal(len(ids), len(set(ids)), "messages")
+            return is_sent and len(ids) == 40
+
+        wait("the events", is_drained)
+
+
 @check
 def kafka_partitions_as_other_producers_do_and_splits_a_refused_batch(place):
     broker = place.start(Kafka)
     place.notify(place.add(broker, "main", broker.url()))
     broker.stop()
     place.write(ODD_KEYS + numbered("key", 200))
-    broker.refuse_writes(MESSAGE_TOO_LARGE, 3)
     broker.start()
     place.delivered(broker)
     chosen = {record.key(): record.partition() for record in broker.records(broker.topic) if b"Records" in record.value()}

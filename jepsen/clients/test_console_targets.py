@@ -16,6 +16,7 @@ from launcher import KEYS, until
 from playwright.sync_api import expect
 from sources import free_ports
 from suite import check, equal, main
+from webhooks import Webhook
 
 ROOT = {"access_key": KEYS["ASHLAR_ROOT_ACCESS_KEY"], "secret_key": KEYS["ASHLAR_ROOT_SECRET_KEY"]}
 
@@ -102,6 +103,22 @@ def the_console_adds_tests_and_removes_a_target(_):
         page.get_by_label("even if it is in use").check()
         submit(page, None, "Remove")
         expect(row_of(page, "audit")).to_contain_text("removed")
+
+
+@check
+def the_console_adds_a_target_with_a_client_certificate(_):
+    with session() as page, Webhook() as hook:
+        # The receiver's self-signed certificate also serves as the client's.
+        chain = hook.use_tls(NODE.dir, client_ca=NODE.dir / "webhook.crt")
+        hook.start()
+        visit(page, "targets")
+        click(page, "Add target")
+        page.get_by_text("More options").click()
+        files = {"Certificate authorities (PEM)": chain, "Client certificate (PEM)": chain, "Client key (PEM)": chain.with_suffix(".key")}
+        submit(page, None, "Add", {"Name": "mutual", "URL": hook.url} | {label: path.read_text() for label, path in files.items()})
+        click(page, "Close")
+        NODE.ask("target", "test", "mutual")
+        NODE.ask("target", "rm", "mutual")
 
 
 @check

@@ -79,13 +79,16 @@ class Webhook(ThreadingHTTPServer):
     def url(self):
         return self.origin + self.path
 
-    def use_tls(self, directory):
-        """Returns the path of a new self-signed certificate."""
+    def use_tls(self, directory, client_ca=None):
+        """Returns the path of a new self-signed certificate. With `client_ca`, clients need a certificate too."""
         chain, key = directory / "webhook.crt", directory / "webhook.key"
         subject = "-subj", "/CN=test", "-addext", f"subjectAltName=IP:{ADDRESS}", "-addext", "basicConstraints=CA:FALSE"
         run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", *subject, "-keyout", key, "-out", chain)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(chain, key)
+        if client_ca:
+            context.verify_mode = ssl.CERT_REQUIRED
+            context.load_verify_locations(client_ca)
         self.socket, self.scheme = context.wrap_socket(self.socket, server_side=True), "https"
         return chain
 
