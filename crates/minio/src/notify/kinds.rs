@@ -99,7 +99,9 @@ fn kafka(options: &mut Options<'_>, target: &mut AddTarget) -> Result<(), String
             Some("sha256" | "scram-sha-256") => "scram-sha-256",
             Some("sha512" | "scram-sha-512") => "scram-sha-512",
             Some(_) => {
-                return Err(options.error("SASL_MECHANISM", "must be `plain`, `sha256` or `sha512`"));
+                return Err(
+                    options.error("SASL_MECHANISM", "must be `plain`, `sha256` or `sha512`")
+                );
             }
         };
         let user = encoded(options.require("SASL_USERNAME")?);
