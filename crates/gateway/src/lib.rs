@@ -14,6 +14,7 @@ mod deadline_body;
 mod download;
 mod failure;
 mod fairness;
+mod header_case;
 mod keep_alive;
 mod lingering;
 mod md5_lanes;

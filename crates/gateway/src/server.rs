@@ -10,7 +10,7 @@ use crate::lingering::{Lingering, Rest, Unread};
 use crate::metering::{MeteredBody, Rate};
 use crate::paced_body::PacedBody;
 use crate::small_buffers::{ShortReads, Unqueued};
-use crate::{Gateway, KeepAlive, SlowClients};
+use crate::{Gateway, KeepAlive, SlowClients, header_case};
 use ashlar_client::Deadline;
 use ashlar_host::{Clock, Connection, Greeted, Host, HttpPort, Listener, Place, serve_http};
 use ashlar_s3::access::Scheduler;
@@ -18,6 +18,7 @@ use ashlar_s3::access::TlsVersion;
 use ashlar_s3::{BodyError, Summary};
 use ashlar_tls::ServerStream;
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT};
 use http::{HeaderValue, Request, Response, StatusCode};
@@ -183,6 +184,7 @@ pub fn serve_reloadable(
                         unread.clone(),
                         request,
                     )
+                    .map_ok(header_case::apply)
                 });
                 Ok(Greeted { stream, service, life: None })
             });

@@ -57,6 +57,7 @@ pub struct HttpPort {
     /// How long open requests get when the node stops.
     pub drain: Duration,
     /// HTTP/2 beside HTTP/1.1. Its answers have no `date`. Such a port also allows HTTP/1.1 upgrades.
+    /// A port without HTTP/2 writes header names in title case.
     pub http2: Option<Http2>,
 }
 
@@ -301,7 +302,7 @@ fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExe
         .header_read_timeout(port.head)
         .max_buf_size(port.buffer_bytes);
     let Some(http2) = port.http2 else {
-        builder.http1().max_headers(HEADERS_MAX);
+        builder.http1().max_headers(HEADERS_MAX).title_case_headers(true);
         return builder.http1_only();
     };
     builder

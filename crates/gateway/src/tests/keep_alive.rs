@@ -22,7 +22,7 @@ async fn an_active_client_is_told_to_close_its_connection() {
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap().into());
         }
-        head.contains("connection: close")
+        head.contains("Connection: close")
     };
     assert!(!is_told_to_close().await);
     let stop = async {

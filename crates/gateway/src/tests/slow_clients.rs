@@ -107,7 +107,7 @@ async fn s5_xml_is_charged_as_it_arrives_and_small_requests_always_pass() {
     }
     let refused = answer(delete(MIB)).await;
     assert!(
-        refused.starts_with("HTTP/1.1 503 ") && refused.contains("retry-after: 1"),
+        refused.starts_with("HTTP/1.1 503 ") && refused.contains("Retry-After: 1"),
         "{refused}"
     );
     assert!(answer(delete(0)).await.starts_with("HTTP/1.1 200 "));
@@ -237,7 +237,7 @@ async fn s5_where_all_connections_are_busy_one_more_is_served_and_no_request_is_
     let asking = async {
         for _ in 0..9 {
             host.clock.sleep(Duration::from_millis(50)).await;
-            if talk(&mut busy, ASK, "</Error>").await.contains("connection: close\r\n") {
+            if talk(&mut busy, ASK, "</Error>").await.contains("Connection: close\r\n") {
                 return;
             }
         }
@@ -258,7 +258,7 @@ async fn a_connection_ends_where_a_client_expects_to_send_nothing() {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.contains("connection: close\r\n"), "{answer}");
+    assert!(answer.contains("Connection: close\r\n"), "{answer}");
 
     let mut stream = send_head(&host, &expecting("something", b"x")).await;
     let mut head = [0; 25];
@@ -272,7 +272,7 @@ async fn a_connection_ends_where_a_client_expects_to_send_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn c7_a_refusal_says_that_its_connection_ends_unless_the_body_was_read() {
-    const ENDS: &str = "connection: close\r\n";
+    const ENDS: &str = "Connection: close\r\n";
     let (host, _cluster, _client) = start().await;
     let forged = call("PUT", "/bkt/k").body(vec![7; 99_999]).with(|call| call.secret.push('x'));
     for unread in [forged.clone(), forged.header("expect", "100-continue")] {
