@@ -9,7 +9,9 @@
 pub(crate) mod chunked;
 pub(crate) mod form;
 pub(crate) mod payload;
+mod proxied;
 mod query_headers;
+mod redact;
 mod v2;
 mod v4;
 

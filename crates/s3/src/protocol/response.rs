@@ -79,7 +79,8 @@ pub(crate) fn refused(
             xml.text("RequestId", request_id);
             xml.text("HostId", host_id);
         });
-        xml(status, text)
+        // Literal line feeds are equivalent, and keep a canonical request readable.
+        xml(status, text.replace("&#xa;", "\n"))
     } else {
         empty(status)
     };

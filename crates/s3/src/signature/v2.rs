@@ -7,7 +7,8 @@
 //! No client signs the options of our extensions, so a presigned URL cannot use them: see [`check_extensions`].
 
 use super::{
-    Authenticated, SigningTime, Validity, is_same, parse_seconds, payload, query_headers, single,
+    Authenticated, SigningTime, Validity, is_same, parse_seconds, payload, query_headers, redact,
+    single,
 };
 use crate::config::SecretKey;
 use crate::protocol::error::{Code, S3Error, S3Result};
@@ -107,10 +108,12 @@ impl Signature {
         let [md5, kind] = CONTENT_HEADERS.map(|name| {
             single(&request.headers, name, Code::InvalidArgument).map(Option::unwrap_or_default)
         });
-        mac.update(format!("{}\n{}\n{}\n{}\n", request.method, md5?, kind?, self.time).as_bytes());
-        mac.update(&canonical_headers(&request.headers));
-        let query = canonical_query(&request.query)?;
-        for path in canonical_paths(request) {
+        let start = format!("{}\n{}\n{}\n{}\n", request.method, md5?, kind?, self.time);
+        let headers = canonical_headers(&request.headers);
+        mac.update(start.as_bytes());
+        mac.update(&headers);
+        let (paths, query) = (canonical_paths(request), canonical_query(&request.query)?);
+        for path in &paths {
             let computed = mac.clone().chain_update(path).chain_update(&query).finalize();
             if is_same(&STANDARD.encode(computed.into_bytes()), &self.value) {
                 return Ok(());
@@ -118,7 +121,10 @@ impl Signature {
         }
         let message = "the Version 2 signature does not match the request; check the secret key \
                        and Content-Type, or use Signature Version 4";
-        Err(S3Error::new(Code::SignatureDoesNotMatch, message))
+        let shown = format!("{start}{}{}{query}", redact::headers(&headers), paths[0]);
+        Err(S3Error::new(Code::SignatureDoesNotMatch, message)
+            .fact("AWSAccessKeyId", &self.access_key)
+            .fact("StringToSign", shown))
     }
 }
 

@@ -1,7 +1,9 @@
 //! AWS Signature Version 4: the `Authorization` header, presigned URLs, and the signatures of chunks and trailers.
 
 use super::payload::{self, Framing};
-use super::{Authenticated, SigningTime, Validity, is_same, parse_seconds, query_headers};
+use super::{
+    Authenticated, SigningTime, Validity, is_same, parse_seconds, proxied, query_headers, redact,
+};
 use crate::config::SecretKey;
 use crate::config::derived_key::DerivedKey;
 use crate::protocol::error::{Code, S3Error, S3Result};
@@ -16,6 +18,8 @@ use std::sync::Arc;
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The longest lifetime of a presigned URL: 7 days.
 const PRESIGN_SECONDS_MAX: u64 = 7 * 24 * 3600;
+/// An error shows at most this much of the canonical request.
+const SHOWN_CHARS_MAX: usize = 8 * 1024;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const HEADER_FIELDS: [&str; 3] = ["Credential", "SignedHeaders", "Signature"];
 const QUERY_FIELDS: [&str; 6] = [
@@ -144,7 +148,10 @@ impl Signature {
         self.validity.check(now_ms)?;
         self.check_coverage(&request.headers)?;
         let (query, as_sent) = (canonical_query(&request.query), listener_query(&request.query));
-        let headers = self.canonical_headers(&request.headers)?;
+        let (headers, missing) = self.canonical_headers(&request.headers);
+        if let Some(name) = missing {
+            return Err(self.explain_request(missing_header(name), &request, &query, &headers));
+        }
         if self.validity.is_presigned() {
             request.query.0.retain(|(name, _)| !QUERY_FIELDS.contains(&name.as_str()));
             query_headers::remove_placeholder_checksums(&mut request.query);
@@ -155,8 +162,10 @@ impl Signature {
         query_headers::move_to_headers(&mut request)?;
 
         let key = SigningKey::new(secret, &self.scope, &self.time);
-        if as_sent.is_none_or(|query| self.compare(&key, &request, &query, &headers).is_err()) {
-            self.compare(&key, &request, &query, &headers)?;
+        let is_signed = |query: &str| self.compare(&key, &request, query, &headers);
+        if !(as_sent.as_deref().map_or(Ok(false), is_signed)? || is_signed(&query)?) {
+            let error = Code::SignatureDoesNotMatch.into();
+            return Err(self.explain_request(error, &request, &query, &headers));
         }
         let framing = payload::framing(&request, Some(ChunkSigner { key, previous: self.value }))?;
         // An unsigned hash can only make an upload fail. Unsigned framing would change the stored bytes.
@@ -180,15 +189,16 @@ impl Signature {
         add_host(&mut headers, &parts.uri);
         self.check_coverage(&headers)?;
         let (path, query) = (canonical_path(parts.uri.path()), canonical_query(query));
-        let hash = Sha256::default()
-            .chain_update(format!("{}\n{path}\n{query}\n", parts.method))
-            .chain_update(self.canonical_headers(&headers)?)
-            .chain_update(format!("\n{}", hex::encode(Sha256::digest(body))));
+        let (headers, missing) = self.canonical_headers(&headers);
+        let (method, payload) = (parts.method.as_str(), &hex::encode(Sha256::digest(body)));
+        let canonical =
+            CanonicalRequest { method, path: &path, query: &query, headers: &headers, payload };
         let key = SigningKey::new(secret, &self.scope, &self.time);
-        if is_same(&key.sign(ALGORITHM, &hex::encode(hash.finalize())), &self.value) {
-            return Ok(&self.scope);
+        match missing {
+            None if self.signs(&key, canonical) => Ok(&self.scope),
+            None => Err(self.explain(Code::SignatureDoesNotMatch.into(), canonical)),
+            Some(name) => Err(self.explain(missing_header(name), canonical)),
         }
-        Err(Code::SignatureDoesNotMatch.into())
     }
 
     fn covers(&self, name: &str) -> bool {
@@ -212,16 +222,18 @@ impl Signature {
     }
 
     /// The signed headers with their values, an empty line, and the list of their names.
-    fn canonical_headers(&self, headers: &HeaderMap) -> S3Result<Vec<u8>> {
-        let mut text = Vec::with_capacity(512);
+    /// Also returns a signed header that is missing, for which the request must be refused.
+    fn canonical_headers(&self, headers: &HeaderMap) -> (Vec<u8>, Option<&str>) {
+        let (mut text, mut missing) = (Vec::with_capacity(512), None);
         for name in &self.signed_headers {
             let values = headers.get_all(name).iter();
-            let values: Vec<_> = values.map(|value| collapse_spaces(value.as_bytes())).collect();
+            let mut values: Vec<_> =
+                values.map(|value| collapse_spaces(value.as_bytes())).collect();
             if values.is_empty() {
-                let message = format!(
-                    "the signed header {name:?} is missing; check that the client sends it and no proxy removes it"
-                );
-                return Err(S3Error::new(Code::SignatureDoesNotMatch, message));
+                match proxied::removed_value(name) {
+                    Some(value) => values.push(value.as_bytes().to_vec()),
+                    None => missing = Some(name.as_str()),
+                }
             }
             for part in [name.as_bytes(), b":", &values.join(&b','), b"\n"] {
                 text.extend_from_slice(part);
@@ -229,7 +241,7 @@ impl Signature {
         }
         text.push(b'\n');
         text.extend_from_slice(self.signed_headers.join(";").as_bytes());
-        Ok(text)
+        (text, missing)
     }
 
     fn compare(
@@ -238,7 +250,7 @@ impl Signature {
         request: &Request,
         query: &str,
         headers: &[u8],
-    ) -> S3Result<()> {
+    ) -> S3Result<bool> {
         // A presigned URL normally leaves the payload unsigned, even if the request declares a hash.
         let unsigned = self.validity.is_presigned().then_some(payload::UNSIGNED);
         let payloads = [unsigned, request.header(payload::HEADER)?];
@@ -246,20 +258,75 @@ impl Signature {
             let message = "the required header x-amz-content-sha256 is missing";
             return Err(S3Error::new(Code::InvalidRequest, message));
         }
+        let method = request.method.as_str();
         // Some clients sign the path as they send it. Both spellings decode to the same bucket and key.
         for path in [&canonical_path(&request.resource), &request.resource] {
             for payload in payloads.into_iter().flatten() {
-                let hash = Sha256::default()
-                    .chain_update(format!("{}\n{path}\n{query}\n", request.method))
-                    .chain_update(headers)
-                    .chain_update("\n")
-                    .chain_update(payload);
-                if is_same(&key.sign(ALGORITHM, &hex::encode(hash.finalize())), &self.value) {
-                    return Ok(());
+                if self.signs(key, CanonicalRequest { method, path, query, headers, payload }) {
+                    return Ok(true);
                 }
             }
         }
-        Err(Code::SignatureDoesNotMatch.into())
+        Ok(false)
+    }
+
+    fn signs(&self, key: &SigningKey, canonical: CanonicalRequest<'_>) -> bool {
+        proxied::candidates(canonical.headers).any(|headers| {
+            let text = CanonicalRequest { headers: &headers, ..canonical }.to_bytes();
+            is_same(&key.sign(ALGORITHM, &hex::encode(Sha256::digest(text))), &self.value)
+        })
+    }
+
+    /// Like [`Self::explain`], for the first of the forms that [`Self::compare`] tries.
+    fn explain_request(
+        &self,
+        error: S3Error,
+        request: &Request,
+        query: &str,
+        headers: &[u8],
+    ) -> S3Error {
+        let payload = match self.validity.is_presigned() {
+            true => payload::UNSIGNED,
+            false => request.header(payload::HEADER).ok().flatten().unwrap_or_default(),
+        };
+        let (method, path) = (request.method.as_str(), &canonical_path(&request.resource));
+        self.explain(error, CanonicalRequest { method, path, query, headers, payload })
+    }
+
+    /// Adds the text that the server expected to be signed. It is not part of the message, which is logged.
+    fn explain(&self, error: S3Error, canonical: CanonicalRequest<'_>) -> S3Error {
+        let (query, headers) = (redact::query(canonical.query), redact::headers(canonical.headers));
+        let shown =
+            CanonicalRequest { query: &query, headers: headers.as_bytes(), ..canonical }.to_bytes();
+        // With the hash, a redacted value could be guessed offline.
+        let hash = match shown == canonical.to_bytes() {
+            true => hex::encode(Sha256::digest(&shown)),
+            false => redact::REDACTED.to_owned(),
+        };
+        let shown: String = String::from_utf8_lossy(&shown).chars().take(SHOWN_CHARS_MAX).collect();
+        let time_and_scope = self.scope.with_time(&self.time);
+        error
+            .fact("AWSAccessKeyId", &self.access_key)
+            .fact("StringToSign", format!("{ALGORITHM}\n{time_and_scope}\n{hash}"))
+            .fact("CanonicalRequest", shown)
+    }
+}
+
+/// The parts of a request that a signature covers.
+#[derive(Clone, Copy)]
+struct CanonicalRequest<'a> {
+    method: &'a str,
+    path: &'a str,
+    query: &'a str,
+    headers: &'a [u8],
+    payload: &'a str,
+}
+
+impl CanonicalRequest<'_> {
+    fn to_bytes(self) -> Vec<u8> {
+        let Self { method, path, query, headers, payload } = self;
+        [method.as_bytes(), path.as_bytes(), query.as_bytes(), headers, payload.as_bytes()]
+            .join(&b'\n')
     }
 }
 
@@ -294,6 +361,12 @@ impl Scope {
         // SDKs retry with the region from the body or, after HEAD, from the header.
         let error = malformed(self.presigned, &cause).fact("Region", region);
         Err(error.header("x-amz-bucket-region", region))
+    }
+
+    /// The second and third line of a string to sign.
+    fn with_time(&self, time: &SigningTime) -> String {
+        let Self { date, region, service, .. } = self;
+        format!("{}\n{date}/{region}/{service}/aws4_request", time.text)
     }
 }
 
@@ -331,8 +404,7 @@ impl SigningKey {
     fn new(secret: &SecretKey, scope: &Scope, time: &SigningTime) -> Self {
         let Scope { date, region, service, .. } = scope;
         let key = secret.derive([date, region, service]);
-        let time_and_scope = format!("{}\n{date}/{region}/{service}/aws4_request", time.text);
-        Self { key, time_and_scope }
+        Self { key, time_and_scope: scope.with_time(time) }
     }
 
     fn sign(&self, algorithm: &str, text: &str) -> String {
@@ -390,6 +462,13 @@ fn malformed(presigned: bool, cause: &str) -> S3Error {
         false => (Code::AuthorizationHeaderMalformed, "Authorization header"),
     };
     S3Error::new(code, format!("the {subject} is malformed: {cause}"))
+}
+
+fn missing_header(name: &str) -> S3Error {
+    let message = format!(
+        "the signed header {name:?} is missing; check that the client sends it and no proxy removes it"
+    );
+    S3Error::new(Code::SignatureDoesNotMatch, message)
 }
 
 fn not_signed(name: &str) -> S3Error {
