@@ -44,6 +44,17 @@ def files_of_any_size_are_stored_exactly(cluster):
 
 
 @check
+def parameter_names_ignore_case(cluster):
+    s3, _, where = new_bucket(cluster, "form-case")
+    body, kind = encode_multipart_formdata([*sign(s3, {**where, "Key": "${filename}"}).items(), ("file", ("k", b"text"))])
+    body = body.replace(b"; name=", b"; Name=").replace(b"; filename=", b"; FileName=")
+    kind = kind.replace("multipart/form-data; boundary", "Multipart/Form-Data; Boundary")
+    answer = raw.send(cluster, "POST", "/form-case", {"Content-Type": kind}, body, sign=False)
+    equal(answer.status, 204, answer.body)
+    equal(s3.get_object(**where)["Body"].read(), b"text")
+
+
+@check
 def a_bad_signature_never_falls_back_to_anonymous(cluster):
     s3, _, where = new_bucket(cluster, "form-signatures")
     post(cluster, where, {"key": "k"}, DENIED)

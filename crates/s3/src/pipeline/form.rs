@@ -3,6 +3,7 @@
 //! The fields before the file are checked against the signed policy and become the headers of a
 //! PutObject request, which is authorised and handled like any other. The file is its body.
 
+mod disposition;
 mod policy;
 mod reader;
 mod success;

@@ -3,12 +3,14 @@
 //! multer buffers everything that its input has ready and does not limit part headers. It is
 //! therefore fed through a channel, one piece at a time and only when it cannot continue.
 
+use super::disposition;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{BodyError, RequestBody};
 use crate::storage::upload;
 use bytes::Bytes;
 use futures::channel::mpsc::{Sender, channel};
 use futures::{FutureExt as _, TryStreamExt as _};
+use http::header::CONTENT_DISPOSITION;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use multer::{Field, Multipart};
@@ -64,11 +66,12 @@ pub(super) async fn read(content_type: &str, body: RequestBody) -> S3Result<(Fie
     let mut fields = Fields::new();
     while let Some(field) = input.drive(parser.next_field()).await? {
         if is_file(&field) {
-            expand(&mut fields, field.file_name().unwrap_or_default())?;
+            expand(&mut fields, &parameter(&field, "filename").unwrap_or_default())?;
             return Ok((fields, File { input, parser, field }));
         }
-        let name =
-            field.name().ok_or_else(|| malformed("a field has no name"))?.to_ascii_lowercase();
+        let name = parameter(&field, "name")
+            .ok_or_else(|| malformed("a field has no name"))?
+            .to_ascii_lowercase();
         let value = String::from_utf8(input.drive(field.bytes()).await?.into())
             .map_err(|_| malformed(format!("the field '{name}' is not UTF-8")))?;
         add(&mut fields, name, value)?;
@@ -152,8 +155,12 @@ fn add(fields: &mut Fields, name: String, value: String) -> S3Result<()> {
     Ok(())
 }
 
+fn parameter(field: &Field<'_>, name: &str) -> Option<String> {
+    disposition::parameter(field.headers().get(CONTENT_DISPOSITION)?.as_bytes(), name)
+}
+
 fn is_file(field: &Field<'_>) -> bool {
-    field.name().is_some_and(|name| name.eq_ignore_ascii_case("file"))
+    parameter(field, "name").is_some_and(|name| name.eq_ignore_ascii_case("file"))
 }
 
 fn expand(fields: &mut Fields, path: &str) -> S3Result<()> {
