@@ -1,6 +1,7 @@
 """Bucket settings read back as they were sent. Run: test_documents.py DEMO.json [WORD]"""
 
 import itertools
+import json
 
 import raw
 from suite import check, equal, main, new_bucket, refused
@@ -49,6 +50,15 @@ def object_lock_refuses_suspension_with_the_text_of_s3(cluster):
     suspend = {"Bucket": name, "VersioningConfiguration": {"Status": "Suspended"}}
     error = refused(409, "InvalidBucketState", s3.put_bucket_versioning, **suspend)
     assert "An Object Lock configuration is present on this bucket, so the versioning" in str(error), error
+
+
+@check
+def a_policy_in_minio_spelling_reads_back_in_standard_form(cluster):
+    s3, other, _ = new_bucket(cluster, "policy-spelling")
+    statement = {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject"], "Resource": "arn:aws:s3:::policy-spelling/*"}
+    loose = {name.lower(): value for name, value in statement.items()} | {"NotAction": [], "NotResource": []}
+    s3.put_bucket_policy(Bucket="policy-spelling", Policy=json.dumps({"version": "2012-10-17", "statement": [loose]}))
+    equal(json.loads(other.get_bucket_policy(Bucket="policy-spelling")["Policy"]), {"Version": "2012-10-17", "Statement": [statement]})
 
 
 if __name__ == "__main__":

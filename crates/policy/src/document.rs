@@ -4,8 +4,12 @@ use crate::error::{ParseError, Parsed};
 use crate::json::Json;
 use crate::pattern::Pattern;
 use crate::principal::{Binding, Grantee};
+use crate::spelling::normalize;
 use crate::statement::{Kind, Statement};
 use std::collections::BTreeSet;
+
+/// MinIO writes `ID`.
+pub(crate) const ELEMENTS: [&str; 4] = ["Version", "Id", "ID", "Statement"];
 
 /// A validated policy.
 #[derive(Debug, Clone)]
@@ -34,15 +38,18 @@ impl Policy {
         }
     }
 
-    /// Parses a JSON document.
+    /// Parses a JSON document in any spelling that [`normalize`] accepts.
     pub fn parse(text: &str, kind: Kind) -> Result<Self, ParseError> {
         if text.len() > kind.max_bytes() {
             return Err(ParseError::too_large(text.len(), kind.max_bytes()));
         }
+        Self::parse_standard(text, kind).or_else(|_| Self::parse_standard(&normalize(text)?, kind))
+    }
+
+    fn parse_standard(text: &str, kind: Kind) -> Parsed<Self> {
         let json: Json = serde_json::from_str(text.trim_start_matches('\u{feff}'))
             .map_err(|error| ParseError::new(format!("invalid JSON: {error}")))?;
-        // MinIO writes `ID`.
-        let fields = json.fields(&["Version", "Id", "ID", "Statement"])?;
+        let fields = json.fields(&ELEMENTS)?;
         let has_variables = match fields.get("Version").map(Json::text) {
             Some(Ok("2012-10-17")) => true,
             None | Some(Ok("2008-10-17" | "")) => false,

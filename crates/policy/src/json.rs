@@ -10,6 +10,7 @@ pub(crate) enum Json {
     Text(String),
     List(Vec<Json>),
     Object(BTreeMap<String, Json>),
+    Null,
 }
 
 impl Json {
@@ -85,6 +86,10 @@ impl<'de> Visitor<'de> for JsonVisitor {
         visit_u64(u64),
         visit_f64(f64)
     );
+
+    fn visit_unit<E: Error>(self) -> Result<Json, E> {
+        Ok(Json::Null)
+    }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Json, A::Error> {
         let items = std::iter::from_fn(|| access.next_element().transpose());

@@ -15,6 +15,7 @@ mod prefixes;
 mod principal;
 mod request;
 mod scope;
+mod spelling;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -26,4 +27,5 @@ pub use error::ParseError;
 pub use evaluate::{AclGrant, Decision, Policies, StatementRef, evaluate};
 pub use minio::translate_minio;
 pub use request::{Context, Identity, Options, Principal, Request};
+pub use spelling::normalize;
 pub use statement::Kind;

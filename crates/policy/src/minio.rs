@@ -4,6 +4,7 @@ use crate::check::actions::{self, Target};
 use crate::document::Policy;
 use crate::error::ParseError;
 use crate::scope::Scope;
+use crate::spelling::normalize;
 use crate::statement::{Kind, Statement};
 use serde_json::Value;
 
@@ -19,6 +20,7 @@ const VERSIONED: [(&str, &str); 6] = [
 
 /// Adds the actions on versions and the bucket ARNs that MinIO implies, to `Allow` and `Deny` alike.
 pub fn translate_minio(text: &str, kind: Kind) -> Result<String, ParseError> {
+    let text: &str = &normalize(text)?;
     let policy = Policy::parse(text, kind)?;
     let mut document: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| ParseError::new(error.to_string()))?;

@@ -4,6 +4,8 @@ use crate::error::{ParseError, Parsed};
 use crate::json::Json;
 use crate::request::Principal;
 
+pub(crate) const KINDS: [&str; 4] = ["AWS", "CanonicalUser", "Federated", "Service"];
+
 #[derive(Debug, Clone)]
 pub(crate) enum Grantee {
     Everyone,
@@ -45,7 +47,7 @@ impl Grantee {
             return Err(ParseError::new(r#"expected "*" or an object such as {"AWS": "ARN"}"#));
         }
         let mut grantees = Vec::new();
-        for (kind, names) in json.fields(&["AWS", "CanonicalUser", "Federated", "Service"])? {
+        for (kind, names) in json.fields(&KINDS)? {
             grantees.extend(names.each(|name| match kind.as_str() {
                 "AWS" => Self::aws(name),
                 "CanonicalUser" => Ok(Self::CanonicalUser(name.to_owned())),

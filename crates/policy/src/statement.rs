@@ -59,7 +59,7 @@ pub(crate) struct Element<T> {
     pub(crate) values: Vec<T>,
 }
 
-const ELEMENTS: [&str; 9] = [
+pub(crate) const ELEMENTS: [&str; 9] = [
     "Sid",
     "Effect",
     "Principal",

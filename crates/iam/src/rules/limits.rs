@@ -103,9 +103,10 @@ pub(super) fn check_tags(tags: &Tags) -> Result<()> {
 
 /// Returns the policy and the text to store. SDKs cannot decode a document with a byte order mark.
 pub(super) fn parse_policy(text: &str, kind: Kind) -> Result<(Policy, String)> {
-    let text = text.trim_start_matches('\u{feff}');
-    match Policy::parse(text, kind) {
-        Ok(policy) => Ok((policy, text.to_owned())),
+    let text = ashlar_policy::normalize(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| Code::MalformedPolicyDocument.because(error))?;
+    match Policy::parse(&text, kind) {
+        Ok(policy) => Ok((policy, text.into_owned())),
         Err(error) if !error.is_too_large() => Err(Code::MalformedPolicyDocument.because(error)),
         Err(error) if kind == Kind::Session => Err(Code::PackedPolicyTooLarge.because(error)),
         Err(error) => Err(Code::LimitExceeded.because(error)),

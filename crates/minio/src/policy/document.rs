@@ -64,6 +64,7 @@ pub(super) fn statements(text: &str) -> Result<Vec<Value>, TranslateError> {
     if text.len() > bytes_max {
         return Err(TranslateError(format!("the policy exceeds {bytes_max} bytes")));
     }
+    let text = ashlar_policy::normalize(text).map_err(TranslateError::new)?;
     let policy: RawPolicy = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| TranslateError(format!("invalid policy: {error}")))?;
     if !matches!(policy.version.as_deref(), None | Some("" | "2012-10-17")) {
@@ -148,5 +149,17 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
             }
             _ => return false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::policy::translate;
+
+    #[test]
+    fn element_names_ignore_case() {
+        let standard = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}"#;
+        let lower = standard.to_lowercase().replace("allow", "Allow");
+        assert_eq!(translate(&lower).unwrap(), translate(standard).unwrap());
     }
 }

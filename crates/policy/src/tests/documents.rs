@@ -1,6 +1,6 @@
 use super::{document, policy};
-use crate::{Kind, Policy};
-use serde_json::json;
+use crate::{Kind, Policy, normalize, translate_minio};
+use serde_json::{Value, json};
 
 #[test]
 fn errors_name_the_location_of_the_mistake() {
@@ -67,5 +67,45 @@ fn only_a_fixed_caller_or_network_makes_a_wildcard_principal_private() {
     ] {
         let changes = json!({"Principal": {"AWS": ["*"]}, "Condition": {operator: {key: value}}});
         assert_eq!(policy(Kind::Bucket, &changes).is_public(), is_public, "{changes}");
+    }
+}
+
+#[test]
+fn other_spellings_mean_the_same_as_the_standard_one() {
+    let condition = json!({"StringEquals": {"s3:prefix": "action"}});
+    let standard = json!({"Version": "2012-10-17", "Statement": [{
+        "Effect": "Deny", "Principal": {"AWS": "*"}, "Action": "s3:*",
+        "NotResource": "arn:aws:s3:::a/${aws:username}", "Condition": condition}]});
+    let other = json!({"version": "2012-10-17", "STATEMENT": [{
+        "sid": null, "effect": "Deny", "principal": {"aws": "*"}, "NotPrincipal": {},
+        "action": "s3:*", "NotAction": [], "Resource": null,
+        "notResource": "arn:aws:s3:::a/${aws:username}", "condition": condition}]});
+    let (indented, other) = (format!("{standard:#}"), other.to_string());
+    assert_eq!(normalize(&indented).unwrap(), indented);
+    assert_eq!(serde_json::from_str::<Value>(&normalize(&other).unwrap()).unwrap(), standard);
+    let parsed = |text: &str| format!("{:?}", Policy::parse(text, Kind::Bucket).unwrap());
+    assert_eq!(parsed(&other), parsed(&indented));
+    let translated = |text: &str| parsed(&translate_minio(text, Kind::Bucket).unwrap());
+    assert_eq!(translated(&other), translated(&indented));
+}
+
+#[test]
+fn ambiguous_spellings_and_lone_empty_elements_are_rejected() {
+    for (elements, expected) in [
+        (r#""Action": "*", "Resource": "*", "Effect": "Deny""#, "Effect is repeated"),
+        (r#""Action": "*", "Resource": "*", "EFFECT": "Deny""#, "Effect is repeated"),
+        (r#""Action": "*", "Resource": "*", "effect": "Deny""#, "is repeated at line"),
+        (r#""Action": "*", "NotAction": [], "notaction": "*""#, "NotAction is repeated"),
+        (r#""Action": "*", "notaction": "*", "Resource": "*""#, "use either"),
+        (r#""Action": [], "NotAction": [], "Resource": "*""#, "use either"),
+        (r#""NotAction": [], "Resource": "*""#, "the list is empty"),
+        (r#""NotAction": null, "Resource": "*""#, "expected a string"),
+        (r#""Action": "*", "NotResource": []"#, "the list is empty"),
+        (r#""Action": "kms:*", "Resource": []"#, "the list is empty"),
+        (r#""Action": "kms:*", "Resource": null"#, "expected a string"),
+    ] {
+        let text = format!(r#"{{"statement": {{"effect": "Allow", {elements}}}}}"#);
+        let error = Policy::parse(&text, Kind::Identity).unwrap_err().to_string();
+        assert!(error.contains(expected), "{elements}: {error}");
     }
 }

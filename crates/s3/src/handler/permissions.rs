@@ -27,7 +27,7 @@ impl Handler<'_> {
             acl.grants.iter().any(|(grantee, _)| *grantee != Grantee::Account(acl.owner.clone()))
         };
         Ok(match change {
-            Put(BucketSetting::Policy(policy)) => Put(self.checked_policy(policy.text)?),
+            Put(BucketSetting::Policy(policy)) => Put(self.checked_policy(&policy.text)?),
             Put(BucketSetting::Ownership(Ownership::BucketOwnerEnforced))
                 if self.state()?.settings.acl().is_some_and(is_shared) =>
             {
@@ -46,8 +46,11 @@ impl Handler<'_> {
         })
     }
 
-    fn checked_policy(&self, text: String) -> S3Result<BucketSetting> {
+    fn checked_policy(&self, text: &str) -> S3Result<BucketSetting> {
         let malformed = |message: String| S3Error::new(Code::MalformedPolicy, message);
+        let text = ashlar_policy::normalize(text)
+            .map_err(|error| malformed(error.to_string()))?
+            .into_owned();
         let policy = Policy::parse_for_bucket(&text, self.bucket()?.as_str())
             .map_err(|error| malformed(error.to_string()))?;
         if policy.is_public() && self.state()?.settings.public_access_block().block_public_policy {
