@@ -5,10 +5,12 @@ import json
 import socket
 import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 
+import raw
 from botocore import UNSIGNED
 from deployment import main
-from launcher import server
+from launcher import S3, server
 from single_node import ROOT, ashlar, client
 from suite import check, equal, refused
 
@@ -50,6 +52,28 @@ def limits_answer_slow_down_to_one_account_until_they_are_lifted(directory):
             burst(blue, "blue")
             ashlar(f"account limit red --{flag} none")
             burst(red, "red")
+
+
+@check
+def the_request_limit_covers_iam_sts_and_minio_calls(directory):
+    def create_users(iam, created):
+        for number in range(60):
+            created.append(iam.create_user(UserName=f"u{number}"))
+
+    with server(directory):
+        (key, _), created = tenant("red"), []
+        iam, sts = client(key, "iam"), client(key, "sts")
+        ashlar("account limit red --requests 1")
+        refused(400, "Throttling", create_users, iam, created)
+        refused(400, "Throttling", lambda: [sts.get_session_token() for _ in range(60)])
+        node = SimpleNamespace(endpoints=[f"http://{S3}"], region="us-east-1", access_key=key["access_key"], secret_key=key["secret_key"])
+        assert any(raw.send(node, "GET", "/minio/admin/v3/list-canned-policies").status == 503 for _ in range(60))
+        create_users(client(ROOT, "iam"), [])
+        ashlar("account limit red --requests none")
+        equal(len(iam.list_users()["Users"]), len(created))
+    with server(directory):
+        rows = json.loads(ashlar("account usage --from 2020-01-01 --json", key))["rows"]
+        equal([[row[name] for name in ["reads", "writes", "throttled"]] for row in rows], [[0, 2, 3]])
 
 
 @check

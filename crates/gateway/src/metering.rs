@@ -105,9 +105,13 @@ impl Throttle for Meters {
             extensions.get::<Arc<RequestMeter>>().filter(|one| one.account.get().is_none());
         let (Some(account), Some(request)) = (account, request) else { return Ok(()) };
         let meter = self.meter(account);
-        meter.lock().admit((self.limits_of)(account), &request.method)?;
+        meter.lock().admit((self.limits_of)(account), Some(&request.method))?;
         request.account.get_or_init(|| meter);
         Ok(())
+    }
+
+    fn admit_call(&self, account: &str) -> Result<(), S3Error> {
+        self.meter(account).lock().admit((self.limits_of)(account), None)
     }
 
     fn charge_requests(&self, count: u64, extensions: &Extensions) {
@@ -161,24 +165,29 @@ struct State {
 }
 
 impl State {
-    fn admit(&mut self, limits: AccountLimits, method: &Method) -> Result<(), S3Error> {
+    /// `method` is that of an S3 request. Other calls count only against the request rate.
+    fn admit(&mut self, limits: AccountLimits, method: Option<&Method>) -> Result<(), S3Error> {
         let [requests, upload, download] = &mut self.limiters;
         requests.set_limit(limits.requests_per_second);
         upload.set_limit(limits.upload_bytes_per_second);
         download.set_limit(limits.download_bytes_per_second);
-        let exceeded = match *method {
+        let exceeded = match method {
             _ if !requests.has_capacity(1.0) => Some("request rate"),
-            Method::GET if !download.has_capacity(TRANSFER_BACKLOG_SECONDS) => {
+            Some(&Method::GET) if !download.has_capacity(TRANSFER_BACKLOG_SECONDS) => {
                 Some("download bandwidth")
             }
-            Method::PUT | Method::POST if !upload.has_capacity(TRANSFER_BACKLOG_SECONDS) => {
+            Some(&Method::PUT | &Method::POST)
+                if !upload.has_capacity(TRANSFER_BACKLOG_SECONDS) =>
+            {
                 Some("upload bandwidth")
             }
             _ => None,
         };
         requests.charge(1);
         let Some(limit) = exceeded else {
-            *self.count_of(method) += 1;
+            if let Some(method) = method {
+                *self.count_of(method) += 1;
+            }
             return Ok(());
         };
         requests.refund();

@@ -63,6 +63,10 @@ impl Throttle for Observer {
         self.meters.admit(record, extensions)
     }
 
+    fn admit_call(&self, account: &str) -> Result<(), S3Error> {
+        self.meters.admit_call(account)
+    }
+
     fn charge_requests(&self, count: u64, extensions: &Extensions) {
         self.meters.charge_requests(count, extensions);
     }

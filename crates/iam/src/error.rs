@@ -63,6 +63,7 @@ codes! {
     ServiceFailure = INTERNAL_SERVER_ERROR,
     ServiceUnavailable = SERVICE_UNAVAILABLE,
     SignatureDoesNotMatch = FORBIDDEN,
+    Throttling = BAD_REQUEST,
     ValidationError = BAD_REQUEST,
 }
 

@@ -20,7 +20,9 @@ use actions::Handler;
 use ashlar_auth::Auth;
 use ashlar_outbound::Outbound;
 use ashlar_s3::S3Error;
-use ashlar_s3::access::{Caller, Origin, QueryApi, Region, RequestRecord, authenticate};
+use ashlar_s3::access::{
+    Caller, Origin, QueryApi, Region, RequestRecord, authenticate, limit_rate,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -92,6 +94,10 @@ impl QueryService {
             };
             signer.map_err(unauthenticated)?.ok_or_else(unsigned)?
         };
+        let admit = |caller: &Caller| {
+            limit_rate(parts, caller).map_err(|error| Code::Throttling.because(error.message))
+        };
+        admit(&caller)?;
         let region =
             parts.extensions.get::<Region>().map_or(ashlar_s3::DEFAULT_REGION, |it| &it.name);
         let caller = Arc::new(caller.for_request(&parts.headers, region));
@@ -103,7 +109,14 @@ impl QueryService {
             }
             Handler::CreateKey => principals::create_key(&actor, params).await,
             Handler::Sts(action) => {
-                action.run(&actor, &self.issuers, &self.sign_on, params, record).await
+                let xml = action.run(&actor, &self.issuers, &self.sign_on, params, record).await?;
+                // The account behind a token or password is known only now. Sessions are not stored.
+                if action.is_unsigned()
+                    && let Some(caller) = record.caller.as_deref()
+                {
+                    admit(caller)?;
+                }
+                Ok(xml)
             }
         }
     }
@@ -179,7 +192,13 @@ fn unauthenticated(error: S3Error) -> Error {
         other if other.status().is_server_error() => Code::ServiceUnavailable,
         _ => Code::IncompleteSignature,
     };
-    code.because(error.message)
+    // These APIs have no element for it.
+    match error.facts.into_iter().find(|fact| fact.0 == "CanonicalRequest") {
+        Some((_, text)) => {
+            code.because(format!("{}; the canonical request is:\n{text}", error.message))
+        }
+        None => code.because(error.message),
+    }
 }
 
 fn error_response(error: &Error, namespace: &str, request_id: &str) -> Response<Bytes> {

@@ -30,7 +30,7 @@ pub use crate::storage::grant::Grant;
 pub use buffered::authenticate;
 pub use caller::{Account, Caller, CallerKind, Question};
 pub use decision::explain;
-pub use hooks::{PathApi, QueryApi, RequestRecord, Scheduler, Throttle};
+pub use hooks::{PathApi, QueryApi, RequestRecord, Scheduler, Throttle, limit_rate};
 pub use identities::{AccountRef, Identities, StaticIdentities};
 pub use origin::{Origin, Region, TlsVersion};
 pub use past::allows_history;

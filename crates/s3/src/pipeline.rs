@@ -296,6 +296,9 @@ impl S3Service {
             if let Some(api) = self.other_api(&parts).await {
                 let (body, _share) = query_api::read(body, &*self.0.authority.storage).await?;
                 parts.extensions.insert(Region { name: Arc::clone(&self.0.authority.region) });
+                if let Some(throttle) = &self.0.throttle {
+                    parts.extensions.insert(Arc::clone(throttle));
+                }
                 let noted =
                     NoteOnDrop(self.0.throttle.as_deref(), record, parts.extensions.clone());
                 let answer = api.call(parts, body, origin, request_id, noted.1).await;

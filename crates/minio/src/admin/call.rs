@@ -7,7 +7,7 @@ use ashlar_auth::Auth;
 use ashlar_host::KeyedSemaphore;
 use ashlar_iam::{Actor, check_key_pair};
 use ashlar_s3::access::{
-    Account, AccountRef, Caller, Identities, Origin, RequestRecord, authenticate,
+    Account, AccountRef, Caller, Identities, Origin, RequestRecord, authenticate, limit_rate,
 };
 use ashlar_s3::{Code, S3Error, S3Result, SecretKey};
 use ashlar_types::identity::AccessKey;
@@ -68,6 +68,7 @@ impl<'a> Call<'a> {
         let Some((caller, secret)) = caller.zip(keys.1.into_inner()) else {
             return Err(Error::denied("the request must be signed with Signature Version 4"));
         };
+        limit_rate(parts, &caller)?;
         let caller = Arc::new(caller.for_request(&parts.headers, &shared.region));
         let actor = Actor { auth: shared.auth.for_caller(&caller), caller, origin };
         let query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());

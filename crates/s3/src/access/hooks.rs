@@ -45,12 +45,25 @@ pub trait Throttle: Send + Sync {
     /// Called after authentication and authorisation. An error becomes the response.
     fn admit(&self, record: &RequestRecord, extensions: &Extensions) -> S3Result<()>;
 
+    /// Takes the place of `admit` for an authenticated call of an API other than S3, such as IAM.
+    fn admit_call(&self, _account: &str) -> S3Result<()> {
+        Ok(())
+    }
+
     /// Called when an IAM or STS request ends, also if its client has disconnected, and for an S3
     /// request whose call of `admit` is postponed.
     fn note(&self, _record: &RequestRecord, _extensions: &Extensions) {}
 
     /// Counts a request as `count` further ones, because it was that expensive.
     fn charge_requests(&self, _count: u64, _extensions: &Extensions) {}
+}
+
+/// Counts a call of a [`QueryApi`] against the request rate of the caller's account.
+pub fn limit_rate(parts: &Parts, caller: &Caller) -> S3Result<()> {
+    match parts.extensions.get::<Arc<dyn Throttle>>() {
+        Some(throttle) if !caller.is_anonymous() => throttle.admit_call(&caller.account.id),
+        _ => Ok(()),
+    }
 }
 
 /// Shares a server between accounts. A request takes part if it has the extension `Arc<dyn Scheduler>`.
