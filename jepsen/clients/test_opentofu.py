@@ -4,7 +4,6 @@ The provider calls AWS for every endpoint that the block lacks, so the test move
 network namespace with only a loopback interface.
 """
 
-import os
 import re
 import shutil
 import sys
@@ -12,6 +11,7 @@ import tempfile
 from pathlib import Path
 
 from deployment import main
+from isolation import isolate
 from launcher import S3, run, server
 from single_node import ROOT, client
 from suite import check, equal
@@ -19,8 +19,6 @@ from suite import check, equal
 HERE = Path(__file__).resolve().parent
 MANUAL = HERE.parents[1] / "docs/use/terraform.md"
 TOOLS = HERE.parents[1] / "target/tools-opentofu"
-UNSHARE = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc", *(["--map-root-user"] if os.geteuid() else [])]
-INSIDE = "OPENTOFU_TEST_NAMESPACE"
 
 
 def tofu(directory, *arguments):
@@ -57,9 +55,5 @@ def apply_and_update_leave_empty_plans_and_destroy_leaves_nothing(directory):
 
 
 if __name__ == "__main__":
-    if INSIDE not in os.environ:
-        os.execvpe("unshare", [*UNSHARE, sys.executable, "-uB", *sys.argv], os.environ | {INSIDE: "1"})
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
-    equal(run("ip", "link", "show", "up"), "", "active interfaces in the new namespace")
-    run("ip", "link", "set", "lo", "up")
+    isolate()
     main(tempfile.TemporaryDirectory)
