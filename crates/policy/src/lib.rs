@@ -9,6 +9,7 @@ mod evaluate;
 mod exceptions;
 mod json;
 mod key_id;
+pub mod mc;
 mod minio;
 mod pattern;
 mod prefixes;

@@ -1,6 +1,7 @@
 //! `jepsen/clients/test_minio_rights.py` compares decisions with those of a real MinIO server.
 
 use super::{translate, translate_bucket};
+use ashlar_policy::mc;
 use serde_json::{Value, json};
 
 fn policy(effect: &str, action: &str, resource: &str) -> Value {
@@ -50,6 +51,25 @@ fn a_bucket_policy_applies_only_to_unsigned_requests() {
         let document = translate_bucket(&text, "b").unwrap().document;
         assert_eq!(document.matches("Anonymous").count(), document.matches("Effect").count());
     }
+}
+
+#[test]
+fn mc_sees_the_original_of_a_bucket_policy_and_its_edits_are_translated() {
+    let grant = |actions: &[&str], resource: &str| json!({"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": actions, "Resource": [resource]});
+    let mut listing = grant(&["s3:ListBucket"], "arn:aws:s3:::b");
+    listing["Condition"] = json!({"StringEquals": {"s3:prefix": ["a/"]}});
+    let objects = grant(&["s3:DeleteObject", "s3:GetObject", "s3:PutObject"], "arn:aws:s3:::b/a/*");
+    let original = json!({"Version": "2012-10-17", "Statement": [listing, objects]});
+    let text = original.to_string();
+    let migrated = translate_bucket(&text, "b").unwrap().document;
+    let edited = mc::edited(&migrated, &text).unwrap();
+    for stored in [&migrated, &edited] {
+        assert_eq!(serde_json::from_str::<Value>(&mc::shown(stored).unwrap()).unwrap(), original);
+        assert_eq!(stored.matches("Anonymous").count(), 3, "{stored}");
+    }
+    assert_eq!((mc::shown(&text), mc::edited(&text, &text)), (None, None));
+    let denial = policy("Deny", "s3:GetObject", "b/*").to_string();
+    assert!(!mc::edited(&migrated, &denial).unwrap().contains("Anonymous"));
 }
 
 #[test]

@@ -3,9 +3,11 @@
 use super::Handler;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::{Answer, document};
-use ashlar_policy::Policy;
+use crate::storage::failure::done;
+use ashlar_policy::{Policy, mc};
 use ashlar_types::access::{Acl, BucketPolicy, Grantee, Ownership};
 use ashlar_types::{BucketSetting, SettingChange, SettingKind};
+use http::header::USER_AGENT;
 
 impl Handler<'_> {
     /// A bucket is public if its policy or an ACL in effect makes it so.
@@ -44,6 +46,38 @@ impl Handler<'_> {
             Delete(SettingKind::Ownership) => Put(BucketSetting::Ownership(Ownership::NoControls)),
             other => other,
         })
+    }
+
+    /// Converts a migrated policy for `mc anonymous`.
+    pub(crate) fn shown_to_mc(&self, mut setting: BucketSetting) -> BucketSetting {
+        if let BucketSetting::Policy(policy) = &mut setting
+            && self.is_from_mc()
+            && let Some(text) = mc::shown(&policy.text)
+        {
+            policy.text = text;
+        }
+        setting
+    }
+
+    /// Reverses [`Self::shown_to_mc`], so that an edit opens nothing to signed requests.
+    pub(crate) async fn edited_by_mc(&self, change: SettingChange) -> S3Result<SettingChange> {
+        let Some(BucketSetting::Policy(new)) = change.value().filter(|_| self.is_from_mc()) else {
+            return Ok(change);
+        };
+        let bucket = self.bucket()?;
+        let stored = done(self.storage.bucket_setting(bucket, SettingKind::Policy).await)?;
+        if let Some(BucketSetting::Policy(old)) = stored
+            && let Some(text) = mc::edited(&old.text, &new.text)
+        {
+            return self.checked_policy(&text).map(SettingChange::Put);
+        }
+        Ok(change)
+    }
+
+    /// `mc` is installed under several names, so this looks for its library.
+    fn is_from_mc(&self) -> bool {
+        let agent = self.request.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+        agent.is_some_and(|agent| agent.contains("minio-go/"))
     }
 
     fn checked_policy(&self, text: &str) -> S3Result<BucketSetting> {

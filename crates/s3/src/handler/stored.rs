@@ -28,6 +28,7 @@ impl Handler<'_> {
         let (bucket, is_lifecycle) = (self.bucket()?, resource.kind == SettingKind::Lifecycle);
         if self.request.method == Method::GET {
             let setting = done(self.storage.bucket_setting(bucket, resource.kind).await)?;
+            let setting = setting.map(|setting| self.shown_to_mc(setting));
             return match self.tag_order().filter(|_| is_lifecycle) {
                 None => (resource.render)(setting.as_ref()),
                 order => lifecycle::configuration(setting.as_ref(), order),
@@ -45,7 +46,7 @@ impl Handler<'_> {
         self.check_default_encryption(value.as_ref()).await?;
         self.check_logging(value.as_ref()).await?;
         let change = value.map_or(SettingChange::Delete(resource.kind), SettingChange::Put);
-        let change = self.checked_change(change)?;
+        let change = self.edited_by_mc(self.checked_change(change)?).await?;
         let unsorted = change.value().filter(|_| !tag_order.is_empty()).cloned();
         done(self.storage.change_setting(SettingRequest::new(bucket, change)).await)?;
         if let Some(rules) = unsorted {
