@@ -11,6 +11,7 @@ mod layout;
 mod limiter;
 mod listing;
 mod pass;
+mod placeholder;
 mod progress;
 mod reconcile;
 mod settler;

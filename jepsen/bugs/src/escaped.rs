@@ -309,6 +309,12 @@ pub const TESTED: &[Tested] = &[
         target: "-p ashlar-sim --bin ashlar-sim",
         test: "settling_rereads_tags_and_applies_locks",
     },
+    Tested {
+        id: "overwritten-version-is-served",
+        what: "an older version becomes current when a migration cannot copy the current one",
+        target: "-p ashlar-sim --bin ashlar-sim",
+        test: "an_uncopyable_current_version_hides_the_overwritten_one",
+    },
     // The simulation would need a whole chain of writes between the freezes of two ranges.
     Tested {
         id: "write-during-snapshot",

@@ -210,12 +210,7 @@ fn a_slow_copy_continues_after_its_request_has_timed_out() {
 #[test]
 fn the_finishing_check_reports_unreadable_versions_and_late_writes() {
     simulate(Versioning::On, async |it| {
-        let refusal = SourceError::Refused {
-            status: 400,
-            code: "InvalidRequest".into(),
-            message: String::new(),
-        };
-        it.old().put("secret", &["text"]).error = Some(refusal);
+        it.old().put("secret", &["text"]).error = Some(needs_customer_key());
         for key in ["deleted", "same", "secret", "written"] {
             it.old().put(key, &["text"]);
         }
@@ -233,4 +228,58 @@ fn the_finishing_check_reports_unreadable_versions_and_late_writes() {
         let findings = it.pass(Pass::Verify { switched_ms }).await.unwrap();
         assert_eq!(findings, [late("deleted"), late("new"), unresolved(), late("written")]);
     });
+}
+
+#[test]
+fn an_uncopyable_current_version_hides_the_overwritten_one() {
+    for versioning in [Versioning::Off, Versioning::On] {
+        simulate(versioning, async |it| {
+            let keys = ["corrupt", "encrypted", "lost", "unlisted"];
+            for key in keys {
+                it.old().put(key, &["old"]);
+            }
+            it.pass(Pass::Copy).await.unwrap();
+            it.old().put("corrupt", &["new"]).parts = vec!["bad".into()];
+            it.old().put("encrypted", &["new"]).error = Some(needs_customer_key());
+            it.old().put("lost", &["new"]).error = Some(SourceError::NotFound);
+            it.old().current("unlisted").is_unlisted = true;
+            it.old().put("unlisted", &["new"]).is_unlisted = true;
+            it.old().current("unlisted").error = Some(needs_customer_key());
+            it.enter(Phase::Switched).await;
+            for pass in [Pass::Settle, Pass::Verify { switched_ms: u64::MAX }] {
+                let unresolved = keys.map(|key| (key.to_owned(), FindingKind::Unresolved));
+                let mut findings = it.pass(pass).await.unwrap();
+                findings.retain(|finding| finding.1 != FindingKind::Altered);
+                assert_eq!(findings, unresolved);
+            }
+            it.enter(Phase::Ended).await;
+            for key in keys {
+                assert!(it.is_absent(key).await, "{key}");
+                let at = KeyPoint::new(it.bucket.row.bucket, key);
+                let versions = it.client.migration_key(&at).await.unwrap().1.versions;
+                assert_eq!(versions.len(), if versioning == Versioning::On { 2 } else { 0 });
+            }
+        });
+    }
+}
+
+#[test]
+fn a_placeholder_is_removed_once_its_version_is_copied_or_deleted() {
+    simulate(Versioning::On, async |it| {
+        for key in ["deleted", "readable"] {
+            it.old().put(key, &["old"]);
+            it.old().put(key, &["new"]).error = Some(needs_customer_key());
+            it.pass(Pass::Copy).await.unwrap();
+            assert!(it.is_absent(key).await);
+        }
+        it.enter(Phase::Switched).await;
+        it.old().keys.get_mut("deleted").unwrap().pop();
+        it.old().current("readable").error = None;
+        assert_eq!(it.pass(Pass::Settle).await.unwrap(), []);
+        it.assert_same_versions().await;
+    });
+}
+
+fn needs_customer_key() -> SourceError {
+    SourceError::Refused { status: 400, code: "InvalidRequest".into(), message: String::new() }
 }

@@ -230,6 +230,8 @@ impl Context {
         let mut progress = Progress::default();
         if let Pass::Verify { switched_ms } = pass {
             match self.verify(key, &local, history.as_ref(), switched_ms).await {
+                // The reconciler reports it below.
+                Err(EngineError::Uncopyable(_)) if local.mark.settled.is_none() => {}
                 Err(EngineError::Uncopyable(reason)) => {
                     progress.report(key, FindingKind::Unresolved, reason);
                     return Ok(progress);

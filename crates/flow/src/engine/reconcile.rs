@@ -1,9 +1,10 @@
 //! Makes the versions of one key equal to those at the source and, after the switch, settles the key.
 
 use super::context::{Context, Outcome};
-use super::error::{EngineError, Result, retry};
+use super::error::{EngineError, Result};
 use super::history::{History, source_id};
 use super::layout::has_content;
+use super::placeholder::is_placeholder;
 use super::progress::{FindingKind, LATE_DELETION, NOT_LISTED, Progress};
 use super::transfer::{Guard, Transfer};
 use crate::source::{Entry, NULL_VERSION};
@@ -16,6 +17,7 @@ use std::collections::BTreeSet;
 
 /// Attempts during which the key's revision does not advance.
 const ATTEMPTS_MAX: u32 = 4;
+const NOT_RETURNED: &str = "the source does not return the version that it lists";
 const CONCURRENT_REREADS: usize = 4;
 const MUTABLE: [AttributeKind; 3] =
     [AttributeKind::Tags, AttributeKind::Retention, AttributeKind::LegalHold];
@@ -78,14 +80,22 @@ pub(super) struct Reconciler<'a> {
     key: &'a str,
     /// Whether to settle a key that exists in neither store. Reads must not create marks without bound.
     marks_absent: bool,
-    /// Why a version was skipped in the current attempt.
-    skipped: Option<String>,
+    /// The ids of the versions that the current attempt has skipped, oldest first, and the reasons.
+    skipped: Vec<(String, String)>,
+    is_last_attempt: bool,
     progress: Progress,
 }
 
 impl<'a> Reconciler<'a> {
     pub(super) fn new(context: &'a Context, key: &'a str, marks_absent: bool) -> Self {
-        Self { context, key, marks_absent, skipped: None, progress: Progress::default() }
+        Self {
+            context,
+            key,
+            marks_absent,
+            skipped: Vec::new(),
+            is_last_attempt: false,
+            progress: Progress::default(),
+        }
     }
 
     /// Starts from `known`, and reads both stores again whenever one of them has changed.
@@ -110,12 +120,13 @@ impl<'a> Reconciler<'a> {
             let Some(comparison) = known.take() else { return Ok(Outcome::Done) };
             let has_advanced = comparison.local.mark.revision > revision;
             revision = comparison.local.mark.revision;
+            self.is_last_attempt = attempts + 1 == ATTEMPTS_MAX;
             let error = match self.attempt(comparison).await {
                 Err(EngineError::Conflict) if has_advanced => continue,
                 Err(error @ EngineError::Conflict) => error,
-                Err(error) if error.is_outdated() => EngineError::Uncopyable(format!(
-                    "the source does not return the version that it lists: {error}"
-                )),
+                Err(error) if error.is_outdated() => {
+                    EngineError::Uncopyable(format!("{NOT_RETURNED}: {error}"))
+                }
                 outcome => return outcome,
             };
             attempts += 1;
@@ -132,25 +143,37 @@ impl<'a> Reconciler<'a> {
         if local.mark.settled.is_some() {
             return Ok(None);
         }
-        Ok(Some(Comparison { mode, local, history: self.context.history(self.key).await? }))
+        let history = self.context.history(self.key).await;
+        // The key is not listed, and its current version is unreadable.
+        if matches!(history, Err(EngineError::Uncopyable(_))) {
+            self.context.hide(self.key, &mut self.guard(mode, local.mark.revision)).await?;
+        }
+        Ok(Some(Comparison { mode, local, history: history? }))
+    }
+
+    fn guard(&self, mode: Mode, revision: u64) -> Guard {
+        Guard { at: self.context.point(self.key), mode, revision, settle: None }
     }
 
     async fn attempt(
         &mut self,
         Comparison { mode, local, history }: Comparison,
     ) -> Result<Outcome> {
-        self.skipped = None;
+        self.skipped.clear();
         if history.entries.is_empty() && local.versions.is_empty() && !self.marks_absent {
             return Ok(Outcome::Absent);
         }
         let settle = (mode.phase == Phase::Switched).then(|| history.digest());
-        let wanted = self.wanted(history, &local.versions, mode.phase).await?;
-        let plan = Plan::new(&local.versions, &wanted);
-        let at = self.context.point(self.key);
-        let mut guard = Guard { at, mode, revision: local.mark.revision, settle: None };
+        let (mut placeholders, copies): (Vec<_>, Vec<_>) =
+            local.versions.into_iter().partition(|it| is_placeholder(it, &history.entries));
+        let wanted = self.wanted(history, &copies, mode.phase).await?;
+        let current = wanted.last().map(|entry| entry.version.clone());
+        let wanted = self.without_unreadable(wanted, &copies).await?;
+        let plan = Plan::new(&copies, &wanted);
+        let mut guard = self.guard(mode, local.mark.revision);
         if mode.phase == Phase::Copy && !local.mark.uploads.is_empty() {
             // Frees the quota that an interrupted transfer holds. After the switch, a gateway may still be running it.
-            self.commit(&mut guard, ImportAction::Update(Vec::new())).await?;
+            self.context.advance(&mut guard, ImportAction::Update(Vec::new())).await?;
         }
         if settle.is_some() && plan.drops_a_version() {
             self.report_late_deletion().await?;
@@ -159,23 +182,50 @@ impl<'a> Reconciler<'a> {
         if settle.is_some() && !bug!("settling-trusts-copied-attributes") {
             self.reread(&mut guard, &plan).await?;
         }
-        for (index, entry) in plan.missing.iter().enumerate() {
-            guard.settle =
-                settle.filter(|_| index + 1 == plan.missing.len() && self.skipped.is_none());
-            match self.import(&guard, entry).await {
-                Ok(()) => guard.revision += 1,
-                Err(error) => self.skip(entry, error)?,
-            }
+        self.import_missing(&mut guard, &plan, settle.filter(|_| placeholders.is_empty())).await?;
+        let lacks_current = self.skipped.iter().any(|(id, _)| Some(id) == current.as_ref());
+        if lacks_current && self.context.is_versioned() && !bug!("overwritten-version-is-served") {
+            let needed = self.context.hide(self.key, &mut guard).await?;
+            placeholders.retain(|it| Some(it) != needed.as_ref());
         }
-        if let Some(reason) = self.skipped.take() {
+        for placeholder in placeholders {
+            self.context.advance(&mut guard, ImportAction::Remove(placeholder.name)).await?;
+        }
+        if let Some(reason) = self.describe_skipped(lacks_current) {
             return Err(EngineError::Uncopyable(reason));
         }
         if guard.settle != settle {
             guard.settle = settle;
-            self.commit(&mut guard, ImportAction::Update(Vec::new())).await?;
+            self.context.advance(&mut guard, ImportAction::Update(Vec::new())).await?;
         }
         self.progress.settled_keys += u64::from(settle.is_some());
         Ok(Outcome::Done)
+    }
+
+    /// With `settle`, the last import settles the key unless a version was skipped.
+    async fn import_missing(
+        &mut self,
+        guard: &mut Guard,
+        plan: &Plan<'_>,
+        settle: Option<u64>,
+    ) -> Result<()> {
+        let has_old_null = plan.removed.iter().any(|version| version.name == VersionName::Null);
+        for (index, entry) in plan.missing.iter().enumerate() {
+            guard.settle =
+                settle.filter(|_| index + 1 == plan.missing.len() && self.skipped.is_empty());
+            let Err(error) = self.import(guard, entry).await else {
+                guard.revision += 1;
+                continue;
+            };
+            self.skip(entry, error)?;
+            guard.settle = None;
+            // `remove` left this version for the import to replace.
+            if has_old_null && entry.version == NULL_VERSION {
+                self.context.advance(guard, ImportAction::Remove(VersionName::Null)).await?;
+                self.progress.removed_versions += 1;
+            }
+        }
+        Ok(())
     }
 
     /// The history, with the local versions that the source still serves but does not list.
@@ -211,7 +261,7 @@ impl<'a> Reconciler<'a> {
                 wanted.push(Entry { version, is_marker: true, size: 0, ..last.clone() });
             }
         }
-        self.without_unreadable(wanted, local).await
+        Ok(wanted)
     }
 
     /// Without this, every pass would remove and copy again all versions after an unreadable one.
@@ -235,9 +285,26 @@ impl<'a> Reconciler<'a> {
     }
 
     fn skip(&mut self, entry: &Entry, error: EngineError) -> Result<()> {
-        let EngineError::Uncopyable(reason) = error else { return Err(error) };
-        self.skipped = Some(format!("version {} was not copied: {reason}", entry.version));
+        let reason = match error {
+            EngineError::Uncopyable(reason) => reason,
+            error if error.is_outdated() && self.is_last_attempt => {
+                format!("{NOT_RETURNED}: {error}")
+            }
+            error => return Err(error),
+        };
+        self.skipped.push((entry.version.clone(), reason));
         Ok(())
+    }
+
+    fn describe_skipped(&self, lacks_current: bool) -> Option<String> {
+        let ((id, reason), older) = self.skipped.split_last()?;
+        let which = if lacks_current { "the current version" } else { "version" };
+        let mut text = format!("{which} {id} was not copied: {reason}");
+        if !older.is_empty() {
+            let ids: Vec<_> = older.iter().map(|(id, _)| id.as_str()).collect();
+            text += &format!("; older versions not copied ({}): {}", ids.len(), ids.join(", "));
+        }
+        Some(text)
     }
 
     /// A deletion leaves no time at the source, so one after the switch looks like one just before it.
@@ -253,7 +320,7 @@ impl<'a> Reconciler<'a> {
         let replaces_null = plan.missing.iter().any(|entry| entry.version == NULL_VERSION);
         for version in &plan.removed {
             if version.name != VersionName::Null || !replaces_null {
-                self.commit(guard, ImportAction::Remove(version.name)).await?;
+                self.context.advance(guard, ImportAction::Remove(version.name)).await?;
                 self.progress.removed_versions += 1;
             }
         }
@@ -267,7 +334,7 @@ impl<'a> Reconciler<'a> {
                 versions.iter().map(|(version, entry)| self.changes(version, entry)).collect();
             let changes = stream::iter(reads).buffered(CONCURRENT_REREADS).try_concat().await?;
             if !changes.is_empty() {
-                self.commit(guard, ImportAction::Update(changes)).await?;
+                self.context.advance(guard, ImportAction::Update(changes)).await?;
             }
         }
         Ok(())
@@ -314,13 +381,6 @@ impl<'a> Reconciler<'a> {
         }
         self.progress.copied_versions += 1;
         self.progress.copied_bytes += entry.size;
-        Ok(())
-    }
-
-    async fn commit(&self, guard: &mut Guard, action: ImportAction) -> Result<()> {
-        retry(&self.context.engine.host, || self.context.commit(guard, action.clone(), None))
-            .await?;
-        guard.revision += 1;
         Ok(())
     }
 }

@@ -55,6 +55,13 @@ impl Context {
         Ok(())
     }
 
+    /// Commits an action without content, and moves the guard to the next revision.
+    pub(super) async fn advance(&self, guard: &mut Guard, action: ImportAction) -> Result<()> {
+        retry(&self.engine.host, || self.commit(guard, action.clone(), None)).await?;
+        guard.revision += 1;
+        Ok(())
+    }
+
     /// The tags of a version and, after the switch, its locks.
     pub(super) async fn mutable_attributes(
         &self,
