@@ -3,6 +3,7 @@
 //! The engine has no durable state of its own. Each import names the phase and the key's revision, so any
 //! number of engines can work on one bucket. `docs/internals/migration.md` describes the protocol.
 
+mod clear;
 mod context;
 mod demand;
 mod error;

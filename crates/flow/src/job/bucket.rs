@@ -1,10 +1,12 @@
 //! Brings one bucket to the stage that the job's phase requires.
 
+mod replace;
+
 use super::context::Migrations;
 use super::destination::objection;
 use super::findings::{self, Findings};
 use super::record::{self, BucketJob, Claim, Job, PassState};
-use super::settings::Settings;
+use super::settings::{OBJECT_LOCK, Settings};
 use crate::engine::{Engine, FindingKind, Limiter, Pass, Progress};
 use crate::source::SourceError;
 use anyhow::{Context, Result, ensure};
@@ -13,7 +15,8 @@ use ashlar_client::Failure;
 use ashlar_gateway::GatewayConfig;
 use ashlar_types::access::PublicAccessBlock;
 use ashlar_types::migration::{MigrationId, Mode, Phase as RangePhase};
-use ashlar_types::{Bucket, BucketName, BucketSetting, Refusal, SettingChange};
+use ashlar_types::{Bucket, BucketName, BucketSetting, Refusal, SettingChange, Versioning};
+use replace::Recreated;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -42,6 +45,7 @@ enum Action {
     Switch,
     RestartVerification,
     Release,
+    DeleteDiscarded,
 }
 
 pub(super) struct BucketTask<'a> {
@@ -71,7 +75,10 @@ impl<'a> BucketTask<'a> {
                 return std::future::pending().await;
             }
             let (turn, passes) = (run.turns.acquire().await?, task.state.passes);
-            let result = Box::pin(task.perform(action)).await;
+            let mut result = Box::pin(task.perform(action)).await;
+            if result.as_ref().is_err_and(anyhow::Error::is::<Recreated>) {
+                result = Box::pin(task.discard()).await;
+            }
             task.record(result).await?;
             drop(turn);
             if task.state.error.is_some() {
@@ -92,6 +99,7 @@ impl<'a> BucketTask<'a> {
         let Job { phase, epoch, switched_ms, .. } = *self.run.job;
         let is_current = self.state.epoch == epoch;
         Some(match (phase, self.state.stage) {
+            _ if self.state.is_discarded => Action::DeleteDiscarded,
             (_, Stage::Skipped) if self.state.claim.is_some() => Action::Release,
             (Phase::Finishing | Phase::Cancelling, Stage::Done | Stage::Skipped) => return None,
             (Phase::Finishing | Phase::Cancelling, _) => Action::Release,
@@ -116,6 +124,7 @@ impl<'a> BucketTask<'a> {
             Action::Switch => self.switch().await,
             Action::Page(pass) => return self.page(pass).await,
             Action::Release => return self.release().await,
+            Action::DeleteDiscarded => return Box::pin(self.delete_discarded()).await,
             Action::RestartVerification => {
                 self.enter(Stage::Settled);
                 return Ok(());
@@ -188,7 +197,8 @@ impl<'a> BucketTask<'a> {
             created => created.context("cannot create the bucket")?,
         };
         let claim = Claim { bucket: bucket.row.bucket, migration: self.run.job.epoch };
-        self.state = BucketJob { claim: Some(claim), ..BucketJob::default() };
+        let altered = std::mem::take(&mut self.state.altered);
+        self.state = BucketJob { claim: Some(claim), altered, ..BucketJob::default() };
         self.save().await
     }
 
@@ -263,6 +273,9 @@ impl<'a> BucketTask<'a> {
     }
 
     async fn end_pass(&mut self, name: &BucketName) -> Result<()> {
+        if self.state.stage == Stage::Settled {
+            Box::pin(self.compare_settings()).await?;
+        }
         self.state.last_pass = Some(std::mem::take(&mut self.state.pass));
         self.state.passes += 1;
         match self.state.stage {
@@ -275,6 +288,29 @@ impl<'a> BucketTask<'a> {
             }
             Stage::Settled => self.enter(Stage::Verified),
             _ => self.has_fresh_settings = false,
+        }
+        Ok(())
+    }
+
+    async fn compare_settings(&mut self) -> Result<()> {
+        let settings = self.read_settings().await?;
+        let (bucket, _) = self.destination().await?;
+        let mut found = settings.differences(&self.run.context.client, &bucket).await?;
+        if settings.quota != self.state.quota {
+            let reason = "it changed at the source after the switch; the change was not copied";
+            found.push(Finding::new(Some(&self.name), "quota", reason));
+        }
+        found.extend(settings.findings);
+        let bytes_max = self.run.job.list_bytes_max();
+        for finding in found {
+            if !self.state.findings.listed.contains(&finding) {
+                self.state
+                    .pass
+                    .unresolved
+                    .add(finding, bytes_max)
+                    .into_iter()
+                    .for_each(findings::log);
+            }
         }
         Ok(())
     }
@@ -317,12 +353,16 @@ impl<'a> BucketTask<'a> {
     }
 
     async fn apply_settings(&mut self, settings: Settings) -> Result<()> {
+        ensure!(!self.was_recreated(&settings), Recreated);
         // Stored first, so that a setting is known to be the source's after a crash.
+        self.state.is_source_versioned = settings.versioning != Versioning::Off;
         self.state.settings.extend(settings.values.keys().cloned());
         self.save().await?;
         let (bucket, _) = self.destination().await?;
         settings.apply(&self.run.context.client, &bucket, &self.state.settings).await?;
-        self.state.settings = settings.values.into_keys().collect();
+        self.state
+            .settings
+            .retain(|name| name == OBJECT_LOCK || settings.values.contains_key(name));
         self.state.quota = settings.quota;
         self.state.findings = Findings::of(settings.findings, self.run.job.list_bytes_max());
         self.has_fresh_settings = true;

@@ -102,6 +102,11 @@ pub(super) struct BucketJob {
     pub(super) epoch: u64,
     /// The settings that came from the source. A refresh removes no others.
     pub(super) settings: BTreeSet<String>,
+    #[serde(default)]
+    pub(super) is_source_versioned: bool,
+    /// The claimed bucket was emptied, and must be deleted.
+    #[serde(default)]
+    pub(super) is_discarded: bool,
     pub(super) quota: Option<u64>,
     pub(super) passes: u64,
     pub(super) pass: PassState,

@@ -24,8 +24,9 @@ const NOT_COPIED: [(&str, &str); 4] = [
     ("logging", "access logging is not copied"),
     ("acl", "grants to others are not copied; use a bucket policy"),
 ];
+pub(super) const OBJECT_LOCK: &str = "object-lock";
 /// Losing one of these weakens the protection of the data, so it blocks `finish`.
-const PROTECTIVE: [&str; 4] = ["policy", "publicAccessBlock", "object-lock", "encryption"];
+const PROTECTIVE: [&str; 4] = ["policy", "publicAccessBlock", OBJECT_LOCK, "encryption"];
 
 /// The settings of a source bucket, in the form in which they are stored here.
 pub(super) struct Settings {
@@ -99,6 +100,30 @@ impl Settings {
             }
         }
         Ok(())
+    }
+
+    /// Whether the source does not have the setting, as opposed to having one that cannot be copied.
+    pub(super) fn lacks(&self, name: &str) -> bool {
+        !self.values.contains_key(name) && !self.findings.iter().any(|it| it.subject == name)
+    }
+
+    /// The settings that have another value in `bucket`.
+    pub(super) async fn differences(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+    ) -> Result<Vec<Finding>> {
+        let mut names = Vec::new();
+        if self.versioning != bucket.row.versioning {
+            names.push("versioning");
+        }
+        for (name, kind) in foreign::settings() {
+            if client.bucket_setting(bucket, kind).await?.as_ref() != self.values.get(name) {
+                names.push(name);
+            }
+        }
+        let reason = "differs from the source: it was changed here, or there after the switch";
+        Ok(names.into_iter().map(|name| Finding::new(Some(&self.bucket), name, reason)).collect())
     }
 
     fn translate(
