@@ -82,7 +82,15 @@ impl Remote {
         Ok(document.filter(|bytes| !bytes.is_empty() && !documents::is_object_listing(bytes)))
     }
 
-    /// The keys of the first 1,000 open multipart uploads.
+    /// Whether this key has an open multipart upload.
+    pub(crate) async fn has_upload(&self, bucket: &str, key: &str) -> Result<bool, SourceError> {
+        match self.document(self.on_bucket(bucket, &[("prefix", key), ("uploads", "")])).await {
+            Err(SourceError::InvalidName) => Ok(false),
+            bytes => Ok(documents::uploads(&bytes?)?.iter().any(|open| open == key)),
+        }
+    }
+
+    /// The keys of the first 1,000 open multipart uploads. MinIO includes those of other buckets.
     pub async fn open_uploads(&self, bucket: &str) -> Result<Vec<String>, SourceError> {
         let document = self.subresource(bucket, "uploads").await?;
         document.map_or(Ok(Vec::new()), |bytes| documents::uploads(&bytes))

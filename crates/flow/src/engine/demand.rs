@@ -100,7 +100,7 @@ impl From<EngineError> for Failure {
         tracing::warn!(%error, "cannot settle a key of a migration");
         unavailable(match error {
             EngineError::Source(_) | EngineError::Origin(_) | EngineError::Damaged(_) => {
-                "the bucket is being migrated, and its source cannot be read"
+                "the bucket is being migrated, and its source cannot be read; see `ashlar migrate status`"
             }
             EngineError::Full(_) => {
                 "the bucket is being migrated, and there is no space or quota for the object"

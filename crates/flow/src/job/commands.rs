@@ -39,7 +39,7 @@ impl Migrations {
         self.command(|job| {
             match job.phase {
                 Phase::Copying | Phase::Switching => {
-                    bail!("the migration has not switched yet; run `ashlar migrate switch` first")
+                    bail!("the migration has not switched yet; run `ashlar migrate switch` first, or `ashlar migrate cancel` if the source is permanently gone")
                 }
                 Phase::Switched => job.enter(Phase::Verifying),
                 Phase::Verifying => {}
@@ -60,7 +60,7 @@ impl Migrations {
                 Phase::Switching | Phase::Switched | Phase::Verifying => {
                     ensure!(
                         accept,
-                        "the migration has switched: keys that are not copied yet would stay missing or outdated here, and the source lacks the writes made since; run `ashlar migrate finish`, or pass --accept"
+                        "the migration has switched: keys that are not copied yet would stay missing or outdated here, and the source lacks the writes made since; run `ashlar migrate finish` if the source is still available, or pass --accept"
                     );
                     job.enter(Phase::Cancelling);
                 }

@@ -24,6 +24,8 @@ const NOT_COPIED: [(&str, &str); 4] = [
     ("logging", "access logging is not copied"),
     ("acl", "grants to others are not copied; use a bucket policy"),
 ];
+/// The most keys with open uploads that are examined for one bucket.
+const UPLOADS_MAX: usize = 200;
 pub(super) const OBJECT_LOCK: &str = "object-lock";
 /// Losing one of these weakens the protection of the data, so it blocks `finish`.
 const PROTECTIVE: [&str; 4] = ["policy", "publicAccessBlock", OBJECT_LOCK, "encryption"];
@@ -70,6 +72,8 @@ impl Settings {
             settings.quota = settings.readable("quota", remote.quota(bucket).await)?;
         }
         settings.report_the_rest(remote).await?;
+        let uploads = settings.report_uploads(remote, is_minio).await;
+        settings.readable("uploads", uploads)?;
         // If the key was revoked meanwhile, the denials above say nothing about single settings.
         remote.subresource(bucket, "versioning").await?;
         Ok(settings)
@@ -188,9 +192,20 @@ impl Settings {
                 self.note(name, [reason.to_owned()]);
             }
         }
-        let uploads = remote.open_uploads(&self.bucket).await;
-        for key in self.readable("uploads", uploads)? {
-            self.note(&key, ["an open multipart upload is not copied".to_owned()]);
+        Ok(())
+    }
+
+    /// MinIO lists the uploads of all buckets unless the request names a key.
+    async fn report_uploads(&mut self, remote: &Remote, is_minio: bool) -> Result<(), SourceError> {
+        let keys = BTreeSet::from_iter(remote.open_uploads(&self.bucket).await?);
+        for key in keys.iter().take(UPLOADS_MAX) {
+            if !is_minio || remote.has_upload(&self.bucket, key).await? {
+                self.note(key, ["an open multipart upload is not copied".to_owned()]);
+            }
+        }
+        if keys.len() > UPLOADS_MAX {
+            let reason = "more keys may have open multipart uploads, which are not copied";
+            self.note("uploads", [reason.to_owned()]);
         }
         Ok(())
     }

@@ -71,6 +71,13 @@ pub(super) fn recorded(directory: &Directory) -> Result<Migration> {
         }
         status.buckets.push(progress(name, bucket));
     }
+    // Records hold only the text of an error.
+    if let Some(cause) = status.paused.as_mut().filter(|cause| cause.contains("the source")) {
+        let flag = if job.switched_ms.is_some() { " --accept" } else { "" };
+        *cause += &format!(
+            "; if the source is permanently gone, `ashlar migrate cancel{flag}` ends the migration and keeps all that is stored here"
+        );
+    }
     if job.phase != Phase::None {
         status.findings.extend(general_findings(&job));
     }
@@ -92,6 +99,10 @@ pub(super) fn general_findings(job: &Job) -> Vec<Finding> {
     } else {
         finding("object ACLs", "not copied")
     }];
+    if job.switched_ms.is_some() {
+        let reason = "changes at the source after the switch are not detected";
+        findings.push(finding("object tags and locks", reason));
+    }
     if !job.identities.are_wanted {
         let reason = if !job.is_minio {
             "not copied, because the source is not MinIO"

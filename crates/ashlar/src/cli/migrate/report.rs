@@ -88,13 +88,15 @@ fn findings(all: &[Finding], omitted: u64) -> String {
 
 fn next_step(migration: &Migration) -> &'static str {
     match migration.phase {
-        _ if migration.paused.is_some() => "\nNext: remove the cause of the pause.\n",
+        _ if migration.paused.is_some() => {
+            "\nNext: remove the cause of the pause, or end the migration with `ashlar migrate cancel`.\n"
+        }
         Phase::Switched if migration.findings.iter().any(|finding| finding.blocking) => {
             "\nNext: with clients on this cluster, resolve or accept the blocking findings, and run `ashlar migrate finish`.\n"
         }
         Phase::Copying => "\nNext: stop writes to the source, and run `ashlar migrate switch`.\n",
         Phase::Switched => {
-            "\nNext: point clients at this cluster, and run `ashlar migrate finish`.\n"
+            "\nNext: point clients at this cluster, and run `ashlar migrate finish`.\nIf the source is permanently gone, run `ashlar migrate cancel --accept` instead.\n"
         }
         _ => "",
     }
