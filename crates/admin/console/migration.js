@@ -23,15 +23,17 @@ export function migrationPage() {
 }
 
 function render(status) {
-  const { phase, paused, buckets, findings, findings_omitted } = status;
+  const { phase, paused, buckets, findings, findings_omitted, identity_changes = [] } = status;
   if (phase === "none")
     return h(".card", empty("move", "No migration", prose("To see what one would copy, run `ashlar migrate plan`.")));
   const omitted = findings_omitted > 0 && h("small", `${findings_omitted.toLocaleString()} more are not shown`);
+  const changes = identity_changes.map(({ subject, reason }) => [h("bdi", subject), reason]);
   return [
     paused && notice(`Paused: ${paused}`, "warn"),
     h(".card", h("header", h("h2", status.source), h("p.muted", prose(ADVICE[phase] ?? "")))),
     figures(status),
     card("Buckets", null, table(["Name", "State", "Objects", "Size", "Passes"], buckets.map(bucketRow))),
+    changes.length > 0 && card("Identities that changed at the source", null, table(["Identity", "Change"], changes)),
     findings.length > 0 &&
       card("Not carried over", omitted, table(["Bucket", "Subject", "Reason", ""], findings.map(findingRow))),
   ];

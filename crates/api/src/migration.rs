@@ -191,6 +191,9 @@ pub struct Migration {
     pub bytes: u64,
     /// The number of imported identities by kind.
     pub identities: BTreeMap<String, u64>,
+    /// The identities that changed at the source between imports. Each change applies here unless a finding says otherwise.
+    #[serde(default)]
+    pub identity_changes: Vec<Finding>,
     /// The buckets, by name.
     pub buckets: Vec<BucketProgress>,
     /// What was not carried over.

@@ -126,6 +126,12 @@ impl Directory {
         self.find(Index::Name(T::KIND), account, None)
     }
 
+    /// All entities of one type, ordered by id.
+    pub fn all<T: Stored>(&self) -> Vec<&T> {
+        let records = self.records.get(&T::KIND).into_iter().flat_map(BTreeMap::values);
+        records.filter_map(|record| T::of(&record.entity)).collect()
+    }
+
     /// All accounts, ordered by name.
     pub fn accounts(&self) -> impl Iterator<Item = &Account> {
         self.list("")

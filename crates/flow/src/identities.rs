@@ -8,6 +8,8 @@ mod convert;
 mod merge;
 mod outcome;
 
+pub(crate) use merge::subject;
+pub(crate) use outcome::Change;
 pub use outcome::{Finding, ImportError, Outcome};
 
 use crate::remote::Remote;
@@ -17,18 +19,24 @@ use merge::Merge;
 
 /// Reports what [`import`] would do. It changes nothing.
 pub async fn plan(auth: &Auth, source: &Remote) -> Result<Outcome, ImportError> {
-    Box::pin(run(auth, source, true)).await
+    Box::pin(run(auth, source, source.endpoint(), true)).await
 }
 
 /// Imports the source's identities, and removes imported ones that it no longer has. It can be
 /// repeated after an error or an interruption.
 pub async fn import(auth: &Auth, source: &Remote) -> Result<Outcome, ImportError> {
-    Box::pin(run(auth, source, false)).await
+    Box::pin(run(auth, source, source.endpoint(), false)).await
 }
 
-async fn run(auth: &Auth, source: &Remote, is_dry_run: bool) -> Result<Outcome, ImportError> {
+/// `origin` is the URL under which the records of this source are kept.
+pub(crate) async fn run(
+    auth: &Auth,
+    source: &Remote,
+    origin: &str,
+    is_dry_run: bool,
+) -> Result<Outcome, ImportError> {
     // The identities here are read first, so that an older archive cannot replace a newer import.
-    let mut merge = Merge::begin(auth, source.endpoint(), is_dry_run).await?;
+    let mut merge = Merge::begin(auth, origin, is_dry_run).await?;
     let archive = Archive::read(&source.export_iam().await?)?;
     convert::all(&archive, source.access_key(), &mut merge).await?;
     Ok(merge.finish().await?)

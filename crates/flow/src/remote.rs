@@ -119,6 +119,15 @@ impl Remote {
         optional(self.document(request).await)?.map_or(Ok(None), |bytes| documents::quota(&bytes))
     }
 
+    /// The id that a MinIO deployment has under all its addresses; `None` if it does not reveal it.
+    pub(crate) async fn deployment_id(&self) -> Result<Option<String>, SourceError> {
+        match self.document(self.request("/minio/admin/v3/info", &[])).await {
+            Ok(bytes) => Ok(documents::deployment_id(&bytes)),
+            Err(error) if error.is_transient() => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
     /// MinIO's archive of users, groups and policies. It contains secret keys.
     pub async fn export_iam(&self) -> Result<Bytes, SourceError> {
         self.document(self.request("/minio/admin/v3/export-iam", &[])).await

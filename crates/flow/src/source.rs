@@ -158,3 +158,9 @@ pub enum SourceError {
         message: String,
     },
 }
+
+impl SourceError {
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::Throttled(_) | Self::Truncated(_) | Self::Unreachable(_))
+    }
+}

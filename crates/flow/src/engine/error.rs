@@ -83,11 +83,10 @@ impl EngineError {
     }
 
     fn is_transient(&self) -> bool {
-        use SourceError::{Throttled, Truncated, Unreachable};
-        matches!(
-            self,
-            Self::Source(Throttled(_) | Truncated(_) | Unreachable(_)) | Self::Unavailable(_)
-        )
+        match self {
+            Self::Source(error) => error.is_transient(),
+            other => matches!(other, Self::Unavailable(_)),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Merges the source's identities with those here, and commits the differences.
 
-use super::outcome::{Finding, Outcome};
+use super::outcome::{Change, Finding, Outcome};
 use ashlar_auth::{Auth, Directory};
 use ashlar_client::Failure;
 use ashlar_s3::SecretKey;
@@ -59,7 +59,7 @@ impl<'a> Merge<'a> {
     }
 
     pub(super) fn report(&mut self, kind: EntityKind, name: &str, reason: impl Display) {
-        let subject = format!("{} {name:?}", noun(kind));
+        let subject = subject(kind, name);
         self.outcome.findings.push(Finding { subject, reason: reason.to_string() });
     }
 
@@ -87,10 +87,18 @@ impl<'a> Merge<'a> {
             if previous.as_deref() == Some(wanted.as_bytes()) {
                 return Ok(Some(Merged { id, is_current: true }));
             }
+            let change = match (is_disabled(&expected.rows), is_disabled(&rows)) {
+                (false, true) => Change::Disabled,
+                (true, false) if digest(&expected.rows) == record.stored_digest => Change::Enabled,
+                _ => Change::Edited,
+            };
+            self.outcome.changes.push((subject(kind, name), change));
             if digest(&expected.rows) != record.stored_digest {
                 self.report(kind, name, "not updated: it was changed both at the source and here");
                 return Ok(Some(Merged { id, is_current: false }));
             }
+        } else {
+            self.outcome.changes.push((subject(kind, name), Change::Added));
         }
         // Sealing can create the cluster's first key.
         if !self.is_dry_run {
@@ -163,6 +171,9 @@ impl<'a> Merge<'a> {
 
     fn remove(&mut self, record: ImportRecord) {
         let expected = State::of(&self.directory, &record);
+        if !expected.rows.is_empty() {
+            self.outcome.changes.push((subject(record.entity.0, &record.name), Change::Removed));
+        }
         if let Some(entity) = expected.rows.last()
             && (digest(&expected.rows) != record.stored_digest
                 || is_in_use(&self.directory, entity))
@@ -215,6 +226,13 @@ fn row_keys((kind, id): &EntityKey) -> [EntityKey; 2] {
     let restriction =
         if *kind == EntityKind::AccessKey { EntityKind::KeyDetails } else { EntityKind::Disabled };
     [(restriction, id.clone()), (*kind, id.clone())]
+}
+
+fn is_disabled(rows: &[Entity]) -> bool {
+    rows.iter().any(|row| match row {
+        Entity::AccessKey(key) => !key.active,
+        other => matches!(other, Entity::Disabled(_)),
+    })
 }
 
 fn is_in_use(directory: &Directory, entity: &Entity) -> bool {
@@ -272,6 +290,11 @@ async fn commit(auth: &Auth, steps: &[Step]) -> Result<(), Failure> {
 
 fn digest(rows: &[Entity]) -> String {
     ashlar_sign::sha256(rows.iter().flat_map(encode).collect::<Vec<u8>>())
+}
+
+/// How a report names an identity.
+pub(crate) fn subject(kind: EntityKind, name: &str) -> String {
+    format!("{} {name:?}", noun(kind))
 }
 
 /// Part of the stored id of a record.

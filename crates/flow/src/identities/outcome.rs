@@ -18,6 +18,30 @@ pub struct Outcome {
     pub keys: u64,
     /// What was omitted or disabled.
     pub findings: Vec<Finding>,
+    /// The identities that changed at the source since they were last imported.
+    pub(crate) changes: Vec<(String, Change)>,
+}
+
+/// What happened to an identity at the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Added,
+    Removed,
+    Disabled,
+    Enabled,
+    Edited,
+}
+
+impl Change {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Added => "added",
+            Self::Removed => "removed",
+            Self::Disabled => "disabled",
+            Self::Enabled => "enabled",
+            Self::Edited => "changed",
+        }
+    }
 }
 
 /// An identity that needs the operator's attention.

@@ -2,7 +2,7 @@
 
 use super::context::{Migrations, api_error};
 use super::destination::objection;
-use super::record::{BUCKETS_MAX, Endpoint, Identities, Job};
+use super::record::{BUCKETS_MAX, Endpoint, Job};
 use super::settings::Settings;
 use super::status::general_findings;
 use crate::identities::{self, ImportError, Outcome};
@@ -73,19 +73,24 @@ impl Migrations {
         }
         let is_minio = remote.is_minio().await?;
         ensure!(is_minio || !self.is_this_cluster(&remote).await?, "the source is this cluster");
-        let are_wanted =
-            is_minio && !request.no_identities && !previous.adopted_sources.contains(&endpoint.url);
-        let job = Job {
+        let mut job = Job {
             epoch: previous.epoch,
             started_ms: self.host.clock.wall_ms(),
             endpoint,
             is_minio,
             takes_all,
             buckets: buckets.into_iter().collect(),
-            identities: Identities { are_wanted, ..Identities::default() },
+            deployments: previous.deployments.clone(),
             adopted_sources: previous.adopted_sources.clone(),
             ..Job::default()
         };
+        if is_minio && !request.no_identities {
+            if let Some(id) = remote.deployment_id().await? {
+                job.deployments.entry(id.clone()).or_insert_with(|| job.endpoint.url.clone());
+                job.identities.deployment = Some(id);
+            }
+            job.identities.are_wanted = !job.has_adopted_identities();
+        }
         Ok((job, remote))
     }
 
@@ -97,7 +102,7 @@ impl Migrations {
         if !job.identities.are_wanted {
             return Ok(IdentitySummary::default());
         }
-        match identities::plan(&self.auth, remote).await {
+        match Box::pin(identities::run(&self.auth, remote, job.origin(), true)).await {
             Ok(outcome) => Ok(summarize(outcome)),
             Err(ImportError::Cluster(failure)) => Err(failure.into()),
             Err(error) => bail!(

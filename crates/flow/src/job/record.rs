@@ -39,6 +39,9 @@ pub(super) struct Job {
     pub(super) identities: Identities,
     /// Sources whose identities were imported at a switch and are now managed here.
     pub(super) adopted_sources: BTreeSet<String>,
+    /// The first URL of each MinIO deployment, by its id. Kept across migrations.
+    #[serde(default)]
+    pub(super) deployments: BTreeMap<String, String>,
     pub(super) error: Option<String>,
 }
 
@@ -56,9 +59,28 @@ pub(super) struct Identities {
     pub(super) imported_in: Phase,
     pub(super) counts: BTreeMap<String, u64>,
     pub(super) findings: Findings,
+    /// The id of the source in [`Job::deployments`].
+    #[serde(default)]
+    pub(super) deployment: Option<String>,
+    /// What the imports found changed at the source.
+    #[serde(default)]
+    pub(super) changes: Findings,
+    /// Differences from a source that no import of this migration removes.
+    #[serde(default)]
+    pub(super) differences: Findings,
 }
 
 impl Job {
+    /// The URL under which the source's identities are recorded. An earlier migration may have chosen it.
+    pub(super) fn origin(&self) -> &str {
+        let first = self.identities.deployment.as_ref().and_then(|id| self.deployments.get(id));
+        first.unwrap_or(&self.endpoint.url)
+    }
+
+    pub(super) fn has_adopted_identities(&self) -> bool {
+        self.adopted_sources.contains(self.origin())
+    }
+
     pub(super) fn load(directory: &Directory) -> Result<Self> {
         let secret = directory.get::<MigrationRecord>(JOB).map(|one| one.sealed_secret.clone());
         Ok(Self { sealed_secret: secret.unwrap_or_default(), ..load(directory, JOB)? })

@@ -58,6 +58,9 @@ pub(super) fn recorded(directory: &Directory) -> Result<Migration> {
     status.identities.clone_from(&job.identities.counts);
     status.paused.clone_from(&job.error);
     add_findings(&mut status, &job.identities.findings);
+    add_findings(&mut status, &job.identities.differences);
+    status.identity_changes.clone_from(&job.identities.changes.listed);
+    status.findings_omitted += job.identities.changes.omitted;
     for name in &job.buckets {
         let bucket = BucketJob::load(directory, name)?;
         for findings in [&bucket.findings, bucket.unresolved(), &bucket.altered] {
@@ -106,7 +109,7 @@ pub(super) fn general_findings(job: &Job) -> Vec<Finding> {
     if !job.identities.are_wanted {
         let reason = if !job.is_minio {
             "not copied, because the source is not MinIO"
-        } else if job.adopted_sources.contains(&job.endpoint.url) {
+        } else if job.has_adopted_identities() {
             "not copied again, because an earlier migration imported them"
         } else {
             "not copied, because of --no-identities"

@@ -1,12 +1,11 @@
 //! The worker on the root leader. It runs the buckets' tasks and advances the phase.
 
+mod identities;
+
 use super::bucket::{BucketTask, Run};
 use super::context::Migrations;
-use super::findings::{Findings, LIST_BYTES_MAX};
-use super::plan::summarize;
 use super::record::{self, BucketJob, Job, Superseded};
 use crate::engine::{Engine, Limiter};
-use crate::identities;
 use anyhow::{Context, Result, ensure};
 use ashlar_api::migration::Phase;
 use ashlar_auth::Directory;
@@ -111,7 +110,8 @@ impl MigrationWorker {
 
     async fn run_phase(&self, run: &Run<'_>) -> Result<()> {
         let (job, mut names) = (run.job, run.job.buckets.clone());
-        self.import_identities(job).await.context("cannot import identities")?;
+        Box::pin(self.import_identities(job)).await.context("cannot import identities")?;
+        Box::pin(self.compare_identities(job)).await.context("cannot compare identities")?;
         if matches!(job.phase, Phase::Switching | Phase::Verifying) {
             names.extend(self.discover(job).await?);
         }
@@ -135,27 +135,6 @@ impl MigrationWorker {
         }
         self.change(job, |job, directory| {
             job.enter(next_phase(job, directory)?);
-            Ok(())
-        })
-        .await
-    }
-
-    async fn import_identities(&self, job: &Job) -> Result<()> {
-        let is_due = matches!(job.phase, Phase::Copying | Phase::Switching)
-            && job.identities.imported_in != job.phase;
-        if !is_due || !job.identities.are_wanted {
-            return Ok(());
-        }
-        let remote = self.context.sources.current().await?;
-        let (counts, findings) = summarize(identities::import(&self.context.auth, &remote).await?);
-        let findings = Findings::of(findings, LIST_BYTES_MAX);
-        self.change(job, |job, _| {
-            job.identities.imported_in = job.phase;
-            job.identities.counts.clone_from(&counts);
-            job.identities.findings.clone_from(&findings);
-            if job.phase == Phase::Switching {
-                job.adopted_sources.insert(job.endpoint.url.clone());
-            }
             Ok(())
         })
         .await

@@ -118,6 +118,11 @@ pub(super) fn quota(bytes: &[u8]) -> Parsed<Option<u64>> {
     }
 }
 
+pub(super) fn deployment_id(bytes: &[u8]) -> Option<String> {
+    let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+    json["deploymentID"].as_str().filter(|id| (1..=64).contains(&id.len())).map(str::to_owned)
+}
+
 pub(super) fn invalid(reason: impl Display) -> SourceError {
     SourceError::Invalid(reason.to_string())
 }

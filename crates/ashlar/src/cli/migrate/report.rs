@@ -43,6 +43,7 @@ pub(super) fn status(migration: &Migration) -> String {
     text + "\n"
         + &table(&heads, rows)
         + &identities(&migration.identities)
+        + &identity_changes(&migration.identity_changes)
         + &findings(&migration.findings, migration.findings_omitted)
         + next_step(migration)
 }
@@ -65,6 +66,17 @@ pub(super) fn remaining(migration: &Migration) -> u64 {
 fn identities(counts: &BTreeMap<String, u64>) -> String {
     let counts: Vec<_> = counts.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
     if counts.is_empty() { String::new() } else { format!("\nIdentities: {}\n", counts.join(", ")) }
+}
+
+fn identity_changes(changes: &[Finding]) -> String {
+    if changes.is_empty() {
+        return String::new();
+    }
+    let line = |one: &Finding| printable(&format!("  {}: {}", one.subject, one.reason)) + "\n";
+    let lines: String = changes.iter().map(line).collect();
+    format!(
+        "\nIdentities that changed at the source:\n{lines}These changes also apply here, unless a finding says otherwise. Undo those that were only meant to stop writes, for example with `mc admin user enable`.\n"
+    )
 }
 
 fn findings(all: &[Finding], omitted: u64) -> String {
@@ -94,7 +106,9 @@ fn next_step(migration: &Migration) -> &'static str {
         Phase::Switched if migration.findings.iter().any(|finding| finding.blocking) => {
             "\nNext: with clients on this cluster, resolve or accept the blocking findings, and run `ashlar migrate finish`.\n"
         }
-        Phase::Copying => "\nNext: stop writes to the source, and run `ashlar migrate switch`.\n",
+        Phase::Copying => {
+            "\nNext: stop writes to the source, and run `ashlar migrate switch`.\nStop the applications or block their connections; a user that you disable there is also disabled here.\n"
+        }
         Phase::Switched => {
             "\nNext: point clients at this cluster, and run `ashlar migrate finish`.\nIf the source is permanently gone, run `ashlar migrate cancel --accept` instead.\n"
         }
