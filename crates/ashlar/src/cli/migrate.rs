@@ -178,6 +178,7 @@ struct Watcher<'a> {
 
 impl Watcher<'_> {
     /// Shows progress until `is_over`, and then prints the status.
+    #[expect(clippy::print_stderr, reason = "standard output may be JSON")]
     async fn show_when(&self, is_over: impl Fn(&Migration) -> bool) -> Result<Phase> {
         let (mut progress, mut cause) = (Progress::new(self.json), None);
         let mut now = self.api.call(&ops::GET_MIGRATION, &Empty {}).await?;
@@ -189,7 +190,12 @@ impl Watcher<'_> {
             }
             progress.update(report::remaining(&now), report::summary(&now));
             if let Some(new) = now.paused.as_ref().filter(|_| now.paused != cause) {
-                progress.note(&format!("Paused: {}", printable(new)));
+                let line = format!("Paused: {}", printable(new));
+                if self.json {
+                    eprintln!("{line}");
+                } else {
+                    progress.note(&line);
+                }
             }
             cause = now.paused;
             self.host.clock.sleep(POLL_INTERVAL).await;

@@ -40,7 +40,7 @@ impl BucketTask<'_> {
         client.await_versions(DELIVERY_VERSIONS).await?;
         self.set_mode(Phase::Copy).await?;
         let (bucket, claim) = self.destination().await?;
-        if !self.run.engine.clear(&bucket, &self.run.limiter).await? {
+        if !Box::pin(self.run.engine.clear(&bucket, &self.run.limiter)).await? {
             // An interrupted switch has opened the bucket. The final comparison reports its settings.
             self.state.settings.remove(OBJECT_LOCK);
             self.state.is_source_versioned = false;
@@ -60,7 +60,7 @@ impl BucketTask<'_> {
             if bucket.is_open() {
                 self.set_mode(Phase::Ended).await?;
             }
-            match self.run.context.client.delete_found_bucket(bucket).await {
+            match Box::pin(self.run.context.client.delete_found_bucket(bucket)).await {
                 Ok(()) | Err(Failure::Refused(Refusal::BucketNotEmpty)) => {}
                 Err(failure) => return Err(failure.into()),
             }
