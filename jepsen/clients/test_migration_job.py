@@ -9,7 +9,7 @@ from botocore import UNSIGNED
 from deployment import main
 from launcher import ASHLAR, ENV, KEYS, TIMEOUT_SECONDS, run, site, wait
 from single_node import client
-from sources import Minio
+from sources import TARGET, Minio
 from suite import allow_everyone, check, content, equal, refused
 from test_manual import BLOCK, DOCS
 
@@ -43,6 +43,12 @@ class Pair:
         assert done.returncode == 1 and message in done.stderr, done
         return done.stdout
 
+    def mc(self, *words):
+        """Runs mc with the aliases `old` and `new`."""
+        stores = [("old", self.key, self.minio.address), ("new", ROOT, self.node.public)]
+        aliases = {f"MC_HOST_{name}": f"http://{':'.join(key)}@{address}" for name, key, address in stores}
+        return run(TARGET / "tools/bin/mc", "--config-dir", self.minio.dir / "mc", *words, env=self.minio.environment | aliases)
+
     def until_paused_by(self, cause):
         wait(cause, lambda: cause in (self.migrate("status")["paused"] or ""))
 
@@ -51,6 +57,10 @@ class Pair:
 
     def keys(self, bucket="photos"):
         return [one["Key"] for one in self.new.list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+
+def reasons(findings):
+    return {one["subject"]: one["reason"] for one in findings}
 
 
 @contextlib.contextmanager
@@ -270,6 +280,106 @@ def a_restored_cluster_resumes_only_after_confirmation(at):
     equal(at.keys(), [])
     at.node.ask("cluster", "confirm-restore")
     wait("the copy", at.keys)
+
+
+@check
+def mc_anonymous_edits_a_migrated_policy_as_it_does_in_minio(at):
+    paths = {"photos": "public", "parts/a/": "download", "parts/b/": "upload", "parts/c/": "public"}
+    at.old.create_bucket(Bucket="parts")
+    at.old.put_object(Bucket="parts", Key="a/k")
+    at.minio.mc("admin", "user", "add", "old", *APP.values())
+    for path, permission in paths.items():
+        at.mc("anonymous", "set", permission, f"old/{path}")
+    at.start()
+    at.migrate("switch")
+    at.migrate("finish")
+
+    def permission_of(path):
+        return json.loads(at.mc("anonymous", "get", "--json", path))["permission"]
+
+    equal({path: permission_of(f"new/{path}") for path in paths}, paths)
+    anonymous = client(APP, address=at.node.public, signature_version=UNSIGNED)
+    for path in "photos", "parts/c/":
+        for alias in "old", "new":
+            at.mc("anonymous", "set", "none", f"{alias}/{path}")
+        equal(permission_of(f"new/{path}"), permission_of(f"old/{path}"))
+        place = {"Bucket": path.split("/")[0], "Key": "c/k"}
+        at.new.put_object(**place)
+        for call in anonymous.get_object, anonymous.put_object, anonymous.delete_object:
+            refused(403, "AccessDenied", call, **place)
+        for call in anonymous.get_object, anonymous.delete_object:
+            refused(403, "AccessDenied", call, **place, VersionId="null")
+        for call in anonymous.list_objects_v2, anonymous.list_object_versions:
+            refused(403, "AccessDenied", call, Bucket=place["Bucket"], Prefix="c/")
+    anonymous.get_object(Bucket="parts", Key="a/k", VersionId="null")
+    anonymous.put_object(Bucket="parts", Key="b/k", Tagging="a=1")
+    refused(403, "AccessDenied", client(APP, address=at.node.public).get_object, Bucket="parts", Key="a/k")
+
+
+@check
+def a_restart_under_another_url_removes_users_and_another_source_names_them(at):
+    at.minio.mc("admin", "user", "add", "old", *APP.values())
+    at.start("--wait")
+    at.migrate("cancel")
+    at.minio.mc("admin", "user", "rm", "old", APP["access_key"])
+    with Minio() as other:
+        Pair(other, at.node).start("--wait")
+        assert "not refreshed" in reasons(at.migrate("cancel")["findings"])['user "photo-app"']
+    status = at.migrate("start", f"http://localhost:{at.minio.port}", "--wait")
+    equal(reasons(status["identity_changes"])['user "photo-app"'], "removed")
+    refused(403, "InvalidAccessKeyId", client(APP, address=at.node.public).list_buckets)
+
+
+@check
+def the_switch_lists_changed_identities_and_the_finish_names_later_changes(at):
+    for name in "stopped", "leaver":
+        at.minio.mc("admin", "user", "add", "old", name, APP["secret_key"])
+    equal(at.start("--wait")["identity_changes"], [])
+    at.minio.mc("admin", "user", "disable", "old", "stopped")
+    report = at.command("switch").stdout
+    assert 'user "stopped": disabled' in report and "leaver" not in report, report
+    at.minio.mc("admin", "user", "rm", "old", "leaver")
+    at.minio.mc("anonymous", "set", "download", "old/photos")
+    findings = at.migrate("finish")["findings"]
+    assert "removed at the source" in reasons(findings)['user "leaver"']
+    equal([one["subject"] for one in findings if one["bucket"]], ["policy"])
+
+
+@check
+def a_recreated_bucket_loses_its_lock_and_versioning(at):
+    at.minio.mc("mb", "--with-lock", "old/locked")
+    at.minio.mc("version", "enable", "old/photos")
+    versions = {name: at.old.put_object(Bucket=name, Key="old")["VersionId"] for name in ("locked", "photos")}
+    at.minio.mc("retention", "set", "--default", "compliance", "1y", "old/locked")
+    at.start("--wait")
+    for name, version in versions.items():
+        at.old.delete_object(Bucket=name, Key="old", VersionId=version)
+        at.old.delete_bucket(Bucket=name)
+        at.old.create_bucket(Bucket=name)
+        at.old.put_object(Bucket=name, Key="new")
+    at.migrate("switch")
+    equal({one["bucket"] for one in at.migrate("finish")["findings"] if "recreated" in one["reason"]}, set(versions))
+    for name in versions:
+        equal((at.keys(name), at.new.get_bucket_versioning(Bucket=name).get("Status")), (["new"], None))
+        refused(404, "ObjectLockConfigurationNotFoundError", at.new.get_object_lock_configuration, Bucket=name)
+
+
+@check
+def an_open_upload_is_reported_once_and_a_lost_source_leads_to_cancel(at):
+    at.old.create_bucket(Bucket="other")
+    for bucket in "other", "photos", "photos":
+        at.old.create_multipart_upload(Bucket=bucket, Key=f"in {bucket}")
+    for report in at.migrate("plan", at.minio.url), at.start("--wait"):
+        found = [(one["bucket"], one["subject"]) for one in report["findings"] if one["bucket"]]
+        equal(found, [("other", "in other"), ("photos", "in photos")])
+    at.node.ask("job", "pause", "migration")
+    at.migrate("switch")
+    at.new.put_object(Bucket="photos", Key="written here")
+    at.minio.stop()
+    at.node.ask("job", "resume", "migration")
+    at.until_paused_by("`ashlar migrate cancel --accept`")
+    at.migrate("cancel", "--accept")
+    equal(at.keys(), ["written here"])
 
 
 if __name__ == "__main__":

@@ -3,6 +3,8 @@
 //! A client writes to the source during the copy, and to the cluster after the switch. One model covers both. As soon as the
 //! migration is reported as finished, the source is switched off (O1).
 
+mod upset;
+
 use super::admin::{Admin, retry, retry_for};
 use super::contents::Contents;
 use super::writes::Writes;
@@ -21,6 +23,7 @@ use ashlar_api::migration::{
 };
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use upset::Upset;
 
 const BUCKET: &str = "migrated";
 const SOURCE_ADDRESS_OFFSET: u8 = 150;
@@ -31,6 +34,7 @@ pub(crate) struct Migration {
     admin: Admin,
     source: Admin,
     is_versioned: bool,
+    upset: Option<Upset>,
     client: JoinHandle<Result<Writes>>,
 }
 
@@ -57,6 +61,10 @@ impl Migration {
         let is_versioned = options.has(Feature::Versioning);
         let writes = Writes::new(setup::create(&source, BUCKET, is_versioned).await?, dice.u64());
         writes.fill().await;
+        let (upset, upsetter) = (Upset::draw(options.seed), Admin::new(&source, options.seed));
+        if let Some(upset) = upset {
+            upset.prepare(&upsetter).await?;
+        }
 
         let (mut request, key) = (MigrationRequest::default(), root_key());
         (request.url, request.no_identities) = (setup::endpoint(&source), true);
@@ -65,8 +73,9 @@ impl Migration {
         request.objects_per_second = dice.percent(50).then_some(2);
         let admin = Admin::new(world, dice.u64());
         retry(|| admin.call(START_MIGRATION, request.clone())).await?;
-        let client = tokio::spawn(run_client(Admin::new(world, dice.u64()), writes));
-        Ok(Self { admin, source: Admin::new(&source, dice.u64()), is_versioned, client })
+        let client =
+            tokio::spawn(run_client(Admin::new(world, dice.u64()), writes, upsetter, upset));
+        Ok(Self { admin, source: Admin::new(&source, dice.u64()), is_versioned, upset, client })
     }
 
     pub(crate) async fn check(self, recorder: &Recorder) {
@@ -77,15 +86,23 @@ impl Migration {
     }
 
     async fn finish(self) -> Result<()> {
-        let Self { admin, source, is_versioned, client } = self;
+        let Self { admin, source, is_versioned, upset, client } = self;
         // The source refuses signatures from a wrong clock.
         (0..admin.world.count()).for_each(|index| admin.world.hardware(index).skew.set_ms(0));
         let writes = client.await??;
         let versions = Contents::of_bucket(&source, &root_key(), BUCKET).await?;
+        let lost_key = upset.and_then(Upset::lost_key);
         for phase in [Phase::Switched, Phase::Finished] {
-            retry_for(PHASE_TIMEOUT, || advance(&admin, phase)).await?;
+            retry_for(PHASE_TIMEOUT, || advance(&admin, phase, lost_key.is_some())).await?;
         }
         source.world.kill(0).await;
+        let findings = retry(|| admin.call(GET_MIGRATION, Empty {})).await?.findings;
+        let is_exact =
+            findings.iter().filter(|it| it.blocking).map(|it| it.subject.as_str()).eq(lost_key);
+        ensure!(is_exact, "the report should block on {lost_key:?} only: {findings:?}");
+        if let Some(upset) = upset {
+            upset.check(&admin).await?;
+        }
         writes.check().await?;
         if is_versioned {
             versions.check_kept_in(&Contents::of_bucket(&admin, &root_key(), BUCKET).await?)?;
@@ -95,16 +112,26 @@ impl Migration {
 }
 
 /// Runs until the faults are over, and returns the model of the migrated bucket.
-async fn run_client(admin: Admin, at_source: Writes) -> Result<Writes> {
+async fn run_client(
+    admin: Admin,
+    at_source: Writes,
+    source: Admin,
+    upset: Option<Upset>,
+) -> Result<Writes> {
     let writer = at_source.start();
     tokio::time::sleep(admin.dice.millis(1_000, 10_000)).await;
+    if let Some(upset) = upset {
+        upset.apply(&source).await?;
+        // Either a copy pass or the switch notices the change.
+        tokio::time::sleep(admin.dice.millis(0, 3_000)).await;
+    }
     writer.stop().await;
     let writes = at_source.moved_to(Side::new(&admin.world, BUCKET));
     let mut writer = None;
     while !admin.world.is_safety_over() {
         if writer.is_some() {
             writes.probe().await?;
-        } else if advance(&admin, Phase::Switched).await.is_ok() {
+        } else if advance(&admin, Phase::Switched, false).await.is_ok() {
             writer = Some(writes.start());
         }
         tokio::time::sleep(admin.dice.millis(20, 400)).await;
@@ -116,12 +143,14 @@ async fn run_client(admin: Admin, at_source: Writes) -> Result<Writes> {
 }
 
 /// Succeeds if the migration is in `phase`, and otherwise requests its next phase.
-async fn advance(admin: &Admin, phase: Phase) -> Result<()> {
+async fn advance(admin: &Admin, phase: Phase, accept: bool) -> Result<()> {
     let mut status = admin.call(GET_MIGRATION, Empty {}).await?;
     if status.phase == Phase::Copying {
         status = admin.call(SWITCH_MIGRATION, Empty {}).await?;
     } else if (status.phase, phase) == (Phase::Switched, Phase::Finished) {
-        admin.call(FINISH_MIGRATION, EndMigration::default()).await?;
+        let mut request = EndMigration::default();
+        request.accept = accept;
+        admin.call(FINISH_MIGRATION, request).await?;
     }
     ensure!(status.phase == phase, "it is not {phase}: {status:?}");
     Ok(())
