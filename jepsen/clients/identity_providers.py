@@ -68,6 +68,7 @@ class Slapd(Provider):
 
     TLS = "TLSCertificateFile cert.pem\nTLSCertificateKeyFile key.pem\nsecurity tls=1"
     options = TLS
+    access = ()
     ENTRIES = (
         entry("", "domain"),
         person("ashlar", "ashlar", SECRET),
@@ -82,11 +83,11 @@ class Slapd(Provider):
     def command(self, environment):
         lines = [f"include {SLAPD}/etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "inetorgperson", "nis")]
         lines += [f"modulepath {SLAPD}/usr/lib/ldap", "moduleload back_mdb", "allow bind_anon_dn", self.options]
-        lines += ["database mdb", f"suffix {BASE}", "directory .", f"access to * by dn=cn=ashlar,{BASE} read by * auth"]
+        lines += ["database mdb", f"suffix {BASE}", "directory .", *self.access, f"access to * by dn=cn=ashlar,{BASE} read by * auth"]
         (self.dir / "slapd.conf").write_text("\n".join(lines) + "\n")
         program = SLAPD / "usr/sbin/slapd"
         if not (self.dir / "data.mdb").exists():
-            run(program, "-Tadd", "-f", "slapd.conf", input="".join(self.ENTRIES), cwd=self.dir, env=environment)
+            run(program, "-Tadd", "-q", "-f", "slapd.conf", input="".join(self.ENTRIES), cwd=self.dir, env=environment)
         urls = f"ldap://127.0.0.1:{self.other_port} {'ldaps' if self.options else 'ldap'}://127.0.0.1:{self.port}"
         return [program, "-f", "slapd.conf", "-d", "stats", "-h", urls]
 

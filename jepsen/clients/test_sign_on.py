@@ -21,7 +21,7 @@ import browser
 import console
 from botocore.client import Config
 from deployment import main
-from identity_providers import BASE, ODD_NAME, PASSWORD, SECRET, OpenId, Slapd
+from identity_providers import BASE, ODD_NAME, PASSWORD, SECRET, OpenId, Slapd, entry
 from launcher import TIMEOUT_SECONDS, peers, site, wait
 from minio import Minio
 from minio.credentials import LdapIdentityProvider, WebIdentityProvider
@@ -158,6 +158,32 @@ def ldap_users_get_the_policies_of_their_entries_and_groups(new):
 
 
 @check
+def every_group_counts_whatever_its_spelling_and_the_size_limit(new):
+    node, directory = new(), Slapd(new().dir)
+    names = [*(f"team{number}" for number in range(1100)), "Ärzte"]
+    directory.ENTRIES += tuple(entry(f"cn={name}", "groupOfNames", member=f"cn=ann,{BASE}") for name in names)
+    policies = {f"cn=storage,{BASE}": ["readwrite"], f"cn=ärzte,{BASE}": ["a"], f"cn=ÄRZTE,{BASE}": ["b"]}
+    launch(node, ldap=directory.settings() | {"policies": policies}).ready()
+    node.s3.create_bucket(Bucket="files")
+
+    def denial(key, group):
+        return allowing(key, Effect="Deny", Condition={"ForAnyValue:StringEquals": {"ldap:groups": f"cn={group},{BASE}"}})
+
+    iam = client(ROOT, "iam", node.public)
+    iam.create_policy(PolicyName="a", PolicyDocument=allowing("a", Effect="Deny"))
+    iam.create_policy(PolicyName="b", PolicyDocument=denial("b", "team1099"))
+    narrow = json.loads(allowing("*"))
+    narrow["Statement"] += json.loads(denial("c", "team700"))["Statement"]
+    for limit, uses_entry_dn in ("", True), ("size.prtotal=disabled", True), ("size.prtotal=unlimited", False):
+        directory.options = f"{Slapd.TLS}\nsizelimit 500 {limit}"
+        with directory:
+            ann = using(node, by_password(node, Policy=json.dumps(narrow)))
+        for key in "abc":
+            writes_only(ann, "other", key)
+        equal("entryDN" in directory.log(), uses_entry_dn, limit)
+
+
+@check
 def creating_a_policy_does_not_replace_a_built_in_one(new):
     with Slapd(new().dir) as directory:
         name = "AmazonS3ReadOnlyAccess"
@@ -191,6 +217,7 @@ def ldap_failures_are_explained_in_the_log(new):
     with directory:
         using(node, by_password(node)).list_buckets()
     directory.options += "\nsizelimit 1"
+    directory.access = ("access to attrs=entryDN by * none",)
     with directory:
         fails("size limit exceeded")
     directory.options = ""

@@ -57,7 +57,7 @@ impl SignOn {
         seconds: u32,
         record: &mut RequestRecord,
     ) -> Result<SessionCredentials> {
-        let terms = Terms { seconds: Some(seconds), ..Terms::default() };
+        let terms = Terms { seconds: Some(seconds), is_for_cookie: true, ..Terms::default() };
         Ok(actor.auth.issue_session(self.session(actor, user, terms, record).await?).await?)
     }
 

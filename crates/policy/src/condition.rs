@@ -124,7 +124,7 @@ impl Condition {
         }
     }
 
-    fn matches(&self, value: &str, scope: &Scope<'_>) -> bool {
+    pub(crate) fn matches(&self, value: &str, scope: &Scope<'_>) -> bool {
         self.operands.iter().take_while(|_| !scope.is_spent()).any(|operand| {
             let test = |value: &str| operand.matches(value, scope);
             if self.key == key_id::CONDITION_KEY {

@@ -3,6 +3,7 @@
 mod budget;
 mod check;
 mod condition;
+mod decisive;
 mod document;
 mod error;
 mod evaluate;
@@ -23,6 +24,7 @@ mod tests;
 
 pub use budget::Budget;
 pub use check::{Finding, FindingKind};
+pub use decisive::decisive_values;
 pub use document::Policy;
 pub use error::ParseError;
 pub use evaluate::{AclGrant, Decision, Policies, StatementRef, evaluate};

@@ -164,5 +164,6 @@ fn terms(params: &Params) -> Result<Terms<'_>> {
         seconds: params.parsed("DurationSeconds")?,
         policy: params.optional("Policy"),
         policy_arns: params.list("PolicyArns", ".arn")?,
+        is_for_cookie: false,
     })
 }

@@ -5,14 +5,18 @@ use super::sessions::{DEFAULT_SECONDS, Terms};
 use super::transaction::{ConditionKeys, Transaction};
 use crate::error::{Code, Result, ensure};
 use ashlar_auth::{Directory, Session, Subject};
+use ashlar_policy::{Kind, Policy, decisive_values};
 use ashlar_s3::access::Caller;
 use ashlar_types::identity::ManagedPolicy;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 // These limits keep the session token small enough for a header.
 const POLICIES_MAX: usize = 30;
 const NAME_BYTES_MAX: usize = 255;
 const KEY_BYTES_MAX: usize = 3072;
+/// The room for condition keys in the console's cookie.
+const COOKIE_KEY_BYTES: usize = 1024;
 
 /// MinIO's built-in policies, which `mc` and migrations replace with policies of the account.
 const REPLACEABLE: [&str; 5] =
@@ -60,7 +64,12 @@ impl<'a> Transaction<'a> {
         let subject = Subject::Role { id, session_name: user.name.clone() };
         terms.seconds = Some(terms.seconds.unwrap_or(DEFAULT_SECONDS).min(seconds_max));
         let mut session = self.session(subject, account, &terms, seconds_max)?;
-        session.context.extend(user.keys_for(&caller)?);
+        let mut applicable = caller.policies.clone();
+        applicable.extend(terms.policy_arns.iter().map(|arn| self.directory.parsed_policy(arn)));
+        let inline = session.policy.as_deref();
+        applicable.extend(inline.map(|text| Arc::new(Policy::parse_or_deny(text, Kind::Session))));
+        let room = if terms.is_for_cookie { COOKIE_KEY_BYTES } else { KEY_BYTES_MAX };
+        session.context.extend(user.keys_for(&applicable, room)?);
         Ok((session, caller))
     }
 
@@ -105,12 +114,19 @@ impl<'a> Transaction<'a> {
 }
 
 impl FederatedUser {
-    fn keys_for(&self, caller: &Caller) -> Result<ConditionKeys> {
+    fn keys_for(&self, policies: &[Arc<Policy>], room: usize) -> Result<ConditionKeys> {
         let mut keys = self.optional_keys.clone();
-        keys.retain(|key, _| caller.policies.iter().any(|policy| policy.uses_key(key)));
+        keys.retain(|key, _| policies.iter().any(|policy| policy.uses_key(key)));
         keys.extend(self.keys.clone());
-        let bytes: usize =
-            keys.keys().chain(keys.values().flatten()).map(|text| text.len() + 1).sum();
+        if size(&keys) > room {
+            let all = keys.clone();
+            for (key, values) in &mut keys {
+                if let Some(decisive) = decisive_values(policies, key, &all) {
+                    *values = decisive;
+                }
+            }
+        }
+        let bytes = size(&keys);
         ensure!(
             bytes <= KEY_BYTES_MAX,
             AccessDenied,
@@ -128,4 +144,8 @@ impl FederatedUser {
         );
         Ok(())
     }
+}
+
+fn size(keys: &ConditionKeys) -> usize {
+    keys.keys().chain(keys.values().flatten()).map(|text| text.len() + 1).sum()
 }

@@ -25,6 +25,8 @@ pub(crate) struct Terms<'a> {
     pub(crate) seconds: Option<u32>,
     pub(crate) policy: Option<&'a str>,
     pub(crate) policy_arns: Vec<String>,
+    /// Whether the token must fit in the console's cookie.
+    pub(crate) is_for_cookie: bool,
 }
 
 #[derive(Debug)]

@@ -15,8 +15,6 @@ use url::Url;
 
 const NAME_BYTES_MAX: usize = 255;
 const PASSWORD_BYTES_MAX: usize = 1024;
-/// Requests no attribute.
-const DN_ONLY: &str = "1.1";
 
 /// An LDAP directory. Each sign-in has its own connection.
 pub struct Ldap {
@@ -160,7 +158,7 @@ impl Ldap {
         let LdapSettings { base_dn, group_base_dn, group_filter, .. } = &self.settings;
         let filter = Filter::new(group_filter, name, dn).map_err(self.failed("group_filter"))?;
         self.bind_for_search(client).await?;
-        let found = client.search(group_base_dn.as_ref().unwrap_or(base_dn), filter, DN_ONLY).await;
+        let found = client.search_all(group_base_dn.as_ref().unwrap_or(base_dn), &filter).await;
         found.map_err(self.failed("search for groups"))
     }
 

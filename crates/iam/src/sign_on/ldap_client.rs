@@ -11,7 +11,13 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The limit on all replies of a connection together.
-const REPLY_BYTES_MAX: usize = 1 << 20;
+const REPLY_BYTES_MAX: usize = 4 << 20;
+/// Message ids must fit in one octet.
+const REQUESTS_MAX: u8 = 127;
+const PAGE_ENTRIES: u16 = 500;
+const PAGED_RESULTS_OID: &str = "1.2.840.113556.1.4.319";
+/// Requests no attribute.
+const DN_ONLY: &str = "1.1";
 const START_TLS_OID: &str = "1.3.6.1.4.1.1466.20037";
 
 // Tag numbers of requests.
@@ -20,7 +26,13 @@ const UNBIND: u64 = 2;
 const SEARCH: u64 = 3;
 const EXTENDED: u64 = 23;
 
+// Tag numbers of filters.
+const AND: u64 = 0;
+const NOT: u64 = 2;
+const EQUALS: u64 = 3;
+
 // Identifier octets in replies.
+const BOOLEAN: u8 = 0x01;
 const INTEGER: u8 = 0x02;
 const STRING: u8 = 0x04;
 const ENUMERATED: u8 = 0x0a;
@@ -31,8 +43,11 @@ const SEARCH_ENTRY: u8 = 0x64;
 const SEARCH_DONE: u8 = 0x65;
 const SEARCH_REFERENCE: u8 = 0x73;
 const EXTENDED_RESPONSE: u8 = 0x78;
+const CONTROLS: u8 = 0xa0;
 
 pub(super) const INVALID_CREDENTIALS: u8 = 49;
+const SIZE_LIMIT_EXCEEDED: u8 = 4;
+const TRUNCATED: LdapError = LdapError::Refused(SIZE_LIMIT_EXCEEDED);
 
 /// The server's own message is left out, because it could quote a password.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +58,8 @@ pub(super) enum LdapError {
     Malformed,
     #[error("the replies exceed {REPLY_BYTES_MAX} bytes")]
     TooLarge,
+    #[error("more than {REQUESTS_MAX} requests are needed; raise the server's size limit")]
+    TooManyRequests,
     #[error("the filter is invalid")]
     Filter,
     #[error(transparent)]
@@ -56,6 +73,14 @@ pub(super) struct Entry {
     pub(super) dn: String,
     /// The values of the requested attribute.
     pub(super) values: Vec<String>,
+}
+
+/// The replies to one search request.
+struct Batch {
+    entries: Vec<Entry>,
+    is_truncated: bool,
+    /// Still encoded.
+    controls: Vec<u8>,
 }
 
 pub(super) struct LdapClient {
@@ -72,7 +97,7 @@ impl LdapClient {
 
     /// Returns the connection, ready for the TLS handshake.
     pub(super) async fn start_tls(mut self) -> Result<Box<dyn Connection>> {
-        self.send(constructed(Application, EXTENDED, [primitive(Context, 0, START_TLS_OID)]))
+        self.send(constructed(Application, EXTENDED, [primitive(Context, 0, START_TLS_OID)]), None)
             .await?;
         Reader(&self.receive().await?).result(EXTENDED_RESPONSE)?;
         Ok(self.stream)
@@ -80,7 +105,7 @@ impl LdapClient {
 
     pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<()> {
         let fields = [small(Types::Integer, 3), string(dn), primitive(Context, 0, password)];
-        self.send(constructed(Application, BIND, fields)).await?;
+        self.send(constructed(Application, BIND, fields), None).await?;
         Reader(&self.receive().await?).result(BIND_RESPONSE)
     }
 
@@ -91,6 +116,67 @@ impl LdapClient {
         filter: Filter,
         attribute: &str,
     ) -> Result<Vec<Entry>> {
+        let batch = self.batch(base, filter, attribute, None).await?;
+        if batch.is_truncated { Err(TRUNCATED) } else { Ok(batch.entries) }
+    }
+
+    /// Finds all matching entries, without attributes, even if they exceed the server's size limit.
+    pub(super) async fn search_all(&mut self, base: &str, filter: &Filter) -> Result<Vec<Entry>> {
+        let first = self.batch(base, filter.clone(), DN_ONLY, None).await?;
+        if !first.is_truncated {
+            return Ok(first.entries);
+        }
+        match self.search_pages(base, filter).await {
+            // By default, OpenLDAP applies its limit to all pages together.
+            Err(LdapError::Refused(_)) => self.search_rest(base, filter, first.entries).await,
+            result => result,
+        }
+    }
+
+    /// Searches with the paged results control (RFC 2696).
+    async fn search_pages(&mut self, base: &str, filter: &Filter) -> Result<Vec<Entry>> {
+        let (mut entries, mut cookie) = (Vec::new(), Vec::new());
+        loop {
+            let control = page_control(cookie)?;
+            let batch = self.batch(base, filter.clone(), DN_ONLY, Some(control)).await?;
+            if batch.is_truncated {
+                return Err(TRUNCATED);
+            }
+            entries.extend(batch.entries);
+            cookie = Reader(&batch.controls).page_cookie()?;
+            if cookie.is_empty() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Completes a truncated result by searching for the entries that it lacks.
+    async fn search_rest(
+        &mut self,
+        base: &str,
+        filter: &Filter,
+        mut entries: Vec<Entry>,
+    ) -> Result<Vec<Entry>> {
+        loop {
+            let batch = self.batch(base, filter.excluding(&entries), DN_ONLY, None).await?;
+            // A server without `entryDN` returns nothing, or the same entries again.
+            if batch.entries.first().is_none_or(|entry| entries.contains(entry)) {
+                return Err(TRUNCATED);
+            }
+            entries.extend(batch.entries);
+            if !batch.is_truncated {
+                return Ok(entries);
+            }
+        }
+    }
+
+    async fn batch(
+        &mut self,
+        base: &str,
+        filter: Filter,
+        attribute: &str,
+        control: Option<StructureTag>,
+    ) -> Result<Batch> {
         let fields = [
             string(base),
             small(Types::Enumerated, 2), // the whole subtree
@@ -101,33 +187,34 @@ impl LdapClient {
             filter.0,
             sequence([string(attribute)]),
         ];
-        self.send(constructed(Application, SEARCH, fields)).await?;
+        self.send(constructed(Application, SEARCH, fields), control).await?;
         let mut entries = Vec::new();
         loop {
             let reply = self.receive().await?;
             match reply.first() {
                 Some(&SEARCH_ENTRY) => entries.push(Reader(&reply).entry()?),
                 Some(&SEARCH_REFERENCE) => {}
-                _ => return Reader(&reply).result(SEARCH_DONE).map(|()| entries),
+                _ => return Reader(&reply).batch(entries),
             }
         }
     }
 
     /// Ends the session, so that the server does not log a lost connection.
     pub(super) async fn unbind(mut self) {
-        drop(self.send(primitive(Application, UNBIND, "")).await);
+        drop(self.send(primitive(Application, UNBIND, ""), None).await);
         drop(self.stream.shutdown().await);
     }
 
-    async fn send(&mut self, operation: StructureTag) -> io::Result<()> {
+    async fn send(&mut self, operation: StructureTag, control: Option<StructureTag>) -> Result<()> {
+        if self.message_id == REQUESTS_MAX {
+            return Err(LdapError::TooManyRequests);
+        }
         self.message_id += 1;
-        let mut bytes = BytesMut::new();
-        write::encode_into(
-            &mut bytes,
-            sequence([small(Types::Integer, self.message_id), operation]),
-        )?;
+        let mut fields = vec![small(Types::Integer, self.message_id), operation];
+        fields.extend(control.map(|control| constructed(Context, 0, [control])));
+        let bytes = encode(sequence(fields))?;
         self.stream.write_all(&bytes).await?;
-        self.stream.flush().await
+        Ok(self.stream.flush().await?)
     }
 
     /// The next reply to the last request, without its envelope.
@@ -153,7 +240,7 @@ impl LdapClient {
     }
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Filter(StructureTag);
 
 impl Filter {
@@ -165,6 +252,16 @@ impl Filter {
         let filter = ldap3::parse_filter(pieces.join(&name)).map_err(|()| LdapError::Filter)?;
         Ok(Self(filter.into_structure()))
     }
+
+    /// Excludes entries by their `entryDN` attribute (RFC 5020).
+    fn excluding(&self, entries: &[Entry]) -> Self {
+        let mut terms = vec![self.0.clone()];
+        for entry in entries {
+            let same = constructed(Context, EQUALS, [string("entryDN"), string(entry.dn.as_str())]);
+            terms.push(constructed(Context, NOT, [same]));
+        }
+        Self(constructed(Context, AND, terms))
+    }
 }
 
 /// The unread part of a series of BER elements.
@@ -175,6 +272,31 @@ impl Reader<'_> {
         match self.element(tag)?.small(ENUMERATED)? {
             0 => Ok(()),
             code => Err(LdapError::Refused(code)),
+        }
+    }
+
+    fn batch(mut self, entries: Vec<Entry>) -> Result<Batch> {
+        let is_truncated = match self.element(SEARCH_DONE)?.small(ENUMERATED)? {
+            0 => false,
+            SIZE_LIMIT_EXCEEDED => true,
+            code => return Err(LdapError::Refused(code)),
+        };
+        Ok(Batch { entries, is_truncated, controls: self.0.to_vec() })
+    }
+
+    /// The cookie is empty after the last page.
+    fn page_cookie(mut self) -> Result<Vec<u8>> {
+        let mut controls = self.element(CONTROLS)?;
+        loop {
+            let mut control = controls.element(SEQUENCE)?;
+            if control.text()? == PAGED_RESULTS_OID {
+                if control.0.first() == Some(&BOOLEAN) {
+                    control.element(BOOLEAN)?;
+                }
+                let mut value = control.element(STRING)?.element(SEQUENCE)?;
+                value.element(INTEGER)?;
+                return Ok(value.element(STRING)?.0.to_vec());
+            }
         }
     }
 
@@ -232,6 +354,18 @@ fn length(first: u8, more: &[u8]) -> usize {
     digits.reduce(|sum, digit| (sum << 8) | digit).unwrap_or_else(|| first.into())
 }
 
+fn page_control(cookie: Vec<u8>) -> io::Result<StructureTag> {
+    let size = primitive(Universal, Types::Integer as u64, PAGE_ENTRIES.to_be_bytes());
+    let value = encode(sequence([size, string(cookie)]))?;
+    Ok(sequence([string(PAGED_RESULTS_OID), string(value)]))
+}
+
+fn encode(element: StructureTag) -> io::Result<Vec<u8>> {
+    let mut bytes = BytesMut::new();
+    write::encode_into(&mut bytes, element)?;
+    Ok(bytes.into())
+}
+
 fn primitive(class: TagClass, id: u64, content: impl Into<Vec<u8>>) -> StructureTag {
     StructureTag { class, id, payload: PL::P(content.into()) }
 }
@@ -244,7 +378,7 @@ fn sequence(fields: impl Into<Vec<StructureTag>>) -> StructureTag {
     constructed(Universal, Types::Sequence as u64, fields)
 }
 
-fn string(text: &str) -> StructureTag {
+fn string(text: impl Into<Vec<u8>>) -> StructureTag {
     primitive(Universal, Types::OctetString as u64, text)
 }
 
@@ -256,7 +390,7 @@ fn small(kind: Types, value: u8) -> StructureTag {
 fn result_name(code: u8) -> &'static str {
     match code {
         2 => "protocol error or unsupported operation",
-        4 => "size limit exceeded",
+        SIZE_LIMIT_EXCEEDED => "size limit exceeded",
         10 => "referral to another server",
         32 => "no such object",
         34 => "invalid DN",
