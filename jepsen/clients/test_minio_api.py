@@ -124,6 +124,15 @@ def a_service_account_has_the_rights_that_all_its_policies_allow(root):
 
 
 @check
+def a_placeholder_role_keeps_the_callers_identity(root):
+    assume = partial(root.user("ann", reading("a")).aws("sts").assume_role, RoleSessionName="test")
+    for arn in "arn:minio:iam:::role/unused", "arn:rustfs:iam:eu::role/x", "arn:xxx:xxx:xxx:xxxx":
+        equal(assume(RoleArn=arn)["AssumedRoleUser"]["Arn"], "arn:aws:iam::000000000000:user/ann")
+    for arn in "arn:aws:iam::000000000000:role/typo", "the-plain-name-of-a-role":
+        refused(403, "AccessDenied", assume, RoleArn=arn)
+
+
+@check
 def restricted_credentials_cannot_obtain_more_rights(root):
     ann, full = root.user("ann", reading("a")), root.service_account("full")
     limited = root.service_account("limited", policy=document(["admin:*", "s3:*", "sts:*"]))

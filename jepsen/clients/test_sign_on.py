@@ -288,11 +288,14 @@ def a_token_without_a_role_gets_policies_of_the_providers_account(new):
         for change, code in [
             ({"aud": "public"}, "InvalidIdentityToken"),
             ({"iss": f"{provider.issuer}/other"}, "InvalidIdentityToken"),
+            ({"aud": ["ashlar", "public"], "azp": "public"}, "InvalidIdentityToken"),
+            ({"iat": int(time.time()) + 3600}, "InvalidIdentityToken"),
             ({"exp": 1}, "ExpiredTokenException"),
             ({"team": "x" * 5000}, "AccessDenied"),
             *(({"policy": name}, "AccessDenied") for name in (None, "foreign", "READWRITE", ["a,readwrite"])),
         ]:
             equal(by_token(node, provider.token(**claims | change))["Code"], code, change)
+        using(node, by_token(node, provider.token(**claims, aud="account", azp="ashlar"), RoleArn="arn:minio:iam:::role/unused"))
         forged = token.rsplit(".", 1)[0] + "." + provider.token().rsplit(".", 1)[1]
         equal(by_token(node, forged)["Code"], "InvalidIdentityToken")
         assert "[s3.sign_on.ldap]" in by_password(node)["Message"]
@@ -320,7 +323,7 @@ def the_console_signs_in_with_either_provider_or_a_key(new):
             ({"email": "a@b"}, 'no usable claim "groups"'),
             (valid | {"groups": ["AdministratorAccess"]}, "no policy"),
             (valid | {"nonce": "other"}, "another sign-in attempt"),
-            (valid | {"azp": "public"}, "another sign-in attempt"),
+            (valid | {"azp": "public"}, "(azp)"),
         ]:
             provider.claim(**claims)
             click(page, "Continue with Example", "Authorize")

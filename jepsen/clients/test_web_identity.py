@@ -112,6 +112,8 @@ def signature_algorithm_issuer_audience_and_time_are_checked(cluster):
     equal(assume(token(aud="ashlar"))["SubjectFromWebIdentityToken"], SUBJECT)
     altered = token().rpartition(".")[0] + "." + token(sub="other").rpartition(".")[2]
     claims = [{"iss": f"{ISSUER}/x"}, {"aud": "k8s"}, {"aud": []}, {"exp": None}, {"nbf": time.time() + 300}]
+    claims += [{"azp": "k8s"}, {"azp": {}}, {"iat": time.time() + 300}, {"iat": "soon"}]
+    equal(assume(token(aud="account", azp="ashlar", iat=time.time() + 30))["Audience"], "ashlar")
     for jwt in ["garbage", altered, *map(token, ["none", "HS256", "RS512"]), *(token(**one) for one in claims)]:
         refused(400, "InvalidIdentityToken", assume, jwt)
     refused(400, "ExpiredTokenException", assume, token(exp=time.time() - 120))

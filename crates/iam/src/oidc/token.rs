@@ -97,6 +97,14 @@ impl<'a> Token<'a> {
             InvalidIdentityToken,
             "the token is not valid yet; check the clocks"
         );
+        let issued = self.claims.others.get("iat").map(strings).unwrap_or_default();
+        ensure!(
+            issued
+                .iter()
+                .all(|time| time.parse::<f64>().is_ok_and(|time| time <= now + SKEW_SECONDS)),
+            InvalidIdentityToken,
+            "the token's iat claim is not a time in the past; check the clocks"
+        );
         Ok(Some(WebIdentity(self.claims.clone())))
     }
 
@@ -137,14 +145,22 @@ impl WebIdentity {
         &self.0.sub
     }
 
-    /// The first of the token's audiences that is among `client_ids`.
+    /// The `aud` claim.
+    pub(crate) fn audiences(&self) -> Vec<String> {
+        strings(&self.0.aud)
+    }
+
+    /// The client among `client_ids` that the token was issued to: its `azp` claim if it has one, or else an audience.
     pub(crate) fn audience<'a>(&self, client_ids: &'a [String]) -> Result<&'a str> {
-        let audiences = strings(&self.0.aud);
+        let (claim, audiences) = match self.claim("azp").filter(|party| !party.is_null()) {
+            Some(party) => ("authorised party (azp)", strings(party)),
+            None => ("audience", self.audiences()),
+        };
         let found =
             audiences.iter().find_map(|audience| client_ids.iter().find(|id| *id == audience));
         found.map(String::as_str).ok_or_else(|| {
             Code::InvalidIdentityToken.because(format_args!(
-                "the token's audience {audiences:?} is not among the provider's client IDs"
+                "the token's {claim} {audiences:?} is not among the provider's client IDs"
             ))
         })
     }

@@ -11,8 +11,6 @@ use ashlar_auth::Session;
 use ashlar_s3::access::{Caller, RequestRecord};
 use std::sync::Arc;
 
-/// What MinIO's users pass to AWS tools that insist on a role.
-const NO_ROLE: &str = "arn:xxx:xxx:xxx:xxxx";
 const UNSUPPORTED: &[&str] = &[
     "Tags",
     "TransitiveTagKeys",
@@ -147,8 +145,11 @@ fn with_principal(xml: Xml, principal: &Caller) -> Xml {
     xml.element("AssumedRoleUser", user)
 }
 
+/// MinIO's users pass a placeholder to tools that insist on a role. An AWS ARN or a plain name may be a mistyped role,
+/// and must not yield the caller's own permissions.
 fn has_no_role(params: &Params) -> bool {
-    matches!(params.optional("RoleArn"), None | Some("" | NO_ROLE))
+    let arn = params.optional("RoleArn").unwrap_or_default().to_ascii_lowercase();
+    arn.is_empty() || (arn.starts_with("arn:") && !arn.starts_with("arn:aws"))
 }
 
 fn role_request(params: &Params) -> Result<RoleRequest<'_>> {

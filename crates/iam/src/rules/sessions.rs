@@ -102,6 +102,7 @@ impl<'a> Transaction<'a> {
             ("aws:federatedprovider".to_owned(), vec![provider_arn.clone()]),
         ]);
         let mut keys = identity.claims(&prefix);
+        keys.insert(format!("{prefix}:oaud"), identity.audiences());
         keys.extend(context.clone().into_iter().chain(request.keys(role)));
         keys.extend(self.caller.keys.clone());
         keys.insert("aws:resourceaccount".to_owned(), vec![role.account.clone()]);

@@ -148,7 +148,7 @@ impl OpenId {
         let tokens = self.admission.run(source, Box::pin(exchange)).await?;
         let identity = self.verify(&tokens.id_token).await?;
         let is_ours = identity.text("nonce") == Some(&attempt.nonce)
-            && identity.text("azp").is_none_or(|party| party == self.settings.client_id);
+            && identity.audiences().contains(&self.settings.client_id);
         ensure!(is_ours, AccessDenied, "{OTHER_ATTEMPT}");
         self.user(&identity)
     }
