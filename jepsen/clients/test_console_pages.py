@@ -242,6 +242,9 @@ def an_archive_has_safe_and_distinct_names(_, page):
     archive = download(page, "Download f/")
     equal(archive.suggested_filename, "f.zip")
     equal(unzipped(archive.path().read_bytes()), {name: key.encode() for key, name in names.items()} | plain)
+    # From standard input, jar reads with ZipInputStream, which verifies sizes and checksums.
+    with archive.path().open("rb") as stream:
+        equal(len(launcher.run("jar", "t", stdin=stream).splitlines()), len(names | plain))
     for query, status in [("bucket=names&prefix=f", 400), ("", 400), ("bucket=missing", 404)]:
         equal(get(page, f"archive?{query}").status, status, query)
 

@@ -99,9 +99,10 @@ impl Archive {
         let Some(directory) = &mut self.directory else { return Ok(None) };
         if let Some(Reading { file, content, bytes_left, crc }) = &mut self.reading {
             if let Some(piece) = content.try_next().await? {
+                let offset = file.size - *bytes_left;
                 *bytes_left = bytes_left.checked_sub(piece.len() as u64).ok_or(RESIZED)?;
                 crc.update(&piece);
-                return Ok(Some(piece));
+                return Ok(Some(file.pack(offset, &piece).into()));
             }
             if *bytes_left > 0 {
                 return Err(RESIZED.into());
