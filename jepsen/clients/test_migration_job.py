@@ -118,6 +118,8 @@ def settings_and_new_buckets_are_refreshed_at_the_switch(at):
     at.old.create_multipart_upload(Bucket="photos", Key="open")
     mc("quota", "set", "old/photos", "--size", "1KiB")
     plan = at.migrate("plan", at.minio.url)
+    for setting in "s3.strip_leading_slashes", "s3.cors_origins", "s3.ignore_public_read":
+        assert setting in str(plan["findings"]), setting
     equal(plan["buckets"][1]["settings"], ["versioning", "lifecycle", "policy", "quota"])
     equal({one["subject"] for one in plan["findings"] if one["bucket"]}, {"versioning", "lifecycle", "open"})
     equal((at.new.list_buckets()["Buckets"], at.migrate("status")["phase"]), ([], "none"))

@@ -1,7 +1,9 @@
 """The variables and settings for deployments that come from MinIO: test_minio_settings.py BINARY."""
 
+import json
 from http.client import HTTPConnection
 
+import urllib3
 from deployment import certificate, main
 from launcher import ENV, KEYS, client, site
 from suite import check, equal, refused
@@ -80,6 +82,41 @@ def server_cors_and_public_read_grant_nothing(new):
     rule = {"AllowedOrigins": [OTHER], "AllowedMethods": ["PUT"], "AllowedHeaders": ["*"]}
     s3.put_bucket_cors(Bucket="site", CORSConfiguration={"CORSRules": [rule]})
     equal([unsigned(node, "OPTIONS", "/site/k", origin).status for origin in (APP, OTHER)], [403, 200])
+
+
+@check
+def policies_and_storage_see_keys_without_leading_slashes(new):
+    node = new().start("--strip-leading-slashes", **ROOT).ready()
+    s3, bucket = node.s3, {"Bucket": "data"}
+
+    def keys(**options):
+        return [one["Key"] for one in s3.list_objects_v2(**bucket, **options).get("Contents", [])]
+
+    def post(key):
+        form = s3.generate_presigned_post(**bucket, Key=key)
+        return urllib3.request("POST", form["url"], fields=form["fields"] | {"file": ("f", b"x")}, timeout=60)
+
+    s3.create_bucket(**bucket)
+    s3.delete_object(**bucket, Key="/")  # Must not delete the bucket.
+    for key in "/a/b", "//secret":
+        s3.put_object(**bucket, Key=key, Body=b"x")
+    equal(s3.get_object(**bucket, Key="//a/b")["Body"].read(), b"x")
+    s3.copy_object(**bucket, Key="/copy", CopySource="data//a/b")
+    upload = bucket | {"UploadId": s3.create_multipart_upload(**bucket, Key="/parts")["UploadId"]}
+    etag = s3.upload_part_copy(**upload, Key="parts", PartNumber=1, CopySource="data//a/b")["CopyPartResult"]["ETag"]
+    s3.complete_multipart_upload(**upload, Key="/parts", MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    equal(post("/form").headers["Location"], f"http://{node.public}/data/form")
+    equal((keys(), keys(Prefix="/")), (["a/b", "copy", "form", "parts", "secret"], []))
+
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::data/secret"}
+    s3.put_bucket_policy(**bucket, Policy=json.dumps({"Statement": [denial]}))
+    for call in s3.get_object, s3.put_object, s3.delete_object, s3.create_multipart_upload:
+        refused(403, "AccessDenied", call, **bucket, Key="/secret")
+    refused(403, "AccessDenied", s3.copy_object, **bucket, Key="leak", CopySource="data//secret")
+    equal(post("/secret").status, 403)
+    result = s3.delete_objects(**bucket, Delete={"Objects": [{"Key": "/a/b"}, {"Key": "/secret"}]})
+    equal((result["Deleted"], result["Errors"][0]["Code"]), ([{"Key": "a/b"}], "AccessDenied"))
+    equal(keys(), ["copy", "form", "parts", "secret"])
 
 
 @check

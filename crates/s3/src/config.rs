@@ -93,6 +93,8 @@ pub struct AccessRules {
     pub acls_in_new_buckets: bool,
     /// Whether buckets with ACLs disabled ignore `x-amz-acl: public-read` instead of refusing it.
     pub ignore_public_read: bool,
+    /// Whether the keys that clients name lose their leading slashes before authorisation.
+    pub strip_leading_slashes: bool,
     /// The origins that CORS allows where no bucket's rules apply, each with at most one `*`.
     pub cors_origins: Vec<String>,
 }

@@ -306,6 +306,9 @@ impl S3Service {
             }
             let query = query_of(&parts.uri)?;
             let mut request = Request::parse(parts, query, domains)?;
+            if self.0.access_rules.strip_leading_slashes {
+                request.strip_leading_slashes()?;
+            }
             request.id = u64::from_str_radix(request_id, 16).unwrap_or_default();
             (record.bucket, record.key) = (request.bucket.clone(), request.key.clone());
             record.version = request.query.get("versionId").map(str::to_owned);

@@ -139,6 +139,9 @@ pub struct S3Config {
     /// Whether buckets with ACLs disabled ignore `x-amz-acl: public-read` instead of refusing it. Nothing becomes public.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_public_read: bool,
+    /// Whether the key `/a/b` in a request means `a/b`, as in MinIO. Existing keys that start with a slash become unreachable.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strip_leading_slashes: bool,
     /// Origins whose pages may use buckets that have no CORS rules, such as `https://*.example.com` or `*`. Grants no access.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cors_origins: Vec<String>,
@@ -472,6 +475,7 @@ impl Default for S3Config {
             outbound_ca_file: None,
             acls_in_new_buckets: false,
             ignore_public_read: false,
+            strip_leading_slashes: false,
             cors_origins: Vec::new(),
             identity_grace_seconds: 300,
             lifecycle_day_seconds: 86_400,
@@ -541,6 +545,7 @@ impl S3Config {
         rules.trusted_proxies = proxies.filter_map(ashlar_s3::AccessRules::parse_proxy).collect();
         rules.acls_in_new_buckets = self.acls_in_new_buckets;
         rules.ignore_public_read = self.ignore_public_read;
+        rules.strip_leading_slashes = self.strip_leading_slashes;
         rules.cors_origins.clone_from(&self.cors_origins);
         rules
     }

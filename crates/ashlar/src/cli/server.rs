@@ -79,6 +79,9 @@ pub(crate) struct ServerArgs {
     /// In buckets with ACLs disabled, ignore `x-amz-acl: public-read` instead of refusing it. Nothing becomes public.
     #[arg(long, env = "ASHLAR_IGNORE_PUBLIC_READ", value_parser = clap::builder::BoolishValueParser::new())]
     pub(crate) ignore_public_read: bool,
+    /// Treat the key `/a/b` as `a/b`, as MinIO does. Existing keys that start with a slash become unreachable.
+    #[arg(long, env = "ASHLAR_STRIP_LEADING_SLASHES", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) strip_leading_slashes: bool,
     #[command(flatten)]
     pub(crate) external_key: Box<ExternalKeyArgs>,
     #[command(flatten)]
@@ -406,6 +409,7 @@ pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig>
         config.s3.cors_origins = origins.filter(|origin| !origin.is_empty()).collect();
     }
     config.s3.ignore_public_read |= args.ignore_public_read;
+    config.s3.strip_leading_slashes |= args.strip_leading_slashes;
     args.external_key.apply(&mut config);
     config.data.assume_separate_devices |= args.bootstrap.assume_separate_devices;
     if !args.bootstrap.peers.is_empty() {

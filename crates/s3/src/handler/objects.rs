@@ -5,7 +5,7 @@ use super::lifecycle::set_expiration;
 use super::versions::not_read;
 use crate::access::RequestRecord;
 use crate::protocol::error::{Code, S3Error, S3Result};
-use crate::protocol::request::{BodyError, parse_key};
+use crate::protocol::request::{BodyError, Request, parse_key};
 use crate::protocol::response::{Answer, document, empty, set};
 use crate::protocol::time::http_date;
 use crate::protocol::version::{
@@ -310,7 +310,7 @@ impl Handler<'_> {
 
     pub(crate) async fn delete_objects(&self, body: Upload) -> S3Result<Answer> {
         let (text, _share) = body.xml(self.storage).await?;
-        let (mut doomed, quiet) = parse_deletes(&xml::parse(&text)?)?;
+        let (mut doomed, quiet) = parse_deletes(&self.request, &xml::parse(&text)?)?;
         let has_policies = !self.caller.is_root_key() || self.state()?.settings.policy().is_some();
         for one in &mut doomed {
             if let Err(denial) = self.require_deletion(one) {
@@ -414,7 +414,7 @@ fn name_marker(xml: &mut Xml, doomed: &Doomed, deleted: &Deleted) {
     }
 }
 
-fn parse_deletes(root: &xml::Element) -> S3Result<(Vec<Doomed>, bool)> {
+fn parse_deletes(request: &Request, root: &xml::Element) -> S3Result<(Vec<Doomed>, bool)> {
     let malformed = || S3Error::from(Code::MalformedXML);
     if root.name != "Delete" {
         return Err(malformed());
@@ -423,7 +423,7 @@ fn parse_deletes(root: &xml::Element) -> S3Result<(Vec<Doomed>, bool)> {
     let mut quiet = false;
     for child in &root.children {
         match child.name.as_str() {
-            "Object" => doomed.push(parse_delete(child)?),
+            "Object" => doomed.push(parse_delete(request, child)?),
             "Quiet" => {
                 quiet = root
                     .text("Quiet")
@@ -438,7 +438,7 @@ fn parse_deletes(root: &xml::Element) -> S3Result<(Vec<Doomed>, bool)> {
     Ok((doomed, quiet))
 }
 
-fn parse_delete(object: &xml::Element) -> S3Result<Doomed> {
+fn parse_delete(request: &Request, object: &xml::Element) -> S3Result<Doomed> {
     let mut condition = WriteCondition::Always;
     for field in &object.children {
         match field.name.as_str() {
@@ -453,7 +453,7 @@ fn parse_delete(object: &xml::Element) -> S3Result<Doomed> {
             _ => return Err(Code::MalformedXML.into()),
         }
     }
-    let key = object.raw_text("Key").ok_or(Code::MalformedXML)?.to_owned();
+    let key = request.stored_key(object.raw_text("Key").ok_or(Code::MalformedXML)?).to_owned();
     let version = object.text("VersionId").filter(|id| !id.is_empty());
     let named = version.as_deref().map(parse_version).transpose();
     let parsed = parse_key(&key).and_then(|key| named.map(|version| (key, version)));

@@ -79,6 +79,8 @@ impl S3Service {
         set_target(&mut request, &mut fields)?;
         record.key.clone_from(&request.key);
         let (signer, scope, sizes) = self.authenticate_form(&fields, record).await?;
+        // The signed policy covers the key as it was sent, but the response names the stored one.
+        fields.extend(request.key.as_ref().map(|key| ("key".to_owned(), key.as_str().to_owned())));
         let success = Success::of(&request, &fields);
         request.headers = headers_of(&fields, &request.headers)?;
         request.headers.insert(CONTENT_LENGTH, length.min(*sizes.end()).into());
@@ -117,7 +119,7 @@ fn set_target(request: &mut Request, fields: &mut Fields) -> S3Result<()> {
             "the form needs a non-empty field 'key' before the file",
         )
     })?;
-    request.key = Some(parse_key(key)?);
+    request.key = Some(parse_key(request.stored_key(key))?);
     let bucket = request.bucket.as_ref().ok_or(Code::InvalidBucketName)?.as_str();
     if fields.insert("bucket".into(), bucket.into()).is_some_and(|named| named != bucket) {
         let message = "the form field 'bucket' differs from the bucket in the URL";

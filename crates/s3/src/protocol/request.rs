@@ -115,6 +115,10 @@ pub(crate) struct Request {
     pub(crate) extensions: http::Extensions,
 }
 
+/// The extension that [`Request::strip_leading_slashes`] sets.
+#[derive(Clone, Copy)]
+struct StripsLeadingSlashes;
+
 /// Refuses a head that is too large.
 pub(crate) fn check_head(parts: &Parts) -> S3Result<()> {
     let headers: usize =
@@ -178,6 +182,23 @@ impl Request {
             id: 0,
             extensions: parts.extensions,
         })
+    }
+
+    /// Removes leading slashes from the key in the URL, and makes [`Self::stored_key`] do so for other keys.
+    pub(crate) fn strip_leading_slashes(&mut self) -> S3Result<()> {
+        self.extensions.insert(StripsLeadingSlashes);
+        if let Some(key) = self.key.take() {
+            self.key = Some(parse_key(self.stored_key(key.as_str()))?);
+        }
+        Ok(())
+    }
+
+    /// The key to authorise and store for one that the request names. A key of only slashes is kept, because an empty
+    /// one would address the bucket.
+    pub(crate) fn stored_key<'a>(&self, named: &'a str) -> &'a str {
+        let rest = named.trim_start_matches('/');
+        let strips = self.extensions.get::<StripsLeadingSlashes>().is_some();
+        if strips && !rest.is_empty() { rest } else { named }
     }
 
     /// A header's text. Names that stand twice are refused: which one would act?

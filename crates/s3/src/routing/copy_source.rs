@@ -34,7 +34,8 @@ impl Source {
             [(name, id)] if name == "versionId" => (Some(parse_version(id)?), ForeignId::new(id)),
             _ => return Err(bad("accepts only ?versionId; URL-encode the key")),
         };
-        let place = Place { bucket: parse_bucket(bucket)?, key: parse_key(key)? };
+        let place =
+            Place { bucket: parse_bucket(bucket)?, key: parse_key(request.stored_key(key))? };
         Ok(Self { place, version, foreign_id })
     }
 }

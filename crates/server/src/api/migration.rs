@@ -12,7 +12,11 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(&api::PLAN_MIGRATION, |services, call, request| async move {
         audit_source(&call, &request);
-        services.migrations.plan(&request).await
+        let mut plan = services.migrations.plan(&request).await?;
+        if plan.minio {
+            plan.findings.extend(super::minio::differences(&services.config.s3));
+        }
+        Ok(plan)
     });
     routes.add(&api::START_MIGRATION, |services, call, request| async move {
         audit_source(&call, &request);

@@ -2,6 +2,8 @@
 
 use crate::api::services::Services;
 use crate::api::status;
+use crate::config::S3Config;
+use ashlar_api::migration::Finding;
 use ashlar_api::status::Status;
 use ashlar_auth::Freshness;
 use ashlar_client::Failure;
@@ -21,6 +23,39 @@ const ASSESSMENT_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) fn service(services: &Arc<Services>) -> AdminService {
     let cluster = LocalNode { services: Arc::clone(services), assessed: Mutex::default() };
     AdminService::new(services.auth.clone(), Arc::new(cluster), &services.config.s3.region)
+}
+
+/// The behaviours of MinIO that need a setting which this node lacks.
+pub(super) fn differences(config: &S3Config) -> Vec<Finding> {
+    let allows = |origin: &str| config.cors_origins.iter().any(|allowed| allowed == origin);
+    [
+        (
+            config.strip_leading_slashes,
+            "leading slashes",
+            "MinIO stores the key /a/b as a/b",
+            "s3.strip_leading_slashes = true",
+        ),
+        (
+            allows("*") || allows("https://*"),
+            "CORS",
+            "MinIO allows all origins by default",
+            r#"s3.cors_origins = ["*"]"#,
+        ),
+        (
+            config.ignore_public_read,
+            "public-read",
+            "MinIO accepts and ignores this ACL",
+            "s3.ignore_public_read = true",
+        ),
+    ]
+    .into_iter()
+    .filter(|(is_set, ..)| !is_set)
+    .map(|(_, subject, behaviour, setting)| {
+        let reason =
+            format!("{behaviour}; if applications rely on that, set {setting} on every node");
+        Finding::new(None, subject, reason)
+    })
+    .collect()
 }
 
 struct LocalNode {

@@ -120,6 +120,7 @@ impl From<JoinArgs> for ServerArgs {
             tls_key: None,
             cors_origins: Vec::new(),
             ignore_public_read: false,
+            strip_leading_slashes: false,
             bootstrap: Default::default(),
         }
     }
