@@ -63,6 +63,15 @@ def on_both(script):
 
 
 @on_both
+def generated_scrape_jobs(mc):
+    for kind in "", "node", "bucket", "resource", "--api-version v3", "system --api-version v3":
+        words = mc(f"admin prometheus generate s {kind}").split()
+        token, path = (words[words.index(key) + 1] for key in ("bearer_token:", "metrics_path:"))
+        page = urllib3.request("GET", f"http://{mc.address}{path}", headers={"Authorization": f"Bearer {token}"}, timeout=60)
+        equal((page.status, page.headers["Content-Type"].split(";")[0], mc.unsigned(path[1:])), (200, "text/plain", 403), kind)
+
+
+@on_both
 def users_groups_and_policies(mc):
     mc(f"admin user add s ann {SECRET}")
     mc("cat ann/data/file", fails=True)

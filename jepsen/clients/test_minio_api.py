@@ -1,7 +1,9 @@
 """MinIO's health checks and admin API, called with its Python SDK: test_minio_api.py BINARY [NAME]."""
 
+import base64
 import contextlib
 import hashlib
+import hmac
 import json
 from functools import partial
 from unittest import mock
@@ -130,6 +132,30 @@ def a_placeholder_role_keeps_the_callers_identity(root):
         equal(assume(RoleArn=arn)["AssumedRoleUser"]["Arn"], "arn:aws:iam::000000000000:user/ann")
     for arn in "arn:aws:iam::000000000000:role/typo", "the-plain-name-of-a-role":
         refused(403, "AccessDenied", assume, RoleArn=arn)
+
+
+@check
+def metrics_need_the_token_of_a_permitted_key(root):
+    def encode(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+    def scrape(name, secret=SECRET, alg="HS512", **claims):
+        parts = {"alg": alg}, {"iss": "prometheus", "sub": name, "exp": 1 << 33} | claims
+        message = ".".join(encode(json.dumps(part).encode()) for part in parts)
+        token = f"{message}.{encode(hmac.digest(secret.encode(), message.encode(), 'sha512'))}"
+        return urllib3.request("GET", f"{root.url}/minio/v2/metrics/node", headers={"Authorization": f"Bearer {token}"}, timeout=60)
+
+    root.user("scraper", document("admin:Prometheus"))
+    root.user("ann", reading("a"))
+    root.user("barred", document("admin:Prometheus", effect="Deny"))
+    root.aws("iam").put_user_policy(UserName="barred", PolicyName="all", PolicyDocument=json.dumps(document("admin:*")))
+    tenant = json.loads(root.ashlar("account create tenant --json"))
+    assert b"ashlar_s3_requests_total" in scrape("scraper").data
+    for change in {"secret": "wrong"}, {"alg": "none"}, {"alg": "RS512"}, {"exp": 1}, {"nbf": 1 << 33}, {"iss": "other"}:
+        equal(scrape("scraper", **change).status, 403, change)
+    equal(scrape(tenant["access_key"], tenant["secret_key"]).status, 403)
+    root.user_disable("scraper")
+    equal([scrape(name).status for name in ("scraper", "ann", "barred", "nobody")], [403] * 4)
 
 
 @check

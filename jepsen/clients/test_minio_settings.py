@@ -120,6 +120,20 @@ def policies_and_storage_see_keys_without_leading_slashes(new):
 
 
 @check
+def minio_variables_enable_virtual_hosts_and_public_metrics(new):
+    new().start(MINIO_PROMETHEUS_AUTH_TYPE="open").says("must be jwt or public")
+    node = new().start(**ROOT, MINIO_DOMAIN="one.test, Two.test", MINIO_PROMETHEUS_AUTH_TYPE="public").ready()
+    node.s3.create_bucket(Bucket="data")
+    grant = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::data/*"}
+    node.s3.put_bucket_policy(Bucket="data", Policy=json.dumps({"Statement": [grant]}))
+    for host, path in ("data.one.test", "one"), ("data.two.test:9000", "two"), ("minio.one.test", "data/path"):
+        equal(urllib3.request("PUT", f"http://{node.public}/{path}", body=b"x", headers={"Host": host}, timeout=60).status, 200)
+    equal([one["Key"] for one in node.s3.list_objects_v2(Bucket="data")["Contents"]], ["one", "path", "two"])
+    equal(unsigned(node, "GET", "/minio/v2/metrics/cluster").status, 200)
+    assert "MINIO_DOMAIN is ignored" not in node.log()
+
+
+@check
 def our_variables_take_precedence_and_a_renewed_certificate_needs_no_signal(new):
     node = new()
     address = node.public.split(":")[0]

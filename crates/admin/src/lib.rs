@@ -16,7 +16,9 @@ pub use ashlar_host::Readiness;
 pub use call::Call;
 pub use console::{Console, LocalGateway};
 pub use metric_help::{MetricHelp, metric_help};
-pub use metrics_page::{install_recorder, publish_cluster_gauges, withdraw_cluster_gauges};
+pub use metrics_page::{
+    install_recorder, publish_cluster_gauges, render_metrics, withdraw_cluster_gauges,
+};
 pub use port::CurrentTls;
 pub use registry::Routes;
 pub use routes::{AdminState, NodeFacts, serve, serve_with};

@@ -41,6 +41,11 @@ pub fn withdraw_cluster_gauges(node: NodeId) {
     CLUSTER_GAUGES.lock().take_if(|(publisher, _)| *publisher == node);
 }
 
+/// All metrics of this process, in Prometheus's text format.
+pub fn render_metrics() -> String {
+    install_recorder().render() + &cluster_gauges()
+}
+
 pub(crate) fn cluster_gauges() -> String {
     CLUSTER_GAUGES.lock().as_ref().map(|(_, page)| page.clone()).unwrap_or_default()
 }

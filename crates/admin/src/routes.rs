@@ -1,7 +1,7 @@
 //! The routes of the admin port, and the sampler that fills the history.
 
 use crate::Readiness;
-use crate::metrics_page::{MAIN_SERIES, cluster_gauges, install_recorder, sum};
+use crate::metrics_page::{MAIN_SERIES, install_recorder, render_metrics, sum};
 use crate::port::{self, CurrentTls};
 use ashlar_catalog::MapError;
 use ashlar_host::{Host, Listener, TaskKind};
@@ -180,9 +180,8 @@ fn health(readiness: &Readiness, is_well: bool) -> Response {
         .into_response()
 }
 
-async fn metrics_page(State(state): State<AdminState>) -> Response {
-    ([("content-type", "text/plain; version=0.0.4")], state.metrics.render() + &cluster_gauges())
-        .into_response()
+async fn metrics_page() -> Response {
+    ([("content-type", "text/plain; version=0.0.4")], render_metrics()).into_response()
 }
 
 async fn node(State(state): State<AdminState>) -> Json<NodeFacts> {

@@ -1,4 +1,4 @@
-//! MinIO's health and admin APIs, served on the S3 port.
+//! MinIO's health, metrics and admin APIs, served on the S3 port.
 
 mod call;
 mod cluster;
@@ -6,6 +6,7 @@ mod documents;
 mod error;
 mod groups;
 mod info;
+mod metrics;
 mod names;
 mod policies;
 mod routes;
@@ -37,7 +38,7 @@ const NEWER_ADMIN: &str = "/minio/admin/v4/";
 /// A liveness probe must be answered within a second, also without a metadata quorum.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Serves `/minio/health` and `/minio/admin`.
+/// Serves `/minio/health`, `/minio/admin` and the Prometheus paths.
 pub struct AdminService {
     shared: Shared,
     /// The last result of [`Self::bucket_has_precedence`].
@@ -73,6 +74,9 @@ impl AdminService {
                 (false, _) => StatusCode::SERVICE_UNAVAILABLE,
             }));
         }
+        if metrics::is_addressed(parts) {
+            return metrics::scrape(&self.shared, parts, &origin, record).await;
+        }
         let Some(path) = parts.uri.path().strip_prefix(ADMIN) else {
             let message = "ashlar supports only version 3 of MinIO's admin API";
             return Err(Error::new(
@@ -93,7 +97,10 @@ impl AdminService {
 impl PathApi for AdminService {
     fn matches(&self, parts: &Parts) -> bool {
         let path = parts.uri.path();
-        path.starts_with(ADMIN) || path.starts_with(NEWER_ADMIN) || probe_of(parts).is_some()
+        path.starts_with(ADMIN)
+            || path.starts_with(NEWER_ADMIN)
+            || probe_of(parts).is_some()
+            || metrics::is_addressed(parts)
     }
 
     async fn is_shadowed(&self) -> bool {
@@ -124,7 +131,7 @@ impl QueryApi for AdminService {
             call::empty(status).map(|_| body.to_string().into())
         });
         let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.entry(CONTENT_TYPE).or_insert_with(|| HeaderValue::from_static("application/json"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
     }

@@ -118,9 +118,12 @@ pub struct S3Config {
     // Older releases reject unknown keys, so the default is not written.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub signature_v2: bool,
-    /// Whether to serve MinIO's health checks and admin API under `/minio/` on the S3 port.
+    /// Whether to serve MinIO's health checks, metrics paths and admin API under `/minio/` on the S3 port.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub minio_api: bool,
+    /// Whether MinIO's metrics paths need no token. The metrics include the names of buckets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub public_metrics: bool,
     /// While tasks wait longer than this for a processor, the busiest accounts are slowed down in favour of other active
     /// accounts. A higher value gives them more throughput; 0 never slows them down.
     #[serde(skip_serializing_if = "defaults::is_fairness_delay")]
@@ -469,6 +472,7 @@ impl Default for S3Config {
             strict_region: None,
             signature_v2: true,
             minio_api: true,
+            public_metrics: false,
             fairness_delay_micros: 300,
             trusted_proxies: Vec::new(),
             outbound_allow: Vec::new(),

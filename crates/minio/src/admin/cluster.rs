@@ -28,6 +28,16 @@ pub trait Cluster: Send + Sync {
     /// The state of the cluster.
     async fn status(&self) -> Status;
 
+    /// The node's metrics in Prometheus's text format.
+    fn metrics(&self) -> String {
+        String::new()
+    }
+
+    /// Whether the metrics need no token.
+    fn has_public_metrics(&self) -> bool {
+        false
+    }
+
     /// Sets or removes the quota of a bucket.
     async fn set_quota(&self, bucket: BucketName, bytes: Option<u64>) -> Result<(), Failure>;
 }

@@ -101,6 +101,14 @@ impl Cluster for LocalNode {
         Box::pin(status::gather(&self.services)).await.status
     }
 
+    fn metrics(&self) -> String {
+        ashlar_admin::render_metrics()
+    }
+
+    fn has_public_metrics(&self) -> bool {
+        self.services.config.s3.public_metrics
+    }
+
     /// Runs in its own task, so that a client that disconnects does not interrupt the change.
     async fn set_quota(&self, bucket: BucketName, limit: Option<u64>) -> Result<(), Failure> {
         let (operator, (sender, receiver)) =

@@ -1,5 +1,6 @@
 //! What `ashlar server` does in an environment that was written for MinIO.
 
+use anyhow::{Result, bail};
 use ashlar::config::NodeConfig;
 use ashlar::identity::RootKey;
 use ashlar::node::RunningNode;
@@ -9,6 +10,9 @@ use ashlar_types::identity::FIRST_ACCOUNT;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+const DOMAIN: &str = "MINIO_DOMAIN";
+const METRICS_AUTH: &str = "MINIO_PROMETHEUS_AUTH_TYPE";
+
 /// Prefixes of variables, and what replaces them.
 const HINTS: &[(&str, &str)] = &[
     ("MINIO_ACCESS_KEY", "to choose the root key, set MINIO_ROOT_USER"),
@@ -17,15 +21,32 @@ const HINTS: &[(&str, &str)] = &[
     ("MINIO_ADDRESS", "use --address"),
     ("MINIO_CONSOLE_ADDRESS", "use --console-address"),
     ("MINIO_API_CORS_", "use --cors-origins"),
-    ("MINIO_DOMAIN", "use s3.domains"),
     ("MINIO_REGION", "use s3.region"),
     ("MINIO_SITE_REGION", "use s3.region"),
     ("MINIO_VOLUMES", "pass the directories as arguments"),
 ];
 
+/// Applies the variables that configure the S3 port.
+pub(super) fn apply_variables(config: &mut NodeConfig) -> Result<()> {
+    let value = |name: &str| std::env::var(name).unwrap_or_default();
+    for domain in value(DOMAIN).split(',').map(ashlar_s3::normalize_domain) {
+        if !domain.is_empty() {
+            // MinIO reserves this bucket name, so the host is the server's own.
+            config.s3.domains.extend([format!("minio.{domain}"), domain]);
+        }
+    }
+    match value(METRICS_AUTH).trim().to_ascii_lowercase().as_str() {
+        "" => {}
+        "jwt" => config.s3.public_metrics = false,
+        "public" => config.s3.public_metrics = true,
+        _ => bail!("{METRICS_AUTH} must be jwt or public"),
+    }
+    Ok(())
+}
+
 /// Logs only the names, because the values may be secrets.
 pub(super) fn warn_of_ignored_variables() {
-    let used = RootKey::variables();
+    let used = [&RootKey::variables()[..], &[DOMAIN, METRICS_AUTH][..]].concat();
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     // The node reports on these itself.
     let names = names.filter(|name| !name.starts_with("MINIO_NOTIFY_"));
