@@ -7,19 +7,20 @@ mod consumers;
 mod read;
 mod record;
 mod recovery;
+mod refused;
 mod undelivered;
 
 pub(crate) use read::answer;
 pub(crate) use recovery::recovered_feeds;
 
-use crate::row::KnownBucket;
+use crate::row::{KnownBucket, whole};
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::feed::{Event, FeedOp};
 use ashlar_types::{
-    Applied, BucketId, BucketName, BucketRow, BucketState, FEED_VERSIONS, Generation, LOST,
-    RangeId, Refusal, Versioned, bug, decode,
+    Applied, BucketId, BucketName, BucketRow, BucketState, DecodeError, Description, FEED_VERSIONS,
+    Generation, LOST, RangeId, Refusal, Versioned, bug, decode,
 };
 use consumers::ConsumersRow;
 use serde::{Deserialize, Serialize};
@@ -43,12 +44,15 @@ pub(crate) struct FeedRow {
     removed_bytes: u64,
 }
 
-/// `f`: an event.
+/// `f`: an event. Format 2 has a description.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EventRow {
     /// The feed's `appended_bytes` before it. Unlike a count of stored bytes, it needs no correction in a split.
     offset: u64,
     pub(crate) event: Event,
+    /// The object's metadata, while the bucket has a rule with MinIO's format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    description: Option<Description>,
 }
 
 impl Versioned for FeedRow {
@@ -58,7 +62,16 @@ impl Versioned for FeedRow {
 
 impl Versioned for EventRow {
     const NAME: &'static str = "event row";
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
+
+    fn version(&self) -> u8 {
+        if self.description.is_some() { 2 } else { 1 }
+    }
+
+    fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
+        let row = |(offset, event)| Self { offset, event, description: None };
+        (version == 1).then(|| whole(Self::NAME, version, body).map(row))
+    }
 }
 
 impl FeedRow {
@@ -173,7 +186,7 @@ impl Step<'_, '_> {
             consumers.consumers.iter().any(|one| self.is_undelivered(bucket, one, event))
                 && !bug!("undelivered-event-expires")
         };
-        let is_due = |EventRow { offset, event }: &&EventRow| match *op {
+        let is_due = |EventRow { offset, event, .. }: &&EventRow| match *op {
             FeedOp::Shrink { bytes, .. } if feed.appended_bytes.saturating_sub(*offset) > bytes => {
                 true
             }

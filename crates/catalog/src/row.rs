@@ -152,7 +152,7 @@ impl Versioned for ObjectRow {
 }
 
 /// The body of an earlier format, to its last byte.
-fn whole<T: DeserializeOwned>(
+pub(crate) fn whole<T: DeserializeOwned>(
     name: &'static str,
     version: u8,
     body: &[u8],

@@ -21,6 +21,7 @@ use crate::row::{DescriptorRow, MissingRow, Prepared, SplitRow, UsageRow, counte
 use crate::step::{Stop, put_usage};
 use crate::txn::{Txn, row_hash};
 use crate::{CatalogError, KeySpan, Writes};
+use ashlar_types::notification::KeptEvent;
 use ashlar_types::{
     Applied, BucketId, Interval, KeyPoint, RangeDescriptor, RangeId, Refusal, SPLIT_APPLY_VERSION,
     SplitAt, SplitDone, bug, decode,
@@ -32,8 +33,9 @@ use std::collections::BTreeMap;
 /// takes a new version of apply.
 const ROWS_PER_STEP: usize = if cfg!(test) { 3 } else { 512 };
 /// What is keyed by the range, and copied for the right side.
-const COPIED: [u8; 8] = [
+const COPIED: [u8; 9] = [
     family::LINKS,
+    family::KEPT,
     family::FEED,
     family::BUCKET,
     family::EVENT,
@@ -44,8 +46,9 @@ const COPIED: [u8; 8] = [
 ];
 /// What is keyed by the range, and of which the left side keeps only its own. All results stay: a resend finds its own
 /// on the side where its key is now.
-const TRIMMED: [u8; 8] = [
+const TRIMMED: [u8; 9] = [
     family::LINKS,
+    family::KEPT,
     family::FEED,
     family::BUCKET,
     family::EVENT,
@@ -55,8 +58,9 @@ const TRIMMED: [u8; 8] = [
     family::REPAIR,
 ];
 /// What the right side has under its own id before it is a range.
-pub(crate) const BEFORE_BIRTH: [u8; 9] = [
+pub(crate) const BEFORE_BIRTH: [u8; 10] = [
     family::LINKS,
+    family::KEPT,
     family::FEED,
     family::BUCKET,
     family::EVENT,
@@ -146,6 +150,10 @@ pub(crate) fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<b
         }
         family::EVENT => {
             let key = decode::<EventRow>(value)?.event.key;
+            Ok(interval.contains(&KeyPoint::new(bucket_of(row)?, key)))
+        }
+        family::KEPT => {
+            let key = decode::<KeptEvent>(value)?.matched.event.key;
             Ok(interval.contains(&KeyPoint::new(bucket_of(row)?, key)))
         }
         family::QUEUE => {

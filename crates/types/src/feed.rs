@@ -4,7 +4,9 @@ mod cursor;
 
 pub use cursor::{BadCursor, FeedCursor, Segment};
 
-use crate::notification::{ConsumerOp, ConsumerStatus, Undelivered};
+use crate::notification::{
+    ConsumerOp, ConsumerStatus, Deliverable, EventId, KeptPage, Undelivered,
+};
 use crate::{
     AttributeKind, BucketId, BucketName, BucketRow, Etag, ForeignId, Generation, KeyPoint,
     VersionName,
@@ -243,6 +245,35 @@ pub enum FeedQuery {
         /// The most events.
         limit: u32,
     },
+    /// The same with the objects' metadata, and without kept events.
+    Deliverable {
+        /// The bucket.
+        bucket: BucketId,
+        /// The name of the target.
+        target: String,
+        /// Skips events up to here, even if the checkpoint is earlier.
+        after: Generation,
+        /// The most events.
+        limit: u32,
+    },
+    /// The kept events of a consumer.
+    Kept {
+        /// The bucket.
+        bucket: BucketId,
+        /// The name of the target.
+        target: String,
+        /// The least id.
+        from: EventId,
+        /// The most events.
+        limit: u32,
+    },
+    /// Counts the kept events of a consumer.
+    KeptSize {
+        /// The bucket.
+        bucket: BucketId,
+        /// The name of the target.
+        target: String,
+    },
 }
 
 /// A place among the events of one range.
@@ -269,6 +300,17 @@ pub enum FeedAnswer {
     Consumers(Vec<ConsumerStatus>),
     /// The answer to [`FeedQuery::Undelivered`].
     Undelivered(Undelivered),
+    /// The answer to [`FeedQuery::Deliverable`].
+    Deliverable(Box<Deliverable>),
+    /// The answer to [`FeedQuery::Kept`].
+    Kept(KeptPage),
+    /// The answer to [`FeedQuery::KeptSize`].
+    KeptSize {
+        /// Their number.
+        events: u64,
+        /// Their stored size.
+        bytes: u64,
+    },
 }
 
 /// Consecutive events of one range.

@@ -1,11 +1,20 @@
 //! Bucket notifications: rules, targets, and the consumers that ranges keep for them. See `docs/internals/notifications.md`.
 
+mod filter;
+mod refused;
+
+pub use filter::wildcard_filter;
+pub use refused::{Deliverable, EventId, KeptEvent, KeptPage};
+
 use crate::feed::{Event, EventKind, Method, Requester, Source};
 use crate::identity::account_of_owner;
 use crate::site::PEER_ARN;
 use crate::{AttributeKind, Bucket, BucketId, BucketName, Generation};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// A bit of [`Rule::types`] that earlier releases ignore. See [`Rule::without_literal_match`].
+const DECODED_ONLY: u32 = 1 << 31;
 
 /// The setting of a bucket. It is never removed, so that its revision keeps increasing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,15 +68,57 @@ pub enum RuleElement {
 }
 
 impl Rule {
-    /// Part of apply: changing it needs a new apply version.
+    /// Whether the rule selects the event. Part of apply: changing it needs a new apply version.
+    pub fn selects(&self, event: &Event) -> bool {
+        self.selects_kind(event) && self.selects_key(&event.key)
+    }
+
+    /// The same before [`crate::DELIVERY_VERSIONS`], where the prefix and suffix are literal.
     pub fn matches(&self, event: &Event) -> bool {
+        self.selects_kind(event) && self.matches_literally(&event.key)
+    }
+
+    /// Makes a URL-encoded filter match only its decoded text. The rules of earlier releases also match the text as it is.
+    #[must_use]
+    pub fn without_literal_match(mut self) -> Self {
+        if self.is_url_encoded() {
+            self.types.0 |= DECODED_ONLY;
+        }
+        self
+    }
+
+    /// Whether the filter has MinIO's wildcards.
+    pub fn has_wildcards(&self) -> bool {
+        self.is_minio() && (self.prefix.contains(['*', '?']) || self.suffix.contains(['*', '?']))
+    }
+
+    fn is_url_encoded(&self) -> bool {
+        !self.is_minio() && (self.prefix.contains(['%', '+']) || self.suffix.contains(['%', '+']))
+    }
+
+    fn selects_key(&self, key: &[u8]) -> bool {
+        if self.types.0 & DECODED_ONLY == 0 && self.matches_literally(key) {
+            return true;
+        }
+        if self.has_wildcards() {
+            let pattern = wildcard_filter(&self.prefix, &self.suffix);
+            return pattern.is_ok_and(|pattern| pattern.matches(&String::from_utf8_lossy(key)));
+        }
+        self.is_url_encoded()
+            && key.starts_with(&filter::url_decoded(&self.prefix))
+            && key.ends_with(&filter::url_decoded(&self.suffix))
+    }
+
+    fn matches_literally(&self, key: &[u8]) -> bool {
+        key.starts_with(self.prefix.as_bytes()) && key.ends_with(self.suffix.as_bytes())
+    }
+
+    fn selects_kind(&self, event: &Event) -> bool {
         // The site that accepted the write reports it.
         let is_copy = matches!(&event.source, Source::Request(it) if it.principal == PEER_ARN);
         self.types.contains(EventType::of(event))
             && !is_copy
             && !matches!(event.source, Source::Import(_))
-            && event.key.starts_with(self.prefix.as_bytes())
-            && event.key.ends_with(self.suffix.as_bytes())
     }
 
     /// Whether the rule has MinIO's event names and message format.
@@ -263,13 +314,28 @@ pub enum ConsumerOp {
         /// The generation, which must come from a read of this range.
         position: Generation,
     },
-    /// Removes a consumer with its backlog and its losses, unless a rule still names the target.
+    /// Removes a consumer with its backlog and its losses, unless a rule still names the target. Many kept events take
+    /// several commands.
     Discard {
         /// The name of the target.
         target: String,
     },
     /// Gives new losses this time. Apply knows only cluster time, which is far behind after an outage.
     DateLosses(u64),
+    /// Copies undelivered events out of the feed, or sets the errors of those that are already kept.
+    Keep {
+        /// The name of the target.
+        target: String,
+        /// Each event with its [`KeptEvent::error`].
+        events: Vec<(EventId, Option<String>)>,
+    },
+    /// Removes kept events that were delivered or dropped.
+    Release {
+        /// The name of the target.
+        target: String,
+        /// The events.
+        events: Vec<EventId>,
+    },
 }
 
 /// The state of a consumer.
@@ -283,7 +349,7 @@ pub struct ConsumerStatus {
     pub target: TargetName,
     /// Whether a rule selects new events.
     pub is_active: bool,
-    /// Whether its checkpoint has to advance. There may be nothing to deliver.
+    /// Whether its checkpoint has to advance, or it has kept events. There may be nothing to deliver.
     pub is_behind: bool,
     /// The events that this range removed before their delivery.
     pub lost_events: u64,

@@ -1,6 +1,7 @@
 //! By which version nodes apply what is in the logs (`docs/adr/0022`).
 
 use crate::history::HistoryOp;
+use crate::notification::ConsumerOp;
 use crate::{
     ChecksumAlgorithm, MERGE_VERSIONS, NodeId, PAUSE_APPLY_VERSION, RangeOp, RootOp,
     SPLIT_APPLY_VERSION, Versioned, Versioning,
@@ -137,6 +138,10 @@ impl RangeOp {
             | Self::Lifecycle(_) => SETTINGS_VERSIONS.ranges,
             Self::SetCursor(..) => crate::cursor::CURSOR_APPLY_VERSION,
             Self::SetMode(_) | Self::Import(_) => MIGRATION_VERSIONS.ranges,
+            Self::Feed(crate::feed::FeedOp::Consumer(
+                _,
+                ConsumerOp::Keep { .. } | ConsumerOp::Release { .. },
+            )) => DELIVERY_VERSIONS.ranges,
             Self::Feed(crate::feed::FeedOp::Consumer(..)) => NOTIFICATION_VERSIONS.ranges,
             Self::Feed(_) => FEED_VERSIONS.ranges,
             Self::Replication(..) => REPLICATION_VERSIONS.ranges,

@@ -855,6 +855,13 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(3),
     },
     Bug {
+        id: "refused-notification-overtaken",
+        what: "an event is sent while an earlier one of its key is still refused",
+        breaks: "C14",
+        faults: "split --work notify",
+        seed: Seed::Sought(&[2, 4, 6]),
+    },
+    Bug {
         id: "removed-rule-drops-backlog",
         what: "removing a rule drops the events that were committed under it",
         breaks: "C14",

@@ -8,10 +8,11 @@ use crate::{CatalogError, key};
 use ashlar_types::feed::Event;
 use ashlar_types::notification::{BucketOrigin, ConsumerOp, Notifications, Rule};
 use ashlar_types::{
-    Applied, BucketId, Generation, KeyPoint, NOTIFICATION_VERSIONS, RangeId, Refusal, Versioned,
-    bug,
+    Applied, BucketId, DELIVERY_VERSIONS, Generation, KeyPoint, NOTIFICATION_VERSIONS, RangeId,
+    Refusal, Versioned, bug,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The most text in rules that only a backlog needs. Part of apply: changing it needs a new apply version.
 const ENDED_RULE_BYTES_MAX: usize = if cfg!(test) { 16 } else { 64 << 10 };
@@ -75,6 +76,11 @@ impl ConsumersRow {
         self.consumers.iter().find(|consumer| consumer.target == target)
     }
 
+    pub(super) fn has_minio_rule(&self) -> bool {
+        let mut rules = self.consumers.iter().flat_map(|consumer| &consumer.rules);
+        rules.any(|timed| timed.until.is_none() && timed.rule.is_minio())
+    }
+
     fn change_rules(&mut self, setting: &Notifications, now: Generation) {
         self.revision = setting.revision;
         for timed in self.consumers.iter_mut().flat_map(|consumer| &mut consumer.rules) {
@@ -111,11 +117,14 @@ impl ConsumersRow {
         }
     }
 
-    /// Keeps the row's size bounded while targets come and go. The oldest losses are forgotten.
-    fn limit_finished_consumers(&mut self) {
-        let mut finished = self.consumers.iter().filter(|one| one.rules.is_empty()).count();
+    /// Removes the consumers that have nothing to deliver or report, and forgets the oldest losses while targets come and go.
+    fn remove_finished_consumers(&mut self, with_kept_events: &BTreeSet<String>) {
+        let is_finished =
+            |one: &Consumer| one.rules.is_empty() && !with_kept_events.contains(&one.target);
+        self.consumers.retain(|one| !is_finished(one) || one.loss.is_some());
+        let mut finished = self.consumers.iter().filter(|one| is_finished(one)).count();
         self.consumers.retain(|one| {
-            let is_excess = one.rules.is_empty() && finished > FINISHED_CONSUMERS_MAX;
+            let is_excess = is_finished(one) && finished > FINISHED_CONSUMERS_MAX;
             finished -= usize::from(is_excess);
             !is_excess
         });
@@ -125,10 +134,14 @@ impl ConsumersRow {
 impl Consumer {
     /// The first rule by which the target has yet to get the event.
     pub(super) fn rule_for(&self, event: &Event) -> Option<&Rule> {
+        self.rule_by(event, Rule::selects)
+    }
+
+    fn rule_by(&self, event: &Event, selects: fn(&Rule, &Event) -> bool) -> Option<&Rule> {
         let applies = |timed: &&TimedRule| {
             event.sequencer > timed.after.max(self.checkpoint)
                 && timed.until.is_none_or(|until| event.sequencer <= until)
-                && timed.rule.matches(event)
+                && selects(&timed.rule, event)
         };
         self.rules.iter().find(applies).map(|timed| &timed.rule)
     }
@@ -143,6 +156,11 @@ impl Consumer {
 
     pub(super) fn has_ended_rules(&self) -> bool {
         self.rules.iter().any(|timed| timed.until.is_some())
+    }
+
+    /// Whether it remains only for kept events. If a split has taken them away, the next checkpoint removes it.
+    pub(super) fn is_spent(&self) -> bool {
+        self.rules.is_empty() && self.loss.is_none()
     }
 
     pub(super) fn lost_events(&self, range: RangeId) -> u64 {
@@ -176,7 +194,11 @@ impl Step<'_, '_> {
         bucket: BucketId,
         op: &ConsumerOp,
     ) -> Result<Applied, Stop> {
-        if self.head.apply_version < NOTIFICATION_VERSIONS.ranges {
+        let needed = match op {
+            ConsumerOp::Keep { .. } | ConsumerOp::Release { .. } => DELIVERY_VERSIONS,
+            _ => NOTIFICATION_VERSIONS,
+        };
+        if self.head.apply_version < needed.ranges {
             return Err(Refusal::Unsupported.into());
         }
         self.overlapping(bucket)?;
@@ -204,8 +226,18 @@ impl Step<'_, '_> {
                 }
             }
             ConsumerOp::Discard { target } => {
-                row.consumers.retain(|one| one.target != *target || one.is_active());
+                if row.find(target).is_some_and(|one| !one.is_active())
+                    && self.discard_kept(bucket, target)?
+                {
+                    row.consumers.retain(|one| one.target != *target);
+                }
             }
+            ConsumerOp::Keep { target, events } => {
+                if let Some(consumer) = row.find(target) {
+                    self.keep_events(bucket, consumer, events)?;
+                }
+            }
+            ConsumerOp::Release { target, events } => self.release_events(bucket, target, events),
             ConsumerOp::DateLosses(time_ms) => {
                 for loss in row.consumers.iter_mut().filter_map(|one| one.loss.as_mut()) {
                     loss.time_ms.get_or_insert(*time_ms);
@@ -214,12 +246,27 @@ impl Step<'_, '_> {
         }
         self.remove_finished(bucket, feed.removed, &mut row)?;
         row.limit_ended_rules(self.range);
-        row.limit_finished_consumers();
+        let with_kept_events = self.former_targets_with_kept_events(bucket, &row)?;
+        row.remove_finished_consumers(&with_kept_events);
         self.txn.put(key::consumers(self.range, bucket), &row);
         Ok(Applied::Done)
     }
 
-    /// Removes the ended rules that have no event left, and the consumers that then have nothing to report.
+    fn former_targets_with_kept_events(
+        &self,
+        bucket: BucketId,
+        row: &ConsumersRow,
+    ) -> Result<BTreeSet<String>, CatalogError> {
+        let mut targets = BTreeSet::new();
+        for Consumer { target, rules, .. } in &row.consumers {
+            if rules.is_empty() && self.kept_rows(bucket, target).exist(self.txn)? {
+                targets.insert(target.clone());
+            }
+        }
+        Ok(targets)
+    }
+
+    /// Removes the ended rules that have no event left.
     fn remove_finished(
         &self,
         bucket: BucketId,
@@ -240,13 +287,13 @@ impl Step<'_, '_> {
                 consumer.rules.push(timed);
             }
         }
-        row.consumers.retain(|consumer| !consumer.rules.is_empty() || consumer.loss.is_some());
         Ok(())
     }
 
     /// Whether a target has yet to get the event from this range.
     pub(super) fn is_undelivered(&self, bucket: BucketId, one: &Consumer, event: &Event) -> bool {
-        one.rule_for(event).is_some()
+        let is_literal = self.head.apply_version < DELIVERY_VERSIONS.ranges;
+        one.rule_by(event, if is_literal { Rule::matches } else { Rule::selects }).is_some()
             && self.interval.contains(&KeyPoint::new(bucket, &event.key[..]))
     }
 

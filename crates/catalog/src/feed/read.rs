@@ -36,6 +36,19 @@ pub(crate) fn answer(
             let page = reader.undelivered(*bucket, target, *after, limit)?;
             RangeAnswer::Feed(FeedAnswer::Undelivered(page))
         }
+        FeedQuery::Deliverable { bucket, target, after, limit } => {
+            let limit = (*limit).min(PAGE_EVENTS_MAX) as usize;
+            let page = reader.undelivered(*bucket, target, *after, limit)?;
+            let page = Box::new(reader.deliverable(*bucket, target, page)?);
+            RangeAnswer::Feed(FeedAnswer::Deliverable(page))
+        }
+        FeedQuery::Kept { bucket, target, from, limit } => {
+            let limit = (*limit).min(PAGE_EVENTS_MAX) as usize;
+            RangeAnswer::Feed(FeedAnswer::Kept(reader.kept(*bucket, target, from, limit)?))
+        }
+        FeedQuery::KeptSize { bucket, target } => {
+            RangeAnswer::Feed(reader.kept_size(*bucket, target)?)
+        }
         FeedQuery::Read { at, prefix, position, limit } => match reader.start(at, *position)? {
             Break(refusal) => refusal,
             Continue(after) => {

@@ -6,7 +6,7 @@ use crate::row::Version;
 use crate::step::Step;
 use crate::{CatalogError, key};
 use ashlar_types::feed::{Current, Event, EventKind, EventVersion, MIRROR_TIME};
-use ashlar_types::{AttributeKind, Versioning, encode};
+use ashlar_types::{AttributeKind, DELIVERY_VERSIONS, Description, Versioning, encode};
 
 /// More than any time takes. Part of apply: changing it needs a new apply version.
 const MIRROR_TIME_BYTES_MAX: usize = 64;
@@ -38,11 +38,20 @@ impl Step<'_, '_> {
         let event =
             Event { sequencer, key: at.key.clone(), kind, source, version, current, mirror_time };
         let row = key::event(self.range, at.bucket, sequencer);
-        let value = encode(&EventRow { offset: feed.appended_bytes, event });
+        let description = self.event_description(change)?;
+        let value = encode(&EventRow { offset: feed.appended_bytes, event, description });
         feed.appended_bytes = feed.appended_bytes.saturating_add((row.len() + value.len()) as u64);
         self.txn.put_bytes(row, value);
         self.txn.put(key::feed(self.range, at.bucket), &feed);
         Ok(())
+    }
+
+    /// MinIO's messages have the metadata, and the object may be gone by the time of their delivery.
+    fn event_description(&self, change: &Change<'_>) -> Result<Option<Description>, CatalogError> {
+        let Some(object) = change.after.and_then(Version::object) else { return Ok(None) };
+        let is_needed = self.head.apply_version >= DELIVERY_VERSIONS.ranges
+            && self.txn.consumers(self.range, change.at.bucket)?.has_minio_rule();
+        Ok(is_needed.then(|| object.description.clone()))
     }
 }
 

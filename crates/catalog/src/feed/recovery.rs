@@ -1,13 +1,15 @@
 //! Carries the backlogs of notifications through a recovery. Feeds without consumers are dropped.
 
+use super::FeedRow;
 use super::consumers::ConsumersRow;
 use super::read::Reader;
-use super::{EventRow, FeedRow};
+use crate::key::family;
 use crate::row::KnownBucket;
+use crate::split::belongs;
 use crate::txn::Txn;
 use crate::{CatalogError, Root, key};
 use ashlar_types::notification::{BucketOrigin, Notifications};
-use ashlar_types::{BucketId, Generation, RangeDescriptor, RangeId, decode, encode};
+use ashlar_types::{BucketId, Generation, RangeDescriptor, RangeId, encode};
 use std::collections::BTreeMap;
 
 /// The rows of the feeds of `target`, from those of the `source` range and the rules in `root`. Sets their flags in `known`.
@@ -49,18 +51,19 @@ pub(crate) fn recovered_feeds(
     Ok(rows)
 }
 
-/// The events in the reader's interval, as rows of the range `id`.
+/// The events and kept events in the reader's interval, as rows of the range `id`.
 fn own_events(
     reader: &Reader<'_, '_>,
     bucket: BucketId,
     id: RangeId,
 ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, CatalogError> {
-    let (from, to) = key::events_after(reader.range.id, bucket, Generation(0));
     let mut rows = BTreeMap::new();
-    for (_, value) in reader.txn.rows(&from, to.as_deref(), usize::MAX)? {
-        let EventRow { event, .. } = decode(&value)?;
-        if reader.is_own(bucket, &event) {
-            rows.insert(key::event(id, bucket, event.sequencer), value);
+    for family in [family::KEPT, family::EVENT] {
+        let [old, new] = [reader.range.id, id].map(|range| key::of_bucket(family, range, bucket));
+        for (row, value) in reader.txn.rows_under(&old)? {
+            if belongs(&reader.range.interval, &row, &value)? {
+                rows.insert([&new[..], &row[old.len()..]].concat(), value);
+            }
         }
     }
     Ok(rows)

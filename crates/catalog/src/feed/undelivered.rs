@@ -29,8 +29,10 @@ impl Reader<'_, '_> {
         for consumer in &row.consumers {
             let after = consumer.checkpoint.max(feed.removed);
             let is_behind = consumer.has_ended_rules()
+                || consumer.is_spent()
                 || (consumer.is_active()
-                    && !self.txn.events(self.range.id, bucket, after, 1)?.is_empty());
+                    && !self.txn.events(self.range.id, bucket, after, 1)?.is_empty())
+                || self.kept_rows(bucket, &consumer.target).exist(self.txn)?;
             all.push(ConsumerStatus {
                 bucket,
                 bucket_name: feed.name.clone(),

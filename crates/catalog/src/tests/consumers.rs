@@ -1,5 +1,7 @@
 //! Consumers of change feeds (C14): a target gets every event of its rules, or the loss is counted.
 
+pub(super) mod refused;
+
 use super::feed::{LEFT, RIGHT, disable, enable, entry, status, trim, write};
 use super::format::hex;
 use super::merge::{rest, split};

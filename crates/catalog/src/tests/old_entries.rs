@@ -151,6 +151,9 @@ fn of_ranges(version: u32) -> Vec<String> {
     if version >= UNDO_VERSIONS.ranges {
         history(&mut log, super::history::recorded_undo_commands());
     }
+    if version >= DELIVERY_VERSIONS.ranges {
+        feed(&mut log, super::consumers::refused::recorded_commands());
+    }
     log.lines
 }
 

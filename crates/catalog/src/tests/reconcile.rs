@@ -84,6 +84,8 @@ fn each_part_has_its_own_objects_and_an_unknown_bucket_gets_a_name() {
 fn c14_a_recovery_keeps_the_backlogs_and_reports_a_loss_where_a_rule_was_missing() {
     let mut old = subscribed(&[rule("kept", ""), rule("removed", "")]);
     (1..).zip(["a", "z"]).for_each(|(mark, key)| write(&mut old, key, mark));
+    super::consumers::refused::raise(&mut old);
+    super::consumers::refused::keep_all(&mut old, "kept");
     let mut roots = Roots::bootstrapped();
     roots.send(create_bucket(BUCKET.0));
     let rules = vec![rule("kept", ""), rule("new", "")];
@@ -119,6 +121,8 @@ fn c14_a_recovery_keeps_the_backlogs_and_reports_a_loss_where_a_rule_was_missing
     };
     let states = Vec::from_iter(consumers.iter().map(state));
     assert_eq!(states, ["kept [2, 3] false", "removed [2] false", "new [3] true"]);
+    let refused = ask(FeedQuery::KeptSize { bucket: BUCKET, target: "kept".into() });
+    assert!(matches!(refused, FeedAnswer::KeptSize { events: 1, .. }), "{refused:?}");
 }
 
 #[test]

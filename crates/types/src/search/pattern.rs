@@ -2,6 +2,8 @@
 //!
 //! The text before the first wildcard and after the last one is compared directly. The rest is an automaton whose states are
 //! the bits of one integer. Backtracking matchers and regular expressions need time proportional to both lengths.
+//!
+//! Notification rules use patterns in apply, so a change of their meaning or limits needs a new apply version.
 
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
