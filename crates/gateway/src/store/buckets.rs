@@ -9,7 +9,7 @@ use ashlar_s3::{Failure, Place, S3Error};
 use ashlar_types::history::Past;
 use ashlar_types::{
     Applied, Bucket, BucketName, BucketSetting, KeyPoint, ObjectKey, RangeAnswer, RangeOp,
-    RangeQuery, Refusal, SettingKind, Versioning,
+    RangeQuery, Refusal, SettingChange, SettingKind, Versioning,
 };
 
 /// How often an operation is begun anew because the bucket was not the one that was remembered.
@@ -114,10 +114,10 @@ impl<C: Cluster> Store<C> {
     }
 
     pub(super) async fn write_setting(&self, request: SettingRequest<'_>) -> Result<(), Failure> {
-        let SettingRequest { bucket, change, condition, .. } = request;
+        let SettingRequest { bucket, mut change, condition, .. } = request;
         let bucket = self.bucket_now(bucket).await?;
-        if let Some(BucketSetting::Notifications(setting)) = change.value() {
-            self.check_targets(&bucket, setting).await?;
+        if let SettingChange::Put(BucketSetting::Notifications(setting)) = &mut change {
+            Box::pin(self.resolve_rules(&bucket, setting)).await?;
         }
         if change.kind() == SettingKind::Replication && condition == SettingCondition::Always {
             return Box::pin(self.write_replication(&bucket, change)).await;

@@ -5,7 +5,7 @@ use crate::event_names;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::response::document;
 use crate::protocol::xml::{Element, Xml, parse_setting};
-use ashlar_types::notification::{Notifications, Rule, RuleElement, TargetName};
+use ashlar_types::notification::{Notifications, Rule, RuleElement, TargetName, wildcard_filter};
 use ashlar_types::{BucketSetting, KEY_BYTES_MAX, SettingKind};
 use http::StatusCode;
 use std::collections::BTreeSet;
@@ -14,6 +14,8 @@ const ROOT: &str = "NotificationConfiguration";
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 const RULES_MAX: usize = 100;
 const TARGETS_MAX: usize = 16;
+/// Ranges compare every event with these, which costs more than a literal filter.
+const WILDCARD_RULES_MAX: usize = 20;
 /// For the texts of all rules together. Every range of the bucket stores them.
 const TEXT_BYTES_MAX: usize = 32 << 10;
 const ID_BYTES_MAX: usize = 255;
@@ -74,8 +76,10 @@ fn parse(body: &[u8]) -> S3Result<Vec<Rule>> {
 
 fn check_limits(rules: &[Rule]) -> S3Result<()> {
     let targets: BTreeSet<&str> = rules.iter().map(|rule| rule.target.as_str()).collect();
+    let wildcards = rules.iter().filter(|rule| rule.has_wildcards()).count();
     for (what, count, limit) in [
         ("rules", rules.len(), RULES_MAX),
+        ("rules with wildcards", wildcards, WILDCARD_RULES_MAX),
         ("targets", targets.len(), TARGETS_MAX),
         ("bytes of text", rules.iter().map(Rule::text_bytes).sum(), TEXT_BYTES_MAX),
     ] {
@@ -125,7 +129,20 @@ fn parse_rule(child: &Element, element: RuleElement, arn_name: &str) -> S3Result
     if let Some(filter) = child.child("Filter") {
         [rule.prefix, rule.suffix] = parse_filter(filter)?;
     }
-    Ok(rule)
+    check_wildcards(&rule)?;
+    Ok(rule.without_literal_match())
+}
+
+fn check_wildcards(rule: &Rule) -> S3Result<()> {
+    if rule.has_wildcards() {
+        wildcard_filter(&rule.prefix, &rule.suffix).or_else(|error| invalid(error.to_string()))?;
+    } else if rule.prefix.contains('*') || rule.suffix.contains('*') {
+        return invalid(format!(
+            "a filter for an S3 ARN has no wildcards; omit the *, write %2A for the character itself, or use arn:minio:sqs::{}:TYPE",
+            rule.target
+        ));
+    }
+    Ok(())
 }
 
 /// The account, which may be empty, and the name of the target.
@@ -262,6 +279,9 @@ mod tests {
             queue(ARN, &filter(&[("infix", "a")])),
             queue(ARN, &filter(&[("prefix", "a"), ("prefix", "b")])),
             queue(ARN, &filter(&[("prefix", &format!("{long}a"))])),
+            queue(ARN, &filter(&[("suffix", "*.jpg")])),
+            queue("arn:minio:sqs::a:webhook", &filter(&[("prefix", &"?".repeat(128))])),
+            many(WILDCARD_RULES_MAX + 1, "*").replace(ARN, "arn:minio:sqs::a:webhook"),
             many(33, &long[2..]),
             queue(ARN, CREATED).repeat(2),
             String::from_iter(

@@ -4,11 +4,12 @@ use crate::event_names;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::Query;
 use ashlar_types::feed::Event;
-use ashlar_types::notification::{EventType, EventTypes};
+use ashlar_types::notification::{EventType, EventTypes, wildcard_filter};
+use ashlar_types::search::Pattern;
 
 pub(super) struct Filter {
     types: EventTypes,
-    suffix: String,
+    suffix: Pattern,
 }
 
 impl Filter {
@@ -20,13 +21,17 @@ impl Filter {
         }
         let types = event_names::select(patterns, true);
         let types = types.map_err(|message| S3Error::new(Code::InvalidArgument, message))?;
-        Ok(Self { types, suffix: query.get("suffix").unwrap_or_default().to_owned() })
+        let suffix = wildcard_filter("", query.get("suffix").unwrap_or_default());
+        let suffix =
+            suffix.map_err(|error| S3Error::new(Code::InvalidArgument, error.to_string()))?;
+        Ok(Self { types, suffix })
     }
 
     /// MinIO's name for an event, if the listener wants it.
     pub(super) fn name_of(&self, event: &Event) -> Option<&'static str> {
         let kind = EventType::of(event);
-        let is_wanted = self.types.contains(kind) && event.key.ends_with(self.suffix.as_bytes());
+        let is_wanted =
+            self.types.contains(kind) && self.suffix.matches(&String::from_utf8_lossy(&event.key));
         is_wanted.then(|| event_names::of_minio(kind))
     }
 }
