@@ -82,6 +82,7 @@ async function editRule(rule, save) {
     events.map((event) => checkbox(EVENTS[event] ?? event, event, { checked: chosen.includes(event) })),
     field("Prefix", "prefix", { value: filterOf(rule, "prefix"), placeholder: "All objects" }),
     field("Suffix", "suffix", { value: filterOf(rule, "suffix"), placeholder: "All objects" }),
+    h("p.muted", "With an arn:aws target, filters are URL-encoded: write %2B for + and %25 for %."),
     field("Name", "id", { value: textOf(rule, "Id"), placeholder: "Generated" }),
   ];
   const submit = async (values) => {

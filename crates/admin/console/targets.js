@@ -3,7 +3,7 @@
 import { get, me, post } from "./api.js";
 import { h } from "./dom.js";
 import { count, date, duration, NONE } from "./format.js";
-import { ask, checkbox, copyable, editor, field, show } from "./forms.js";
+import { ask, checkbox, confirm, copyable, editor, field, show } from "./forms.js";
 import {
   actions,
   badge,
@@ -75,6 +75,7 @@ function row(target) {
     kind !== "missing" &&
       !isSite &&
       actions(
+        backlog.refused_events > 0 && rowButton("Refused", name, () => showRefused(target)),
         rowButton("Test", name, () => test(target)),
         rowButton("Remove", name, () => remove(target)),
       ),
@@ -182,6 +183,26 @@ function showAdded(name, { arn, signing_secret }) {
 async function test(target) {
   await post("/targets/test", selector(target)).finally(refresh);
   toast(`${label(target)} acknowledged the test`);
+}
+
+async function showRefused(target) {
+  const selection = given(selector(target));
+  const { events, count: total, is_complete } = await get("/targets/refused", selection);
+  const rows = events.map((one) => [`${one.bucket}/${one.key}`, one.event, date(one.time_ms), one.error ?? "Waiting"]);
+  const run = async (verb) => {
+    await post(`/targets/refused/${verb}`, selection).finally(refresh);
+    dialog.close();
+  };
+  const consequence = "The target will never receive them. The waiting events are then sent.";
+  const dialog = show(`Refused by ${label(target)}`, [
+    !is_complete && notice("A metadata node did not respond in time, so there may be more.", "warn"),
+    h("p.muted", `Showing ${events.length.toLocaleString()} of ${count(total, "event")}.`),
+    actions(
+      button("Retry all", () => run("retry")),
+      button("Drop all", () => confirm("Drop", "all refused events", consequence, () => run("drop"))),
+    ),
+    table(["Object", "Event", "Time", "Response"], rows),
+  ]);
 }
 
 function remove(target) {

@@ -26,6 +26,7 @@ pub mod losses;
 pub mod metadata;
 pub mod migration;
 pub mod quotas;
+pub mod refused;
 pub mod relay;
 pub mod replication;
 pub mod requests;

@@ -145,6 +145,9 @@ pub struct Backlog {
     /// Those of them that could not be replicated, and are retried.
     #[serde(default)]
     pub failed: u64,
+    /// Those of them that the target refused, and the later events of their keys.
+    #[serde(default)]
+    pub refused_events: u64,
     /// Whether existing objects are still being queued for replication. `events` does not count them yet.
     #[serde(default)]
     pub is_scanning: bool,
@@ -154,7 +157,7 @@ pub struct Backlog {
     pub lost_events: u64,
     /// When events were last lost. After a recovery of the cluster this is set, but their number is unknown.
     pub last_loss_ms: Option<u64>,
-    /// Whether the latest attempt to deliver failed.
+    /// Whether the latest attempt to deliver failed, or a refused event is undelivered.
     pub is_failing: bool,
     /// The latest error since the delivering node started. It stays after the target recovers.
     pub last_error: Option<String>,

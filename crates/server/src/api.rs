@@ -28,6 +28,7 @@ pub(crate) mod newer_metadata;
 mod policy_review;
 mod problems;
 mod quotas;
+mod refused;
 pub(crate) mod replication;
 mod requests;
 mod search;

@@ -1,5 +1,6 @@
 //! `ashlar target`: the webhooks and brokers that receive notifications, and the S3 stores that receive replicas.
 
+mod refused;
 pub(crate) mod report;
 
 use crate::cli::bucket::size_named;
@@ -11,6 +12,7 @@ use ashlar_api::targets::{self as api, AddTarget, RemoveTarget};
 use ashlar_api::{ApiError, Empty};
 use ashlar_host::Host;
 use clap::{Args, Subcommand};
+use refused::SelectionArgs;
 use std::env::VarError;
 use std::path::{Path, PathBuf};
 
@@ -37,6 +39,18 @@ enum TargetCommand {
         /// List the targets of all accounts.
         #[arg(long)]
         all: bool,
+    },
+    /// List the events that a target has refused, and the later events of their keys.
+    Refused(SelectionArgs),
+    /// Send refused events again now. Other refused events of their buckets may be sent too.
+    Retry(SelectionArgs),
+    /// Remove refused events without delivering them. The later events of their keys are then sent.
+    Drop {
+        #[command(flatten)]
+        selection: SelectionArgs,
+        /// Also remove those later events.
+        #[arg(long)]
+        with_waiting: bool,
     },
     /// Remove a target.
     #[command(alias = "remove")]
@@ -148,6 +162,13 @@ async fn execute(out: &Printer, account: Option<String>, command: TargetCommand)
             // The parser misses this conflict if the global --account precedes the subcommand.
             ensure!(account.is_none(), "--all and --account exclude each other; choose one");
             out.show(&api::ALL_TARGETS, &Empty {}, |list| report::listing(&list, true)).await
+        }
+        TargetCommand::Refused(selection) => refused::list(out, &selection.request(account)).await,
+        TargetCommand::Retry(selection) => refused::retry(out, &selection.request(account)).await,
+        TargetCommand::Drop { selection, with_waiting } => {
+            let mut request = selection.request(account);
+            request.with_waiting = with_waiting;
+            refused::drop_events(out, &request).await
         }
         TargetCommand::Rm { name, force } => {
             let text = format!("Removed the target {}.", printable(&name));

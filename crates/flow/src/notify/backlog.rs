@@ -1,11 +1,11 @@
 //! Reports the backlog, losses and errors of targets.
 
-use super::ranges::LocalRanges;
-use super::targets::Targets;
+use super::ranges::{LocalRanges, Stream};
+use super::targets::{LastError, Targets};
 use anyhow::Result;
 use ashlar_api::targets::{Backlog, Delivery, NodeDeliveries};
 use ashlar_control::worker::leading::Leading;
-use ashlar_types::notification::{ConsumerStatus, TargetName, Undelivered};
+use ashlar_types::notification::{ConsumerStatus, Deliverable, TargetName, Undelivered};
 use ashlar_types::{Generation, RangeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,16 +36,20 @@ impl Targets {
         let mut deliveries = BTreeMap::new();
         for (range, consumer) in consumers {
             let (stream, name) = ((range, consumer.bucket), &consumer.target);
-            let page = match consumer.is_behind {
+            let read = match consumer.is_behind {
                 true if clock.now() >= deadline => None,
                 true => Some(
                     ranges.undelivered(stream, &name.name, Generation(0), COUNTED_EVENTS).await?,
                 ),
-                false => Some(Undelivered::default()),
+                false => Some(Deliverable::default()),
             };
             let delivery = deliveries.entry(name.clone()).or_insert_with(|| self.delivery(name));
+            let page = read.as_ref().map(|read| &read.page);
             delivery.is_partial |= page.is_none();
-            merge(&mut delivery.backlog, backlog_of(&consumer, page.as_ref(), clock.wall_ms()));
+            merge(&mut delivery.backlog, backlog_of(&consumer, page, clock.wall_ms()));
+            if read.is_some_and(|read| read.has_kept) {
+                merge(&mut delivery.backlog, kept_backlog(&ranges, stream, &consumer).await?);
+            }
         }
         report.deliveries = deliveries.into_values().collect();
         Ok(report)
@@ -78,6 +82,7 @@ pub fn merge(total: &mut Backlog, part: Backlog) {
     total.buckets.dedup();
     total.buckets.truncate(BUCKETS_MAX);
     total.events += part.events;
+    total.refused_events += part.refused_events;
     total.failed += part.failed;
     total.is_scanning |= part.is_scanning;
     total.lag_ms = total.lag_ms.max(part.lag_ms);
@@ -87,6 +92,28 @@ pub fn merge(total: &mut Backlog, part: Backlog) {
         (total.is_failing, total.last_error_ms) = (part.is_failing, part.last_error_ms);
         total.last_error = part.last_error;
     }
+}
+
+/// Counts the kept events, and names the oldest refused one among the first of them.
+async fn kept_backlog(
+    ranges: &LocalRanges,
+    stream: Stream,
+    consumer: &ConsumerStatus,
+) -> Result<Backlog> {
+    let (target, mut backlog) = (&consumer.target.name, Backlog::default());
+    let (count, _) = ranges.kept_size(stream, target).await?;
+    (backlog.events, backlog.refused_events) = (count, count);
+    backlog.buckets.push(consumer.bucket_name.to_string());
+    let page = ranges.kept(stream, target, (Vec::new(), Generation(0)), COUNTED_EVENTS).await?;
+    let refused =
+        page.events.iter().filter_map(|one| Some((&one.matched.event, one.error.as_ref()?)));
+    if let Some((event, error)) = refused.min_by_key(|(event, _)| event.sequencer) {
+        let (key, time_ms) = (String::from_utf8_lossy(&event.key), event.source.time_ms());
+        let text = format!("{error}, for {}/{key}", consumer.bucket_name);
+        LastError::new(&text, time_ms, true).describe(&mut backlog);
+        backlog.lag_ms = ranges.host.clock.wall_ms().saturating_sub(time_ms);
+    }
+    Ok(backlog)
 }
 
 /// Without `page`, the events were not counted.

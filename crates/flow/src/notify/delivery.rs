@@ -1,14 +1,14 @@
 //! Delivers the events of one target, and saves its checkpoints. Targets share nothing, so none can delay another.
 
 use super::queue::{Place, Queue};
-use super::ranges::{LocalRanges, Stream};
+use super::ranges::{COMMAND_EVENTS, LocalRanges, Stream};
 use super::sink::{Sent, Sink};
 use super::targets::Targets;
+use anyhow::{Context, Result, ensure};
 use ashlar_brokers::Message;
 use ashlar_types::Generation;
-use ashlar_types::notification::{BucketOrigin, ConsumerOp, Matched, TargetName, Undelivered};
+use ashlar_types::notification::{ConsumerOp, Deliverable, TargetName, Undelivered};
 use futures::{StreamExt, stream};
-use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +18,12 @@ const ROUND_STREAMS: usize = 16;
 const ROUND_EVENTS_MIN: u64 = 32;
 const ROUND_EVENTS_MAX: u64 = 1000;
 /// A round starts no request after this time, so that it notices a change of the target or the leader.
-const ROUND_TIME: Duration = Duration::from_secs(1);
+pub(super) const ROUND_TIME: Duration = Duration::from_secs(1);
 /// Limits the attempts on a target that is down, however many streams it has.
-const FAILED_ROUND_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const FAILED_ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// A stream that has reached either limit keeps no further events, and stops at the next refusal.
+const KEPT_EVENTS_MAX: u64 = 10_000;
+const KEPT_BYTES_MAX: u64 = 4 << 20;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKPOINTS_AT_ONCE: usize = 16;
 /// A delivery closes its connections after this many intervals without work.
@@ -45,6 +48,7 @@ impl Delivery {
         tokio::select! {
             biased;
             () = Box::pin(self.deliver()) => {}
+            () = Box::pin(self.retry_kept()) => {}
             () = Box::pin(self.maintain()) => {}
         }
         self.name
@@ -88,7 +92,7 @@ impl Delivery {
     /// Reads a page of each stream and sends what it can.
     async fn round(&self, places: Vec<Place>, events: u64, sink: &mut Option<Sink>) -> Outcome {
         let (mut pages, mut outcome) = (self.read_pages(places, events).await, Outcome::default());
-        if pages.iter().any(|(place, page)| !place.sendable(page).is_empty()) {
+        if pages.iter().any(|(place, read)| !place.sendable(&read.page).is_empty()) {
             match self.targets.current_sink(&self.name, sink).await {
                 Ok(sink) => outcome = self.send_pages(&mut pages, sink).await,
                 Err(error) => {
@@ -97,22 +101,47 @@ impl Delivery {
                 }
             }
         }
-        let now = self.ranges.host.clock.now();
-        pages.into_iter().for_each(|(place, page)| self.queue.advance(place, &page, now));
+        for (mut place, Deliverable { page, .. }) in pages {
+            if let Err(error) = Box::pin(self.keep_refused(&mut place, &page)).await {
+                place.fail();
+                outcome.error = Some(format!("{error:#}"));
+            }
+            self.queue.advance(place, &page, self.ranges.host.clock.now());
+        }
         outcome
     }
 
-    async fn read_pages(&self, places: Vec<Place>, events: u64) -> Vec<(Place, Undelivered)> {
-        let share = u32::try_from(events / places.len() as u64).unwrap_or(u32::MAX);
-        let mut pages = Vec::new();
-        for place in places {
-            let limit = if place.is_probe() { 1 } else { share };
+    /// Has the range keep the refused events, so that the checkpoint can pass them.
+    async fn keep_refused(&self, place: &mut Place, page: &Undelivered) -> Result<()> {
+        for events in place.refused(page).chunks(COMMAND_EVENTS.into()) {
+            let (count, bytes) = self.ranges.kept_size(place.stream, &self.name.name).await?;
+            ensure!(
+                count < KEPT_EVENTS_MAX && bytes < KEPT_BYTES_MAX,
+                "the bucket {} has reached the limit of refused events, and waits until some are delivered or dropped",
+                place.bucket
+            );
+            let op = ConsumerOp::Keep { target: self.name.name.clone(), events: events.to_vec() };
+            self.ranges.execute(place.stream, op).await.context("cannot keep a refused event")?;
+            events.iter().for_each(|((_, sequencer), _)| place.set_kept(*sequencer));
+        }
+        Ok(())
+    }
+
+    async fn read_pages(&self, places: Vec<Place>, events: u64) -> Vec<(Place, Deliverable)> {
+        let (streams, mut pages) = (places.len() as u64, Vec::new());
+        for mut place in places {
+            // A probe looks ahead for a key that has not failed.
+            let events = if place.is_probe() { ROUND_EVENTS_MAX } else { events };
+            let limit = u32::try_from(events / streams).unwrap_or(u32::MAX);
             match self
                 .ranges
                 .undelivered(place.stream, &self.name.name, place.position, limit)
                 .await
             {
-                Ok(page) => pages.push((place, page)),
+                Ok(read) => {
+                    place.begin(&read);
+                    pages.push((place, read));
+                }
                 // The next survey of the range adds the stream again.
                 Err(error) => {
                     tracing::debug!(range = %place.stream.0, %error, "cannot read undelivered events");
@@ -124,7 +153,7 @@ impl Delivery {
     }
 
     /// Sends batches with one event for each key, so that a key's next event follows the acknowledgement of its last.
-    async fn send_pages(&self, pages: &mut [(Place, Undelivered)], sink: &mut Sink) -> Outcome {
+    async fn send_pages(&self, pages: &mut [(Place, Deliverable)], sink: &mut Sink) -> Outcome {
         let clock = &self.ranges.host.clock;
         let (deadline, mut outcome) = (clock.now() + ROUND_TIME, Outcome::default());
         while outcome.error.is_none() && clock.now() < deadline {
@@ -132,47 +161,39 @@ impl Delivery {
             if messages.is_empty() {
                 break;
             }
-            let Sent { acknowledged, failed, error } = sink.send(&messages, deadline).await;
+            let Sent { acknowledged, refused, failed, .. } = sink.send(&messages, deadline).await;
             for (page, sequencer) in acknowledged.iter().map(|&at| sources[at]) {
                 pages[page].0.acknowledge(sequencer);
             }
-            failed.iter().for_each(|&at| pages[sources[at].0].0.fail());
-            outcome = Outcome { delivered: outcome.delivered + acknowledged.len() as u64, error };
+            outcome.delivered += acknowledged.len() as u64;
+            let refused = refused.into_iter().map(|one| (one, true));
+            for ((at, error), is_final) in refused.chain(failed.into_iter().map(|one| (one, false)))
+            {
+                let (page, sequencer) = sources[at];
+                if pages[page].0.reject(sequencer, &error, is_final) {
+                    metrics::counter!("ashlar_notifications_total", "outcome" => "refused")
+                        .increment(1);
+                } else {
+                    outcome.error = Some(error);
+                }
+            }
         }
         outcome
     }
 
     /// Each message with its page and sequencer. The pages take turns, because a target may not get through the batch.
-    fn batch(&self, pages: &[(Place, Undelivered)]) -> Vec<(Message, (usize, Generation))> {
+    fn batch(&self, pages: &[(Place, Deliverable)]) -> Vec<(Message, (usize, Generation))> {
         let mut ranked = Vec::new();
-        for (index, (place, page)) in pages.iter().enumerate() {
+        for (index, (place, Deliverable { page, descriptions, .. })) in pages.iter().enumerate() {
             for (rank, one) in place.sendable(page).into_iter().enumerate() {
                 let source = (index, one.event.sequencer);
-                ranked.push(((rank, place.is_probe()), (self.message(place, page, one), source)));
+                let (created_ms, metadata) = (page.bucket_created_ms, descriptions.get(&source.1));
+                let message = self.message(place.stream, &place.bucket, created_ms, one, metadata);
+                ranked.push(((rank, place.is_probe()), (message, source)));
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.into_iter().map(|(_, entry)| entry).collect()
-    }
-
-    fn message(&self, place: &Place, page: &Undelivered, matched: &Matched) -> Message {
-        let (event, bucket) = (&matched.event, place.bucket.as_str());
-        let body = ashlar_s3::notification::message(
-            bucket,
-            &BucketOrigin {
-                account: self.name.account.clone(),
-                created_ms: page.bucket_created_ms,
-            },
-            self.targets.region(),
-            matched,
-        );
-        // Two ranges use the same sequencers for different keys.
-        let time_ms = event.source.time_ms();
-        let origin = format!("{}/{}/{}/{time_ms}/", self.name, place.stream.1.0, event.sequencer.0);
-        let id =
-            hex::encode(&Sha256::new_with_prefix(origin).chain_update(&event.key).finalize()[..16]);
-        let key = format!("{bucket}/{}", String::from_utf8_lossy(&event.key));
-        Message { id, key, time_ms, body: body.into() }
     }
 
     async fn maintain(&self) {

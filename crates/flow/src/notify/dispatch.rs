@@ -11,7 +11,7 @@ use ashlar_types::notification::{ConsumerStatus, TargetName};
 use futures::future::{BoxFuture, RemoteHandle};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +31,6 @@ pub struct Notifier {
     /// The ranges with a survey.
     watched: BTreeSet<RangeId>,
     surveys: FuturesUnordered<BoxFuture<'static, (RangeId, Vec<ConsumerStatus>)>>,
-    queues: BTreeMap<TargetName, Arc<Queue>>,
     /// Dropping a handle cancels its task.
     deliveries: FuturesUnordered<RemoteHandle<TargetName>>,
 }
@@ -41,19 +40,14 @@ impl Notifier {
     pub fn new(targets: Targets, leading: Leading) -> Self {
         let ranges = LocalRanges { host: targets.host().clone(), leading };
         let (surveys, deliveries) = (FuturesUnordered::new(), FuturesUnordered::new());
-        Self {
-            targets,
-            ranges,
-            watched: BTreeSet::new(),
-            surveys,
-            queues: BTreeMap::new(),
-            deliveries,
-        }
+        Self { targets, ranges, watched: BTreeSet::new(), surveys, deliveries }
     }
 
     /// Runs until it is dropped. The next leader repeats the events after the last checkpoint.
     pub async fn run(mut self) {
         let clock = self.ranges.host.clock.clone();
+        // The deliveries of an earlier notifier ended with it.
+        self.targets.queues.lock().clear();
         let (mut timer, mut ticks) = (clock.tick(SEARCH_INTERVAL), 0);
         loop {
             tokio::select! {
@@ -64,14 +58,14 @@ impl Notifier {
                         self.search();
                     }
                 }
-                Some(target) = self.deliveries.next() => drop(self.queues.remove(&target)),
+                Some(target) = self.deliveries.next() => drop(self.targets.queues.lock().remove(&target)),
                 Some((range, consumers)) = self.surveys.next() => self.take_survey(range, &consumers),
             }
         }
     }
 
     fn search(&mut self) {
-        self.targets.forget_errors(|target| self.queues.contains_key(target));
+        self.targets.forget_errors(|target| self.targets.queues.lock().contains_key(target));
         for range in self.ranges.led() {
             if self.watched.insert(range) {
                 self.surveys.push(survey(self.ranges.clone(), range, None).boxed());
@@ -92,8 +86,9 @@ impl Notifier {
         self.surveys.push(survey(self.ranges.clone(), range, Some(pause)).boxed());
     }
 
-    fn queue_of(&mut self, target: &TargetName) -> &Queue {
-        self.queues.entry(target.clone()).or_insert_with(|| {
+    fn queue_of(&self, target: &TargetName) -> Arc<Queue> {
+        let mut queues = self.targets.queues.lock();
+        let queue = queues.entry(target.clone()).or_insert_with(|| {
             let (targets, ranges) = (self.targets.clone(), self.ranges.clone());
             let delivery =
                 Delivery { name: target.clone(), targets, ranges, queue: Arc::default() };
@@ -105,7 +100,8 @@ impl Notifier {
                 .spawn(TaskKind::Request("deliver notifications"), Box::pin(task));
             self.deliveries.push(handle);
             queue
-        })
+        });
+        Arc::clone(queue)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::ranges::Stream;
 use ashlar_host::Monotonic;
-use ashlar_types::notification::{ConsumerStatus, Matched, Undelivered};
+use ashlar_types::notification::{ConsumerStatus, Deliverable, EventId, Matched, Undelivered};
 use ashlar_types::{BucketName, Generation, bug};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +10,10 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(100);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// An event counts as refused once it has failed so often, and the target has accepted another meanwhile.
+const FAILURES_MAX: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -28,6 +30,8 @@ struct Progress {
     is_active: bool,
     /// Set while the last attempt has failed.
     retry_at: Option<Monotonic>,
+    /// A user has asked to retry the kept events.
+    wants_sweep: bool,
 }
 
 /// A copy of a stream's state, for one round of delivery.
@@ -35,10 +39,15 @@ struct Progress {
 pub(super) struct Place {
     pub(super) stream: Stream,
     pub(super) bucket: BucketName,
-    /// Every event up to here is acknowledged.
+    /// Every event up to here is acknowledged or kept.
     pub(super) position: Generation,
-    /// Acknowledged events after `position`, all within one page.
+    /// Such events after `position`, all within one page.
     acknowledged: BTreeSet<Generation>,
+    /// The events of that page whose delivery has failed.
+    failures: BTreeMap<Generation, Failures>,
+    /// How many events the target has accepted.
+    accepted: u64,
+    has_kept: bool,
     /// How often the stream was found behind.
     marks: u64,
     /// Set while no attempt succeeds.
@@ -46,11 +55,20 @@ pub(super) struct Place {
     attempt: Attempt,
 }
 
+#[derive(Clone, Copy)]
+struct Failures {
+    count: u32,
+    /// [`Place::accepted`] at the first of them.
+    accepted: u64,
+}
+
 /// What has happened to the stream's messages in the current round.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Attempt {
     has_succeeded: bool,
     has_failed: bool,
+    /// The events to keep, with their errors.
+    refused: BTreeMap<Generation, Option<String>>,
 }
 
 impl Queue {
@@ -64,15 +82,48 @@ impl Queue {
                 bucket,
                 position,
                 acknowledged: BTreeSet::new(),
+                failures: BTreeMap::new(),
+                accepted: 0,
+                has_kept: false,
                 marks: 0,
                 backoff: None,
                 attempt: Attempt::default(),
             };
-            Progress { place, marks_read: 0, saved: position, is_active: true, retry_at: None }
+            Progress {
+                place,
+                marks_read: 0,
+                saved: position,
+                is_active: true,
+                retry_at: None,
+                wants_sweep: false,
+            }
         });
         progress.place.marks += 1;
         progress.is_active = consumer.is_active;
         self.wake.notify_one();
+    }
+
+    pub(super) fn read_again(&self, stream: Stream) {
+        if let Some(progress) = self.streams.lock().get_mut(&stream) {
+            progress.place.marks += 1;
+            self.wake.notify_one();
+        }
+    }
+
+    /// Returns `false` if the delivery of the stream has not started yet.
+    pub(super) fn request_sweep(&self, stream: Stream) -> bool {
+        let mut streams = self.streams.lock();
+        let Some(progress) = streams.get_mut(&stream) else { return false };
+        progress.wants_sweep = true;
+        true
+    }
+
+    /// The streams with kept events, and whether a sweep was requested since the last call.
+    pub(super) fn take_retries(&self) -> Vec<(Stream, BucketName, bool)> {
+        let take = |Progress { place, wants_sweep, .. }: &mut Progress| {
+            (place.stream, place.bucket.clone(), std::mem::take(wants_sweep))
+        };
+        self.streams.lock().values_mut().filter(|one| one.place.has_kept).map(take).collect()
     }
 
     /// Up to `count` streams that have to be read now, in rotation after `last`.
@@ -90,13 +141,14 @@ impl Queue {
         self.streams.lock().values().filter_map(|progress| progress.retry_at).min()
     }
 
-    /// Takes the result of a round. Each stream backs off on its own, so events that a target refuses delay no other bucket.
+    /// Takes the result of a round. Each stream backs off on its own, and delays no other bucket.
     pub(super) fn advance(&self, mut place: Place, page: &Undelivered, now: Monotonic) {
         let next = place.pending(page).next().map(|matched| matched.event.sequencer);
         let next = next.filter(|_| !bug!("failed-notification-skipped"));
         place.position = next.map_or(page.position, |next| Generation(next.0 - 1));
         place.acknowledged.retain(|sequencer| *sequencer > place.position);
-        let Attempt { has_succeeded, has_failed } = std::mem::take(&mut place.attempt);
+        place.failures.retain(|sequencer, _| *sequencer > place.position);
+        let Attempt { has_succeeded, has_failed, .. } = std::mem::take(&mut place.attempt);
         if has_succeeded || next.is_none() {
             place.backoff = None;
         } else if has_failed {
@@ -139,7 +191,8 @@ impl Queue {
     /// Forgets the streams that need no more work, and those that `keeps` rejects.
     pub(super) fn prune(&self, keeps: impl Fn(Stream) -> bool) {
         self.streams.lock().retain(|stream, progress| {
-            keeps(*stream) && (progress.is_due() || progress.place.position > progress.saved)
+            let is_unsaved = progress.place.position > progress.saved;
+            keeps(*stream) && (progress.is_due() || is_unsaved || progress.place.has_kept)
         });
     }
 
@@ -155,9 +208,46 @@ impl Progress {
 }
 
 impl Place {
+    /// Starts a round.
+    pub(super) fn begin(&mut self, read: &Deliverable) {
+        self.has_kept = read.has_kept;
+        self.attempt.refused = read.blocked.iter().map(|sequencer| (*sequencer, None)).collect();
+    }
+
     pub(super) fn acknowledge(&mut self, sequencer: Generation) {
         self.acknowledged.insert(sequencer);
         self.attempt.has_succeeded = true;
+        self.accepted += 1;
+    }
+
+    /// Returns whether the event counts as refused, as opposed to the target failing.
+    pub(super) fn reject(&mut self, sequencer: Generation, error: &str, is_final: bool) -> bool {
+        let first = Failures { count: 0, accepted: self.accepted };
+        let failures = self.failures.entry(sequencer).or_insert(first);
+        failures.count = failures.count.saturating_add(1);
+        let is_refused =
+            is_final || (failures.count >= FAILURES_MAX && failures.accepted < self.accepted);
+        if is_refused {
+            self.attempt.refused.insert(sequencer, Some(error.to_owned()));
+        } else {
+            self.fail();
+        }
+        is_refused
+    }
+
+    /// The events that have to be kept, oldest first.
+    pub(super) fn refused(&self, page: &Undelivered) -> Vec<(EventId, Option<String>)> {
+        let entry = |Matched { event, .. }: &Matched| {
+            let error = self.attempt.refused.get(&event.sequencer)?;
+            Some(((event.key.clone(), event.sequencer), error.clone()))
+        };
+        self.pending(page).filter_map(entry).collect()
+    }
+
+    /// Call it after the round's last message, because only the next read blocks the key.
+    pub(super) fn set_kept(&mut self, sequencer: Generation) {
+        self.acknowledged.insert(sequencer);
+        (self.attempt.has_succeeded, self.has_kept) = (true, true);
     }
 
     pub(super) fn fail(&mut self) {
@@ -166,16 +256,26 @@ impl Place {
 
     /// Whether the target has been failing, and so gets only one message.
     pub(super) fn is_probe(&self) -> bool {
-        self.backoff.is_some()
+        self.backoff.is_some() && !self.attempt.has_succeeded
     }
 
-    /// The events that may be sent at once: the oldest unacknowledged one of each key.
+    /// The events that may be sent at once: the oldest unacknowledged one of each key, unless it has to be kept.
     pub(super) fn sendable<'p>(&self, page: &'p Undelivered) -> Vec<&'p Matched> {
         let mut keys = BTreeSet::new();
         let is_first = |one: &&'p Matched| {
             keys.insert(&one.event.key) || bug!("notifications-of-a-key-overtake")
         };
-        self.pending(page).filter(is_first).collect()
+        let mut events: Vec<_> = self.pending(page).filter(is_first).collect();
+        events.retain(|one| !self.attempt.refused.contains_key(&one.event.sequencer));
+        if !self.is_probe() {
+            return events;
+        }
+        if self.attempt.refused.values().any(Option::is_some) {
+            return Vec::new();
+        }
+        // Trying other keys tells a target that is down from one that fails on some events.
+        let failures = |one: &&Matched| self.failures.get(&one.event.sequencer).map(|it| it.count);
+        Vec::from_iter(events.into_iter().rev().min_by_key(failures))
     }
 
     fn pending<'p>(&self, page: &'p Undelivered) -> impl Iterator<Item = &'p Matched> {
@@ -230,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_event_holds_its_key_and_the_checkpoint_but_not_another_bucket() {
+    fn a_failed_event_holds_its_key_and_the_checkpoint_but_not_another_bucket() {
         let (queue, page) = (Queue::default(), page(&["a", "b", "b", "c"]));
         let sendable = |place: &Place| {
             Vec::from_iter(place.sendable(&page).iter().map(|one| one.event.sequencer.0))
@@ -250,6 +350,23 @@ mod tests {
         let retried = queue.due(None, 1, queue.next_retry().unwrap()).remove(0);
         let rest = Undelivered { events: page.events[1..].to_vec(), ..page.clone() };
         assert_eq!(retried.sendable(&rest), [&page.events[1]]);
+    }
+
+    #[test]
+    fn a_failing_event_counts_as_refused_only_after_the_target_has_accepted_another() {
+        let (queue, page) = (Queue::default(), page(&["bad", "bad", "good"]));
+        mark(&queue, 1);
+        let mut place = queue.due(None, 9, START).remove(0);
+        assert!((0..9).all(|_| !place.reject(Generation(1), "500", false)));
+        queue.advance(place, &page, START);
+
+        let mut place = queue.due(None, 9, queue.next_retry().unwrap()).remove(0);
+        assert_eq!(place.sendable(&page), [&page.events[2]]);
+        place.acknowledge(Generation(3));
+        assert!(place.reject(Generation(1), "500", false));
+        assert!(place.sendable(&page).is_empty());
+        let id = (b"bad".to_vec(), Generation(1));
+        assert_eq!(place.refused(&page), [(id, Some("500".to_owned()))]);
     }
 
     #[test]

@@ -4,13 +4,15 @@ use anyhow::{Result, anyhow, bail};
 use ashlar_control::worker::leading::Leading;
 use ashlar_host::Host;
 use ashlar_types::feed::{FeedAnswer, FeedOp, FeedQuery};
-use ashlar_types::notification::{ConsumerOp, ConsumerStatus, Undelivered};
+use ashlar_types::notification::{ConsumerOp, ConsumerStatus, Deliverable, EventId, KeptPage};
 use ashlar_types::{
     BucketId, Command, Generation, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery,
 };
 use std::time::Duration;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most events that one command keeps or releases.
+pub(super) const COMMAND_EVENTS: u16 = 256;
 
 /// The events of one bucket in one range.
 pub(super) type Stream = (RangeId, BucketId);
@@ -44,11 +46,38 @@ impl LocalRanges {
         target: &str,
         after: Generation,
         limit: u32,
-    ) -> Result<Undelivered> {
-        let query = FeedQuery::Undelivered { bucket, target: target.to_owned(), after, limit };
+    ) -> Result<Deliverable> {
+        let query = FeedQuery::Deliverable { bucket, target: target.to_owned(), after, limit };
         match self.leading.meta.peek(range, RangeQuery::Feed(query)).await? {
-            RangeAnswer::Feed(FeedAnswer::Undelivered(page)) => Ok(page),
+            RangeAnswer::Feed(FeedAnswer::Deliverable(page)) => Ok(*page),
             _ => bail!("unexpected response to a read of undelivered events"),
+        }
+    }
+
+    pub(super) async fn kept(
+        &self,
+        (range, bucket): Stream,
+        target: &str,
+        from: EventId,
+        limit: u32,
+    ) -> Result<KeptPage> {
+        let query = FeedQuery::Kept { bucket, target: target.to_owned(), from, limit };
+        match self.leading.meta.peek(range, RangeQuery::Feed(query)).await? {
+            RangeAnswer::Feed(FeedAnswer::Kept(page)) => Ok(page),
+            _ => bail!("unexpected response to a read of refused events"),
+        }
+    }
+
+    /// The number of kept events, and their bytes.
+    pub(super) async fn kept_size(
+        &self,
+        (range, bucket): Stream,
+        target: &str,
+    ) -> Result<(u64, u64)> {
+        let query = FeedQuery::KeptSize { bucket, target: target.to_owned() };
+        match self.leading.meta.peek(range, RangeQuery::Feed(query)).await? {
+            RangeAnswer::Feed(FeedAnswer::KeptSize { events, bytes }) => Ok((events, bytes)),
+            _ => bail!("unexpected response to a count of refused events"),
         }
     }
 

@@ -1,8 +1,9 @@
 //! The connection to one target, of any kind.
 
+use super::targets::printable;
 use super::webhook::Webhook;
 use anyhow::{Context, Result, ensure};
-use ashlar_brokers::{Broker, Message, Settings};
+use ashlar_brokers::{Broker, Message, Outcome, Settings};
 use ashlar_host::{Host, Monotonic};
 use ashlar_outbound::Outbound;
 use ashlar_types::notification::Target;
@@ -38,13 +39,28 @@ enum Client {
     Broker(Box<Broker>),
 }
 
-/// The result of an attempt. Messages may be neither acknowledged nor failed.
+/// The result of an attempt. It omits the messages that were not sent.
 #[derive(Default)]
 pub(super) struct Sent {
     /// Indexes of messages.
     pub(super) acknowledged: Vec<usize>,
-    pub(super) failed: Vec<usize>,
+    /// The target objects to these messages, and may accept others.
+    pub(super) refused: Vec<(usize, String)>,
+    pub(super) failed: Vec<(usize, String)>,
+    /// The last error of either kind.
     pub(super) error: Option<String>,
+}
+
+impl Sent {
+    pub(super) fn add(&mut self, index: usize, outcome: Outcome) {
+        let (list, error) = match outcome {
+            Outcome::Accepted => return self.acknowledged.push(index),
+            Outcome::Refused(error) => (&mut self.refused, error),
+            Outcome::Failed(error) => (&mut self.failed, error),
+        };
+        list.push((index, printable(&error)));
+        self.error = Some(error);
+    }
 }
 
 impl Secrets {
@@ -117,17 +133,15 @@ impl Sink {
             Client::Webhook(webhook) => return webhook.send(messages, deadline).await,
             Client::Broker(broker) => broker,
         };
-        let error =
-            match self.host.clock.timeout(BROKER_TIMEOUT, Box::pin(broker.publish(messages))).await
-            {
-                Ok(Ok(())) => {
-                    return Sent { acknowledged: (0..messages.len()).collect(), ..Sent::default() };
-                }
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => {
-                    format!("the broker did not acknowledge within {} s", BROKER_TIMEOUT.as_secs())
-                }
-            };
-        Sent { acknowledged: Vec::new(), failed: (0..messages.len()).collect(), error: Some(error) }
+        let publishing = Box::pin(broker.publish_each(messages));
+        let outcomes = self.host.clock.timeout(BROKER_TIMEOUT, publishing).await;
+        let outcomes = outcomes.unwrap_or_else(|_| {
+            let error =
+                format!("the broker did not acknowledge within {} s", BROKER_TIMEOUT.as_secs());
+            vec![Outcome::Failed(error); messages.len()]
+        });
+        let mut sent = Sent::default();
+        outcomes.into_iter().enumerate().for_each(|(index, outcome)| sent.add(index, outcome));
+        sent
     }
 }

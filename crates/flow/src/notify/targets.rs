@@ -1,5 +1,6 @@
 //! Adds, tests and removes targets, which are entities of the root with sealed secrets.
 
+use super::queue::Queue;
 use super::sink::{Secrets, Sink};
 use super::webhook::{Webhook, new_signing_secret};
 use crate::job::api_error;
@@ -36,6 +37,8 @@ pub struct Targets {
     region: Arc<str>,
     new_outbound: NewOutbound,
     errors: Arc<Mutex<BTreeMap<TargetName, LastError>>>,
+    /// The targets to which this node is delivering.
+    pub(super) queues: Arc<Mutex<BTreeMap<TargetName, Arc<Queue>>>>,
 }
 
 #[derive(Clone)]
@@ -60,7 +63,8 @@ impl LastError {
 impl Targets {
     /// `region` appears in ARNs and messages.
     pub fn new(auth: Auth, region: &str, new_outbound: NewOutbound) -> Self {
-        Self { auth, region: region.into(), new_outbound, errors: Arc::default() }
+        let (errors, queues) = (Arc::default(), Arc::default());
+        Self { auth, region: region.into(), new_outbound, errors, queues }
     }
 
     /// Stores a target through the caller's `auth`. Only an operator's target may be a broker or have a private address.

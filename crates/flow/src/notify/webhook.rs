@@ -2,7 +2,7 @@
 
 use super::sink::{Secrets, Sent};
 use anyhow::{Context, Result, anyhow, ensure};
-use ashlar_brokers::Message;
+use ashlar_brokers::{Message, Outcome};
 use ashlar_host::{Host, Monotonic};
 use ashlar_outbound::{Options, Outbound};
 use base64::Engine as _;
@@ -19,6 +19,8 @@ use url::Url;
 const SECRET_PREFIX: &str = "whsec_";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUESTS_AT_ONCE: usize = 16;
+/// The statuses that concern one message. Others, such as 401 or 404, usually concern the whole target.
+const REFUSALS: [u16; 5] = [400, 409, 413, 415, 422];
 /// A batch ends after so many failures.
 const FAILURES_MAX: usize = 4;
 /// The body of a response is read only to keep the connection, and only within these limits.
@@ -67,11 +69,8 @@ impl Webhook {
                 running.push(async move { (index, self.post(message).await) });
             }
             match running.next().await {
-                Some((index, Ok(()))) => sent.acknowledged.push(index),
-                Some((index, Err(error))) => {
-                    sent.failed.push(index);
-                    sent.error = Some(format!("{error:#}"));
-                }
+                Some((index, Ok(outcome))) => sent.add(index, outcome),
+                Some((index, Err(error))) => sent.add(index, Outcome::Failed(format!("{error:#}"))),
                 None => return sent,
             }
             may_start = sent.failed.len() < FAILURES_MAX && self.host.clock.now() < deadline;
@@ -92,7 +91,7 @@ impl Webhook {
         self.authorization.iter().fold(head, |head, value| head.header(AUTHORIZATION, value))
     }
 
-    async fn post(&self, message: &Message) -> Result<()> {
+    async fn post(&self, message: &Message) -> Result<Outcome> {
         let request = self
             .signed_post(&message.id, &message.body)
             .header(CONTENT_TYPE, "application/json")
@@ -105,8 +104,12 @@ impl Webhook {
         })??;
         let status = response.status();
         drop(clock.timeout(BODY_TIMEOUT, response.into_body().bytes()).await);
-        ensure!(status.is_success(), "the webhook answered {status}");
-        Ok(())
+        if status.is_success() {
+            return Ok(Outcome::Accepted);
+        }
+        let error = format!("the webhook answered {status}");
+        let is_refusal = REFUSALS.contains(&status.as_u16());
+        Ok(if is_refusal { Outcome::Refused(error) } else { Outcome::Failed(error) })
     }
 }
 

@@ -137,6 +137,7 @@ fn record_targets(mut targets: Vec<TargetInfo>, tenant_count_max: usize) {
     for TargetInfo { account, name, backlog, .. } in targets.into_iter().take(count) {
         let labels = [("account", account), ("target", name)];
         gauge!("ashlar_target_backlog_events", &labels).set(float(backlog.events));
+        gauge!("ashlar_target_refused_events", &labels).set(float(backlog.refused_events));
         gauge!("ashlar_target_lag_seconds", &labels).set(float(backlog.lag_ms) / 1000.0);
         gauge!("ashlar_target_failing", &labels).set(u8::from(backlog.is_failing));
         gauge!("ashlar_target_lost_events", &labels).set(float(backlog.lost_events));

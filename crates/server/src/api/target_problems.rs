@@ -60,6 +60,10 @@ fn loss(TargetInfo { backlog, .. }: &TargetInfo, now_ms: u64) -> Option<(String,
 fn delay(TargetInfo { backlog, .. }: &TargetInfo) -> Option<(String, &'static str)> {
     let waiting = format!("backlog {}, lag {} s", backlog.events, backlog.lag_ms / 1000);
     match &backlog.last_error {
+        Some(error) if backlog.is_failing && backlog.refused_events > 0 => Some((
+            format!("has {} refused events: {error}; {waiting}", backlog.refused_events),
+            "see `ashlar target refused NAME`; repair the receiver and run `ashlar target retry`, or run `ashlar target drop`",
+        )),
         Some(error) if backlog.is_failing && backlog.lag_ms >= FAILING_LAG_MS => Some((
             format!("fails: {error}; {waiting}"),
             "repair the receiver, or correct the target with `ashlar target add --replace`; see `ashlar target ls --all`",

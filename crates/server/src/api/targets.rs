@@ -29,6 +29,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::ADD_TARGET, add_target);
     routes.add(&api::TEST_TARGET, test);
     routes.add(&api::REMOVE_TARGET, remove);
+    super::refused::add(routes);
 }
 
 async fn list(services: Arc<Services>, call: Call, request: InAccount) -> Reply<Targets> {
@@ -189,7 +190,7 @@ fn view(directory: &Directory, region: &str, name: TargetName, backlog: Backlog)
 }
 
 /// The target `name` of the caller's account or of `account`, if the caller may perform `action` on it.
-async fn authorized(
+pub(super) async fn authorized(
     services: &Services,
     call: &Call,
     account: Option<&str>,

@@ -102,7 +102,10 @@ pub(crate) fn notes(name: &str, backlog: &Backlog) -> Vec<String> {
     });
     let loss =
         backlog.last_loss_ms.map(|ms| format!("{name}: last lost events at {}\n", time(Some(ms))));
-    error.into_iter().chain(loss).collect()
+    let refused = (backlog.refused_events > 0).then(|| {
+        format!("{name}: refused events: {}; see `ashlar target refused`\n", backlog.refused_events)
+    });
+    error.into_iter().chain(refused).chain(loss).collect()
 }
 
 /// One line for `ashlar status`, if there are targets.
