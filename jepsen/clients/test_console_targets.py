@@ -122,6 +122,21 @@ def the_console_adds_a_target_with_a_client_certificate(_):
 
 
 @check
+def the_console_lists_and_drops_refused_events(_):
+    with session() as page, webhook() as hook:
+        hook.status = 400
+        subscribe("refusing", add_target("picky", hook.url))
+        S3.put_object(Bucket="refusing", Key=MARKUP, Body=b"x")
+        visit(page, "targets")
+        click(page, "Refused picky")
+        expect(page.get_by_role("dialog")).to_contain_text(f"refusing/{MARKUP}")
+        click(page, "Drop all")
+        click(page, "Drop")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        equal(json.loads(NODE.ask("target", "refused", "picky", "--json"))["count"], 0)
+
+
+@check
 def an_edit_keeps_the_other_rules(_):
     with session() as page, webhook() as hook:
         arn = add_target("rules", hook.url)

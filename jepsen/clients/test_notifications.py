@@ -50,6 +50,14 @@ class Account(Tenant):
     def backlog(self, name):
         return self.targets()[name]["backlog"]
 
+    def refused(self, verb, *flags):
+        """The result of `ashlar target refused`, `retry` or `drop` for the target "hook"."""
+        return json.loads(self.command("target", verb, "hook", "--json", *flags))
+
+    def wait_for_refused(self, count):
+        """Waits until the backlog of the target "hook" consists of so many refused and waiting events."""
+        wait(f"{count} refused events", lambda: (backlog := self.backlog("hook"))["events"] == backlog["refused_events"] == count)
+
     def configure(self, **configuration):
         self.s3.put_bucket_notification_configuration(**self.where, NotificationConfiguration=configuration)
 
@@ -159,11 +167,13 @@ def every_kind_of_change_has_one_event_in_each_format(site):
 
 @check
 def a_message_has_the_fields_of_s3_or_of_minio(site):
-    account, aws, minio = site.tenant(), site.webhook(), site.webhook()
+    account, aws, minio = site.tenant(), site.webhook(), site.dead_webhook()
     arn = account.add("aws", aws).arn
     account.add("minio", minio)
     account.notify(rule(arn, name="first"), rule(minio_arn("minio"), name="second"))
-    put = account.s3.put_object(**account.where, Key="a b/c+d", Body=b"one")
+    put = account.s3.put_object(**account.where, Key="a b/c+d", Body=b"one", ContentType="text/x", Metadata={"two-words": "v"})
+    account.s3.delete_object(**account.where, Key="a b/c+d")
+    minio.start()
     wait("the events", lambda: aws.requests and minio.requests)
 
     record, owner, request_id = aws.requests[0].record, arn.split(":")[4], put["ResponseMetadata"]["RequestId"]
@@ -182,7 +192,9 @@ def a_message_has_the_fields_of_s3_or_of_minio(site):
     assert aws.requests[0].message == {"Records": [expected]}, aws.requests[0].message
 
     expected |= {"eventVersion": "2.0", "eventSource": "minio:s3", "eventName": "s3:ObjectCreated:Put"}
-    expected |= {"responseElements": {"x-amz-request-id": request_id}, "source": minio.requests[0].record["source"]}
+    expected["source"] = minio.requests[0].record["source"]
+    expected["requestParameters"] |= {"region": "us-east-1"} | record["userIdentity"]
+    content |= {"contentType": "text/x", "userMetadata": {"content-type": "text/x", "X-Amz-Meta-Two-Words": "v"}}
     expected["s3"] |= {"configurationId": "second", "object": content | {"key": "a+b%2Fc%2Bd"}}
     message = {"EventName": "s3:ObjectCreated:Put", "Key": f"{account.bucket}/a b/c+d", "Records": [expected]}
     assert minio.requests[0].message == message, minio.requests[0].message
@@ -210,7 +222,7 @@ def rules_select_by_event_prefix_and_suffix_and_refused_writes_have_no_event(sit
         QueueConfigurations=[rule(arn, name="images", prefix="in/", suffix=".jpg"), rule(arn, name="overlap", prefix="in/a")],
         TopicConfigurations=[rule(arn.replace(":sqs:", ":sns:"), REMOVED, element="TopicArn", name="removals", suffix=".txt")],
         LambdaFunctionConfigurations=[
-            rule(account.add("other", other).arn, "s3:ObjectCreated:Put", element="LambdaFunctionArn", prefix=" a+%20*")
+            rule(account.add("other", other).arn, "s3:ObjectCreated:Put", element="LambdaFunctionArn", prefix="+a%2B%2520%2A")
         ],
     )
     account.write("in/a.jpg", "in/a.txt", "in/b.jpg", "in/b.JPG", "in/b.jpg/", "x/in/b.jpg", "in.jpg", " a+%20*1", " a  *1", " a+%20x", "a+%20*")
@@ -230,6 +242,18 @@ def rules_select_by_event_prefix_and_suffix_and_refused_writes_have_no_event(sit
     rules = by_key(hook, lambda request: request.record["s3"]["configurationId"])
     equal(rules, {"in/a.jpg": ["images"], "in/a.txt": ["overlap", "removals"], "in/b.jpg": ["images"]})
     equal(keys_of(other), [" a+%20*1"])
+
+
+@check
+def a_filter_means_what_it_means_in_the_store_of_its_arn(site):
+    account, aws, minio = site.tenant(), site.webhook(), site.webhook()
+    account.add("minio-webhook", minio)
+    arn, other = account.add("aws", aws).arn, minio_arn("minio")
+    account.notify(rule(arn, prefix="year%3D2026/"), rule(other, suffix="*.jpg"), rule(other, prefix="year%3D*/"))
+    account.configure(**account.configuration())
+    account.write("year=2026/a", "year%3D2026/a", "x/a.jpg", "x/a.jpeg")
+    account.settle()
+    equal([keys_of(aws), keys_of(minio)], [["year=2026/a"], ["x/a.jpg", "year%3D2026/a"]])
 
 
 @check
@@ -270,7 +294,7 @@ def a_configuration_reads_back_and_stays_when_another_is_refused(site):
     arn = account.add("hook", site.dead_webhook()).arn
     function = arn.replace(":sqs:", ":lambda:").replace(":hook", ":function:hook")
     configuration = {
-        "QueueConfigurations": [rule(arn, *ALL, name="<a & b>", prefix=" \u00e9/", suffix="&"), rule(minio_arn("hook"), name="minio")],
+        "QueueConfigurations": [rule(arn, *ALL, name="<a & b>", prefix=" \u00e9+%3d/", suffix="&"), rule(minio_arn("hook"), name="minio")],
         "TopicConfigurations": [rule(arn.replace(":sqs:", ":sns:"), element="TopicArn", name="topic", suffix=".txt")],
         "LambdaFunctionConfigurations": [rule(function, REMOVED, element="LambdaFunctionArn", name="function")],
     }
@@ -280,6 +304,8 @@ def a_configuration_reads_back_and_stays_when_another_is_refused(site):
     for rules in [
         [rule(arn), rule(arn + "-absent")],
         [rule(minio_arn("absent"))],
+        [rule("arn:minio:sqs::hook:kafka")],
+        [rule(arn, suffix="*.jpg")],
         [rule("hook")],
         [rule(arn, "s3:ObjectCreate:*")],
         [rule(arn) | {"Events": []}],
@@ -392,19 +418,72 @@ def the_sequencer_of_a_key_increases_when_its_bucket_is_created_again(site):
 
 
 @check
-def refused_events_are_probed_singly_and_an_unfinished_response_acknowledges(site):
-    refused_bucket, hook = site.tenant(), site.webhook()
-    other = Account(refused_bucket.node, refused_bucket.keys).with_bucket()
-    hook.respond = lambda request: 400 if request.key.startswith("bad") else 200
+def an_unfinished_response_acknowledges(site):
+    account, hook = site.tenant(), site.webhook()
     hook.missing_body_bytes = 1
-    arn = other.add("hook", hook).arn
-    for account, prefix in (refused_bucket, "bad"), (other, "good"):
-        account.notify(rule(arn))
-        account.write(*(f"{prefix}{number}" for number in range(40)))
-    wait("the other bucket's checkpoint", lambda: other.backlog("hook")["events"] == 40)
-    attempts = Counter(request.key for request in hook.requests)
-    equal({key: count for key, count in attempts.items() if key.startswith("good")}, {f"good{number}": 1 for number in range(40)})
-    equal([key for key, count in attempts.items() if count > 1], ["bad0"])
+    account.notify(rule(account.add("hook", hook).arn))
+    account.write("a", "b")
+    account.settle()
+    equal(sorted(request.key for request in hook.requests), ["a", "b"])
+
+
+@check
+def refused_events_hold_only_their_keys_survive_a_kill_and_are_dropped_or_retried(site):
+    node, hook = started(site.new_node()), site.webhook()
+    account, bad, good = Account(node).with_bucket(), ["bad-1", "bad-2", "bad-3"], [f"good-{number:02}" for number in range(40)]
+    hook.respond = lambda request: 400 if request.key in bad and request.object["size"] == 0 else 200
+    account.notify(rule(account.add("hook", hook).arn))
+    for size, key in itertools.product(range(2), bad):
+        account.s3.put_object(**account.where, Key=key, Body=bytes(size))
+    account.write(*good)
+    account.wait_for_refused(6)
+    equal(keys_of(hook), good)
+    for words in [["status"], ["target", "ls"]]:
+        assert f"400 Bad Request, for {account.bucket}/bad-1" in account.command(*words), words
+    node.kill()
+    started(node)
+    account.wait_for_refused(6)
+    equal([(one["key"], bool(one["error"])) for one in account.refused("refused")["events"]], list(itertools.product(bad, [True, False])))
+    assert "bad-3" in account.command("target", "refused", "hook")
+    equal(account.refused("refused", "--start-key", "bad-2")["count"], 4)
+
+    for flags, count in [(["--bucket", "other"], 0), (["--key", "bad"], 0), (["--key", "bad-1"], 1), (["--key", "bad-2", "--with-waiting"], 2)]:
+        equal(account.refused("drop", *flags)["count"], count, flags)
+    account.wait_for_refused(2)
+    hook.respond = lambda _: 200
+    account.refused("retry")
+    account.settle()
+    sizes = by_key(hook, lambda request: request.object["size"])
+    equal([sizes.get(key) for key in bad], [[1], None, [0, 1]])
+    equal(account.backlog("hook")["is_failing"], False)
+
+
+@check
+def a_target_that_refuses_everything_gets_each_event_again_on_request_and_after_its_repair(site):
+    account, hook, keys = site.tenant(), site.webhook(), [f"key-{number:02}" for number in range(60)]
+    hook.respond = lambda _: 422
+    account.notify(rule(account.add("hook", hook).arn))
+    account.write(*keys)
+    account.wait_for_refused(len(keys))
+    before = len(hook.requests)
+    assert before < 2 * len(keys), before
+    equal(account.refused("retry")["count"], len(keys))
+    wait("an attempt for each key", lambda: {request.key for request in hook.requests[before:]} == set(keys))
+    hook.respond = lambda _: 200
+    account.settle()
+    equal(keys_of(hook), keys)
+
+
+@check
+def a_key_that_always_fails_counts_as_refused_while_others_succeed(site):
+    account, hook = site.tenant(), site.webhook()
+    hook.respond = lambda request: 500 if request.key == "bad" else 200
+    account.notify(rule(account.add("hook", hook).arn))
+    account.write("bad")
+    wait("the failure", lambda: account.backlog("hook")["is_failing"])
+    account.write("good")
+    account.wait_for_refused(1)
+    equal(keys_of(hook), ["good"])
 
 
 @check
@@ -444,9 +523,9 @@ def a_tenant_cannot_see_use_or_change_the_targets_of_others(site):
         refused(400, "InvalidArgument", bob.notify, rule(arn))
     for call, more in [(bob.s3.get_bucket_notification_configuration, {}), (bob.s3.put_bucket_notification_configuration, {"NotificationConfiguration": {}})]:
         refused(403, "AccessDenied", call, **ann.where, **more)
-    for name, verb in itertools.product(["anns", "operators"], ["test", "rm"]):
+    for name, verb in itertools.product(["anns", "operators"], ["test", "rm", "refused", "retry", "drop"]):
         bob.command("target", verb, name, fails="does not exist")
-    for words in [["ls"], ["test", "same"], ["rm", "same", "--force"], ["add", "same", bobs.url, "--replace"], ["add", "new", bobs.url]]:
+    for words in [["ls"], ["refused", "same"], ["drop", "same"], ["test", "same"], ["rm", "same", "--force"], ["add", "same", bobs.url, "--replace"], ["add", "new", bobs.url]]:
         bob.command("target", *words, "--account", ann.name, fails="admin:")
     bob.command("target", "ls", "--all", fails="admin:ViewCluster")
     for words in [["rm", "granted", "--force"], ["add", "granted", bobs.url, "--replace"]]:

@@ -36,6 +36,9 @@ struct State {
 #[derive(Default)]
 struct Received {
     is_open: bool,
+    is_refusing: bool,
+    /// The id and body of the first message that was answered with 400.
+    first_refused: Option<(Vec<u8>, Value)>,
     /// The body of each `webhook-id`.
     bodies: BTreeMap<Vec<u8>, Value>,
     /// By bucket, without repetitions.
@@ -65,6 +68,20 @@ impl Webhook {
 
     pub(crate) fn open(&self) {
         self.state.received.lock().is_open = true;
+    }
+
+    /// While set, it answers 400 to every attempt of some events of half of the keys.
+    pub(crate) fn set_refusing(&self, is_refusing: bool) {
+        self.state.received.lock().is_refusing = is_refusing;
+    }
+
+    /// Counts one refused event as received, so that it may be dropped. Returns its bucket and key.
+    pub(crate) fn waive_refused(&self) -> Option<(String, String)> {
+        let (id, body) = self.state.received.lock().first_refused.clone()?;
+        let bucket = body["Records"][0]["s3"]["bucket"]["name"].as_str()?.to_owned();
+        let key = String::from_utf8(event_of(&body)?.key).ok()?;
+        self.state.store(id, body).expect("the message is valid");
+        Some((bucket, key))
     }
 
     /// The events of a bucket, in the order of their first arrival. Messages do not name the key's current object, so this
@@ -98,8 +115,11 @@ async fn serve(stream: Box<dyn Connection>, state: Arc<State>) {
 impl State {
     async fn answer(&self, request: Request<Incoming>) -> Result<Response<Empty<bytes::Bytes>>> {
         let id = request.headers().get("webhook-id").context("no id")?.as_bytes().to_vec();
-        let body = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
+        let body: Value = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
         tokio::time::sleep(self.dice.millis(0, 30)).await;
+        if self.refuses(&id, &body) {
+            return Ok(Response::builder().status(400).body(Empty::new())?);
+        }
         let fate = self.dice.index(200);
         let is_stored = fate >= 10 && self.received.lock().is_open;
         if is_stored {
@@ -111,6 +131,18 @@ impl State {
             _ => {}
         }
         Ok(Response::builder().status(if is_stored { 204 } else { 503 }).body(Empty::new())?)
+    }
+
+    fn refuses(&self, id: &[u8], body: &Value) -> bool {
+        let mut received = self.received.lock();
+        let last_byte = event_of(body).and_then(|event| event.key.last().copied());
+        let refuses = received.is_refusing
+            && id.starts_with(b"0")
+            && last_byte.is_some_and(|byte| byte.is_multiple_of(2));
+        if refuses {
+            received.first_refused.get_or_insert_with(|| (id.to_vec(), body.clone()));
+        }
+        refuses
     }
 
     fn store(&self, id: Vec<u8>, body: Value) -> Result<()> {

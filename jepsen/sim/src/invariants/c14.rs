@@ -1,7 +1,7 @@
 //! C14: a notification target gets every acknowledged change, first in order per key, and no refused one, or the loss is reported.
 //!
 //! One webhook fails at random throughout. The other is down until the faults are over and its rule has been removed. Either may
-//! lose events only in a run whose feeds are small enough to be trimmed.
+//! lose events only in a run whose feeds are small enough to be trimmed. With an even seed, the first also refuses some events.
 
 use super::c13::{ask, listing, missing_events, writes, wrong_events};
 use crate::client::BUCKET;
@@ -13,6 +13,7 @@ use crate::world::{World, within};
 use anyhow::{Context as _, Result};
 use ashlar::operator::Member;
 use ashlar_api::iam::Secret;
+use ashlar_api::refused::{DROP_REFUSED, RETRY_REFUSED, Selection};
 use ashlar_api::targets::{ADD_TARGET, ALL_TARGETS, AddTarget, Backlog};
 use ashlar_api::{ApiClient, ApiError, Empty};
 use ashlar_types::notification::{EventType, Notifications, Rule};
@@ -30,6 +31,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// which 89.5% succeed.
 const DRAIN_PER_EVENT: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// So many refused events are within their limits, whatever their keys.
+const REFUSED_EVENTS_SAFE: u64 = 1000;
 
 type Listing = BTreeMap<Vec<u8>, Etag>;
 
@@ -77,6 +80,7 @@ impl Targets {
             webhooks.push(webhook);
         }
         webhooks[1].open();
+        webhooks[1].set_refusing(options.seed.is_multiple_of(2));
         let targets = Self { world: world.clone(), buckets, types, webhooks };
         targets.set_rules(&NAMES).await.context("cannot set the notification rules")?;
         Ok(targets)
@@ -90,6 +94,7 @@ impl Targets {
         self.webhooks[0].open();
         let events: usize = self.buckets.iter().map(|bucket| writes(recorder, bucket).len()).sum();
         let limit = DRAIN_MAX + DRAIN_PER_EVENT * u32::try_from(events).unwrap_or(u32::MAX);
+        self.end_refusals(recorder, limit).await;
         let Some((listings, backlogs)) = retry_for(limit, || self.drained()).await else {
             return recorder
                 .find(ID, format!("the backlogs do not drain: {:?}", self.backlogs().await));
@@ -123,6 +128,33 @@ impl Targets {
                 recorder.find(ID, format!("the {name} webhook: {problem}"));
             }
         }
+    }
+
+    /// Checks that other keys pass the refused events, drops one of these, and lets the webhook accept the rest.
+    async fn end_refusals(&self, recorder: &Recorder, limit: Duration) {
+        let webhook = &self.webhooks[1];
+        let Some((bucket, key)) = webhook.waive_refused() else {
+            return webhook.set_refusing(false);
+        };
+        let others_passed = || async {
+            let Backlog { events, refused_events, .. } = self.backlogs().await?.pop()?;
+            (events == refused_events || refused_events > REFUSED_EVENTS_SAFE).then_some(())
+        };
+        if retry_for(limit, others_passed).await.is_none() {
+            recorder.find(ID, "a refused event holds up other keys".to_owned());
+        }
+        let mut all = Selection::default();
+        all.name = NAMES[1].to_owned();
+        let mut one = all.clone();
+        (one.bucket, one.key) = (Some(bucket), Some(key));
+        // A repetition could drop the key's next event. The backlog must drain even if both calls fail.
+        let dropped =
+            call(&self.world, |api| async move { api.call(&DROP_REFUSED, &one).await }).await;
+        webhook.set_refusing(false);
+        let retried =
+            call(&self.world, |api| async move { api.call(&RETRY_REFUSED, &all).await }).await;
+        let counts = [dropped, retried].map(|reply| reply.map(|reply| reply.count));
+        recorder.note(&format!("refused events that were dropped and retried: {counts:?}"));
     }
 
     async fn set_rules(&self, names: &[&str]) -> Option<()> {
