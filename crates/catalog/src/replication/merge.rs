@@ -2,7 +2,22 @@
 
 use ashlar_types::lock::{LockCheck, LockMode, Retention};
 use ashlar_types::replication::{POSITION_MAX, ReplicaVersion};
-use ashlar_types::{Attribute, AttributeChange, AttributeKind, Attributes};
+use ashlar_types::{Attribute, AttributeChange, AttributeKind, Attributes, Generation};
+
+/// Earlier apply versions would merge a weakened retention wrongly. An ACL stamp, even of 0, makes them refuse the replica.
+pub(super) fn add_version_guard(attributes: &mut Attributes) {
+    if attributes.stamps().get(AttributeKind::Retention) > Generation(0) {
+        let stamp = Attribute::AclStamp(attributes.acl_stamp());
+        attributes.change(AttributeChange::Put(stamp));
+    }
+}
+
+/// An ACL stamp of 0 is not stored.
+pub(super) fn remove_version_guard(attributes: &mut Attributes) {
+    if attributes.acl_stamp() == Generation(0) {
+        attributes.change(AttributeChange::Delete(AttributeKind::AclStamp));
+    }
+}
 
 /// The stored attributes with the later ACL. ACLs from before apply version 16 have no stamp; of those, the original's wins.
 pub(super) fn merged_acl(own: &Attributes, other: &Attributes) -> Attributes {
@@ -14,6 +29,7 @@ pub(super) fn merged_acl(own: &Attributes, other: &Attributes) -> Attributes {
         for &kind in ReplicaVersion::SITE_ATTRIBUTES {
             copy_attribute(&mut result, other, kind);
         }
+        remove_version_guard(&mut result);
     }
     result
 }

@@ -1,5 +1,6 @@
 //! Answers the queries of replication, and finds the status of a version.
 
+use super::merge::add_version_guard;
 use super::rows::{self, ConfigRow, PendingRow, ProgressRow, QueueName, QueueRow, ScanStart};
 use crate::CatalogError;
 use crate::content::read_inline;
@@ -135,8 +136,12 @@ impl Reader<'_, '_> {
             let Some(pending) = self.pending(name, &row)? else { continue };
             let at = KeyPoint::new(name.bucket, row.key);
             let mut state = self.item_state(&link, &at, row.item)?;
-            if !sends_acls && let ItemState::Version(version, _) = &mut state {
-                version.remove_site_attributes();
+            if let ItemState::Version(version, _) = &mut state {
+                if sends_acls {
+                    add_version_guard(&mut version.attributes);
+                } else {
+                    version.remove_site_attributes();
+                }
             }
             let is_selected = match &state {
                 // A change of the tags is sent even if the object no longer matches.

@@ -1,6 +1,6 @@
 //! Merges the versions and tombstones of another bucket. The result does not depend on their order or repetition.
 
-use super::merge::{copy_attribute, merged, merged_acl};
+use super::merge::{copy_attribute, merged, merged_acl, remove_version_guard};
 use super::retention;
 use super::rows::item_of;
 use crate::change::{Cause, Change, Edit};
@@ -236,6 +236,7 @@ impl Step<'_, '_> {
     ) -> Result<ObjectRow, CatalogError> {
         let (mut attributes, mut stamps) =
             (version.attributes.clone(), version.attributes.stamps());
+        remove_version_guard(&mut attributes);
         stamps.replica_of = Some(version.position);
         attributes.change(AttributeChange::Put(Attribute::Stamps(stamps)));
         // The high half stays random, so that a sender cannot make two versions share the rows of their content.

@@ -9,9 +9,11 @@ use ashlar_s3::replica::{
     streamed_frame, without_secrets,
 };
 use ashlar_types::encryption::Scheme;
+use ashlar_types::lock::{LockMode, Retention};
 use ashlar_types::replication::{ItemState, QueueEntry, ReplicaVersion};
 use ashlar_types::{
-    Attribute, AttributeChange, AttributeKind, PartSummary, STANDARD_CLASS, Span, UploadId, decode,
+    Attribute, AttributeChange, AttributeKind, Generation, PartSummary, STANDARD_CLASS, Span,
+    UploadId, decode,
 };
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -25,8 +27,8 @@ const READS_AT_ONCE: usize = 8;
 pub(super) struct Peer<'a> {
     route: &'a Route,
     store: &'a Store,
-    /// The other site runs a release that refuses ACLs.
-    omits_acls: bool,
+    /// The other site runs a release that refuses ACLs and ignores governance bypasses.
+    is_old_site: bool,
 }
 
 impl Store {
@@ -48,20 +50,20 @@ impl Store {
 }
 
 impl<'a> Peer<'a> {
-    /// Asks the destination whether it accepts ACLs, if any of `entries` has one.
+    /// Asks the destination whether it is upgraded, if any of `entries` needs that.
     pub(super) async fn new(
         route: &'a Route,
         store: &'a Store,
         entries: &[QueueEntry],
     ) -> Result<Self, Error> {
-        let mut omits_acls = false;
-        if entries.iter().any(has_acl) {
+        let mut is_old_site = false;
+        if entries.iter().any(needs_new_site) {
             let (bucket, query) = (&route.destination.bucket, [(SITE_PARAMETER, "")]);
             let response = store.call_peer(Method::GET, bucket, &query, Body::default()).await;
             let response = response.map_err(|error| Error::Link(error.to_string()))?;
-            omits_acls = !matches!(response, Some(Response::SiteVersions(..)));
+            is_old_site = !matches!(response, Some(Response::SiteVersions(..)));
         }
-        Ok(Self { route, store, omits_acls })
+        Ok(Self { route, store, is_old_site })
     }
 
     pub(super) async fn send_small(&self, entries: &[QueueEntry]) -> Vec<Outcome> {
@@ -108,10 +110,11 @@ impl<'a> Peer<'a> {
         }
     }
 
-    /// A version that was sent without its ACL stays queued.
+    /// A version that was sent without its ACL or its exact retention stays queued.
     fn check_complete(&self, entry: &QueueEntry) -> Outcome {
-        if self.omits_acls && has_acl(entry) {
-            let text = "the other site has the object, but needs an upgrade to store its ACL";
+        if self.is_old_site && needs_new_site(entry) {
+            let text =
+                "the other site has the object, but needs an upgrade to store its ACL or retention";
             return Err(Error::Refused(text.to_owned()));
         }
         Ok(())
@@ -276,8 +279,8 @@ impl<'a> Peer<'a> {
     /// `found` has the decrypted checksums.
     fn outgoing(&self, version: &ReplicaVersion, found: Option<&Found>) -> ReplicaVersion {
         let mut version = without_secrets(version.clone());
-        if self.omits_acls {
-            version.remove_site_attributes();
+        if self.is_old_site {
+            adapt_to_old_site(&mut version);
         }
         let Some(object) = &mut version.object else { return version };
         if let Some(found) = found {
@@ -331,8 +334,24 @@ impl<'a> Peer<'a> {
     }
 }
 
-fn has_acl(entry: &QueueEntry) -> bool {
+fn needs_new_site(entry: &QueueEntry) -> bool {
     matches!(&entry.state, ItemState::Version(version, _) if version.has_site_attributes())
+}
+
+/// An old site would combine compliance mode with a bypassed date (O5), and store the stamp of a bypass without applying it.
+fn adapt_to_old_site(version: &mut ReplicaVersion) {
+    version.remove_site_attributes();
+    let attributes = &mut version.attributes;
+    let mut stamps = attributes.stamps();
+    if stamps.get(AttributeKind::Retention) == Generation(0) {
+        return;
+    }
+    stamps.set(AttributeKind::Retention, Generation(0));
+    attributes.change(AttributeChange::Put(Attribute::Stamps(stamps)));
+    if let Some(&Attribute::Retention(retention)) = attributes.get(AttributeKind::Retention) {
+        let reversible = Retention { mode: LockMode::Governance, ..retention };
+        attributes.change(AttributeChange::Put(Attribute::Retention(reversible)));
+    }
 }
 
 fn done(reply: Reply) -> Outcome {
@@ -346,4 +365,32 @@ fn done(reply: Reply) -> Outcome {
 
 fn unexpected() -> Error {
     Error::Link("the target did not answer as an ashlar cluster does".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::replication::Stamps;
+
+    #[test]
+    fn o5_an_old_site_gets_no_compliance_mode_after_a_bypass() {
+        let version = |mode, stamp| {
+            let mut stamps = Stamps::default();
+            stamps.set(AttributeKind::Retention, Generation(stamp));
+            let retention = Attribute::Retention(Retention { mode, until_ms: 9 });
+            let attributes = [retention, Attribute::Stamps(stamps)].into_iter().collect();
+            ReplicaVersion {
+                position: Generation(1),
+                tag: None,
+                modified_ms: 1,
+                object: None,
+                attributes,
+            }
+        };
+        for (stamp, expected) in [(0, LockMode::Compliance), (1 << 60, LockMode::Governance)] {
+            let mut sent = version(LockMode::Compliance, stamp);
+            adapt_to_old_site(&mut sent);
+            assert_eq!(sent, version(expected, 0));
+        }
+    }
 }

@@ -200,3 +200,10 @@ fn c16_an_upgrade_sends_the_existing_acls() {
     one.drain_to(&mut two);
     assert_eq!(one.versions(), two.versions());
 }
+
+#[test]
+fn o5_a_bypass_needs_an_upgraded_range_at_the_other_site() {
+    let [mut one, _] = with_lock(old_sites(), Some((Governance, 900)));
+    retain(&mut one, Some((Compliance, 1)));
+    assert_eq!(waiting(&one).apply_version(), DELIVERY_VERSIONS.ranges);
+}

@@ -149,7 +149,7 @@ fn is_attribute(attribute: &Attribute) -> bool {
         Attribute::Stamps(stamps) => {
             AttributeKind::ALL.iter().all(|kind| stamps.get(*kind) <= POSITION_MAX)
         }
-        Attribute::AclStamp(position) => is_position(*position),
+        Attribute::AclStamp(position) => *position <= POSITION_MAX,
         Attribute::LegalHold(_) | Attribute::Acl(_) => true,
         _ => false,
     }
