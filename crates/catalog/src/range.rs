@@ -457,7 +457,7 @@ impl Range {
         }
         let with_acls = ashlar_types::DELIVERY_VERSIONS.ranges;
         if self.head.apply_version < with_acls && version >= with_acls {
-            self.step(txn).start_acl_scans()?;
+            self.step(txn).start_upgrade_scans()?;
         }
         self.head.apply_version = self.head.apply_version.max(version);
         Ok(Applied::Done)

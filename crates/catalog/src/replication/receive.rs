@@ -32,6 +32,7 @@ struct Relation {
     /// The bucket's own site.
     site: u16,
     is_two_way: bool,
+    is_other_site: bool,
 }
 
 impl Relation {
@@ -63,8 +64,9 @@ impl Step<'_, '_> {
         let config = self.txn.config(self.range, op.at.bucket)?;
         let config = config.filter(|config| config.sources.contains(&op.source));
         let config = config.ok_or(Refusal::Replica(ReplicaRefusal::NotLinked))?;
-        let is_two_way = config.links.iter().any(|it| it.destination.remote == Some(op.source));
-        let relation = Relation { site: config.site, is_two_way };
+        let back = config.links.iter().find(|it| it.destination.remote == Some(op.source));
+        let is_other_site = back.is_some_and(|it| it.destination.is_site());
+        let relation = Relation { site: config.site, is_two_way: back.is_some(), is_other_site };
         self.sender = Some(op.source);
         let (version, content) = match &op.change {
             ReplicaChange::Tombstone(tombstone) => {
@@ -342,6 +344,10 @@ impl Step<'_, '_> {
             AttributeKind::Acl => own.clone(),
             AttributeKind::LegalHold if relation.keeps_hold(own) => own.clone(),
             AttributeKind::Retention if has_all && !bug!("retentions-are-joined") => {
+                // The version stays queued at the sender, so the sites are not in sync (O1).
+                if relation.is_other_site && retention::may_have_missed_bypass(own, other) {
+                    return Err(Refusal::Locked);
+                }
                 if relation.is_two_way {
                     retention::merge_two_way(own, other, now)?
                 } else {

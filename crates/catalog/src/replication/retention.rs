@@ -34,6 +34,24 @@ pub(super) fn is_bypassed(stored: &Attributes, bypass: Generation) -> bool {
     bypass_of(bypass) > bypass_of(stamp(stored))
 }
 
+/// The site of the last change before apply version 16, when every change had a position with its site in the lower 16 bits.
+///
+/// A count of weakenings after a bypass looks the same, which at worst causes a retry.
+pub(super) fn legacy_site(attributes: &Attributes) -> Option<u64> {
+    let position = stamp(attributes);
+    Some(position.0 & 0xffff).filter(|site| *site > 0 && bypass_of(position) > 0)
+}
+
+/// Whether an earlier apply version may have stored the stamp of `other` without its weaker retention.
+///
+/// A later extension of `own` looks the same, so the difference is reported and not repaired.
+pub(super) fn may_have_missed_bypass(own: &Attributes, other: &Attributes) -> bool {
+    legacy_site(own).is_some()
+        && stamp(own) == stamp(other)
+        && own.get(KIND) != other.get(KIND)
+        && covers(own, other)
+}
+
 /// Merges the retention of a bucket that this one also replicates to.
 ///
 /// A retention that would win once the stored one has expired is refused. The sender then repeats it until it has received

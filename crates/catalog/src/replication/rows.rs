@@ -40,8 +40,8 @@ pub(super) enum ScanStart {
     Versions(Bookmark),
     /// At this row of `o`.
     Tombstones(Vec<u8>),
-    /// Only versions with an ACL are queued.
-    Acls(Bookmark),
+    /// Only versions with an ACL, or with a retention that this site has changed, are queued.
+    Upgrade(Bookmark),
 }
 
 impl Default for ScanStart {

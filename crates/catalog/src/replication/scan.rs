@@ -1,6 +1,7 @@
 //! Queues the versions that existed before a destination was added or resynchronised. A missing key deletes nothing.
 
 use super::queue::{Queues, Unsent};
+use super::retention::legacy_site;
 use super::rows::{self, ConfigRow, ScanStart, TombstoneRow};
 use crate::CatalogError;
 use crate::key::{self, family};
@@ -10,7 +11,7 @@ use crate::split::bucket_of;
 use crate::step::Step;
 use crate::txn::Txn;
 use ashlar_types::replication::{Bookmark, Item, Link};
-use ashlar_types::{AttributeKind, BucketId, Interval, KeyPoint, decode};
+use ashlar_types::{AttributeKind, Attributes, BucketId, Interval, KeyPoint, decode};
 
 /// Part of apply: changing it needs a new apply version.
 const ROWS_PER_COMMAND: usize = if cfg!(test) { 3 } else { 256 };
@@ -64,15 +65,15 @@ impl Step<'_, '_> {
             Some(ScanStart::Tombstones(from)) => {
                 queues.scan_tombstones(bucket, link, from, now_ms)?
             }
-            Some(ScanStart::Acls(from)) => queues.scan_acls(bucket, &from, now_ms)?,
+            Some(ScanStart::Upgrade(from)) => queues.scan_after_upgrade(bucket, &from, now_ms)?,
             None => None,
         };
         queues.save();
         Ok(())
     }
 
-    /// Starts to send the other site the ACLs that earlier apply versions did not replicate.
-    pub(crate) fn start_acl_scans(&mut self) -> Result<(), CatalogError> {
+    /// Starts to send the other site the ACLs and governance bypasses that earlier apply versions did not replicate.
+    pub(crate) fn start_upgrade_scans(&mut self) -> Result<(), CatalogError> {
         for (row, value) in self.txn.rows_under(&key::of_range(family::LINKS, self.range))? {
             let bucket = bucket_of(&row)?;
             if row != rows::config_key(self.range, bucket) || !self.interval.overlaps_bucket(bucket)
@@ -84,7 +85,7 @@ impl Step<'_, '_> {
                 let mut queues = self.queues(bucket, link.destination.id)?;
                 queues.progress.scan = Some(match queues.progress.scan {
                     Some(_) => ScanStart::default(),
-                    None => ScanStart::Acls(Bookmark::default()),
+                    None => ScanStart::Upgrade(Bookmark::default()),
                 });
                 queues.save();
             }
@@ -94,7 +95,7 @@ impl Step<'_, '_> {
 }
 
 impl Queues<'_, '_, '_> {
-    fn scan_acls(
+    fn scan_after_upgrade(
         &mut self,
         bucket: BucketId,
         from: &Bookmark,
@@ -102,13 +103,17 @@ impl Queues<'_, '_, '_> {
     ) -> Result<Option<ScanStart>, CatalogError> {
         let step = &self.step;
         let (page, next) = step.txn.versions_from(bucket, step.interval, from, ROWS_PER_COMMAND)?;
+        // Only the site that changed a retention sends it, because the other may have a lock that nobody set (O5).
+        let site = u64::from(step.site(bucket)?);
+        let may_differ =
+            |it: &Attributes| it.get(AttributeKind::Acl).is_some() || legacy_site(it) == Some(site);
         for Found { at, row, .. } in page {
             let version = row.as_older();
-            if version.object().is_some_and(|it| it.attributes.get(AttributeKind::Acl).is_some()) {
+            if version.object().is_some_and(|it| may_differ(&it.attributes)) {
                 self.add(&at, version.item(), Unsent::Attributes, now_ms)?;
             }
         }
-        Ok(next.map(ScanStart::Acls))
+        Ok(next.map(ScanStart::Upgrade))
     }
 
     fn scan_versions(

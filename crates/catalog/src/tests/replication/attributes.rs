@@ -207,3 +207,31 @@ fn o5_a_bypass_needs_an_upgraded_range_at_the_other_site() {
     retain(&mut one, Some((Compliance, 1)));
     assert_eq!(waiting(&one).apply_version(), DELIVERY_VERSIONS.ranges);
 }
+
+#[test]
+fn o1_a_bypass_from_before_the_upgrade_stays_queued_while_the_sites_differ() {
+    for (new, kept) in [
+        (None, Governance),
+        (Some((Governance, 1)), Governance),
+        (Some((Compliance, 1)), Compliance),
+    ] {
+        let [mut one, mut two] = old_sites();
+        one.put("k");
+        for lock in [Some((Governance, 900)), new] {
+            retain(&mut one, lock);
+            one.drain_to(&mut two);
+        }
+        let [mut one, mut two] = [one, two].map(upgraded);
+        assert_eq!(two.drain_to(&mut one), 0);
+        assert_eq!(two.send(waiting(&one)), LOCKED);
+        assert_eq!(stored(&two, AttributeKind::Retention), attribute(Some((kept, 900))));
+        if kept == Governance {
+            retain(&mut two, new);
+        } else {
+            retain(&mut one, Some((kept, 900)));
+        }
+        two.drain_to(&mut one);
+        assert_eq!(one.drain_to(&mut two), 1);
+        assert_eq!(one.versions(), two.versions());
+    }
+}
