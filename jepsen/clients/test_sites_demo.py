@@ -1,13 +1,16 @@
 """Site failover in `ashlar demo --sites 2`, and of sites that are restored from a backup. Run: test_sites_demo.py BINARY [WORD]"""
 
+import contextlib
+import http.client
 import json
 from functools import partial
 from types import SimpleNamespace
 
 import launcher
+import raw
 from deployment import main
 from paired import EVERYTHING, Load, Record, Site, application, own_clusters
-from replicas import SIZES
+from replicas import MIB, SIZES, Link, Relay
 from suite import check, equal, refused
 
 PORT = 27800
@@ -17,6 +20,24 @@ class Demo(launcher.Demo):
     def running(self):
         """The number of running nodes in each site."""
         return [sum(node["pid"] != 0 for node in site["nodes"]) for site in json.loads(self.ashlar("demo", "ls", "--json"))["sites"]]
+
+
+class HandoverRelay(Relay):
+    """Passes a request to step down on, and drops its response."""
+
+    is_muted = False
+
+    def read(self, reader, pieces):
+        is_site_request = False
+        with contextlib.suppress(OSError):
+            while piece := reader.recv(MIB):
+                if reader is self.request:
+                    is_site_request |= b"?ashlar-site" in piece
+                    # The sender's last three flags, and query 4; see docs/formats/sites.md.
+                    self.is_muted |= is_site_request and piece.endswith(bytes([1, 0, 0, 4]))
+                if reader is self.request or not self.is_muted:
+                    pieces.put((0, piece))
+        pieces.put(None)
 
 
 def site_of(facts):
@@ -118,6 +139,28 @@ def a_restored_primary_gets_everything_again_if_the_secondary_is_promoted_before
     equal(new.site("promote")["term"], 2)
     old.command("cluster", "confirm-restore")
     verify(new, old, *changes)
+
+
+@check
+def a_promotion_that_times_out_has_an_unknown_outcome_and_can_be_repeated(clusters):
+    old, new = clusters.unpaired()
+    link = clusters.stack.enter_context(Link(old.node.public, 0))
+    link.RequestHandlerClass = HandoverRelay
+    for site in old, new:
+        site.export_master_key()
+    old.pair(new, own_url=link.url)
+    old.sync()
+    path, body = "/api/v1/site/promote", b'{"force": false}'
+    headers = raw.signed_headers(SimpleNamespace(region="us-east-1"), "POST", f"http://{new.node.admin}{path}", {}, body, keys=new.keys)
+    with contextlib.closing(http.client.HTTPConnection(new.node.admin, timeout=90)) as connection:
+        connection.request("POST", path, body, headers)
+        response = connection.getresponse()
+        error = response.read().decode()
+    equal(new.roles(), ("secondary", "secondary", 1), error)
+    equal(new.site("promote")["handover_error"], None)
+    new.sync()
+    equal(new.roles(), ("primary", "secondary", 2))
+    equal([response.status, "OutcomeUnknown" in error], [504, True], error)
 
 
 if __name__ == "__main__":

@@ -59,7 +59,7 @@ pub(super) const GROUPS: &[Group] = &[
     ),
     deep(
         "deep-sites",
-        &[script("replication-remote", 150, IdleMachine), script("sites-demo", 200, IdleMachine)],
+        &[script("replication-remote", 150, IdleMachine), script("sites-demo", 245, IdleMachine)],
     ),
     deep(
         "deep-integrations",
