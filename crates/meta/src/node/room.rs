@@ -21,7 +21,9 @@ use crate::group::Group;
 use crate::group::replicas::Replicas;
 use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
+use ashlar_types::feed::FeedOp;
 use ashlar_types::migration::ImportAction;
+use ashlar_types::notification::ConsumerOp;
 use ashlar_types::replication::ReplicationOp;
 use ashlar_types::{
     BucketId, BucketName, RangeId, RangeOp, RootAnswer, RootOp, RootQuery, SettingKind, encode,
@@ -211,8 +213,8 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         RangeOp::Import(op) => !matches!(op.action, ImportAction::AbortUpload(_)),
         RangeOp::Attributed(_, op) => adds_rows(op),
         RangeOp::Replication(_, op) => matches!(op, ReplicationOp::Scan { .. }),
+        RangeOp::Feed(op) => matches!(op, FeedOp::Consumer(_, ConsumerOp::Keep { .. })),
         RangeOp::Delete(_)
-        | RangeOp::Feed(_)
         | RangeOp::History(..)
         | RangeOp::RestoreKey(_)
         | RangeOp::SetMode(_)
@@ -279,6 +281,14 @@ pub(crate) fn needs_space(stored: &RootAnswer, wanted: &RootAnswer) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_range_releases_refused_events_but_keeps_no_more() {
+        let keep = ConsumerOp::Keep { target: "t".into(), events: Vec::new() };
+        let release = ConsumerOp::Release { target: "t".into(), events: Vec::new() };
+        let ops = [keep, release].map(|op| RangeOp::Feed(FeedOp::Consumer(BucketId(1), op)));
+        assert_eq!(ops.each_ref().map(adds_rows), [true, false]);
+    }
 
     #[test]
     fn a_full_root_accepts_only_the_same_or_a_shorter_setting() {
