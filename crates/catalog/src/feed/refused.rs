@@ -29,7 +29,9 @@ impl KeptRows {
         let mut prefix = key::of_bucket(family::KEPT, range, bucket);
         prefix.extend(target.bytes().chain([0]));
         let mut rows = Self { bucket, end: key::successor(&prefix), prefix };
-        if let Some(end) = interval.end.as_ref().filter(|end| end.bucket == bucket) {
+        if !interval.overlaps_bucket(bucket) {
+            rows.end = Some(rows.prefix.clone());
+        } else if let Some(end) = interval.end.as_ref().filter(|end| end.bucket == bucket) {
             rows.end = Some(rows.of_key(&end.key));
         }
         rows

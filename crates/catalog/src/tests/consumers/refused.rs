@@ -98,6 +98,17 @@ fn c14_kept_events_outlast_the_feed_their_rule_and_a_split() {
 }
 
 #[test]
+fn c14_the_left_side_of_a_split_hides_the_kept_events_of_a_later_bucket() {
+    let mut range = refusing(&["k"; 8]);
+    let at = SplitAt { at: KeyPoint::new(BucketId(BUCKET.0 - 1), "m"), child: RIGHT };
+    entry(&mut range, LEFT, RangeOp::PrepareSplit(at.clone()));
+    rest(&mut range, LEFT);
+    entry(&mut range, LEFT, RangeOp::Split(at));
+    assert!(range.count(family::KEPT) > 8, "the left side is already trimmed");
+    assert_eq!([LEFT, RIGHT].map(|id| kept(&range, id).len()), [0, 8]);
+}
+
+#[test]
 fn apply_takes_a_filter_literally_until_the_version_is_raised() {
     let mut range = subscribed(&[minio_rule("?")]);
     write(&mut range, "k", 1);
