@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The most streams in one round.
 const ROUND_STREAMS: usize = 16;
-/// A round reads twice as many events as the last one delivered, within these bounds, so a slow target costs little.
+/// A round reads twice as many events as the last one delivered or kept, within these bounds, so a slow target costs little.
 const ROUND_EVENTS_MIN: u64 = 32;
 const ROUND_EVENTS_MAX: u64 = 1000;
 /// A round starts no request after this time, so that it notices a change of the target or the leader.
@@ -39,6 +39,7 @@ pub(super) struct Delivery {
 #[derive(Default)]
 struct Outcome {
     delivered: u64,
+    kept: u64,
     error: Option<String>,
 }
 
@@ -67,8 +68,8 @@ impl Delivery {
                 continue;
             };
             last = Some(place.stream);
-            let Outcome { delivered, error } = self.round(places, events, &mut sink).await;
-            events = (2 * delivered).clamp(ROUND_EVENTS_MIN, ROUND_EVENTS_MAX);
+            let Outcome { delivered, kept, error } = self.round(places, events, &mut sink).await;
+            events = (2 * (delivered + kept)).clamp(ROUND_EVENTS_MIN, ROUND_EVENTS_MAX);
             metrics::counter!("ashlar_notifications_total", "outcome" => "delivered")
                 .increment(delivered);
             if let Some(error) = error {
@@ -102,18 +103,22 @@ impl Delivery {
             }
         }
         for (mut place, Deliverable { page, .. }) in pages {
-            if let Err(error) = Box::pin(self.keep_refused(&mut place, &page)).await {
-                place.fail();
-                outcome.error = Some(format!("{error:#}"));
+            match Box::pin(self.keep_refused(&mut place, &page)).await {
+                Ok(kept) => outcome.kept += kept,
+                Err(error) => {
+                    place.fail();
+                    outcome.error = Some(format!("{error:#}"));
+                }
             }
             self.queue.advance(place, &page, self.ranges.host.clock.now());
         }
         outcome
     }
 
-    /// Has the range keep the refused events, so that the checkpoint can pass them.
-    async fn keep_refused(&self, place: &mut Place, page: &Undelivered) -> Result<()> {
-        for events in place.refused(page).chunks(COMMAND_EVENTS.into()) {
+    /// Has the range keep the refused events, so that the checkpoint can pass them. Returns their number.
+    async fn keep_refused(&self, place: &mut Place, page: &Undelivered) -> Result<u64> {
+        let refused = place.refused(page);
+        for events in refused.chunks(COMMAND_EVENTS.into()) {
             let (count, bytes) = self.ranges.kept_size(place.stream, &self.name.name).await?;
             ensure!(
                 count < KEPT_EVENTS_MAX && bytes < KEPT_BYTES_MAX,
@@ -124,7 +129,7 @@ impl Delivery {
             self.ranges.execute(place.stream, op).await.context("cannot keep a refused event")?;
             events.iter().for_each(|((_, sequencer), _)| place.set_kept(*sequencer));
         }
-        Ok(())
+        Ok(refused.len() as u64)
     }
 
     async fn read_pages(&self, places: Vec<Place>, events: u64) -> Vec<(Place, Deliverable)> {
