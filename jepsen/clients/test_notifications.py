@@ -32,6 +32,7 @@ from webhooks import ADDRESS, Webhook
 CREATED, REMOVED = "s3:ObjectCreated:*", "s3:ObjectRemoved:*"
 ALL = CREATED, REMOVED, "s3:ObjectTagging:*", "s3:ObjectAcl:Put"
 TAGS = {"TagSet": [{"Key": "a", "Value": "b"}]}
+KEPT_PER_COMMAND = 256
 ODD_KEYS = ['a b/+%2F"\\\n\x1b[31m', "nul\0", "a\r\nwebhook-id: x\r\n", "<&>?#=", "a//b/", " ", "%", "\u00e9\u2028\U0001f600", "\u00e9" * 512]
 
 
@@ -472,6 +473,37 @@ def a_target_that_refuses_everything_gets_each_event_again_on_request_and_after_
     hook.respond = lambda _: 200
     account.settle()
     equal(keys_of(hook), keys)
+
+
+def reach_the_limit_of_refused_events(site, key, thousands):
+    """Returns an account whose webhook refuses everything, that webhook, and the number of kept events."""
+    account, hook = Account(started(site.new_node())).with_bucket(), site.webhook()
+    hook.respond = lambda _: 400
+    account.s3.put_bucket_versioning(**account.where, VersioningConfiguration={"Status": "Enabled"})
+    account.notify(rule(account.add("hook", hook).arn, REMOVED))
+    account.add_markers(key, thousands)
+    wait("the limit", lambda: f"{account.bucket} has reached the limit" in (account.backlog("hook")["last_error"] or ""))
+    backlog = account.backlog("hook")
+    equal([backlog["is_failing"], backlog["lost_events"]], [True, 0])
+    return account, hook, backlog["refused_events"]
+
+
+@check
+def refused_events_are_limited_in_number(site):
+    _, _, kept = reach_the_limit_of_refused_events(site, "key", 11)
+    assert 10_000 <= kept < 10_000 + KEPT_PER_COMMAND, kept
+
+
+@check
+def refused_events_are_limited_in_size_and_those_beyond_the_limit_arrive_in_order(site):
+    account, hook, kept = reach_the_limit_of_refused_events(site, "k" * 1024, 3)
+    # A row has the key twice, so 4 MiB hold fewer than 2,048.
+    assert 1500 < kept < 2048 + KEPT_PER_COMMAND, kept
+    hook.respond = lambda _: 200
+    wait("all events", lambda: len(hook.acknowledged()) == 3000)
+    account.settle()
+    sequencers = [request.object["sequencer"] for request in hook.acknowledged()]
+    assert sequencers == sorted(sequencers), "an event overtook an earlier one of its key"
 
 
 @check
