@@ -280,6 +280,25 @@ fn a_placeholder_is_removed_once_its_version_is_copied_or_deleted() {
     });
 }
 
+#[test]
+fn a_read_that_races_the_end_keeps_the_versions_after_a_corrupt_one() {
+    simulate(Versioning::On, async |it| {
+        for key in ["corrupt", "repaired"] {
+            it.old().put(key, &["old"]);
+            it.old().put(key, &["mid"]).parts = vec!["bad".into()];
+            it.old().put(key, &["new"]);
+        }
+        it.enter(Phase::Switched).await;
+        assert_eq!(it.pass(Pass::Settle).await.unwrap().len(), 2);
+        it.old().keys.get_mut("repaired").unwrap()[1].parts = vec!["mid".into()];
+        assert_eq!(it.get("repaired").await.unwrap(), "new");
+        it.interrupt(it.get("corrupt"), it.enter(Phase::Ended)).await.ok();
+        assert_eq!(it.get("corrupt").await.unwrap(), "new");
+        it.old().keys.get_mut("corrupt").unwrap().remove(1);
+        it.assert_same_versions().await;
+    });
+}
+
 fn needs_customer_key() -> SourceError {
     SourceError::Refused { status: 400, code: "InvalidRequest".into(), message: String::new() }
 }

@@ -58,6 +58,13 @@ impl<'a> Plan<'a> {
         plan
     }
 
+    /// Whether the first missing version is new here, and later ones must be imported again above it.
+    fn fills_a_gap(&self) -> bool {
+        let removed: BTreeSet<_> = self.removed.iter().copied().map(source_id).collect();
+        let first = self.missing.iter().position(|entry| removed.contains(entry.version.as_str()));
+        first.is_some_and(|index| index > 0)
+    }
+
     /// Whether a version is removed and not imported again.
     fn drops_a_version(&self) -> bool {
         let imported: BTreeSet<_> =
@@ -166,15 +173,16 @@ impl<'a> Reconciler<'a> {
         let settle = (mode.phase == Phase::Switched).then(|| history.digest());
         let (mut placeholders, copies): (Vec<_>, Vec<_>) =
             local.versions.into_iter().partition(|it| is_placeholder(it, &history.entries));
-        let wanted = self.wanted(history, &copies, mode.phase).await?;
+        let mut wanted = self.wanted(history, &copies, mode.phase).await?;
         let current = wanted.last().map(|entry| entry.version.clone());
-        let wanted = self.without_unreadable(wanted, &copies).await?;
-        let plan = Plan::new(&copies, &wanted);
         let mut guard = self.guard(mode, local.mark.revision);
         if mode.phase == Phase::Copy && !local.mark.uploads.is_empty() {
             // Frees the quota that an interrupted transfer holds. After the switch, a gateway may still be running it.
             self.context.advance(&mut guard, ImportAction::Update(Vec::new())).await?;
         }
+        let imported = Box::pin(self.skip_uncopyable(&mut guard, &mut wanted, &copies)).await?;
+        let mut plan = Plan::new(&copies, &wanted);
+        plan.missing = &plan.missing[imported..];
         if settle.is_some() && plan.drops_a_version() {
             self.report_late_deletion().await?;
         }
@@ -264,19 +272,31 @@ impl<'a> Reconciler<'a> {
         Ok(wanted)
     }
 
-    /// Without this, every pass would remove and copy again all versions after an unreadable one.
-    async fn without_unreadable(
+    /// Without this, every attempt would remove and copy again all versions after an uncopyable one.
+    ///
+    /// Returns how many of the missing versions it has imported: only a transfer reveals corruption or a missing KMS key.
+    async fn skip_uncopyable(
         &mut self,
-        mut wanted: Vec<Entry>,
+        guard: &mut Guard,
+        wanted: &mut Vec<Entry>,
         local: &[StoredVersion],
-    ) -> Result<Vec<Entry>> {
+    ) -> Result<usize> {
         loop {
-            let plan = Plan::new(local, &wanted);
-            let first =
-                plan.missing.first().filter(|entry| !entry.is_marker && !plan.removed.is_empty());
-            let Some(entry) = first else { return Ok(wanted) };
-            let Err(error) = self.context.head(self.context.read_exactly(entry)).await else {
-                return Ok(wanted);
+            let plan = Plan::new(local, wanted);
+            let Some(entry) = plan.missing.first() else { return Ok(0) };
+            let error = if plan.fills_a_gap() {
+                let Err(error) = self.import(guard, entry).await else {
+                    guard.revision += 1;
+                    return Ok(1);
+                };
+                error
+            } else if !entry.is_marker
+                && !plan.removed.is_empty()
+                && let Err(error) = self.context.head(self.context.read_exactly(entry)).await
+            {
+                error
+            } else {
+                return Ok(0);
             };
             self.skip(entry, error)?;
             let index = plan.kept.len();
