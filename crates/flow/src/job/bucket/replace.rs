@@ -6,6 +6,7 @@ use super::BucketTask;
 use crate::job::findings::Findings;
 use crate::job::record::BucketJob;
 use crate::job::settings::{OBJECT_LOCK, Settings};
+use crate::source::{ListQuery, Source as _};
 use anyhow::Result;
 use ashlar_api::migration::Finding;
 use ashlar_client::Failure;
@@ -27,6 +28,12 @@ impl BucketTask<'_> {
 
     /// Empties the destination. The decision to delete it is stored before its mode ends.
     pub(super) async fn discard(&mut self) -> Result<()> {
+        // A proxy's empty response reads as an unset setting, but not as a listing.
+        let query = ListQuery { bucket: &self.name, limit: 1, ..ListQuery::default() };
+        self.run.context.sources.current().await?.list_objects(query).await?;
+        if !self.was_recreated(&self.read_settings().await?) {
+            return Ok(());
+        }
         let client = &self.run.context.client;
         let (bucket, _) = self.destination().await?;
         if self.state.settings.contains(OBJECT_LOCK)
@@ -60,9 +67,13 @@ impl BucketTask<'_> {
             if bucket.is_open() {
                 self.set_mode(Phase::Ended).await?;
             }
-            match Box::pin(self.run.context.client.delete_found_bucket(bucket)).await {
-                Ok(()) | Err(Failure::Refused(Refusal::BucketNotEmpty)) => {}
-                Err(failure) => return Err(failure.into()),
+            let client = &self.run.context.client;
+            // The deletion checks for objects, but not for uploaded parts.
+            if !bucket.is_open() || client.usage(bucket.row.bucket).await?.uploading == 0 {
+                match Box::pin(client.delete_found_bucket(bucket)).await {
+                    Ok(()) | Err(Failure::Refused(Refusal::BucketNotEmpty)) => {}
+                    Err(failure) => return Err(failure.into()),
+                }
             }
         }
         (self.state.claim, self.state.is_discarded) = (None, false);
