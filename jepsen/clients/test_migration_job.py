@@ -384,5 +384,17 @@ def an_open_upload_is_reported_once_and_a_lost_source_leads_to_cancel(at):
     equal(at.keys(), ["written here"])
 
 
+@check
+def finish_names_each_of_many_open_uploads_once(at):
+    at.old.create_bucket(Bucket="other")
+    uploads = [("other", f"a{number:03}") for number in range(201)] + [("photos", "z")]
+    for bucket, key in uploads:
+        at.old.create_multipart_upload(Bucket=bucket, Key=key)
+    at.start()
+    at.migrate("switch")
+    findings = at.migrate("finish")["findings"]
+    equal(sorted((one["bucket"], one["subject"]) for one in findings if "an open multipart" in one["reason"]), uploads)
+
+
 if __name__ == "__main__":
     main(pair)

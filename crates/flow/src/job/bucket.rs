@@ -293,7 +293,9 @@ impl<'a> BucketTask<'a> {
     }
 
     async fn compare_settings(&mut self) -> Result<()> {
-        let settings = self.read_settings().await?;
+        let mut settings = self.read_settings().await?;
+        let remote = self.run.context.sources.current().await?;
+        settings.report_remaining_uploads(&remote, self.run.job.is_minio).await?;
         let (bucket, _) = self.destination().await?;
         let mut found = settings.differences(&self.run.context.client, &bucket).await?;
         if settings.quota != self.state.quota {

@@ -24,8 +24,10 @@ const NOT_COPIED: [(&str, &str); 4] = [
     ("logging", "access logging is not copied"),
     ("acl", "grants to others are not copied; use a bucket policy"),
 ];
-/// The most keys with open uploads that are examined for one bucket.
+/// The most keys with open uploads that are examined for one bucket before the final comparison.
 const UPLOADS_MAX: usize = 200;
+/// A listing of this many uploads may be truncated.
+const UPLOADS_PER_PAGE: usize = 1000;
 pub(super) const OBJECT_LOCK: &str = "object-lock";
 /// Losing one of these weakens the protection of the data, so it blocks `finish`.
 const PROTECTIVE: [&str; 4] = ["policy", "publicAccessBlock", OBJECT_LOCK, "encryption"];
@@ -38,6 +40,8 @@ pub(super) struct Settings {
     pub(super) values: BTreeMap<String, BucketSetting>,
     pub(super) quota: Option<u64>,
     pub(super) findings: Vec<Finding>,
+    /// Keys with open uploads, which may belong to other buckets.
+    unexamined_uploads: Vec<String>,
 }
 
 impl Settings {
@@ -55,6 +59,7 @@ impl Settings {
             values: BTreeMap::new(),
             quota: None,
             findings: Vec::new(),
+            unexamined_uploads: Vec::new(),
         };
         settings.note("versioning", notes);
         for (name, kind) in foreign::settings() {
@@ -195,17 +200,45 @@ impl Settings {
         Ok(())
     }
 
-    /// MinIO lists the uploads of all buckets unless the request names a key.
     async fn report_uploads(&mut self, remote: &Remote, is_minio: bool) -> Result<(), SourceError> {
-        let keys = BTreeSet::from_iter(remote.open_uploads(&self.bucket).await?);
-        for key in keys.iter().take(UPLOADS_MAX) {
+        let uploads = remote.open_uploads(&self.bucket).await?;
+        if uploads.len() >= UPLOADS_PER_PAGE {
+            self.note(
+                "uploads",
+                ["the source's list of open uploads may be incomplete".to_owned()],
+            );
+        }
+        let mut keys = Vec::from_iter(BTreeSet::from_iter(uploads));
+        if keys.len() > UPLOADS_MAX {
+            self.unexamined_uploads = keys.split_off(UPLOADS_MAX);
+            let reason = "the source has many open uploads; only `finish` examines all of them";
+            self.note("uploads", [reason.to_owned()]);
+        }
+        self.examine_uploads(remote, is_minio, &keys).await
+    }
+
+    /// Reports the open uploads that [`Self::read`] has omitted.
+    pub(super) async fn report_remaining_uploads(
+        &mut self,
+        remote: &Remote,
+        is_minio: bool,
+    ) -> Result<()> {
+        let keys = std::mem::take(&mut self.unexamined_uploads);
+        let examined = self.examine_uploads(remote, is_minio, &keys).await;
+        self.readable("uploads", examined)
+    }
+
+    /// MinIO lists the uploads of all buckets unless the request names a key.
+    async fn examine_uploads(
+        &mut self,
+        remote: &Remote,
+        is_minio: bool,
+        keys: &[String],
+    ) -> Result<(), SourceError> {
+        for key in keys {
             if !is_minio || remote.has_upload(&self.bucket, key).await? {
                 self.note(key, ["an open multipart upload is not copied".to_owned()]);
             }
-        }
-        if keys.len() > UPLOADS_MAX {
-            let reason = "more keys may have open multipart uploads, which are not copied";
-            self.note("uploads", [reason.to_owned()]);
         }
         Ok(())
     }
