@@ -151,6 +151,8 @@ impl Settings {
                     let translation = ashlar_minio::policy::translate_bucket(text, &self.bucket)?;
                     *text = translation.document;
                     notes.extend(translation.notes);
+                } else {
+                    *text = ashlar_policy::normalize(text)?.into_owned();
                 }
                 let policy = Policy::parse_for_bucket(text, &self.bucket)?;
                 let directory = context.auth.last_known();
