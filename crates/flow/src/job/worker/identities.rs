@@ -66,8 +66,9 @@ impl MigrationWorker {
         match self.merge(job, true).await {
             Ok(outcome) => Ok(outcome.changes.iter().map(describe).collect()),
             Err(error) => match error.downcast_ref::<ImportError>() {
+                Some(ImportError::Source(cause)) if cause.is_transient() => Err(error),
                 // The key of a later migration need not be allowed to read identities.
-                Some(ImportError::Source(cause)) if !cause.is_transient() => {
+                Some(cause @ (ImportError::Source(_) | ImportError::Archive(_))) => {
                     Ok(vec![Finding::new(None, "identities", format!("not compared: {cause}"))])
                 }
                 _ => Err(error),
