@@ -171,7 +171,7 @@ def every_group_counts_whatever_its_spelling_and_the_size_limit(new):
 
     iam = client(ROOT, "iam", node.public)
     iam.create_policy(PolicyName="a", PolicyDocument=allowing("a", Effect="Deny"))
-    iam.create_policy(PolicyName="b", PolicyDocument=denial("b", "team1099"))
+    iam.create_policy(PolicyName="b", PolicyDocument=denial("b", "TEAM1099"))
     narrow = json.loads(allowing("*"))
     narrow["Statement"] += json.loads(denial("c", "team700"))["Statement"]
     for limit, uses_entry_dn in ("", True), ("size.prtotal=disabled", True), ("size.prtotal=unlimited", False):

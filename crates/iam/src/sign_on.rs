@@ -3,7 +3,6 @@
 //! A provider authenticates a user and names managed policies of its account. The result is a session; nothing is stored.
 
 mod admission;
-mod dn;
 mod ldap;
 mod ldap_client;
 mod openid;

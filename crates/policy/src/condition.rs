@@ -1,5 +1,6 @@
 //! The `Condition` element.
 
+use crate::dn_operand::{self, DnOperands};
 use crate::error::{ParseError, Parsed};
 use crate::json::Json;
 use crate::key_id;
@@ -111,7 +112,8 @@ impl Condition {
             return allows;
         }
         let Operator { test, is_negated, for_all, if_exists } = self.operator;
-        let passes = |value: &str| self.matches(value, scope) != is_negated;
+        let names = self.names(scope);
+        let passes = |value: &str| self.matches(value, &names, scope) != is_negated;
         let values = scope.values(&self.key);
         // Tags whose names differ only in case share a key. Adding one must not gain access.
         let for_all = if self.is_tag && values.len() > 1 { allows } else { for_all };
@@ -124,7 +126,22 @@ impl Condition {
         }
     }
 
-    pub(crate) fn matches(&self, value: &str, scope: &Scope<'_>) -> bool {
+    /// Empty unless the key holds distinguished names.
+    pub(crate) fn names(&self, scope: &Scope<'_>) -> DnOperands {
+        let (mut names, test) = (DnOperands::default(), self.operator.test);
+        if dn_operand::KEYS.contains(&self.key.as_str()) && !matches!(test, Test::Arn) {
+            for pattern in self.patterns() {
+                names.add(pattern, matches!(test, Test::Like), scope);
+            }
+        }
+        names
+    }
+
+    /// `names` is the result of [`Self::names`].
+    pub(crate) fn matches(&self, value: &str, names: &DnOperands, scope: &Scope<'_>) -> bool {
+        if names.matches(value, scope) {
+            return true;
+        }
         self.operands.iter().take_while(|_| !scope.is_spent()).any(|operand| {
             let test = |value: &str| operand.matches(value, scope);
             if self.key == key_id::CONDITION_KEY {

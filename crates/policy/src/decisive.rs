@@ -27,10 +27,11 @@ pub fn decisive_values(
         if condition.patterns().flat_map(Pattern::keys).any(|name| scope.values(name).is_empty()) {
             return None;
         }
+        let names = condition.names(&scope);
         // An operator asks only whether some value matches, or whether some value does not.
         for outcome in [true, false] {
             kept.extend(
-                values.iter().position(|value| condition.matches(value, &scope) == outcome),
+                values.iter().position(|value| condition.matches(value, &names, &scope) == outcome),
             );
         }
         if scope.is_spent() {

@@ -4,6 +4,8 @@ mod budget;
 mod check;
 mod condition;
 mod decisive;
+pub mod dn;
+mod dn_operand;
 mod document;
 mod error;
 mod evaluate;

@@ -72,6 +72,15 @@ impl Pattern {
         fields
     }
 
+    /// Expands variables, and passes each text between wildcards through `map`. `None` if a variable has no value.
+    pub(crate) fn map_text(&self, scope: &Scope<'_>, map: impl Fn(&str) -> String) -> Option<Self> {
+        let mapped = self.0.iter().map(|token| match token {
+            Token::AnyText | Token::AnyCharacter => Some(token.clone()),
+            _ => Some(Token::Literal(map(&token.text(scope)?))),
+        });
+        mapped.collect::<Option<_>>().map(Self)
+    }
+
     /// Whether there are no wildcards or variables.
     pub(crate) fn is_fixed(&self) -> bool {
         self.0.iter().all(|token| matches!(token, Token::Literal(_)))

@@ -1,13 +1,13 @@
 //! Checks a password with an LDAP directory, and maps the user and its groups to policies.
 
 use super::admission::Admission;
-use super::dn::{Dn, is_attribute};
 use super::ldap_client::{Entry, Filter, INVALID_CREDENTIALS, LdapClient, LdapError};
 use super::settings::LdapSettings;
 use crate::error::{Code, Error, Result, ensure};
 use crate::rules::FederatedUser;
 use ashlar_host::Host;
 use ashlar_outbound::Outbound;
+use ashlar_policy::dn::{Dn, is_attribute};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use stringprep::tables::{case_fold_for_nfkc, x520_mapped_to_nothing, x520_mapped_to_space};
 use unicode_normalization::UnicodeNormalization as _;
 
+const SEPARATORS: [char; 3] = [',', '+', '='];
 /// The attribute types of RFC 4514, section 3, with their long names and OIDs.
 const ALIASES: [[&str; 3]; 9] = [
     ["c", "countryname", "2.5.4.6"],
@@ -18,11 +19,12 @@ const ALIASES: [[&str; 3]; 9] = [
 ];
 
 /// The normalised types and values of each component.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Dn(Vec<BTreeSet<(String, Vec<u8>)>>);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Dn(Vec<BTreeSet<(String, Vec<u8>)>>);
 
 impl Dn {
-    pub(super) fn parse(mut text: &str) -> Option<Self> {
+    /// Returns `None` if `text` is not a distinguished name.
+    pub fn parse(mut text: &str) -> Option<Self> {
         let (mut components, mut attributes) = (Vec::new(), BTreeSet::new());
         loop {
             let (kind, rest) = text.split_once('=')?;
@@ -42,7 +44,7 @@ impl Dn {
 }
 
 /// Whether `text` has the form of an attribute's name or OID.
-pub(super) fn is_attribute(text: &str) -> bool {
+pub fn is_attribute(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
 }
@@ -72,9 +74,27 @@ fn short_name(kind: &str) -> String {
     names.map_or(kind, |names| names[0].to_owned())
 }
 
-/// Keeps the characters that the RFC prohibits, because a group that matched nothing would lose its `Deny`.
 fn prepare(value: &str) -> String {
-    let folded: String = value
+    fold(value).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Prepares a part of a name, such as the text between two wildcards. Escapes and attribute types are not resolved.
+pub(crate) fn prepare_part(text: &str) -> String {
+    let mut prepared = String::new();
+    for character in fold(text).chars() {
+        if SEPARATORS.contains(&character) && prepared.ends_with(' ') {
+            prepared.pop();
+        }
+        if character != ' ' || !(prepared.ends_with(' ') || prepared.ends_with(SEPARATORS)) {
+            prepared.push(character);
+        }
+    }
+    prepared
+}
+
+/// Keeps the characters that the RFC prohibits, because a group that matched nothing would lose its `Deny`.
+fn fold(value: &str) -> String {
+    value
         .chars()
         .filter(|&c| !x520_mapped_to_nothing(c) && !is_format_control(c))
         .map(|c| if x520_mapped_to_space(c) { ' ' } else { c })
@@ -82,8 +102,7 @@ fn prepare(value: &str) -> String {
         .flat_map(char::to_lowercase)
         .flat_map(case_fold_for_nfkc)
         .nfkc()
-        .collect();
-    folded.split_whitespace().collect::<Vec<_>>().join(" ")
+        .collect()
 }
 
 /// The characters that RFC 4518, section 2.2, removes in addition to those in the library's table.
