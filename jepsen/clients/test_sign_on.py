@@ -181,6 +181,10 @@ def every_group_counts_whatever_its_spelling_and_the_size_limit(new):
         for key in "abc":
             writes_only(ann, "other", key)
         equal("entryDN" in directory.log(), uses_entry_dn, limit)
+    later = json.loads(denial("d", "team900"))
+    later["Statement"][0]["Principal"] = "*"
+    node.s3.put_bucket_policy(Bucket="files", Policy=json.dumps(later))
+    writes_only(ann, "other", "d")
 
 
 @check

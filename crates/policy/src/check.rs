@@ -190,7 +190,7 @@ impl Checker<'_> {
                     let advice = suggestion(keys::stem(key), keys::names());
                     format!("Policy has an invalid condition key {}{advice}", quoted(key))
                 }),
-                // A session has a provider's other attributes only if its own policies use them.
+                // A session is sure to have a provider's other attributes only if its own policies use them.
                 Some(Presence::Never)
                     if self.policy.kind == Kind::Identity
                         && (key.starts_with("jwt:") || key == "ldap:groups") => {}

@@ -4,6 +4,7 @@ use crate::dn_operand::{self, DnOperands};
 use crate::error::{ParseError, Parsed};
 use crate::json::Json;
 use crate::key_id;
+use crate::partial;
 use crate::pattern::Pattern;
 use crate::request::normalize_key;
 use crate::scope::Scope;
@@ -38,6 +39,8 @@ pub(crate) struct Condition {
     /// Tags are looked up ignoring case, so a list of forbidden tag names must ignore it too.
     folds_case: bool,
     operands: Vec<Operand>,
+    /// Identifies the policy, if the key can be [`partial`].
+    pub(crate) fingerprint: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +103,14 @@ impl Condition {
                     .map_err(|error| error.within(key).within(name))?;
                 let key = normalize_key(key);
                 let is_tag = key.split_once('/').is_some_and(|(kind, _)| kind.ends_with("tag"));
-                conditions.push(Self { operator, key, is_tag, folds_case, operands });
+                conditions.push(Self {
+                    operator,
+                    key,
+                    is_tag,
+                    folds_case,
+                    operands,
+                    fingerprint: None,
+                });
             }
         }
         Ok(conditions)
@@ -111,6 +121,9 @@ impl Condition {
         if !scope.options.pending_keys.is_empty() && self.keys().any(|key| scope.is_pending(key)) {
             return allows;
         }
+        if self.keys().any(|key| partial::is_omitted(key, scope)) {
+            return !allows;
+        }
         let Operator { test, is_negated, for_all, if_exists } = self.operator;
         let names = self.names(scope);
         let passes = |value: &str| self.matches(value, &names, scope) != is_negated;
@@ -118,12 +131,20 @@ impl Condition {
         // Tags whose names differ only in case share a key. Adding one must not gain access.
         let for_all = if self.is_tag && values.len() > 1 { allows } else { for_all };
         if matches!(test, Test::Null) {
-            passes(if values.is_empty() { "true" } else { "false" })
-        } else if for_all {
+            return passes(if values.is_empty() { "true" } else { "false" });
+        }
+        let holds = if for_all {
             values.iter().all(|value| passes(value))
         } else {
             (if_exists && values.is_empty()) || values.iter().any(|value| passes(value))
-        }
+        };
+        // A missing value could disprove "all", or prove "any".
+        let is_unknown = holds == for_all
+            && self
+                .fingerprint
+                .as_ref()
+                .is_some_and(|it| partial::is_uncovered(&self.key, it, scope));
+        if is_unknown { !allows } else { holds }
     }
 
     /// Empty unless the key holds distinguished names.

@@ -2,6 +2,7 @@
 
 use crate::error::{ParseError, Parsed};
 use crate::json::Json;
+use crate::partial;
 use crate::pattern::Pattern;
 use crate::principal::{Binding, Grantee};
 use crate::spelling::normalize;
@@ -62,7 +63,9 @@ impl Policy {
         let statements = items.iter().enumerate().map(|(index, json)| {
             Statement::parse(json, kind, has_variables).map_err(|error| in_statement(error, index))
         });
-        Ok(Self { has_variables, ..Self::new(kind, statements.collect::<Parsed<_>>()?) })
+        let mut statements = statements.collect::<Parsed<Vec<_>>>()?;
+        partial::set_fingerprints(&mut statements, text);
+        Ok(Self { has_variables, ..Self::new(kind, statements) })
     }
 
     /// Parses a bucket policy, and rejects resources outside the bucket and statements that cannot apply.

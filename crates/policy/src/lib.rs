@@ -14,6 +14,7 @@ mod json;
 mod key_id;
 pub mod mc;
 mod minio;
+pub mod partial;
 mod pattern;
 mod prefixes;
 mod principal;

@@ -4,6 +4,7 @@ use crate::condition::Condition;
 use crate::error::{ParseError, Parsed};
 use crate::json::Json;
 use crate::key_id;
+use crate::partial;
 use crate::pattern::Pattern;
 use crate::principal::{Grantee, Named};
 use crate::request::{Principal, Request};
@@ -161,6 +162,8 @@ impl Statement {
         let matches = |pattern: &Pattern| {
             if has_pending && pattern.keys().any(|key| scope.is_pending(key)) {
                 match_permits
+            } else if pattern.keys().any(|key| partial::is_omitted(key, scope)) {
+                !match_permits && resource.starts_with(pattern.prefix())
             } else if scope.options.is_resource_prefix && match_permits {
                 pattern.may_match_under(resource) && pattern.expand(scope).is_some()
             } else if scope.options.is_resource_prefix {

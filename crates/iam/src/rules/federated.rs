@@ -5,6 +5,7 @@ use super::sessions::{DEFAULT_SECONDS, Terms};
 use super::transaction::{ConditionKeys, Transaction};
 use crate::error::{Code, Result, ensure};
 use ashlar_auth::{Directory, Session, Subject};
+use ashlar_policy::partial::{COVERED_POLICIES, PARTIAL_KEYS, fingerprints};
 use ashlar_policy::{Kind, Policy, decisive_values};
 use ashlar_s3::access::Caller;
 use ashlar_types::identity::ManagedPolicy;
@@ -33,7 +34,7 @@ pub struct FederatedUser {
     /// A claim may also list names that are meant for other applications.
     pub(crate) ignores_unknown_policies: bool,
     pub(crate) keys: ConditionKeys,
-    /// These can be large, so a session keeps only those that its policies use.
+    /// These can be large, so a session may omit those that its policies do not use.
     pub(crate) optional_keys: ConditionKeys,
 }
 
@@ -132,6 +133,26 @@ impl FederatedUser {
             AccessDenied,
             "the user's claims or groups have {bytes} bytes; the limit is {KEY_BYTES_MAX}"
         );
+        // Bucket policies and later edits can use the other keys.
+        let mut optional: Vec<_> = self.optional_keys.iter().collect();
+        optional.sort_by_key(|&entry| entry_size(entry));
+        let (mut spare, mut partial) = ((room / 2).saturating_sub(bytes), Vec::new());
+        for (key, values) in optional {
+            if !keys.contains_key(key)
+                && let Some(left) = spare.checked_sub(entry_size((key, values)))
+            {
+                spare = left;
+                keys.insert(key.clone(), values.clone());
+            } else if keys.get(key).map_or(0, Vec::len) < values.len() {
+                partial.push(key.clone());
+            }
+        }
+        if partial.iter().any(|key| keys.contains_key(key)) {
+            keys.insert(COVERED_POLICIES.to_owned(), fingerprints(policies));
+        }
+        if !partial.is_empty() {
+            keys.insert(PARTIAL_KEYS.to_owned(), partial);
+        }
         Ok(keys)
     }
 
@@ -147,5 +168,9 @@ impl FederatedUser {
 }
 
 fn size(keys: &ConditionKeys) -> usize {
-    keys.keys().chain(keys.values().flatten()).map(|text| text.len() + 1).sum()
+    keys.iter().map(entry_size).sum()
+}
+
+fn entry_size((key, values): (&String, &Vec<String>)) -> usize {
+    values.iter().chain([key]).map(|text| text.len() + 1).sum()
 }
