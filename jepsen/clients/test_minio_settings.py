@@ -118,6 +118,12 @@ def policies_and_storage_see_keys_without_leading_slashes(new):
     equal((result["Deleted"], result["Errors"][0]["Code"]), ([{"Key": "a/b"}], "AccessDenied"))
     equal(keys(), ["copy", "form", "parts", "secret"])
 
+    s3.meta.events.register("before-sign.s3", lambda request, **_: request.headers.add_header("x-ashlar-exact-keys", "true"))
+    s3.copy_object(**bucket, Key="/form", CopySource="data/form")
+    s3.delete_object(**bucket, Key="/copy")
+    s3.delete_objects(**bucket, Delete={"Objects": [{"Key": "/parts"}]})
+    equal(keys(), ["/form", "copy", "form", "parts", "secret"])
+
 
 @check
 def minio_variables_enable_virtual_hosts_and_public_metrics(new):

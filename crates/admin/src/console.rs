@@ -171,6 +171,7 @@ impl Console {
     ) -> Result<Parts, ApiError> {
         head.uri = uri.parse().map_err(ApiError::invalid)?;
         head.headers = headers::forwarded(&head.headers);
+        head.headers.insert(ashlar_s3::foreign::EXACT_KEYS, HeaderValue::from_static("true"));
         // An IP address selects neither a bucket nor a website.
         head.headers.insert(HOST, HeaderValue::from_static("127.0.0.1"));
         let region =

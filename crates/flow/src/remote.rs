@@ -147,7 +147,13 @@ impl Remote {
         let version = read.version.filter(|id| !(lacks_versions && *id == NULL_VERSION));
         let query: Vec<_> =
             version.map(|id| ("versionId", id)).into_iter().chain(parameter).collect();
-        self.request(&ashlar_sign::path(&ashlar_sign::encode(read.bucket), read.key), &query)
+        let request =
+            self.request(&ashlar_sign::path(&ashlar_sign::encode(read.bucket), read.key), &query);
+        if read.key.starts_with('/') {
+            request.header(ashlar_s3::foreign::EXACT_KEYS, "true")
+        } else {
+            request
+        }
     }
 
     async fn exchange(&self, request: Builder) -> Result<Response<ResponseBody>, SourceError> {

@@ -64,6 +64,9 @@ pub fn is_configured(body: &[u8]) -> bool {
     }
 }
 
+/// With this header or query parameter, ashlar keeps the leading slashes of keys whatever its settings.
+pub const EXACT_KEYS: &str = "x-ashlar-exact-keys";
+
 /// A ListBuckets request with this header also receives the random id of each bucket, if the store is ashlar.
 pub const WITH_BUCKET_IDS: &str = "x-ashlar-bucket-ids";
 pub(crate) const BUCKET_ID: &str = "AshlarBucketId";

@@ -17,6 +17,7 @@ use crate::access::{
 };
 use crate::access_log::{AccessLog, Recorder};
 use crate::config::{AccessRules, DEFAULT_REGION, S3Config, SignatureRules, WallClock};
+use crate::foreign::EXACT_KEYS;
 use crate::handler::Handler;
 use crate::handler::keep_alive::{self, Started, Timer};
 use crate::protocol::control;
@@ -306,7 +307,9 @@ impl S3Service {
             }
             let query = query_of(&parts.uri)?;
             let mut request = Request::parse(parts, query, domains)?;
-            if self.0.access_rules.strip_leading_slashes {
+            let is_exact =
+                || request.headers.contains_key(EXACT_KEYS) || request.query.has(EXACT_KEYS);
+            if self.0.access_rules.strip_leading_slashes && !is_exact() {
                 request.strip_leading_slashes()?;
             }
             request.id = u64::from_str_radix(request_id, 16).unwrap_or_default();

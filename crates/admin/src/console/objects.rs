@@ -71,14 +71,10 @@ impl LocalGateway {
         }
         let path = object_path(&share.bucket, &share.key)?;
         let version = share.version.as_deref().map(|version| ("versionId", version));
-        let query = key.presign(
-            &share.host,
-            &path,
-            version.as_slice(),
-            &self.region,
-            now_ms,
-            share.seconds,
-        );
+        let exact = share.key.starts_with('/').then_some((ashlar_s3::foreign::EXACT_KEYS, "true"));
+        let parameters: Vec<_> = version.into_iter().chain(exact).collect();
+        let query =
+            key.presign(&share.host, &path, &parameters, &self.region, now_ms, share.seconds);
         Ok(json!({ "path": format!("{path}?{query}") }))
     }
 }

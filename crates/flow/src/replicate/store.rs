@@ -129,9 +129,14 @@ impl Store {
     ) -> Builder {
         let separator = if query.is_empty() { "" } else { "?" };
         let (path, query) = (ashlar_sign::path(bucket, key), ashlar_sign::query(query));
-        Builder::new()
+        let request = Builder::new()
             .method(method)
-            .uri(format!("{}{path}{separator}{query}", self.target.endpoint))
+            .uri(format!("{}{path}{separator}{query}", self.target.endpoint));
+        if key.starts_with('/') {
+            request.header(ashlar_s3::foreign::EXACT_KEYS, "true")
+        } else {
+            request
+        }
     }
 
     /// The headers and the body of a successful response.
