@@ -128,11 +128,13 @@ def policies_and_storage_see_keys_without_leading_slashes(new):
 @check
 def minio_variables_enable_virtual_hosts_and_public_metrics(new):
     new().start(MINIO_PROMETHEUS_AUTH_TYPE="open").says("must be jwt or public")
-    node = new().start(**ROOT, MINIO_DOMAIN="one.test, Two.test", MINIO_PROMETHEUS_AUTH_TYPE="public").ready()
+    hosts = {"MINIO_DOMAIN": "one.test, Two.test", "MINIO_SERVER_URL": "https://store.one.test:9000/"}
+    node = new().start(**ROOT, **hosts, MINIO_PROMETHEUS_AUTH_TYPE="public").ready()
     node.s3.create_bucket(Bucket="data")
     grant = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::data/*"}
     node.s3.put_bucket_policy(Bucket="data", Policy=json.dumps({"Statement": [grant]}))
-    for host, path in ("data.one.test", "one"), ("data.two.test:9000", "two"), ("minio.one.test", "data/path"):
+    own = [(f"{label}one.test", "data/path") for label in ("", "minio.", "s3.", "store.")]
+    for host, path in ("data.one.test", "one"), ("data.two.test:9000", "two"), *own:
         equal(urllib3.request("PUT", f"http://{node.public}/{path}", body=b"x", headers={"Host": host}, timeout=60).status, 200)
     equal([one["Key"] for one in node.s3.list_objects_v2(Bucket="data")["Contents"]], ["one", "path", "two"])
     equal(unsigned(node, "GET", "/minio/v2/metrics/cluster").status, 200)

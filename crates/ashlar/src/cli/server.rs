@@ -410,7 +410,6 @@ pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig>
     }
     config.s3.ignore_public_read |= args.ignore_public_read;
     config.s3.strip_leading_slashes |= args.strip_leading_slashes;
-    minio::apply_variables(&mut config)?;
     args.external_key.apply(&mut config);
     config.data.assume_separate_devices |= args.bootstrap.assume_separate_devices;
     if !args.bootstrap.peers.is_empty() {
@@ -439,6 +438,7 @@ pub(crate) fn server_config(host: &Host, args: ServerArgs) -> Result<NodeConfig>
     if let (Some(seed), Some(token_file)) = (args.join, expand(args.token_file)?) {
         config.join = Some(JoinConfig { seed, token_file });
     }
+    minio::apply_variables(&mut config)?;
     config.check()?;
     Ok(config)
 }

@@ -5,12 +5,14 @@ use ashlar::config::NodeConfig;
 use ashlar::identity::RootKey;
 use ashlar::node::RunningNode;
 use ashlar_host::Host;
+use ashlar_s3::normalize_domain;
 use ashlar_types::BucketName;
 use ashlar_types::identity::FIRST_ACCOUNT;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const DOMAIN: &str = "MINIO_DOMAIN";
+const SERVER_URL: &str = "MINIO_SERVER_URL";
 const METRICS_AUTH: &str = "MINIO_PROMETHEUS_AUTH_TYPE";
 
 /// Prefixes of variables, and what replaces them.
@@ -29,11 +31,8 @@ const HINTS: &[(&str, &str)] = &[
 /// Applies the variables that configure the S3 port.
 pub(super) fn apply_variables(config: &mut NodeConfig) -> Result<()> {
     let value = |name: &str| std::env::var(name).unwrap_or_default();
-    for domain in value(DOMAIN).split(',').map(ashlar_s3::normalize_domain) {
-        if !domain.is_empty() {
-            // MinIO reserves this bucket name, so the host is the server's own.
-            config.s3.domains.extend([format!("minio.{domain}"), domain]);
-        }
+    if config.s3.domains.is_empty() {
+        config.s3.domains = domains(config, &value(DOMAIN), &value(SERVER_URL));
     }
     match value(METRICS_AUTH).trim().to_ascii_lowercase().as_str() {
         "" => {}
@@ -44,9 +43,32 @@ pub(super) fn apply_variables(config: &mut NodeConfig) -> Result<()> {
     Ok(())
 }
 
+/// The domains in `list`, and the server's own host names below them, which must not be read as buckets.
+fn domains(config: &NodeConfig, list: &str, server_url: &str) -> Vec<String> {
+    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let addresses = config.meta.peers.iter().chain(&config.internal.advertise);
+    let own: Vec<_> = addresses
+        .chain([&config.s3.listen, &host_name])
+        .map(String::as_str)
+        .chain([server_url])
+        .map(normalize_domain)
+        .filter(|host| host.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)))
+        .collect();
+    let mut domains = Vec::new();
+    for domain in list.split(',').map(normalize_domain).filter(|domain| !domain.is_empty()) {
+        let suffix = format!(".{domain}");
+        domains.extend(own.iter().filter(|host| host.ends_with(&suffix)).cloned());
+        // MinIO reserves the first bucket name, and the second is too short for one.
+        domains.extend([format!("minio{suffix}"), format!("s3{suffix}"), domain]);
+    }
+    let websites = &config.s3.website_domains;
+    domains.retain(|domain| websites.iter().all(|website| normalize_domain(website) != *domain));
+    domains
+}
+
 /// Logs only the names, because the values may be secrets.
 pub(super) fn warn_of_ignored_variables() {
-    let used = [&RootKey::variables()[..], &[DOMAIN, METRICS_AUTH][..]].concat();
+    let used = [&RootKey::variables()[..], &[DOMAIN, SERVER_URL, METRICS_AUTH][..]].concat();
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     // The node reports on these itself.
     let names = names.filter(|name| !name.starts_with("MINIO_NOTIFY_"));
