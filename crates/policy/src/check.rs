@@ -192,8 +192,12 @@ impl Checker<'_> {
                 }),
                 // A session is sure to have a provider's other attributes only if its own policies use them.
                 Some(Presence::Never)
-                    if self.policy.kind == Kind::Identity
-                        && (key.starts_with("jwt:") || key == "ldap:groups") => {}
+                    if crate::partial::is_from_provider(key)
+                        && self.policy.kind == Kind::Identity => {}
+                Some(Presence::Never) if crate::partial::is_from_provider(key) => self
+                    .report(FindingKind::Incomplete, || {
+                        format!("a session may have no room for the condition key {}", quoted(key))
+                    }),
                 Some(Presence::Never) => self.report(FindingKind::Incomplete, || {
                     format!("no request has the condition key {}", quoted(key))
                 }),

@@ -43,7 +43,7 @@ pub(crate) fn is_uncovered(key: &str, fingerprint: &str, scope: &Scope<'_>) -> b
     lists(PARTIAL_KEYS, key, scope) && !lists(COVERED_POLICIES, fingerprint, scope)
 }
 
-fn is_from_provider(key: &str) -> bool {
+pub(crate) fn is_from_provider(key: &str) -> bool {
     key.starts_with("jwt:") || key == "ldap:groups"
 }
 
