@@ -66,6 +66,7 @@ pub(crate) fn routes() -> Routes {
     inventory::add(&mut routes);
     transforms::add(&mut routes);
     targets::add(&mut routes);
+    refused::add(&mut routes);
     replication::add(&mut routes);
     sites::add(&mut routes);
     storage_classes::add(&mut routes);

@@ -29,7 +29,6 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::ADD_TARGET, add_target);
     routes.add(&api::TEST_TARGET, test);
     routes.add(&api::REMOVE_TARGET, remove);
-    super::refused::add(routes);
 }
 
 async fn list(services: Arc<Services>, call: Call, request: InAccount) -> Reply<Targets> {
