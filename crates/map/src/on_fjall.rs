@@ -9,6 +9,7 @@ mod compactors;
 #[cfg(test)]
 mod damage_tests;
 mod flushing;
+mod free_space;
 mod full_compaction;
 mod integrity;
 mod old_journals;
@@ -31,9 +32,10 @@ use crate::dead_rows::{DeadRows, Due, Size};
 use crate::is_loss;
 use crate::value_log::Files;
 use ashlar_catalog::{MapError, OrderedMap, View, Writes, is_scanned, unscanned_rows};
-use ashlar_host::{Disk, Network, RealDisk, RealNetwork};
+use ashlar_host::{Network, RealNetwork};
 use fjall::{AbstractTree, Database, Keyspace, UserKey, UserValue};
-use flushing::{Flusher, is_backlogged};
+use flushing::{Flusher, flush_sealed, is_backlogged};
+use free_space::spare_bytes;
 use full_compaction::{Filters, Outcome};
 use old_journals::OldJournals;
 use parking_lot::Mutex;
@@ -51,12 +53,6 @@ const ROW_BYTES: usize = 64;
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 /// See [`flushing`] and [`compactors`] for why fjall gets no more.
 const WORKERS: usize = 1;
-/// A full compaction leaves this much free, or a sixteenth of a small disk.
-const FREE_BYTES_MIN: u64 = 1 << 30;
-/// fjall compacts when level 0 has this many tables.
-const LEVEL_0_TABLES: u64 = 4;
-/// Up to this size, each of fjall's own compactions may rewrite the whole store.
-const ONE_LEVEL_BYTES_MAX: u64 = 256 << 20;
 
 pub(crate) struct FjallMap {
     /// First, so that its thread ends before the database closes.
@@ -74,11 +70,6 @@ pub(crate) struct FjallMap {
 
 /// A row to write, or to remove.
 type Change = (UserKey, Option<UserValue>);
-
-fn has_free_space(dir: &Path, bytes: u64) -> bool {
-    let usage = RealDisk.usage(dir);
-    usage.is_ok_and(|usage| usage.free_bytes >= FREE_BYTES_MIN.min(usage.total_bytes / 16) + bytes)
-}
 
 /// How many table files stay open: an eighth of the process's limit, and at most fjall's default.
 pub(crate) fn cached_files() -> usize {
@@ -177,26 +168,22 @@ impl FjallMap {
         writer.wait_for_capacity()?;
         self.views.commit(changes)?;
         self.finder.note_removals(changes);
-        if writer.seal_if_full()? && self.must_compact_early(&writer) {
-            self.flush_sealed()?;
-            self.compact_fully()?;
+        // A full compaction after every memtable needs less space than fjall's own, and can be cancelled.
+        if writer.seal_if_full()? && writer.is_short_of_space() {
+            flush_sealed(&self.db, &self.rows)?;
+            if spare_bytes(&self.dir) > self.rows.disk_space()
+                && let Err(error) = self.compact_fully()
+            {
+                tracing::warn!(%error, "cannot compact the metadata store");
+            }
         }
         Ok(())
     }
 
-    /// Whether a small store may lack the space for a full level 0, a compaction's output and a snapshot. fjall stops for good if one
-    /// of its own compactions fills the disk. A full compaction after every memtable needs less space, and can be cancelled.
-    fn must_compact_early(&self, writer: &Flusher) -> bool {
-        let bytes = self.rows.disk_space();
-        let needed_bytes = LEVEL_0_TABLES * writer.seal_bytes() + 2 * bytes;
-        bytes <= ONE_LEVEL_BYTES_MAX
-            && RealDisk.usage(&self.dir).is_ok_and(|usage| usage.free_bytes < needed_bytes)
-    }
-
     fn compact_fully(&self) -> fjall::Result<Outcome> {
-        let (db, dir) = (self.db.clone(), self.dir.clone());
-        let must_cancel = move || is_backlogged(&db) || !has_free_space(&dir, 0);
-        let outcome = full_compaction::run(&self.rows, must_cancel)?;
+        let (db, is_running_out) = (self.db.clone(), free_space::watch(self.dir.clone()));
+        let must_cancel = move || is_backlogged(&db) || is_running_out();
+        let outcome = full_compaction::run(&self.rows, self.views.oldest_needed(), must_cancel)?;
         self.remove_replaced_tables()?;
         Ok(outcome)
     }
@@ -204,14 +191,7 @@ impl FjallMap {
     /// Makes all earlier batches durable. Writes continue meanwhile.
     fn flush(&self) -> fjall::Result<()> {
         self.seal()?;
-        self.flush_sealed()
-    }
-
-    fn flush_sealed(&self) -> fjall::Result<()> {
-        let flushing = self.rows.tree.get_flush_lock();
-        let watermark = self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-        self.rows.tree.flush(&flushing, watermark)?;
-        Ok(())
+        flush_sealed(&self.db, &self.rows)
     }
 
     fn seal(&self) -> fjall::Result<()> {
@@ -237,7 +217,7 @@ impl FjallMap {
     /// Writes all tables anew as one run, without what was removed. Views that are held keep what they see.
     fn compact(&self, bytes: u64) -> Result<(), MapError> {
         // The output may be much smaller than the input, so it is worth an attempt without space for a full copy.
-        if !has_free_space(&self.dir, bytes) && !self.dead.claim_attempt() {
+        if spare_bytes(&self.dir) <= bytes && !self.dead.claim_attempt() {
             self.dead.put_off();
             return Ok(());
         }

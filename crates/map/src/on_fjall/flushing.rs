@@ -5,10 +5,11 @@
 //! requests while the other is busy.
 
 use super::compactors::Compactors;
-use super::seal_bytes;
+use super::{free_space, seal_bytes};
 use crate::value_log::Files;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 use std::cell::Cell;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,10 @@ const SEALED_MAX: usize = 3;
 const QUEUED_FLUSHES_MAX: usize = 16;
 /// While one of the [`Compactors`] has level 0, the worker keeps flushing into it. A write then waits at this many runs.
 const LEVEL_0_RUNS_MAX: usize = 24;
+/// fjall compacts when level 0 has this many tables.
+const LEVEL_0_TABLES: usize = 4;
+/// Up to this size, each of fjall's compactions may rewrite the whole store. The metadata reserve covers those of larger stores.
+const ONE_LEVEL_BYTES_MAX: u64 = 256 << 20;
 /// fjall does not signal the worker's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -31,11 +36,20 @@ pub(super) struct Flusher {
     seal_bytes: Cell<u64>,
     /// Synced before each seal, because rows point into it.
     pub(super) values: Option<Arc<Files>>,
+    spare_bytes: fn(&Path) -> u64,
 }
 
 /// Whether the worker is halfway to the backlog at which writes block.
 pub(super) fn is_backlogged(db: &Database) -> bool {
     db.outstanding_flushes() >= QUEUED_FLUSHES_MAX / 2
+}
+
+/// Flushes on the calling thread, which starts no compaction.
+pub(super) fn flush_sealed(db: &Database, rows: &Keyspace) -> fjall::Result<()> {
+    let flushing = rows.tree.get_flush_lock();
+    let watermark = db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+    rows.tree.flush(&flushing, watermark)?;
+    Ok(())
 }
 
 impl Flusher {
@@ -54,6 +68,7 @@ impl Flusher {
             memtable_bytes,
             seal_bytes,
             values: None,
+            spare_bytes: free_space::spare_bytes,
         })
     }
 
@@ -79,13 +94,16 @@ impl Flusher {
         Ok(())
     }
 
-    pub(super) fn seal_bytes(&self) -> u64 {
-        self.seal_bytes.get()
+    /// Whether a small store may lack the space for a full level 0, a compaction's output and a Raft snapshot.
+    pub(super) fn is_short_of_space(&self) -> bool {
+        let bytes = self.rows.disk_space();
+        let needed_bytes = LEVEL_0_TABLES as u64 * self.seal_bytes.get() + 2 * bytes;
+        bytes <= ONE_LEVEL_BYTES_MAX && (self.spare_bytes)(self.rows.path()) < needed_bytes
     }
 
     /// Returns whether the memtable was full.
     pub(super) fn seal_if_full(&self) -> fjall::Result<bool> {
-        let is_full = self.rows.tree.active_memtable().size() > self.seal_bytes();
+        let is_full = self.rows.tree.active_memtable().size() > self.seal_bytes.get();
         if is_full {
             self.seal()?;
         }
@@ -97,6 +115,13 @@ impl Flusher {
         // Fails once the worker has died.
         self.db.persist(PersistMode::Buffer)?;
         self.values.as_deref().map_or(Ok(()), Files::sync)?;
+        // The worker would compact after this flush, and fjall stops for good if that fills the disk.
+        let runs = self.rows.tree.l0_run_count() + self.rows.sealed_memtable_count() + 1;
+        let tables = self.rows.l0_table_count() + self.rows.sealed_memtable_count() + 1;
+        if tables >= LEVEL_0_TABLES && runs < LEVEL_0_RUNS_MAX && self.is_short_of_space() {
+            self.rows.tree.rotate_memtable();
+            return flush_sealed(&self.db, &self.rows);
+        }
         self.rows.rotate_memtable()?;
         self.seal_bytes.set(seal_bytes(self.memtable_bytes, self.rows.disk_space()));
         self.compactors.request()
@@ -104,5 +129,28 @@ impl Flusher {
 
     fn is_level_0_full(&self) -> bool {
         !self.compactors.is_empty() && self.rows.tree.l0_run_count() >= LEVEL_0_RUNS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_worker_gets_no_flush_that_would_start_a_compaction_without_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = Database::builder(dir.path()).worker_threads_unchecked(0).open().unwrap();
+        let rows = db.keyspace("rows", fjall::KeyspaceCreateOptions::default).unwrap();
+        let mut flusher = Flusher::new(&db, &rows, 1, 0).unwrap();
+        let write = |flusher: &Flusher| {
+            rows.insert("key", "").unwrap();
+            flusher.seal().unwrap();
+            flush_sealed(&db, &rows).unwrap();
+            (rows.l0_table_count(), db.outstanding_flushes())
+        };
+        flusher.spare_bytes = |_| 0;
+        assert_eq!([(); 5].map(|()| write(&flusher)), [(1, 1), (2, 2), (3, 3), (4, 3), (5, 3)]);
+        flusher.spare_bytes = |_| u64::MAX;
+        assert_eq!(write(&flusher), (6, 4));
     }
 }

@@ -8,7 +8,7 @@ use ashlar_host::{Disk, RealDisk};
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
-use fjall::{AbstractTree, Keyspace, LsmError};
+use fjall::{AbstractTree, Keyspace, LsmError, SeqNo};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
@@ -16,6 +16,8 @@ use std::path::PathBuf;
 
 /// Live rows between two checks for cancellation, each of which costs a system call.
 const CHECK_ROWS: u64 = 256;
+/// The size of the tables that are written, as in fjall's own full compaction.
+pub(super) const TABLE_BYTES: u64 = 64_000_000;
 
 thread_local! {
     /// Passes the request to [`Filters`], which fjall calls on the compacting thread. Other compactions find nothing here.
@@ -33,13 +35,15 @@ pub(super) enum Outcome {
     Cancelled,
 }
 
-/// Rewrites all tables as one run without deleted rows. The database must have been opened with [`Filters`].
+/// Rewrites all tables as one run without deleted rows. The database must have been opened with [`Filters`], and no view may be
+/// older than `watermark`.
 pub(super) fn run(
     rows: &Keyspace,
+    watermark: SeqNo,
     must_cancel: impl FnMut() -> bool + Send + 'static,
 ) -> fjall::Result<Outcome> {
     REQUEST.set(Some(Request { rows: rows.clone(), must_cancel: Box::new(must_cancel) }));
-    let compacted = rows.major_compact();
+    let compacted = rows.tree.major_compact(TABLE_BYTES, watermark).map_err(fjall::Error::Storage);
     REQUEST.set(None);
     match compacted {
         Err(fjall::Error::Storage(LsmError::Io(error)))
@@ -135,7 +139,7 @@ mod tests {
         let map = Arc::new(FjallMap::open(dir.path()).unwrap());
         flush(&map, 0..2000, Some(7));
         let old_view = map.view();
-        assert_eq!(run(&map.rows, || false).unwrap(), Outcome::Completed);
+        assert_eq!(run(&map.rows, 0, || false).unwrap(), Outcome::Completed);
         flush(&map, 0..500, None);
         let before = table_files(&map.rows).unwrap();
         assert_eq!((before.len(), map.rows.table_count()), (3, 2), "the view retains a table");
@@ -146,16 +150,16 @@ mod tests {
             assert_eq!(table_files(&writer.rows).unwrap().len(), 5);
             true
         };
-        assert_eq!(run(&map.rows, flush_and_cancel).unwrap(), Outcome::Cancelled);
+        assert_eq!(run(&map.rows, 0, flush_and_cancel).unwrap(), Outcome::Cancelled);
         let after = table_files(&map.rows).unwrap();
         assert!(after.is_superset(&before) && after.len() == 4, "{after:?}");
         assert_eq!((count(&*old_view), count(&*map.view())), (2000, 1600));
 
-        assert_eq!(run(&map.rows, || false).unwrap(), Outcome::Completed);
+        assert_eq!(run(&map.rows, 0, || false).unwrap(), Outcome::Completed);
         assert_eq!(map.rows.table_count(), 1);
         drop((old_view, map));
         let map = FjallMap::open(dir.path()).unwrap();
-        assert_eq!(run(&map.rows, || true).unwrap(), Outcome::Cancelled);
+        assert_eq!(run(&map.rows, 0, || true).unwrap(), Outcome::Cancelled);
         assert_eq!(count(&*map.view()), 1600);
     }
 

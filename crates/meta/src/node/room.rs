@@ -41,8 +41,8 @@ const GAIN_MAX: u64 = 128;
 /// would do nothing else for as long as its disk is short of it.
 const APART_TIMES: u32 = 4;
 /// A snapshot, a compaction and the archive may each rewrite all stored metadata at the same time, while deletes in a bucket with a
-/// history write it once more.
-const CONCURRENT_REWRITES: u64 = 4;
+/// history write it again to the store and to the archive.
+const CONCURRENT_REWRITES: u64 = 5;
 /// A written byte takes up to this much space: in the log, the store, a snapshot, the archive and the reserve, with a margin.
 const SPACE_PER_BYTE: u64 = 16;
 /// Always allowed between two measurements, so that a nearly full disk fills up instead of delaying writes indefinitely.
@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_reduced_reserve_grows_with_the_metadata_up_to_the_configured_size() {
-        for (stored_bytes, reserve_bytes) in [(10, 100), (200, 800), (5000, 1000)] {
+        for (stored_bytes, reserve_bytes) in [(10, 100), (160, 800), (5000, 1000)] {
             let room = Room::new(PathBuf::new(), 100, 1000);
             room.note(reserve_bytes, stored_bytes);
             assert!(!room.is_short());
