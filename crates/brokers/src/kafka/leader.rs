@@ -112,7 +112,7 @@ fn settle<'a>(
             bail!("cannot write to partition {partition}: {error}")
         }
         (Some(error), [one]) => {
-            one.entry.settle(Outcome::Refused(format!("Kafka refused the record: {error}")))
+            one.entry.settle(Outcome::Refused(format!("Kafka refused the record: {error}")));
         }
         (Some(_), _) => {
             return Ok(batch.chunks(batch.len().div_ceil(2)).map(<[_]>::to_vec).collect());

@@ -4,6 +4,7 @@
 
 use super::tests::{count, row};
 use super::*;
+use ashlar_host::{Disk, RealDisk};
 use std::collections::BTreeMap;
 
 const BATCHES: u32 = 4;
