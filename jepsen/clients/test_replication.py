@@ -560,6 +560,44 @@ def the_longer_of_two_concurrent_retentions_wins(sites):
 
 
 @check
+def only_a_replica_that_weakens_a_retention_needs_the_bypass_permission(sites):
+    def retain(key, retention):
+        one.s3.put_object_retention(**one.at(key), Retention=retention, BypassGovernanceRetention=True)
+
+    def dates(*keys):
+        return [other.s3.head_object(**other.at(key)).get("ObjectLockRetainUntilDate") for key in keys]
+
+    replicating = allow("s3:ListBucketVersions s3:PutReplicationConfiguration s3:ReplicateObject s3:ReplicateDelete")
+    bypassing = allow("s3:BypassGovernanceRetention")
+    early, original, late = map(in_days, (1, 2, 3))
+    shorter, longer = ({"Mode": "GOVERNANCE", "RetainUntilDate": date} for date in (early, late))
+    for statements in [], [bypassing, bypassing | {"Effect": "Deny"}]:
+        one, other = sites.versioned(ObjectLockEnabledForBucket=True)
+        keys = "shortened before", "extended", "shortened", "cleared", "deleted"
+        user = other.user(replicating, *statements)
+        one.replicate(user, "--deletes")
+        other.replicate(one, "--deletes")
+        versions = {key: one.put(key, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=original) for key in keys}
+        settle_both(one, other)
+        retain("shortened before", shorter)
+        for key in "shortened before", "extended":
+            retain(key, longer)
+        one.settle()
+
+        retain("shortened", shorter)
+        retain("cleared", {})
+        one.delete("deleted", versions["deleted"], BypassGovernanceRetention=True)
+        eventually(lambda one=one: [one.backlog()[name] for name in ("events", "failed")], [3, 3], "backlog and failures")
+        assert "s3:BypassGovernanceRetention" in one.backlog()["last_error"], one.backlog()
+        equal(dates(*keys), [late, late, original, original, original])
+
+        other.permit(user, replicating, bypassing)
+        settle_both(one, other)
+        equal(dates("shortened", "cleared"), [early, None])
+        assert_same(one, other, 4)
+
+
+@check
 def encrypted_objects_stay_encrypted(sites):
     source, destination = sites.versioned()
     source.replicate(destination)

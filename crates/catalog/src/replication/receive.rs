@@ -349,7 +349,10 @@ impl Step<'_, '_> {
                     return Err(Refusal::Locked);
                 }
                 if relation.is_two_way {
-                    retention::merge_two_way(own, other, now)?
+                    // Other senders cannot supply an ACL stamp. The gateway adds one when it has authorised a bypass.
+                    let may_bypass =
+                        relation.is_other_site || other.get(AttributeKind::AclStamp).is_some();
+                    retention::merge_two_way(own, other, now, may_bypass)?
                 } else {
                     retention::merge_one_way(own, other, now)
                 }

@@ -55,11 +55,12 @@ pub(super) fn may_have_missed_bypass(own: &Attributes, other: &Attributes) -> bo
 /// Merges the retention of a bucket that this one also replicates to.
 ///
 /// A retention that would win once the stored one has expired is refused. The sender then repeats it until it has received
-/// the stored one, or that has expired.
+/// the stored one, or that has expired. Without `may_bypass`, one that would weaken an active retention is refused too.
 pub(super) fn merge_two_way(
     own: &Attributes,
     other: &Attributes,
     now: LockCheck,
+    may_bypass: bool,
 ) -> Result<Attributes, Refusal> {
     let rank = |it: &Attributes| {
         let active = it.active_retention(now);
@@ -68,6 +69,9 @@ pub(super) fn merge_two_way(
         (compliance, bypass_of(stamp(it)), active, recency(it))
     };
     if rank(other) > rank(own) {
+        if !may_bypass && own.active_retention(now).is_some() && !covers(other, own) {
+            return Err(Refusal::Locked);
+        }
         Ok(replaced(own, other, stamp(other)))
     } else if recency(other) > recency(own) {
         Err(Refusal::Locked)

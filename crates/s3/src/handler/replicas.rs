@@ -77,10 +77,7 @@ impl Handler<'_> {
             length.saturating_sub(stored_length(OBJECT_BYTES_MAX) - OBJECT_BYTES_MAX),
         )?;
         validate(&message.action, length, self.authorizer.is_site_transfer())?;
-        let (authorizer, needs) = (
-            Arc::clone(&self.authorizer),
-            Needs::of(&message.action, self.replicates_back(source)),
-        );
+        let (authorizer, needs) = (Arc::clone(&self.authorizer), Needs::of(&message.action));
         let key = parse_key(&message.key)?;
         // The policies may have changed while the content arrived.
         let confirmation = stream::once(async move { needs.require(&authorizer, &key) })
@@ -93,8 +90,7 @@ impl Handler<'_> {
         let receiving = async {
             let Message { key, resync_ms, action } = message?;
             let place = Place { bucket: self.bucket()?.clone(), key: parse_key(&key)? };
-            Needs::of(&action, self.replicates_back(source))
-                .require(&self.authorizer, &place.key)?;
+            Needs::of(&action).require(&self.authorizer, &place.key)?;
             Delivery { handler: self, place, source, resync_ms }.run(action, body).await
         };
         Box::pin(receiving).await.unwrap_or_else(|error: S3Error| {
@@ -120,11 +116,13 @@ impl Delivery<'_, '_> {
                 self.merge(ReplicaChange::Tombstone(tombstone), None).await
             }
             Action::RemoveBypassed(tombstone, bypass) => {
+                // The sender has tried `Remove` first, and does so again at each retry.
+                Needs::bypass(Attributes::default()).require(&handler.authorizer, &place.key)?;
                 self.merge(ReplicaChange::Bypassed(tombstone, bypass), None).await
             }
             Action::Describe(version) => {
                 self.check_locks(&version)?;
-                self.merge(ReplicaChange::Version(version, None), None).await
+                self.merge_version(version, None).await
             }
             Action::Object(mut version) => {
                 let keys = handler.new_replica_keys(&mut version.attributes).await?;
@@ -168,6 +166,33 @@ impl Delivery<'_, '_> {
         Ok(if is_merged { Reply::Done } else { Reply::ContentNeeded })
     }
 
+    /// If a lock refuses the version of a two-way source, repeats the merge with a governance bypass.
+    ///
+    /// Apply decides whether one is needed, because the stored retention can change until then.
+    async fn merge_version(
+        &self,
+        mut version: ReplicaVersion,
+        data: Option<ReplicaData>,
+    ) -> S3Result<Reply> {
+        let handler = self.handler;
+        let is_pair =
+            handler.replicates_back(self.source) && !handler.authorizer.is_site_transfer();
+        let refusal = match self.merge(ReplicaChange::Version(version.clone(), None), data).await {
+            Err(error) if is_pair && matches!(error.code, Code::AccessDenied) => error,
+            result => return result,
+        };
+        // The refusal may instead come from a policy that changed while the content arrived.
+        Needs::of(&Action::Describe(version.clone()))
+            .require(&handler.authorizer, &self.place.key)?;
+        Needs::bypass(version.attributes.clone()).require(&handler.authorizer, &self.place.key)?;
+        // Tells apply that the bypass is authorised. `validate` refuses this stamp from the sender, and it is not stored.
+        version.attributes.change(AttributeChange::Put(Attribute::AclStamp(Generation(0))));
+        match self.merge(ReplicaChange::Version(version, None), None).await {
+            Ok(Reply::Done) => Ok(Reply::Done),
+            _ => Err(refusal),
+        }
+    }
+
     fn check_locks(&self, version: &ReplicaVersion) -> S3Result<()> {
         let has = |kind| version.attributes.get(kind).is_some();
         if (has(AttributeKind::Retention) || has(AttributeKind::LegalHold))
@@ -197,7 +222,7 @@ impl Delivery<'_, '_> {
         if let Some((concealer, object)) = concealer.zip(version.object.as_mut()) {
             object.checksums.iter_mut().for_each(|checksum| concealer.seal(checksum));
         }
-        self.merge(ReplicaChange::Version(version, None), Some(data)).await
+        self.merge_version(version, Some(data)).await
     }
 
     async fn begin(&self, version: ReplicaVersion) -> S3Result<Reply> {

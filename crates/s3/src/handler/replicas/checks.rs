@@ -31,8 +31,12 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    /// Only a two-way source can pass a governance bypass on.
-    pub(super) fn of(action: &Action, is_two_way: bool) -> Self {
+    /// What a message also needs if it weakens or removes an active retention.
+    pub(super) fn bypass(attributes: Attributes) -> Self {
+        Self { allowed: BYPASS, not_denied: Vec::new(), attributes }
+    }
+
+    pub(super) fn of(action: &Action) -> Self {
         let deletes = |not_denied| Self {
             allowed: "s3:ReplicateDelete",
             not_denied,
@@ -43,7 +47,6 @@ impl Needs {
                 let mut actions = vec!["s3:DeleteObjectVersion"];
                 actions.extend((tombstone.name == VersionName::Null).then_some("s3:DeleteObject"));
                 actions.extend((tombstone.hold_position.0 > 0).then_some("s3:PutObjectLegalHold"));
-                actions.extend(matches!(action, Action::RemoveBypassed(..)).then_some(BYPASS));
                 deletes(actions)
             }
             Action::Describe(version)
@@ -63,9 +66,7 @@ impl Needs {
                     (AttributeKind::LegalHold, "s3:PutObjectLegalHold"),
                 ];
                 let changed = protected.into_iter().filter(|it| changes(it.0)).map(|it| it.1);
-                let may_bypass = is_two_way && stamps.get(AttributeKind::Retention).0 > 0;
-                let not_denied =
-                    changed.chain(["s3:PutObject"]).chain(may_bypass.then_some(BYPASS)).collect();
+                let not_denied = changed.chain(["s3:PutObject"]).collect();
                 Self { allowed: WRITE, not_denied, attributes: attributes.clone() }
             }
             // The beginning and the completion of the upload are checked with its attributes.
