@@ -168,12 +168,10 @@ impl FjallMap {
         writer.wait_for_capacity()?;
         self.views.commit(changes)?;
         self.finder.note_removals(changes);
-        // A full compaction after every memtable needs less space than fjall's own, and can be cancelled.
-        if writer.seal_if_full()? && writer.is_short_of_space() {
+        writer.seal_if_full()?;
+        if writer.take_due_compaction() {
             flush_sealed(&self.db, &self.rows)?;
-            if spare_bytes(&self.dir) > self.rows.disk_space()
-                && let Err(error) = self.compact_fully()
-            {
+            if let Err(error) = self.compact_fully() {
                 tracing::warn!(%error, "cannot compact the metadata store");
             }
         }

@@ -36,6 +36,8 @@ pub(super) struct Flusher {
     seal_bytes: Cell<u64>,
     /// Synced before each seal, because rows point into it.
     pub(super) values: Option<Arc<Files>>,
+    /// Set by a seal on a nearly full disk. A full compaction after each one needs less space than fjall's own, and can be cancelled.
+    is_compaction_due: Cell<bool>,
     spare_bytes: fn(&Path) -> u64,
 }
 
@@ -68,6 +70,7 @@ impl Flusher {
             memtable_bytes,
             seal_bytes,
             values: None,
+            is_compaction_due: Cell::new(false),
             spare_bytes: free_space::spare_bytes,
         })
     }
@@ -95,19 +98,25 @@ impl Flusher {
     }
 
     /// Whether a small store may lack the space for a full level 0, a compaction's output and a Raft snapshot.
-    pub(super) fn is_short_of_space(&self) -> bool {
+    fn is_short_of_space(&self) -> bool {
         let bytes = self.rows.disk_space();
         let needed_bytes = LEVEL_0_TABLES as u64 * self.seal_bytes.get() + 2 * bytes;
         bytes <= ONE_LEVEL_BYTES_MAX && (self.spare_bytes)(self.rows.path()) < needed_bytes
     }
 
-    /// Returns whether the memtable was full.
-    pub(super) fn seal_if_full(&self) -> fjall::Result<bool> {
-        let is_full = self.rows.tree.active_memtable().size() > self.seal_bytes.get();
-        if is_full {
-            self.seal()?;
+    /// Whether the writer must now run a full compaction. Its output may be much smaller than the store.
+    pub(super) fn take_due_compaction(&self) -> bool {
+        self.is_compaction_due.get()
+            && (self.spare_bytes)(self.rows.path()) > self.rows.disk_space() / 2
+            && self.is_compaction_due.take()
+    }
+
+    pub(super) fn seal_if_full(&self) -> fjall::Result<()> {
+        if self.rows.tree.active_memtable().size() > self.seal_bytes.get() {
+            self.seal()
+        } else {
+            Ok(())
         }
-        Ok(is_full)
     }
 
     /// Seals the active memtable and requests its flush.
@@ -115,10 +124,12 @@ impl Flusher {
         // Fails once the worker has died.
         self.db.persist(PersistMode::Buffer)?;
         self.values.as_deref().map_or(Ok(()), Files::sync)?;
+        let is_short = self.is_short_of_space();
+        self.is_compaction_due.set(is_short);
         // The worker would compact after this flush, and fjall stops for good if that fills the disk.
         let runs = self.rows.tree.l0_run_count() + self.rows.sealed_memtable_count() + 1;
         let tables = self.rows.l0_table_count() + self.rows.sealed_memtable_count() + 1;
-        if tables >= LEVEL_0_TABLES && runs < LEVEL_0_RUNS_MAX && self.is_short_of_space() {
+        if tables >= LEVEL_0_TABLES && runs < LEVEL_0_RUNS_MAX && is_short {
             self.rows.tree.rotate_memtable();
             return flush_sealed(&self.db, &self.rows);
         }
@@ -150,7 +161,9 @@ mod tests {
         };
         flusher.spare_bytes = |_| 0;
         assert_eq!([(); 5].map(|()| write(&flusher)), [(1, 1), (2, 2), (3, 3), (4, 3), (5, 3)]);
+        assert!(!flusher.take_due_compaction());
         flusher.spare_bytes = |_| u64::MAX;
+        assert_eq!([(); 2].map(|()| flusher.take_due_compaction()), [true, false]);
         assert_eq!(write(&flusher), (6, 4));
     }
 }
