@@ -859,7 +859,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "an event is sent while an earlier one of its key is still refused",
         breaks: "C14",
         faults: "split --work notify",
-        seed: Seed::Sought(&[2, 4, 6]),
+        seed: Seed::Known(2),
     },
     Bug {
         id: "removed-rule-drops-backlog",
@@ -901,14 +901,14 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a site combines the mode of one retention with the date of another",
         breaks: "C16",
         faults: "split --work failover",
-        seed: Seed::Sought(&[1, 2, 3]),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "marker-deletes-at-mirror",
         what: "a delete marker removes the object from an unversioned mirror that gets no deletes",
         breaks: "C15",
         faults: "split --work replicate",
-        seed: Seed::Sought(&[1, 2, 3]),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "objects-overtake-settings",
