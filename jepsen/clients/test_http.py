@@ -84,6 +84,7 @@ def a_proxy_may_change_only_headers_without_effect(cluster):
             ("content-encoding", "identity", None, 403),
             ("x-amz-meta-accept-encoding", "identity", "gzip", 403),
             ("x-amz-meta-empty", "", None, 403),
+            ("accept-encoding", "gzip, deflate", "gzip", 403),
             ("accept-encoding", "br", "br", 200),
             ("accept-encoding", "identity", "gzip, br", 200),
             ("accept-encoding", "identity", "identity,gzip(gfe)", 200),
