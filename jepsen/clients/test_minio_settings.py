@@ -138,6 +138,7 @@ def minio_variables_enable_virtual_hosts_and_public_metrics(new):
         equal(urllib3.request("PUT", f"http://{node.public}/{path}", body=b"x", headers={"Host": host}, timeout=60).status, 200)
     equal([one["Key"] for one in node.s3.list_objects_v2(Bucket="data")["Contents"]], ["one", "path", "two"])
     equal(unsigned(node, "GET", "/minio/v2/metrics/cluster").status, 200)
+    equal(unsigned(node, "GET", "/minio/v2/metrics/cluster/").status, 200)
     assert "MINIO_DOMAIN is ignored" not in node.log()
 
 

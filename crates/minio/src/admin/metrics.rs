@@ -27,7 +27,7 @@ const PATHS: [&str; 6] = [
 ];
 
 pub(super) fn is_addressed(parts: &Parts) -> bool {
-    let path = parts.uri.path();
+    let path = parts.uri.path().trim_end_matches('/');
     parts.method.is_safe() && (PATHS.contains(&path) || path.starts_with("/minio/metrics/v3/"))
 }
 
