@@ -130,8 +130,13 @@ def a_placeholder_role_keeps_the_callers_identity(root):
     assume = partial(root.user("ann", reading("a")).aws("sts").assume_role, RoleSessionName="test")
     for arn in "arn:minio:iam:::role/unused", "arn:rustfs:iam:eu::role/x", "arn:xxx:xxx:xxx:xxxx":
         equal(assume(RoleArn=arn)["AssumedRoleUser"]["Arn"], "arn:aws:iam::000000000000:user/ann")
-    for arn in "arn:aws:iam::000000000000:role/typo", "the-plain-name-of-a-role":
-        refused(403, "AccessDenied", assume, RoleArn=arn)
+    for arn in "arn:aws:iam:::role/unused", "arn:aws:s3:::new/*******", "arn:aws:iam::123456789012:role/dummy":
+        equal(assume(RoleArn=arn)["AssumedRoleUser"]["Arn"], "arn:aws:iam::000000000000:user/ann")
+    trust = {"Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "000000000000"}}]}
+    root.aws("iam").create_role(RoleName="dummy", AssumeRolePolicyDocument=json.dumps(trust | {"Version": "2012-10-17"}))
+    mistyped = "arn:aws:iam:::role/dummy", "arn:aws:iam:::role/typo", "arn:aws:s3:::role/typo"
+    for arn in "arn:aws:iam::000000000000:role/typo", "the-plain-name-of-a-role", *mistyped:
+        assert "arn:minio:iam:::role/unused" in str(refused(403, "AccessDenied", assume, RoleArn=arn))
 
 
 @check

@@ -68,7 +68,9 @@ impl StsAction {
 }
 
 async fn assume_role(actor: &Actor, access_key: &str, params: &Params) -> Result<Xml> {
-    if has_no_role(params) {
+    if has_no_role(params)
+        || actor.read(|tx| Ok(tx.is_example_role(params.text("RoleArn")?))).await?
+    {
         let session = actor.read(|tx| tx.narrow_own_rights(access_key, &terms(params)?)).await?;
         return Ok(with_principal(issue(actor, session).await?, &actor.caller));
     }
@@ -145,11 +147,12 @@ fn with_principal(xml: Xml, principal: &Caller) -> Xml {
     xml.element("AssumedRoleUser", user)
 }
 
-/// MinIO's users pass a placeholder to tools that insist on a role. An AWS ARN or a plain name may be a mistyped role,
+/// MinIO's users pass a placeholder to tools that insist on a role. An IAM ARN or a plain name may be a mistyped role,
 /// and must not yield the caller's own permissions.
 fn has_no_role(params: &Params) -> bool {
     let arn = params.optional("RoleArn").unwrap_or_default().to_ascii_lowercase();
-    arn.is_empty() || (arn.starts_with("arn:") && !arn.starts_with("arn:aws"))
+    let is_bucket = arn.starts_with("arn:aws:s3:::") && !arn.contains(":role/");
+    arn.is_empty() || is_bucket || (arn.starts_with("arn:") && !arn.starts_with("arn:aws"))
 }
 
 fn role_request(params: &Params) -> Result<RoleRequest<'_>> {

@@ -71,6 +71,17 @@ impl<'a> Transaction<'a> {
         Ok((session, self.directory.role_caller(role, request.session_name)))
     }
 
+    /// Whether both the account and the name are customary placeholders, and neither is in use.
+    pub(crate) fn is_example_role(&self, arn: &str) -> bool {
+        let parts = arn.strip_prefix("arn:aws:iam::").and_then(|rest| rest.split_once(":role/"));
+        let Some((account @ ("" | "123456789012"), name @ ("dummy" | "unused"))) = parts else {
+            return false;
+        };
+        let mut roles = self.directory.list::<Role>(self.account());
+        self.directory.get::<Account>(account).is_none()
+            && !roles.any(|role| role.name.eq_ignore_ascii_case(name))
+    }
+
     /// The provider that the role's account has registered for an issuer.
     pub(crate) fn provider_for(&self, role_arn: &str, issuer: &str) -> Result<&'a OidcProvider> {
         let account = role_arn.split(':').nth(4).unwrap_or_default();
@@ -237,7 +248,7 @@ impl RoleRequest<'_> {
 /// The answer for a missing role too, so that strangers cannot discover roles.
 fn not_trusted(who: &str, action: &str, request: &RoleRequest<'_>) -> Error {
     Code::AccessDenied.because(format_args!(
-        "{who} is not authorized to perform {action} on {:?}; check the ARN and the role's trust policy",
+        "{who} is not authorized to perform {action} on {:?}; check the ARN and the role's trust policy, or pass arn:minio:iam:::role/unused for a session without a role",
         request.arn
     ))
 }
