@@ -236,6 +236,8 @@ def a_bucket_that_is_deleted_at_the_source_does_not_hold_up_the_switch(at):
     anonymous = client(APP, address=at.node.public, signature_version=UNSIGNED)
     anonymous.list_objects_v2(Bucket="photos")
     at.old.delete_bucket(Bucket="photos")
+    at.until_paused_by("no such bucket")
+    assert "cancel" not in at.migrate("status")["paused"]
     equal(at.migrate("switch")["buckets"][0]["state"], "skipped")
     refused(403, "AccessDenied", anonymous.list_objects_v2, Bucket="photos")
     at.new.delete_bucket(Bucket="photos")

@@ -3,6 +3,7 @@
 use super::context::{Migrations, api_error};
 use super::findings::Findings;
 use super::record::{BucketJob, Job, load_losses};
+use crate::source::SourceError;
 use anyhow::Result;
 use ashlar_api::ApiError;
 use ashlar_api::migration::{BucketProgress, Finding, Migration, Phase, Stage};
@@ -75,7 +76,8 @@ pub(super) fn recorded(directory: &Directory) -> Result<Migration> {
         status.buckets.push(progress(name, bucket));
     }
     // Records hold only the text of an error.
-    if let Some(cause) = status.paused.as_mut().filter(|cause| cause.contains("the source")) {
+    let unreachable = SourceError::Unreachable(String::new()).to_string();
+    if let Some(cause) = status.paused.as_mut().filter(|cause| cause.contains(&unreachable)) {
         let flag = if job.switched_ms.is_some() { " --accept" } else { "" };
         *cause += &format!(
             "; if the source is permanently gone, `ashlar migrate cancel{flag}` ends the migration and keeps all that is stored here"
