@@ -398,5 +398,22 @@ def finish_names_each_of_many_open_uploads_once(at):
     equal(sorted((one["bucket"], one["subject"]) for one in findings if "an open multipart" in one["reason"]), uploads)
 
 
+@check
+def a_late_deletion_is_reported_once_unless_a_key_is_unnamed(at):
+    at.old.create_bucket(Bucket="used")
+    places = [{"Bucket": bucket, "Key": key} for bucket in ("photos", "used") for key in "ab"]
+    for place in places:
+        at.old.put_object(**place)
+    at.start("--wait")
+    at.node.ask("job", "pause", "migration")
+    at.migrate("switch")
+    for place in places:
+        at.old.delete_object(**place)
+    at.new.put_object(Bucket="used", Key="b")
+    at.node.ask("job", "resume", "migration")
+    found = [(one["bucket"], one["subject"]) for one in at.migrate("finish")["findings"] if "deletion was" in one["reason"]]
+    equal(sorted(found), [("photos", "a"), ("photos", "b"), ("used", "a"), ("used", "one or more objects")])
+
+
 if __name__ == "__main__":
     main(pair)

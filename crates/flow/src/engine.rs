@@ -22,4 +22,5 @@ pub use context::{Engine, Origin, Origins};
 pub use error::EngineError;
 pub use limiter::Limiter;
 pub use pass::Pass;
+pub(crate) use progress::UNNAMED_KEYS;
 pub use progress::{Finding, FindingKind, Progress};

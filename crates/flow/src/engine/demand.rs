@@ -4,6 +4,7 @@
 
 use super::context::{Engine, Outcome, Settling};
 use super::error::{EngineError, Result};
+use super::progress::{FindingKind, UNNAMED_KEYS};
 use super::reconcile::Reconciler;
 use ashlar_host::TaskKind;
 use ashlar_s3::{Code, Failure, S3Error};
@@ -87,8 +88,15 @@ impl Engine {
         }
         let context = self.context(&current, &self.demand_limiter).await?;
         let (outcome, progress) = Reconciler::new(&context, key, is_write).run(None).await?;
-        for finding in progress.findings {
+        for finding in &progress.findings {
             tracing::warn!(bucket = %bucket.name, ?key, reason = ?finding.reason, "a key was not migrated exactly");
+        }
+        if progress.findings.iter().any(|finding| finding.kind == FindingKind::Altered) {
+            let losses = [UNNAMED_KEYS.to_owned()];
+            if let Err(cause) = context.engine.origins.record_losses(&context.bucket, &losses).await
+            {
+                tracing::warn!(bucket = %bucket.name, ?cause, "cannot update the migration report");
+            }
         }
         Ok(outcome)
     }

@@ -3,6 +3,8 @@
 pub(super) const ETAG_CHANGED: &str = "its ETag has an unsupported format, and was replaced";
 pub(super) const NOT_LISTED: &str = "the source does not list it, so older versions may be missing";
 pub(super) const LATE_DELETION: &str = "a version was deleted at the source after it was last compared, possibly after the switch; the deletion was copied";
+/// Recorded among the losses when a request, not a pass, has altered a key.
+pub(crate) const UNNAMED_KEYS: &str = "not migrated exactly; the log names the keys";
 
 /// Counts and findings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

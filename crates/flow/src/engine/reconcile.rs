@@ -180,10 +180,12 @@ impl<'a> Reconciler<'a> {
             // Frees the quota that an interrupted transfer holds. After the switch, a gateway may still be running it.
             self.context.advance(&mut guard, ImportAction::Update(Vec::new())).await?;
         }
+        // A version that is skipped below still exists at the source.
+        let has_deletion = Plan::new(&copies, &wanted).drops_a_version();
         let imported = Box::pin(self.skip_uncopyable(&mut guard, &mut wanted, &copies)).await?;
         let mut plan = Plan::new(&copies, &wanted);
         plan.missing = &plan.missing[imported..];
-        if settle.is_some() && plan.drops_a_version() {
+        if settle.is_some() && has_deletion {
             self.report_late_deletion().await?;
         }
         self.remove(&mut guard, &plan).await?;

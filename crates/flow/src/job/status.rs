@@ -3,6 +3,7 @@
 use super::context::{Migrations, api_error};
 use super::findings::Findings;
 use super::record::{BucketJob, Job, load_losses};
+use crate::engine::UNNAMED_KEYS;
 use crate::source::SourceError;
 use anyhow::Result;
 use ashlar_api::ApiError;
@@ -67,7 +68,11 @@ pub(super) fn recorded(directory: &Directory) -> Result<Migration> {
         for findings in [&bucket.findings, bucket.unresolved(), &bucket.altered] {
             add_findings(&mut status, findings);
         }
-        for loss in load_losses(directory, name)? {
+        let mut losses = load_losses(directory, name)?;
+        if !losses.remove(UNNAMED_KEYS) && bucket.altered.omitted == 0 {
+            losses.retain(|loss| bucket.altered.listed.iter().all(|named| named.reason != *loss));
+        }
+        for loss in losses {
             status.findings.push(Finding::new(Some(name), "one or more objects", loss));
         }
         if let Some(error) = &bucket.error {
