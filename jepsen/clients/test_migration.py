@@ -271,6 +271,20 @@ def an_unlisted_key_that_cannot_be_read_can_be_waived(new_node):
 
 
 @check
+def an_unreadable_overwrite_is_not_reported_as_a_deletion(new_node):
+    with small(new_node) as (old, _, migration, proxy):
+        old.put_object(Bucket="data", Key="faulty/key", Body=b"plain")
+        migration.start("--wait")
+        migration.node.ask("job", "pause", "migration")
+        proxy.fault = lambda *_: (400, [("Content-Length", "0"), ("x-minio-error-code", "InvalidRequest")], b"")
+        old.put_object(Bucket="data", Key="faulty/key", Body=b"encrypted")
+        migration.run("switch")
+        migration.node.ask("job", "resume", "migration")
+        findings = str(migration.run("finish", "--accept")["findings"])
+        assert "SSE-C" in findings and "deletion" not in findings, findings
+
+
+@check
 def a_write_to_the_source_after_the_switch_blocks_the_finish(new_node):
     with small(new_node) as (old, new, migration, _):
         migration.start("--wait")
