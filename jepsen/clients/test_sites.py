@@ -458,7 +458,12 @@ def the_undelivered_events_of_a_lost_site_are_reported_until_it_returns(clusters
         hook.respond = lambda _: 200
     eventually(lambda: [request.key for request in hook.acknowledged() if request.message.get("Records")], ["k"], "events")
     eventually(reports_loss, False)
+    for site in old, new:
+        site.sync()
+        equal(site.site("promote")["handover_error"], None)
+    assert not reports_loss()
     old.kill()
+    eventually(reports_loss, True, "a loss after a handover")
     new.site("unpair", "--force")
     eventually(lambda: new.view(tenant).status()["destinations"], [], "destinations")
     assert reports_loss()

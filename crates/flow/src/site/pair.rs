@@ -237,7 +237,6 @@ impl Sites {
             if let Some(mut stored) = Pairing::stored(directory)?.filter(|it| it.id() == own.id()) {
                 stored.change_role(SiteRole::Unpaired);
                 stored.site.key = None;
-                stored.state.failover_ms = None;
                 if !has_contact && has_notification_targets(directory) {
                     stored.state.abandoned_ms = Some(now_ms);
                 }

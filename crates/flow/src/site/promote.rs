@@ -5,7 +5,7 @@ use super::follower::Purpose;
 use super::handle::Sites;
 use super::outcome::unknown;
 use super::protocol::Query;
-use super::state::{Pairing, is_stale_fence};
+use super::state::{NO_CONTACT, Pairing, is_stale_fence};
 use crate::notify::printable;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use ashlar_api::ApiError;
@@ -59,11 +59,11 @@ impl Sites {
             let may_be_behind = has_stepped_down && promotion.handover_error.is_some();
             peer_term = peer_term.max(seen + u64::from(overrules || may_be_behind));
             let revision = || self.auth().last_known().revision();
-            let failover_ms =
-                promotion.handover_error.is_some().then(|| self.host().clock.wall_ms());
+            let (now_ms, error) = (self.host().clock.wall_ms(), promotion.handover_error.as_ref());
             let update = own.update(self.auth(), |stored| {
-                stored.state.failover_ms = failover_ms;
-                promote(stored, seen, peer_term, revision())
+                promote(stored, seen, peer_term, revision())?;
+                stored.state.failure = error.map(|text| (now_ms, format!("{NO_CONTACT}: {text}")));
+                Ok(())
             });
             own = update.await.map_err(|it| failed(it, PROMOTION_FAILED))?;
             tracing::warn!(term = own.state.term, "this site is now the primary");

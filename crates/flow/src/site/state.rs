@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const LIST_MAX: usize = 100;
 /// How long the loss of a site's events is reported after the pairing with it has ended.
 const ABANDONED_SHOWN_MS: u64 = 24 * 3_600_000;
+/// Starts the stored text of a failure to reach the other site.
+pub(super) const NO_CONTACT: &str = "no contact with the other site";
 pub(super) const NOT_PAIRED: &str = "this cluster is not paired; see `ashlar site pair`";
 
 /// The site entity with its decoded state.
@@ -56,9 +58,6 @@ pub(super) struct State {
     pub(super) conflicts: Vec<Conflict>,
     pub(super) discarded: Vec<String>,
     pub(super) discarded_ms: u64,
-    /// When this site was promoted without a handover, if the other has not answered since.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) failover_ms: Option<u64>,
     /// When a pairing was ended without contact. A new pairing inherits it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) abandoned_ms: Option<u64>,
@@ -71,7 +70,8 @@ impl State {
     /// See [`super::Sites::event_loss_ms`].
     pub(super) fn event_loss_ms(&self, now_ms: u64) -> Option<u64> {
         let is_recent = |time_ms: &u64| now_ms.abs_diff(*time_ms) < ABANDONED_SHOWN_MS;
-        self.failover_ms.max(self.abandoned_ms.filter(is_recent))
+        let outage = self.failure.as_ref().filter(|(_, text)| text.starts_with(NO_CONTACT));
+        outage.map(|(since_ms, _)| *since_ms).max(self.abandoned_ms.filter(is_recent))
     }
 }
 
@@ -290,6 +290,17 @@ mod tests {
         pairing.promote(1, 8);
         pairing.promote(3, 9);
         assert_eq!((pairing.state.term, pairing.state.taken_over), (4, Some(5)));
+    }
+
+    #[test]
+    fn only_a_failure_without_contact_counts_as_a_loss_of_events() {
+        for (text, expected) in [
+            ("no contact with the other site: timeout", Some(5)),
+            ("the secondary reports: no contact with the other site: timeout", None),
+        ] {
+            let state = State { failure: Some((5, text.to_owned())), ..State::default() };
+            assert_eq!(state.event_loss_ms(2 * ABANDONED_SHOWN_MS), expected);
+        }
     }
 
     #[test]

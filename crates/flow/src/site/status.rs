@@ -57,7 +57,7 @@ impl Sites {
         })
     }
 
-    /// When this cluster took over from a site that may have had undelivered notifications, unless that site has returned.
+    /// When this cluster lost contact with a site that may have had undelivered notifications, unless that site has returned.
     pub fn event_loss_ms(&self) -> Option<u64> {
         let own = Pairing::stored(&self.auth().last_known()).ok()??;
         own.state.event_loss_ms(self.host().clock.wall_ms())

@@ -3,10 +3,10 @@
 use super::follower::{HEARTBEAT_MS, Purpose};
 use super::handle::Sites;
 use super::outcome::unknown;
-use super::state::{Pairing, Sender, is_stale_fence};
+use super::state::{NO_CONTACT, Pairing, Sender, is_stale_fence};
 use crate::notify::printable;
 use crate::replicate::SiteLink;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_host::Monotonic;
 use ashlar_types::identity::EntityKind;
@@ -71,17 +71,9 @@ impl Worker for SiteWorker {
 
 impl Sites {
     async fn contact(&self, own: Pairing) -> Result<()> {
-        let connection = self.connect().await?;
-        let (peer, progress) = connection.progress(&own).await?;
-        let failover_ms = own.state.failover_ms;
+        let connection = self.connect().await.context(NO_CONTACT)?;
+        let (peer, progress) = connection.progress(&own).await.context(NO_CONTACT)?;
         let mut own = own.observe(self.auth(), &peer).await?;
-        if failover_ms.is_some() {
-            // The other site is back, and delivers its own events.
-            let clear = |stored: &mut Pairing| {
-                stored.state.failover_ms.take_if(|time_ms| Some(*time_ms) == failover_ms);
-            };
-            own = own.update_fenced(self.auth(), clear).await?;
-        }
         if peer.restore_epoch != own.state.peer_restore_epoch {
             own = self.resync_all(&own, &peer).await?;
         }
