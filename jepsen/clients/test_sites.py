@@ -416,6 +416,25 @@ def retentions_and_their_bypasses_follow_and_no_lock_is_invented(clusters):
 
 
 @check
+def a_version_that_is_deleted_and_locked_concurrently_can_be_kept_as_a_copy(clusters):
+    first, second = clusters.paired()
+    bucket = first.new_account().with_bucket(ObjectLockEnabledForBucket=True)
+    copy, until = second.view(bucket), datetime.now(UTC) + timedelta(days=1)
+    version = bucket.put("k", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=until)
+    first.sync()
+    second.kill()
+    bucket.delete("k", version, BypassGovernanceRetention=True)
+    with stopped(first):
+        second.start()
+        copy.s3.put_object_retention(**copy.at("k"), Retention={"Mode": "COMPLIANCE", "RetainUntilDate": until}, BypassGovernanceRetention=True)
+    lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
+    kept = copy.s3.copy_object(**copy.at("k"), CopySource=copy.at("k", version), **lock)["VersionId"]
+    eventually(lambda: [entry["VersionId"] for entry in bucket.listing()], [kept], "versions")
+    equal(read(bucket, "k"), copy.s3.get_object(**copy.at("k", version))["Body"].read())
+    assert not first.site("status")["is_in_sync"]
+
+
+@check
 def object_acls_and_their_revocation_follow(clusters):
     primary, secondary = clusters.paired()
     bucket, stranger = primary.new_account().with_bucket(ObjectOwnership="ObjectWriter"), primary.new_account()
