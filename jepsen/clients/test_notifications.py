@@ -507,6 +507,18 @@ def refused_events_are_limited_in_size_and_those_beyond_the_limit_arrive_in_orde
 
 
 @check
+def other_keys_pass_more_than_a_page_of_failing_events(site):
+    account, hook = site.tenant(), site.webhook()
+    hook.respond = lambda request: 500 if request.key == "bad" else 200
+    account.s3.put_bucket_versioning(**account.where, VersioningConfiguration={"Status": "Enabled"})
+    account.notify(rule(account.add("hook", hook).arn, CREATED, REMOVED))
+    account.add_markers("bad", 2)
+    account.write("good")
+    account.wait_for_refused(2000)
+    equal(keys_of(hook), ["good"])
+
+
+@check
 def a_key_that_always_fails_counts_as_refused_while_others_succeed(site):
     account, hook = site.tenant(), site.webhook()
     hook.respond = lambda request: 500 if request.key == "bad" else 200

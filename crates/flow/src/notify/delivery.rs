@@ -9,6 +9,7 @@ use ashlar_brokers::Message;
 use ashlar_types::Generation;
 use ashlar_types::notification::{ConsumerOp, Deliverable, TargetName, Undelivered};
 use futures::{StreamExt, stream};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,10 @@ pub(super) const FAILED_ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// A stream that has reached either limit keeps no further events, and stops at the next refusal.
 const KEPT_EVENTS_MAX: u64 = 10_000;
 const KEPT_BYTES_MAX: u64 = 4 << 20;
+/// A stalled stream looks past as many events as it could keep.
+const STALLED_PAGES: u64 = KEPT_EVENTS_MAX / ROUND_EVENTS_MAX;
+/// The most messages of one stream in a batch.
+const BATCH_EVENTS: usize = 1000;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKPOINTS_AT_ONCE: usize = 16;
 /// A delivery closes its connections after this many intervals without work.
@@ -138,11 +143,7 @@ impl Delivery {
             // A probe looks ahead for a key that has not failed.
             let events = if place.is_probe() { ROUND_EVENTS_MAX } else { events };
             let limit = u32::try_from(events / streams).unwrap_or(u32::MAX);
-            match self
-                .ranges
-                .undelivered(place.stream, &self.name.name, place.position, limit)
-                .await
-            {
+            match Box::pin(self.read_stream(&place, limit)).await {
                 Ok(read) => {
                     place.begin(&read);
                     pages.push((place, read));
@@ -155,6 +156,28 @@ impl Delivery {
             }
         }
         pages
+    }
+
+    /// Reads one page, or several as one if the stream is stalled.
+    async fn read_stream(&self, place: &Place, limit: u32) -> Result<Deliverable> {
+        let (stream, target) = (place.stream, &self.name.name);
+        let mut all = self.ranges.undelivered(stream, target, place.position, limit).await?;
+        for _ in 1..STALLED_PAGES {
+            if !place.is_stalled() || !all.page.more {
+                break;
+            }
+            let next = self.ranges.undelivered(stream, target, all.page.position, limit).await?;
+            // If a key became blocked between the reads, keeping only its later events would reorder it.
+            if !next.blocked.is_empty() && !keys(&next, true).is_disjoint(&keys(&all, false)) {
+                break;
+            }
+            (all.page.position, all.page.more) = (next.page.position, next.page.more);
+            all.has_kept |= next.has_kept;
+            all.page.events.extend(next.page.events);
+            all.blocked.extend(next.blocked);
+            all.descriptions.extend(next.descriptions);
+        }
+        Ok(all)
     }
 
     /// Sends batches with one event for each key, so that a key's next event follows the acknowledgement of its last.
@@ -190,7 +213,7 @@ impl Delivery {
     fn batch(&self, pages: &[(Place, Deliverable)]) -> Vec<(Message, (usize, Generation))> {
         let mut ranked = Vec::new();
         for (index, (place, Deliverable { page, descriptions, .. })) in pages.iter().enumerate() {
-            for (rank, one) in place.sendable(page).into_iter().enumerate() {
+            for (rank, one) in place.sendable(page).into_iter().take(BATCH_EVENTS).enumerate() {
                 let source = (index, one.event.sequencer);
                 let (created_ms, metadata) = (page.bucket_created_ms, descriptions.get(&source.1));
                 let message = self.message(place.stream, &place.bucket, created_ms, one, metadata);
@@ -241,4 +264,10 @@ impl Delivery {
             )
             .is_ok()
     }
+}
+
+fn keys(read: &Deliverable, is_blocked: bool) -> BTreeSet<&[u8]> {
+    let events = read.page.events.iter().map(|one| &one.event);
+    let selected = events.filter(|event| read.blocked.contains(&event.sequencer) == is_blocked);
+    selected.map(|event| event.key.as_slice()).collect()
 }

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(100);
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// An event counts as refused once it has failed so often, and the target has accepted another meanwhile.
+/// An event counts as refused once it has failed so often, and the target has accepted a later one, or any meanwhile.
 const FAILURES_MAX: u32 = 3;
 
 #[derive(Default)]
@@ -41,12 +41,13 @@ pub(super) struct Place {
     pub(super) bucket: BucketName,
     /// Every event up to here is acknowledged or kept.
     pub(super) position: Generation,
-    /// Such events after `position`, all within one page.
+    /// Such events after `position`, all within the pages that a probe reads.
     acknowledged: BTreeSet<Generation>,
-    /// The events of that page whose delivery has failed.
+    /// The events of those pages whose delivery has failed.
     failures: BTreeMap<Generation, Failures>,
     /// How many events the target has accepted.
     accepted: u64,
+    newest_accepted: Generation,
     has_kept: bool,
     /// How often the stream was found behind.
     marks: u64,
@@ -84,6 +85,7 @@ impl Queue {
                 acknowledged: BTreeSet::new(),
                 failures: BTreeMap::new(),
                 accepted: 0,
+                newest_accepted: position,
                 has_kept: false,
                 marks: 0,
                 backoff: None,
@@ -218,6 +220,7 @@ impl Place {
         self.acknowledged.insert(sequencer);
         self.attempt.has_succeeded = true;
         self.accepted += 1;
+        self.newest_accepted = self.newest_accepted.max(sequencer);
     }
 
     /// Returns whether the event counts as refused, as opposed to the target failing.
@@ -225,11 +228,14 @@ impl Place {
         let first = Failures { count: 0, accepted: self.accepted };
         let failures = self.failures.entry(sequencer).or_insert(first);
         failures.count = failures.count.saturating_add(1);
-        let is_refused =
-            is_final || (failures.count >= FAILURES_MAX && failures.accepted < self.accepted);
+        let is_overtaken = sequencer < self.newest_accepted;
+        let accepts_others = is_overtaken || failures.accepted < self.accepted;
+        let is_refused = is_final || (failures.count >= FAILURES_MAX && accepts_others);
         if is_refused {
             self.attempt.refused.insert(sequencer, Some(error.to_owned()));
         } else {
+            // The event is kept after a few such failures, so they count as progress and cause no backoff.
+            self.attempt.has_succeeded |= is_overtaken;
             self.fail();
         }
         is_refused
@@ -257,6 +263,11 @@ impl Place {
     /// Whether the target has been failing, and so gets only one message.
     pub(super) fn is_probe(&self) -> bool {
         self.backoff.is_some() && !self.attempt.has_succeeded
+    }
+
+    /// Whether probes have failed for so long that they are rare.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.backoff == Some(BACKOFF_MAX)
     }
 
     /// The events that may be sent at once: the oldest unacknowledged one of each key, unless it has to be kept.
@@ -367,6 +378,22 @@ mod tests {
         assert!(place.sendable(&page).is_empty());
         let id = (b"bad".to_vec(), Generation(1));
         assert_eq!(place.refused(&page), [(id, Some("500".to_owned()))]);
+    }
+
+    #[test]
+    fn an_event_before_an_accepted_one_counts_as_refused_without_a_backoff() {
+        let (queue, page) = (Queue::default(), page(&["bad", "good", "later"]));
+        mark(&queue, 1);
+        let mut place = queue.due(None, 9, START).remove(0);
+        place.acknowledge(Generation(2));
+        for _ in 1..FAILURES_MAX {
+            assert!(!place.reject(Generation(1), "403", false));
+            queue.advance(place, &page, START);
+            place = queue.due(None, 9, queue.next_retry().unwrap()).remove(0);
+            assert!(!place.is_probe());
+        }
+        assert!(place.reject(Generation(1), "403", false));
+        assert!((0..9).all(|_| !place.reject(Generation(3), "403", false)));
     }
 
     #[test]
