@@ -37,6 +37,7 @@ use ashlar_s3::SecretKey;
 use mirror::Mirror;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ struct Shared {
     config: AuthConfig,
     /// See [`Auth::with_rotated_key`].
     rotated_ms: u64,
+    is_adding_targets: AtomicBool,
     mirror: RwLock<Mirror>,
     reloading: tokio::sync::Mutex<()>,
     updating: tokio::sync::Mutex<()>,
@@ -81,6 +83,16 @@ struct Shared {
 }
 
 impl Auth {
+    /// Whether this node has yet to store the notification targets of its configuration.
+    pub fn is_adding_targets(&self) -> bool {
+        self.0.is_adding_targets.load(Ordering::Acquire)
+    }
+
+    /// See [`Auth::is_adding_targets`].
+    pub fn set_adding_targets(&self, is_adding: bool) {
+        self.0.is_adding_targets.store(is_adding, Ordering::Release);
+    }
+
     /// Creates an empty mirror. The caller must run [`Auth::follow`] and [`Auth::record_key_use`].
     pub fn new(
         host: &Host,
@@ -106,6 +118,7 @@ impl Auth {
                 host: host.clone(),
                 client,
                 master_keys,
+                is_adding_targets: AtomicBool::new(false),
                 proposed_master_key: OnceLock::new(),
                 config,
                 rotated_ms,

@@ -7,14 +7,33 @@ use ashlar_s3::{Code, Failure, S3Error};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::notification::{Notifications, Rule, Target, TargetName};
 use ashlar_types::{Bucket, BucketSetting};
+use std::time::Duration;
+
+const STARTUP_WAIT: Duration = Duration::from_secs(10);
+const STARTUP_PAUSE: Duration = Duration::from_millis(100);
 
 impl<C: Cluster> Store<C> {
+    /// Waits for the targets that a starting node adds. Returns whether they are stored.
+    async fn await_targets(&self) -> bool {
+        let Some(auth) = self.auth.get() else { return true };
+        let deadline = self.host.clock.now() + STARTUP_WAIT;
+        while auth.is_adding_targets() && self.host.clock.now() < deadline {
+            self.host.clock.sleep(STARTUP_PAUSE).await;
+        }
+        !auth.is_adding_targets()
+    }
+
     /// Clients send all rules to change one, so a rule that is already stored keeps its meaning.
     pub(super) async fn resolve_rules(
         &self,
         bucket: &Bucket,
         setting: &mut Notifications,
     ) -> Result<(), Failure> {
+        let code = if self.await_targets().await {
+            Code::InvalidArgument
+        } else {
+            Code::ServiceUnavailable
+        };
         let directory = match self.auth.get() {
             Some(auth) => auth.directory().await.map_err(translate)?,
             None => std::sync::Arc::default(),
@@ -30,8 +49,8 @@ impl<C: Cluster> Store<C> {
             target.map(|target| target.kind.clone())
         };
         for rule in &mut setting.rules {
-            rule.target = target_of(rule, kind_of)
-                .map_err(|message| S3Error::new(Code::InvalidArgument, message))?;
+            rule.target =
+                target_of(rule, kind_of).map_err(|message| S3Error::new(code, message))?;
             let is_same = |old: &&Rule| Rule::clone(old).without_literal_match() == *rule;
             if let Some(old) = stored.unwrap_or_default().iter().find(is_same) {
                 rule.clone_from(old);

@@ -33,6 +33,7 @@ pub(super) fn start(runner: &mut Runner, services: &Arc<Services>) {
     }
     if !translation.targets.is_empty() {
         services.readiness.set(CONDITION, false, "applying the MINIO_NOTIFY_* variables");
+        services.auth.set_adding_targets(true);
         runner.spawn("add notification targets", add_all(services.clone(), translation.targets));
     }
 }
@@ -48,6 +49,7 @@ async fn add_all(services: Arc<Services>, requests: Vec<AddTarget>) {
     if is_late {
         all.await;
     }
+    services.auth.set_adding_targets(false);
 }
 
 /// Retries unless the settings are invalid: the cluster may still be starting, and other nodes add the same target.
