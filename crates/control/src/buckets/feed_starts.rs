@@ -4,6 +4,8 @@ use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_auth::Auth;
 use ashlar_client::Failure;
 use ashlar_types::feed::{FeedRequest, FeedStart};
+use ashlar_types::identity::account_of_owner;
+use ashlar_types::notification::{Rule, Target, TargetName};
 use ashlar_types::{Bucket, BucketId, BucketSetting, BucketState, SettingKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,6 +54,18 @@ impl Worker for FeedStarts {
 }
 
 impl FeedStarts {
+    fn log_mistakes(&self, bucket: &Bucket, rules: &[Rule]) {
+        let directory = self.auth.last_known();
+        for rule in rules {
+            let id = TargetName::new(account_of_owner(&bucket.owner), &rule.target).to_string();
+            if let Some(target) = directory.get::<Target>(&id)
+                && let Some(problem) = mistake(rule, &target.kind)
+            {
+                tracing::warn!(bucket = %bucket.name, rule = ?rule.id, problem, "a stored notification rule needs to be corrected");
+            }
+        }
+    }
+
     /// Returns the revisions that every range has then.
     async fn start(&self, bucket: &Bucket, mut sent: Revisions) -> Result<Revisions, Failure> {
         let (client, settings) = (self.auth.client(), self.auth.bucket_settings(bucket).await?);
@@ -64,6 +78,7 @@ impl FeedStarts {
             && sent.notifications != setting.revision
         {
             client.subscribe(bucket, setting).await?;
+            self.log_mistakes(bucket, &setting.rules);
             sent.notifications = setting.revision;
         }
         if let Some(BucketSetting::Replication(setting)) = settings.get(SettingKind::Replication)
@@ -73,5 +88,35 @@ impl FeedStarts {
             sent.replication = setting.revision;
         }
         Ok(sent)
+    }
+}
+
+/// Why a stored rule, whose target has this kind, would be refused as a new one.
+fn mistake(rule: &Rule, kind: &str) -> Option<&'static str> {
+    if rule.is_minio() {
+        (rule.arn.rsplit(':').next() != Some(kind))
+            .then_some("its events go to a target of another type than its ARN names")
+    } else {
+        (rule.prefix.contains('*') || rule.suffix.contains('*'))
+            .then_some("with an S3 ARN, the * in its filter matches only that character")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_rule_with_a_wrong_type_or_a_literal_star_is_a_mistake() {
+        for (arn, suffix, expected) in [
+            ("arn:minio:sqs::t:kafka", "", true),
+            ("arn:minio:sqs::t:webhook", "*.jpg", false),
+            ("arn:aws:sqs:::t", "*.jpg", true),
+            ("arn:aws:sqs:::t", ".jpg", false),
+        ] {
+            let mut rule = Rule::default();
+            (rule.arn, rule.suffix) = (arn.into(), suffix.into());
+            assert_eq!(mistake(&rule, "webhook").is_some(), expected, "{rule:?}");
+        }
     }
 }
