@@ -137,7 +137,7 @@ fn nats(options: &mut Options<'_>, target: &mut AddTarget) -> Result<(), String>
     let is_tls =
         options.is_on("TLS")? || target.ca_pem.is_some() || target.client_cert_pem.is_some();
     let scheme = if is_tls { "natss" } else { "nats" };
-    target.url = Some(url(scheme, options.take("USERNAME"), options.require("ADDRESS")?));
+    target.url = Some(url(scheme, options.take("USERNAME"), host_and_port(options)?));
     target.password = options.take("PASSWORD").or_else(|| options.take("TOKEN")).map(secret);
     target.topic = Some(options.require("SUBJECT")?.to_owned());
     Ok(())
@@ -157,7 +157,7 @@ fn amqp(options: &mut Options<'_>, target: &mut AddTarget) -> Result<(), String>
 fn redis(options: &mut Options<'_>, target: &mut AddTarget) -> Result<(), String> {
     options.difference =
         Some("writes a stream, not MinIO's hash or list: use a new key, and read it with XREAD");
-    target.url = Some(url("redis", options.take("USER"), options.require("ADDRESS")?));
+    target.url = Some(url("redis", options.take("USER"), host_and_port(options)?));
     target.password = options.take("PASSWORD").map(secret);
     target.topic = Some(options.require("KEY")?.to_owned());
     Ok(())
@@ -186,6 +186,14 @@ fn postgres(options: &mut Options<'_>, target: &mut AddTarget) -> Result<(), Str
     target.topic =
         Some(if table.contains('"') { table.replace('"', "") } else { table.to_ascii_lowercase() });
     Ok(())
+}
+
+fn host_and_port<'a>(options: &mut Options<'a>) -> Result<&'a str, String> {
+    let address = options.require("ADDRESS")?;
+    if address.contains("://") {
+        return Err(options.error("ADDRESS", "must be HOST:PORT, not a URL"));
+    }
+    Ok(address)
 }
 
 fn url(scheme: &str, user: Option<&str>, address: &str) -> Secret {

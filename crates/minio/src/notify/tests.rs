@@ -81,6 +81,8 @@ fn what_has_no_effect_is_reported_without_its_value() {
         ("WEBHOOK", "ENABLE=on;ENDPOINT=e;CLIENT_KEY=hunter2", 0, "cannot be read"),
         ("KAFKA", "ENABLE=on;BROKERS=a;TOPIC=t;TLS_SKIP_VERIFY=on", 1, "always verified"),
         ("NATS", "ENABLE=on;STREAMING=on", 0, "use JetStream"),
+        ("NATS", "ENABLE=on;ADDRESS=nats://hunter2:1;SUBJECT=t", 0, "must be HOST:PORT"),
+        ("REDIS", "ENABLE=on;ADDRESS=redis://hunter2:1;KEY=t", 0, "must be HOST:PORT"),
         ("REDIS", "ENABLE=on;ADDRESS=a;KEY=t", 1, "writes a stream"),
         ("POSTGRES", "ENABLE=on;CONNECTION_STRING=password='hunter2", 0, "not a valid"),
         ("POSTGRES", "ENABLE=on;CONNECTION_STRING=password=a hunter2=b", 0, "may contain only"),

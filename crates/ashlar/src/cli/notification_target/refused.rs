@@ -43,8 +43,8 @@ pub(super) async fn retry(out: &Printer, request: &Selection) -> Result<()> {
 }
 
 pub(super) async fn drop_events(out: &Printer, request: &Selection) -> Result<()> {
-    let warning = "The target will never receive the dropped events.";
-    ensure!(prompt::continues_after(warning)?, "nothing was dropped");
+    let warning = "Any refused events that match will be removed permanently.";
+    ensure!(!prompt::is_interactive() || prompt::continues_after(warning)?, "nothing was dropped");
     out.show(&api::DROP_REFUSED, request, |done| format!("Events dropped: {}.", done.count)).await
 }
 
