@@ -10,6 +10,7 @@ from urllib.parse import quote, unquote_plus
 
 import confluent_kafka
 import launcher
+from botocore.exceptions import BotoCoreError, ClientError
 from brokers import (
     HOST,
     MESSAGE_BYTES_MAX,
@@ -235,7 +236,14 @@ def minio_variables_apply_before_a_new_cluster_is_ready(place):
     place.node.stop()
     place.node.wipe()
     place.node.start(MINIO_NOTIFY_WEBHOOK_ENABLE="on", MINIO_NOTIFY_WEBHOOK_ENDPOINT=hook.url)
-    wait("readiness", place.node.is_ready)
+
+    def serves():
+        try:
+            return place.node.s3.list_buckets()
+        except (BotoCoreError, ClientError):
+            return None
+
+    wait("S3", serves, interval=0.05)
     place.node.s3.create_bucket(Bucket=BUCKET)
     place.notify("arn:minio:sqs::_:webhook")
     place.write(["key"])
