@@ -152,9 +152,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The target {{ $labels.target }} of {{ $labels.account }} is {{ $value | humanizeDuration }} behind. Check that its receiver keeps up."
+      # A loss is also reported while the other site is unreachable. The delay allows for its restart.
       - alert: AshlarNotificationsLost
         expr: time() - (max by (job, account, target) (ashlar_target_last_loss_timestamp_seconds) > 0) < 3600
-        for: 0m
+        for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The target {{ $labels.target }} of {{ $labels.account }} lost events in the last hour. Run `ashlar target ls --all`, and reconcile the receiver with a listing."
