@@ -333,10 +333,6 @@ mod tests {
         (0..10).for_each(|_| map.tidy().expect("tidies"));
         assert_eq!(count(&*full), all, "a view that is held does not change");
         drop(full);
-        // fjall learns that it is gone when there is something new to flush
-        let mut writes = Writes::default();
-        writes.put(row(0), vec![8; 100]);
-        map.write(writes).expect("takes the batch");
         assert!(becomes_clean(&map), "{} rows", map.rows.approximate_len());
         assert_eq!(count(&*map.view()), kept);
     }
