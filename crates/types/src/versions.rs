@@ -76,8 +76,10 @@ pub const INCIDENT_VERSIONS: ApplyVersions = ApplyVersions { root: 14, ranges: 1
 pub const UNDO_VERSIONS: ApplyVersions = ApplyVersions { root: 15, ranges: 15 };
 /// The first versions that keep refused events and replicate every attribute of a version.
 pub const DELIVERY_VERSIONS: ApplyVersions = ApplyVersions { root: 16, ranges: 16 };
+/// The first versions with sleeping ranges, merges of ranges that hold rows, and one archive log per node.
+pub const SCALE_VERSIONS: ApplyVersions = ApplyVersions { root: 17, ranges: 17 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = DELIVERY_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = SCALE_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
@@ -202,7 +204,7 @@ impl RootOp {
             }
             Self::ChangeSetting { change, .. } => change.kind().apply_version(),
             Self::ReplaceSetting { change, .. } => change.kind().apply_version().max(TENANT_VERSIONS.root),
-Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
+            Self::AddDisk(_) => ADD_DISK_APPLY_VERSION,
             Self::EndSparing | Self::KeepGarbage(_) => RESTORE_APPLY_VERSION,
             Self::Hold(_) => INCIDENT_VERSIONS.root,
             Self::EndRange(_) | Self::Merge(_) => MERGE_VERSIONS.root,
