@@ -1,6 +1,7 @@
 """Starts and stops the servers. Keep the settings in docs/benchmarks.md in step with this file."""
 
 import json
+import os
 import secrets
 import shutil
 import ssl
@@ -15,7 +16,7 @@ from machine import ADDRESS
 from workloads import Topology
 
 ACCESS_KEY = "benchmark"
-SECRET_KEY = secrets.token_hex(20)
+SECRET_KEY = os.environ.get("ASHLAR_BENCH_SECRET") or secrets.token_hex(20)
 START_SECONDS = 180
 
 
@@ -49,6 +50,8 @@ class Server(ABC):
         self.processes: list[subprocess.Popen[bytes]] = []
         self.s3_ports: list[int] = []
         self.writable_at = 0.0
+        # A command that replaces itself with its arguments.
+        self.wrapper: list[str] = []
 
     @abstractmethod
     def start_node(self, node: int) -> None:
@@ -85,7 +88,7 @@ class Server(ABC):
     def spawn(self, node: int, arguments: list[str], environment: dict[str, str]) -> None:
         with self.log(node).open("wb") as log:
             process = subprocess.Popen(
-                [self.program, *arguments],
+                [*self.wrapper, self.program, *arguments],
                 env={"HOME": str(self.directory), "AWS_EC2_METADATA_DISABLED": "true", **environment},
                 cwd=self.directory,
                 stdin=subprocess.DEVNULL,
@@ -156,6 +159,16 @@ class Ashlar(Server):
             peers = ",".join(f"{internal}:{self.INTERNAL + peer}" for peer in range(self.nodes))
             environment |= {"ASHLAR_PEERS": peers, "ASHLAR_CLUSTER_SECRET": f"cluster-{SECRET_KEY}"}
         self.spawn(node, arguments, environment)
+
+    def command(self, *words: str) -> str:
+        """Run an administrative command, and return its output."""
+        keys = {"ASHLAR_ACCESS_KEY": ACCESS_KEY, "ASHLAR_SECRET_KEY": SECRET_KEY}
+        return subprocess.check_output([self.program, *words, f"--endpoint={self.origin}:{self.ADMIN}"], env=keys, text=True)
+
+    def metric(self, name: str) -> float:
+        """The sum over all nodes and labels."""
+        lines = (line for node in range(self.nodes) for line in self.get(self.ADMIN + node, "/metrics").decode().splitlines())
+        return sum(float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{")))
 
     def plain_config(self, node: int) -> Path:
         # Every founder with the meta role is a voter. A cluster that forms by itself has three.

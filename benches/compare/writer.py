@@ -41,9 +41,9 @@ def connect(port: int) -> "closing[HTTPConnection]":
     return closing(HTTPConnection(ADDRESS, port, timeout=60))
 
 
-def request(connection: HTTPConnection, method: str, key: str = "", query: str = "", body: bytes = b"") -> tuple[int, bytes]:
+def request(connection: HTTPConnection, method: str, key: str = "", query: str = "", body: bytes = b"", bucket: str = BUCKET) -> tuple[int, bytes]:
     """Send a signed request, and return the status and the body. The key must need no escaping, and the query must be canonical."""
-    path, now = f"/{BUCKET}/{key}".rstrip("/"), time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    path, now = f"/{bucket}/{key}".rstrip("/"), time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope, digest = f"{now[:8]}/us-east-1/s3/aws4_request", hashlib.sha256(body).hexdigest()
     headers = dict(zip(SIGNED_HEADERS.split(";"), [f"{connection.host}:{connection.port}", digest, now], strict=True))
     canonical = "\n".join([method, path, query, *map(":".join, headers.items()), "", SIGNED_HEADERS, digest])

@@ -15,6 +15,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// An S3 load generator whose every byte can be verified.
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 struct Args {
     /// What to do.
     mode: Mode,
@@ -69,6 +70,9 @@ struct Args {
     /// Use the objects of an earlier run with the same prefix, size and seed.
     #[arg(long, requires = "prefix")]
     prepared: bool,
+    /// Use keys in random order. put then adds to the --objects that exist.
+    #[arg(long)]
+    random_keys: bool,
     /// Compare every byte that is read. After put, read back the first object.
     #[arg(long)]
     verify: bool,
@@ -110,7 +114,11 @@ async fn run(args: Args) -> Result<()> {
     };
     let Args { range, part_size, prefix, prepared, .. } = args;
     let options = Options { range, part_size, prefix, prepared };
-    let report = workload::run_with(client, plan, options).await?;
+    let report = if args.random_keys {
+        workload::run_with_random_keys(client, plan, options).await?
+    } else {
+        workload::run_with(client, plan, options).await?
+    };
     if args.json {
         println!("{}", serde_json::to_string(&report)?);
     } else {

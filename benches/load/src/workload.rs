@@ -130,6 +130,7 @@ struct Run {
     prefix: String,
     range: Option<u64>,
     multipart: Option<Multipart>,
+    has_random_keys: bool,
 }
 
 /// One worker's result.
@@ -148,11 +149,24 @@ pub async fn run(client: Client, plan: Plan) -> Result<Report> {
 
 /// Like [`run`], with options.
 pub async fn run_with(client: Client, plan: Plan, options: Options) -> Result<Report> {
-    if plan.seconds.is_none() && plan.count.is_none() {
-        bail!("a run needs an end: give --seconds or --count");
+    let prepared = options.prepared;
+    measure(Run::new(client, plan, options)?, prepared).await
+}
+
+/// Like [`run_with`], with keys in random order. PUT adds to the prepared objects, so that a later run can read all of them.
+pub async fn run_with_random_keys(client: Client, plan: Plan, options: Options) -> Result<Report> {
+    let minimum = u64::from(4 * PAGE_KEYS);
+    if matches!(plan.mode, Mode::List | Mode::Mixed) && plan.objects < minimum {
+        bail!("listing random keys needs at least {minimum} objects");
     }
     let prepared = options.prepared;
-    let mut run = Run::new(client, plan, options)?;
+    measure(Run { has_random_keys: true, ..Run::new(client, plan, options)? }, prepared).await
+}
+
+async fn measure(mut run: Run, prepared: bool) -> Result<Report> {
+    if run.plan.seconds.is_none() && run.plan.count.is_none() {
+        bail!("a run needs an end: give --seconds or --count");
+    }
     if !prepared {
         run.client
             .create_bucket(&run.plan.bucket)
@@ -252,6 +266,7 @@ impl Run {
             prefix,
             range,
             multipart,
+            has_random_keys: false,
         })
     }
 
@@ -284,11 +299,21 @@ impl Run {
     }
 
     fn prepared_key(&self, number: u64) -> String {
+        if self.has_random_keys {
+            return self.random_key(scatter(number));
+        }
         format!("{}/old/{number:010}", self.prefix)
     }
 
     fn new_key(&self, number: u64) -> String {
+        if self.has_random_keys {
+            return self.prepared_key(self.plan.objects + number);
+        }
         format!("{}/new/{number:010}", self.prefix)
+    }
+
+    fn random_key(&self, position: u64) -> String {
+        format!("{}/random/{position:016x}", self.prefix)
     }
 
     fn content(&self, key: &str) -> Content {
@@ -314,7 +339,7 @@ impl Run {
     async fn get(&self, key: &str, number: u64) -> Result<u64, Trouble> {
         let mut call = Call::new(Method::GET, &self.plan.bucket, key);
         let length = self.range.unwrap_or(self.plan.size);
-        let from = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (self.plan.size - length + 1);
+        let from = scatter(number) % (self.plan.size - length + 1);
         if self.range.is_some() {
             call = call.header("range", format!("bytes={from}-{}", from + length - 1));
         }
@@ -338,6 +363,9 @@ impl Run {
 
     /// Lists a page, which is full if there are enough objects, and checks its length and both ends.
     async fn list(&self, object: u64) -> Result<u64, Trouble> {
+        if self.has_random_keys {
+            return self.list_random_keys(object).await;
+        }
         let length = self.plan.objects.min(PAGE_KEYS.into());
         let first = object % (self.plan.objects - length + 1);
         let after =
@@ -356,10 +384,26 @@ impl Run {
         )))
     }
 
+    /// Starts in the lower half of the keys, so that the page is full.
+    async fn list_random_keys(&self, object: u64) -> Result<u64, Trouble> {
+        let after = self.random_key(scatter(object) / 2);
+        let prefix = format!("{}/random/", self.prefix);
+        let page = self.client.list_page(&self.plan.bucket, &prefix, &after, PAGE_KEYS).await?;
+        if page.len() == PAGE_KEYS as usize && page[0] > after && page.is_sorted() {
+            return Ok(0);
+        }
+        Err(Trouble::WrongBytes(format!("the page after {after:?} is short or out of order")))
+    }
+
     async fn delete(&self, key: &str) -> Result<u64, Trouble> {
         self.client.expect(Call::new(Method::DELETE, &self.plan.bucket, key)).await?;
         Ok(0)
     }
+}
+
+/// A permutation that spreads consecutive numbers evenly.
+fn scatter(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 fn report(plan: &Plan, mut tally: Tally, seconds: f64, (cpu, counters): (f64, Counters)) -> Report {

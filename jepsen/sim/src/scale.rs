@@ -8,6 +8,7 @@ mod cluster;
 mod counters;
 mod planning;
 mod readiness;
+mod writes;
 
 use anyhow::Result;
 use ashlar_host::Traffic;
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// The factor by which the root's load per node may exceed that of the smallest cluster. Ids get longer, for example.
 const TOLERANCE: f64 = 1.25;
+/// The same for the load of the mean node under writes.
+const NODE_TOLERANCE: f64 = 1.2;
 /// The budget of an idle node, in messages sent and received per second, and the addition for each range that it leads.
 const NODE_MESSAGES_MAX: f64 = 90.0;
 const RANGE_MESSAGES_MAX: f64 = 65.0;
@@ -41,6 +44,12 @@ pub(crate) struct ScaleArgs {
     /// Simulated seconds for which idle traffic is counted. A shorter time catches periodic jobs unevenly.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
+    /// Create this many buckets, and also measure while each node writes one object per second.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    buckets: Option<u16>,
+    /// Then lose one node, add a tenth of the nodes, and measure the writes again.
+    #[arg(long, requires = "buckets")]
+    replace: bool,
 }
 
 /// One measurement of one cluster.
@@ -49,13 +58,19 @@ struct Figure {
     value: f64,
     /// It must grow no faster than the number of nodes.
     is_root_load: bool,
+    /// It must not grow with the number of nodes.
+    is_node_load: bool,
     /// The limit at any cluster size.
     budget: f64,
 }
 
 impl Figure {
     fn new(name: &'static str, value: f64) -> Self {
-        Self { name, value, is_root_load: false, budget: f64::INFINITY }
+        Self { name, value, is_root_load: false, is_node_load: false, budget: f64::INFINITY }
+    }
+
+    fn per_node(name: &'static str, value: f64) -> Self {
+        Self { is_node_load: true, ..Self::new(name, value) }
     }
 
     fn of_root(name: &'static str, value: f64) -> Self {
@@ -77,7 +92,8 @@ pub(crate) fn run(args: &ScaleArgs) -> Result<bool> {
         let values = columns.iter().map(|column| column[row].value);
         let cells: Vec<String> = values.clone().map(|value| format!("{value:>12.0}")).collect();
         let limit = TOLERANCE * first.value / f64::from(sizes[0]);
-        let is_over = values.clone().any(|value| value > first.budget);
+        let budget = if first.is_node_load { NODE_TOLERANCE * first.value } else { first.budget };
+        let is_over = values.clone().any(|value| value > budget);
         let is_linear = values.zip(&sizes).all(|(value, &nodes)| value / f64::from(nodes) < limit);
         let is_missed = first.is_root_load && !is_linear;
         let remark = if is_missed {
@@ -95,7 +111,9 @@ pub(crate) fn run(args: &ScaleArgs) -> Result<bool> {
 
 async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec<Figure>> {
     let ranges = u64::from(nodes) * u64::from(args.ranges);
-    let cluster = Box::pin(Cluster::start(nodes, args.disks.into(), ranges)).await?;
+    let added = if args.replace { nodes.div_ceil(10) } else { 0 };
+    let cluster = Box::pin(Cluster::start(nodes, added, args.disks.into(), ranges)).await?;
+    let buckets = Box::pin(writes::create_buckets(&cluster, args.buckets.unwrap_or(0))).await?;
     let map = cluster.client.map();
     let mut figures = vec![
         Figure::new("Nodes", map.nodes.len() as f64),
@@ -104,6 +122,19 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
         Figure::new("Ranges", ranges as f64),
     ];
     figures.extend(idle(&cluster, counters, args).await?);
+    if !buckets.is_empty() {
+        let write = || Box::pin(writes::measure(&cluster, counters, &buckets, args.seconds));
+        figures.extend(write().await?);
+        if args.replace {
+            let began = tokio::time::Instant::now();
+            Box::pin(cluster.lose_one_and_expand()).await?;
+            let taken = began.elapsed().as_secs_f64();
+            figures.push(Figure::new("Losing a node and expanding, s", taken));
+            figures.extend(write().await?);
+        }
+        Box::pin(cluster.kill()).await;
+        return Ok(figures);
+    }
 
     counters.reset();
     Box::pin(cluster.change_topology()).await?;

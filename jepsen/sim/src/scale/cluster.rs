@@ -12,13 +12,14 @@ use ashlar_client::Client;
 use ashlar_host::{Traffic, Weather};
 use ashlar_types::{Epoch, NodeId, RangeId, ReplicaMove, Role, RootOp, RootOutcome};
 use futures::future::{join_all, try_join_all};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 pub(super) const SEED: u64 = 1;
 const VOTERS: u8 = 3;
-const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+const NODE_LOST_AFTER_SECONDS: u64 = 20;
+const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(250);
 /// For old replicas to close, and for the last changes to reach every node.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -30,17 +31,18 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn start(nodes: u8, disks: usize, ranges: u64) -> Result<Self> {
+    /// `added` more machines are kept for [`Self::lose_one_and_expand`].
+    pub(super) async fn start(nodes: u8, added: u8, disks: usize, ranges: u64) -> Result<Self> {
         let options = Options {
             nodes: VOTERS + 1,
             gateways: VOTERS + 1,
             voters: VOTERS,
-            spares: nodes - VOTERS - 1,
+            spares: nodes + added - VOTERS - 1,
             disks,
             ranges,
             work: Vec::new(),
             faults: Vec::new(),
-            node_lost_after_seconds: 300,
+            node_lost_after_seconds: NODE_LOST_AFTER_SECONDS,
             snapshot_log_bytes: 64 << 20,
             small_segment_bytes: 256 << 10,
             scrub_cycle_seconds: 86_400,
@@ -49,6 +51,7 @@ impl Cluster {
         };
         let mut machines = Machines::lay_out(&options)?;
         machines.give_spares_all_roles();
+        machines.reserve = added.into();
         let world = World::new(machines, &Recorder::begin());
         world.start_first(VOTERS.into()).await;
         let client = world.client(0).context("the first node did not start")?;
@@ -109,6 +112,32 @@ impl Cluster {
         tokio::time::sleep(SETTLE).await;
         ensure!(self.client.replicas_now().await?.ranges == ranges, "replicas have moved");
         Ok(())
+    }
+
+    /// Kills the last node that does not lead the root, adds the reserved machines, and waits until all data has moved.
+    pub(super) async fn lose_one_and_expand(&self) -> Result<()> {
+        let (world, root) = (&self.world, self.root_leader()?);
+        let index = (1..world.count()).rfind(|&it| it != root).context("too few nodes")?;
+        let lost = world.node_id(index).context("the node has no id")?;
+        ensure!(world.kill(index).await, "the node was not running");
+        let map = self.client.map();
+        let disks: Vec<_> =
+            map.disks.values().filter(|disk| disk.node == lost).map(|disk| disk.id).collect();
+        self.client.root(RootOp::LoseDisks { base: map.epoch, disks: disks.clone() }).await?;
+        try_join_all(std::iter::from_fn(|| world.grow()).map(|new| world.join(new, 0))).await?;
+        until(async || {
+            let map = self.client.map();
+            let homes: BTreeSet<_> = map.groups.values().flat_map(|group| &group.homes).collect();
+            ensure!(disks.iter().all(|disk| !homes.contains(disk)), "a lost disk has slots");
+            ensure!(homes.len() == (world.count() - 1) * disks.len(), "a disk has no slots");
+            let ranges = self.client.ranges_now().await?;
+            let voters: BTreeSet<_> = ranges.iter().flat_map(|range| &range.voters).collect();
+            ensure!(!voters.contains(&lost), "the lost node has replicas");
+            // One initial member holds no metadata.
+            ensure!(voters.len() == world.count() - 2, "a node has no replicas");
+            self.check_nothing_moves().await
+        })
+        .await
     }
 
     /// Changes both the map and the replica directory without causing work: adds a node without roles, and drains it.
