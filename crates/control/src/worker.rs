@@ -1,5 +1,6 @@
 //! The worker runner, and the leadership, pause and time information that workers share.
 
+mod agenda;
 pub mod cluster_time;
 pub(crate) mod cursor;
 pub(crate) mod expiry;

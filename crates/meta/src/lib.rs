@@ -6,6 +6,7 @@
 
 pub mod archive;
 mod backup;
+mod changes;
 mod codec;
 mod config;
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub use backup::{
     BackupError, RestoreTo, Saved, SavedRange, file_of, load_backup, read_backup, read_saved_map,
     restore, restore_with_holds, saved_name,
 };
+pub use changes::RangeChanges;
 #[doc(hidden)]
 pub use codec::reread::{REREAD, Reread};
 pub use config::{Beginning, Formation, MetaConfig, Versions};

@@ -33,6 +33,7 @@ pub use merging::DueMerge;
 pub use open::founded_mark;
 
 use crate::archive::Source;
+use crate::changes::RangeChanges;
 use crate::config::{Beginning, MetaConfig};
 use crate::error::MetaError;
 use crate::group::load::Busy;
@@ -256,6 +257,16 @@ impl MetaNode {
     /// The ranges that this node believes it leads.
     pub fn led_ranges(&self) -> Vec<RangeId> {
         self.0.leads().into_iter().map(|(range, _)| range).collect()
+    }
+
+    /// Subscribes to the changes of the local replicas. Each consumer needs its own subscription.
+    pub fn changes(&self) -> RangeChanges {
+        self.0.replicas.changes()
+    }
+
+    /// The status of one local replica.
+    pub fn status_of(&self, range: RangeId) -> Option<GroupStatus> {
+        self.0.group(range).map(|group| status(&group))
     }
 
     /// Starts reading a replica for the archive. Returns `None` unless it runs here and has applied an entry.

@@ -2,7 +2,7 @@
 
 use super::inner::Inner;
 use crate::{ClientConfig, Failure};
-use ashlar_host::Host;
+use ashlar_host::{Host, Monotonic};
 use ashlar_types::{ClusterMap, Epoch, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery};
 use ashlar_wire::Dialer;
 use std::sync::Arc;
@@ -27,6 +27,11 @@ impl Client {
         let inner = Inner::new(host, dialer, config);
         inner.start();
         Self(inner)
+    }
+
+    /// The time on this client's monotonic clock.
+    pub fn monotonic_now(&self) -> Monotonic {
+        self.0.host.clock.now()
     }
 
     /// The cluster map as it is known now; empty until a node has answered.

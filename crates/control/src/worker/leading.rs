@@ -32,41 +32,31 @@ impl Leading {
         self.meta.led_ranges().into_iter().filter(|range| *range != RangeId::ROOT).collect()
     }
 
-    /// The ranges of data that it leads, as the root has them. `queue` is a query for the head of a work queue.
-    pub(super) async fn ranges(
+    /// Whether the local replica finds nothing at the head of a work queue. Sends no message.
+    pub(super) async fn is_queue_empty(&self, range: RangeId, head: RangeQuery) -> bool {
+        match self.meta.peek(range, head).await {
+            Ok(RangeAnswer::Garbage { extents, more, .. }) => extents.is_empty() && !more,
+            Ok(RangeAnswer::Missing { entries, more }) => entries.is_empty() && !more,
+            Ok(RangeAnswer::Feed(FeedAnswer::Feeds(feeds))) => feeds.is_empty(),
+            Ok(RangeAnswer::History(HistoryAnswer::Buckets(buckets))) => buckets.is_empty(),
+            _ => false,
+        }
+    }
+
+    /// The root's descriptors of those ranges in `led` that it lists.
+    pub(super) async fn described(
         &self,
-        queue: Option<RangeQuery>,
+        led: &BTreeSet<RangeId>,
     ) -> Result<Vec<RangeDescriptor>, Failure> {
-        match queue {
-            Some(head) => self.with_backlog(head).await,
-            None => self.described(self.data_ranges()).await,
-        }
-    }
-
-    /// Leaves out ranges whose queue is empty in the local replica, so that an idle round sends no message.
-    async fn with_backlog(&self, head: RangeQuery) -> Result<Vec<RangeDescriptor>, Failure> {
-        let mut busy = BTreeSet::new();
-        for range in self.data_ranges() {
-            let is_idle = match self.meta.peek(range, head.clone()).await {
-                Ok(RangeAnswer::Garbage { extents, more, .. }) => extents.is_empty() && !more,
-                Ok(RangeAnswer::Missing { entries, more }) => entries.is_empty() && !more,
-                Ok(RangeAnswer::Feed(FeedAnswer::Feeds(feeds))) => feeds.is_empty(),
-                Ok(RangeAnswer::History(HistoryAnswer::Buckets(buckets))) => buckets.is_empty(),
-                _ => false,
-            };
-            if !is_idle {
-                busy.insert(range);
-            }
-        }
-        self.described(busy).await
-    }
-
-    async fn described(&self, led: BTreeSet<RangeId>) -> Result<Vec<RangeDescriptor>, Failure> {
         if led.is_empty() {
             return Ok(Vec::new());
         }
-        let mut ranges = self.client.ranges_now().await?;
-        ranges.retain(|range| led.contains(&range.id));
+        let directory = self.client.confirmed_replicas().await?;
+        let listed = directory.ranges.iter().map(|held| &held.range);
+        let mut ranges: Vec<RangeDescriptor> = listed
+            .filter(|range| led.contains(&range.id) && !range.interval.is_empty())
+            .cloned()
+            .collect();
         if ranges.iter().any(|range| range.epoch != Epoch(1)) && bug!("no-duties-behind-a-split") {
             ranges.retain(|range| range.epoch == Epoch(1));
         }

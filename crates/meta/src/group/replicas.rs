@@ -2,11 +2,13 @@
 //!
 //! Each set has its own lock. Only `groups` and `ending` are ever held together, in that order.
 
+use crate::changes::{RangeChanges, Subscribers};
 use crate::group::Group;
+use crate::raft::WatchReceiver;
 use crate::replica::birth::Created;
 use crate::replica::machine::State;
 use crate::replica::refill::{Damaged, Reason};
-use ashlar_host::Monotonic;
+use ashlar_host::{Monotonic, TaskKind};
 use ashlar_types::RangeId;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -21,6 +23,7 @@ pub(crate) struct Replicas {
     damaged: Mutex<BTreeMap<RangeId, Damaged>>,
     /// Closed, but tasks may still use their state.
     ending: Mutex<BTreeMap<RangeId, Weak<State>>>,
+    subscribers: Subscribers,
 }
 
 /// A replica that was a part of a range which is behind the split here: its rows would be under the entries that the
@@ -50,7 +53,10 @@ impl Replicas {
         waiting: BTreeMap<RangeId, Waiting>,
         damaged: BTreeMap<RangeId, Damaged>,
     ) -> Self {
+        let subscribers = Subscribers::default();
+        groups.values().for_each(|group| report_changes(group, subscribers.clone()));
         Self {
+            subscribers,
             groups: groups.into(),
             waiting: waiting.into(),
             damaged: damaged.into(),
@@ -73,12 +79,20 @@ impl Replicas {
         has_ended: impl FnOnce() -> bool,
     ) -> Option<Arc<Group>> {
         let range = group.range;
+        report_changes(&group, self.subscribers.clone());
         let mut groups = self.groups.write();
         // Checked under the lock: shutdown sets its flag first and then takes all groups.
         let refused = if has_ended() { Some(group) } else { groups.insert(range, group) };
         drop(groups);
         self.clear_damaged(range);
+        self.subscribers.notify(range);
         refused
+    }
+
+    pub(crate) fn changes(&self) -> RangeChanges {
+        let changes = self.subscribers.subscribe();
+        self.groups.read().keys().for_each(|range| changes.mark(*range));
+        changes
     }
 
     pub(crate) fn take_groups(&self) -> Vec<Arc<Group>> {
@@ -96,6 +110,7 @@ impl Replicas {
             self.ending.lock().insert(group.range, state);
         }
         let taken = is_same.then(|| groups.remove(&group.range)).flatten();
+        self.subscribers.notify(group.range);
         taken.inspect(|closed| show_leader(closed, false))
     }
 
@@ -234,6 +249,19 @@ impl Replicas {
         let damaged = self.damaged.lock();
         damaged.contains_key(&range) || is_stored()
     }
+}
+
+/// Reports the changes of a group until it stops.
+fn report_changes(group: &Group, subscribers: Subscribers) {
+    group.state.subscribers.get_or_init(|| subscribers.clone());
+    let (range, mut server) = (group.range, group.raft.server_metrics());
+    let following = Box::pin(async move {
+        while server.changed().await.is_ok() {
+            subscribers.notify(range);
+        }
+        subscribers.notify(range);
+    });
+    drop(group.host.tasks.spawn(TaskKind::Background("report leader changes"), following));
 }
 
 /// Says whether this node leads a group.

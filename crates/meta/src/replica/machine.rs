@@ -10,6 +10,7 @@ use super::marks::Marks;
 use super::new_content::NewContent;
 use super::tail::Tail;
 use super::time::EntryTime;
+use crate::changes::Subscribers;
 use crate::codec::{
     Mark, batch_of, log_id_bytes, payload_bytes, read_log_id, read_stored_membership,
     stored_membership_bytes,
@@ -104,6 +105,8 @@ pub(crate) struct State {
     apply_version: AtomicU32,
     /// Wakes one waiter after each applied entry.
     pub(crate) applied: Notify,
+    /// Set when the replica's group is registered.
+    pub(crate) subscribers: OnceLock<Subscribers>,
     pub(crate) time: Arc<EntryTime>,
     /// From which time on an entry removes something that has expired.
     next_expiry_ms: AtomicU64,
@@ -263,6 +266,7 @@ impl State {
             versions,
             apply_version: AtomicU32::new(0),
             applied: Notify::new(),
+            subscribers: OnceLock::new(),
             time: Arc::new(EntryTime::new(host)),
             next_expiry_ms: AtomicU64::new(u64::MAX),
             has_joined: AtomicBool::new(false),
@@ -647,6 +651,7 @@ impl State {
         self.marks.lock().begin(begins);
         *self.doubt.lock() = Doubt::None;
         *self.reader.lock() = Some(ledger.reader());
+        self.report_change();
         Ok(Standing { ledger, membership })
     }
 
@@ -673,6 +678,12 @@ impl State {
             self.answer(at, entry.log_id, began, waiting, results);
         }
         Ok(None)
+    }
+
+    fn report_change(&self) {
+        if let Some(subscribers) = self.subscribers.get() {
+            subscribers.notify(self.range);
+        }
     }
 
     fn buffer_for_archive(&self, entry: &Entry) {
@@ -732,6 +743,7 @@ impl State {
     ) {
         let mark = (entry.index, at.ledger.hash());
         self.marks.lock().note(mark);
+        self.report_change();
         self.apply_seconds.record(elapsed(&*self.host.clock, began));
         if let Some(waiting) = waiting {
             waiting.send(results);
