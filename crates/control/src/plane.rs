@@ -168,7 +168,7 @@ impl ControlPlane {
         bytes_max: u64,
     ) {
         runner.start(FeedStarts { auth: auth.clone() });
-        let trimmer = FeedTrimmer::new(self.host.clone(), self.client.clone(), bytes_max);
+        let trimmer = FeedTrimmer::new(auth.clone(), bytes_max);
         runner.start(RangeScope(leading.clone(), trimmer));
     }
 

@@ -2,6 +2,7 @@
 //!
 //! `docs/internals/notifications.md` describes the protocol.
 
+mod answer_cache;
 mod backlog;
 mod delivery;
 mod dispatch;
@@ -14,6 +15,7 @@ mod sink;
 mod targets;
 mod webhook;
 
+pub(crate) use answer_cache::AnswerCache;
 pub use backlog::merge;
 pub use dispatch::Notifier;
 pub(crate) use ranges::LocalRanges;

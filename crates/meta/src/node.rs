@@ -23,6 +23,7 @@ mod resync;
 pub(crate) mod room;
 mod serve;
 mod service;
+mod settled;
 mod shutdown;
 mod stalled;
 mod turnover;
@@ -262,6 +263,16 @@ impl MetaNode {
     /// Subscribes to the changes of the local replicas. Each consumer needs its own subscription.
     pub fn changes(&self) -> RangeChanges {
         self.0.replicas.changes()
+    }
+
+    /// The smallest number of voters among the ranges in which this node votes.
+    pub fn fewest_voters(&self) -> Option<usize> {
+        let count = |group: Arc<Group>| {
+            let members = group.raft.metrics().borrow_watched().membership_config.clone();
+            let voters: Vec<u64> = members.voter_ids().collect();
+            voters.contains(&self.0.node.0).then_some(voters.len())
+        };
+        self.0.groups().into_iter().filter_map(count).min()
     }
 
     /// The status of one local replica.

@@ -14,6 +14,7 @@ mod multiplex;
 pub mod relay;
 mod security;
 mod server;
+pub mod settled;
 pub mod shard;
 mod stream;
 mod tunnel;

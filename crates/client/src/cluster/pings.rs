@@ -1,7 +1,7 @@
 //! Pings the data nodes and records their health.
 //!
-//! A client that reads, writes or moves shards pings all nodes. An idle one pings only those with unhealthy disks, so that it never
-//! avoids a disk that has recovered, and all nodes once after a change of the map.
+//! A client always pings the nodes with unhealthy disks, so that it never avoids a disk that has recovered. While it reads, writes or
+//! moves shards, and after a change of the map, it also pings a bounded number of the others in turn.
 
 use super::inner::Inner;
 use crate::Client;
@@ -19,12 +19,14 @@ use std::time::Duration;
 
 /// A ping that takes longer counts as lost.
 const PING_PATIENCE: Duration = Duration::from_secs(1);
-/// All nodes are pinged for this long after their health was last needed.
+/// The most healthy nodes in one round, unless all are requested.
+const NODES_PER_ROUND: usize = 10;
+/// Healthy nodes are pinged for this long after their health was last needed.
 const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
 /// Runs rounds of pings until the client is dropped.
 pub(crate) async fn keep_pinging(client: Weak<Inner>) {
-    let (mut last_needed, mut epoch) = (None, Epoch(0));
+    let (mut last_needed, mut epoch, mut last_pinged) = (None, Epoch(0), None);
     while let Some(inner) = client.upgrade() {
         let (clock, health) = (&inner.host.clock, &inner.health);
         let (map, now) = (inner.map.load_full(), clock.now());
@@ -33,10 +35,12 @@ pub(crate) async fn keep_pinging(client: Weak<Inner>) {
         }
         let is_active = now - *last_needed.get_or_insert(now) < ACTIVE_FOR;
         let mut nodes = data_nodes(&map);
-        if !inner.pings_wanted.swap(false, Ordering::Relaxed) && !is_active && epoch == map.epoch {
-            let unhealthy: BTreeSet<NodeId> =
-                health.unhealthy(&map).into_iter().map(|(node, _)| node).collect();
-            nodes.retain(|node| unhealthy.contains(&node.id));
+        let count = if is_active || epoch != map.epoch { NODES_PER_ROUND } else { 0 };
+        if !inner.pings_wanted.swap(false, Ordering::Relaxed) && count < nodes.len() {
+            let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+            let mut chosen = next_in_turn(ids, last_pinged.get_or_insert(inner.config.node), count);
+            chosen.extend(health.unhealthy(&map).into_iter().map(|(node, _)| node));
+            nodes.retain(|node| chosen.contains(&node.id));
             health.presume_online(&map, now);
         }
         epoch = map.epoch;
@@ -56,6 +60,15 @@ pub(crate) async fn keep_pinging(client: Weak<Inner>) {
             () = pause => {}
         }
     }
+}
+
+/// The `count` nodes that follow `last` in the sorted `nodes`, wrapping around. Advances `last`.
+fn next_in_turn(mut nodes: Vec<NodeId>, last: &mut NodeId, count: usize) -> BTreeSet<NodeId> {
+    let passed = nodes.partition_point(|node| *node <= *last);
+    nodes.rotate_left(passed);
+    nodes.truncate(count);
+    *last = nodes.last().copied().unwrap_or(*last);
+    nodes.into_iter().collect()
 }
 
 impl Client {
@@ -156,4 +169,23 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
         inner.busy_disks.record(answer, inner.host.clock.now());
     }
     (node.id, answer.map(tonic::Response::into_inner))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_have_a_fixed_size_and_reach_every_node() {
+        for size in [11_u64, 110] {
+            let nodes: Vec<NodeId> = (1..=size).map(NodeId).collect();
+            let (mut last, mut reached) = (NodeId(7), BTreeSet::new());
+            for _ in 0..nodes.len().div_ceil(NODES_PER_ROUND) {
+                let round = next_in_turn(nodes.clone(), &mut last, NODES_PER_ROUND);
+                assert_eq!(round.len(), NODES_PER_ROUND);
+                reached.extend(round);
+            }
+            assert_eq!(reached.len(), nodes.len());
+        }
+    }
 }

@@ -31,6 +31,7 @@ use futures::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
@@ -579,6 +580,7 @@ impl ExtentWriter {
         if !stalled.is_empty() {
             // If a partition is the cause, the commit need not time out to find that too.
             self.inner.probe_metadata_nodes();
+            self.inner.pings_wanted.store(true, Ordering::Relaxed);
         }
         // what can no longer be named has only to be readable
         let hopeful = self.hopeful();

@@ -54,6 +54,7 @@ impl Client {
 
     /// When the node of a disk has last said that it has it; `None`: never since this client started.
     pub fn disk_seen(&self, disk: DiskId) -> Option<Monotonic> {
+        self.refresh_disk_health();
         self.0.health.seen(disk)
     }
 

@@ -9,14 +9,17 @@ use ashlar_types::{
     RootOp, RootQuery,
 };
 use ashlar_wire::proto::{HandOverRequest, LeadersReply, LeadersRequest};
+use ashlar_wire::settled;
 use futures::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
 
 /// A node that answers nothing for so long does not answer.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+/// The ranges of a slower node do not count as settled.
+const SETTLED_TIMEOUT: Duration = Duration::from_millis(250);
 /// Longer than a leader waits for its heir.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a node may take to leave the ranges that are no longer assigned to it.
@@ -156,6 +159,33 @@ impl Client {
         let holders = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
         let asked = holders.map(|node| async { Some((node.id, self.leaders_at(node).await?)) });
         join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// The ranges whose leader reports contact with a quorum and no extent to repair. This takes one call per node and wakes no
+    /// range. It is not linearizable, and says nothing about the other ranges.
+    pub async fn settled_ranges(&self) -> BTreeSet<RangeId> {
+        let map = self.map();
+        let holders = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
+        let calls: Vec<_> = holders.map(|node| self.unsettled_at(node)).collect();
+        let (mut all, mut doubtful) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
+        for (led, unsettled) in join_all(calls).await.into_iter().flatten() {
+            all.extend(led);
+            doubtful.extend(unsettled);
+        }
+        all.difference(&doubtful).copied().map(RangeId).collect()
+    }
+
+    /// The ranges that a node leads, and those of them that are not settled.
+    async fn unsettled_at(&self, node: &Node) -> Option<(Vec<u64>, BTreeSet<u64>)> {
+        let mut member = self.metadata_at(&node.address);
+        let mut request = tonic::Request::new(LeadersRequest {});
+        settled::request(request.metadata_mut());
+        let reply =
+            self.0.host.clock.timeout(SETTLED_TIMEOUT, member.leaders(request)).await.ok()?.ok()?;
+        let unsettled = settled::read_unsettled(reply.metadata());
+        let led = reply.into_inner().leads;
+        let unsettled = unsettled.unwrap_or_else(|| led.iter().copied().collect());
+        Some((led, unsettled))
     }
 
     /// Has the leader of a range let another voter lead it; an error says why it did not.

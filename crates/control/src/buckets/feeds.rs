@@ -1,9 +1,10 @@
 //! Keeps the change feeds of the ranges that this node leads within their retention and size, and disables unused ones.
 
-use crate::worker::cluster_time::TimeNow;
+use crate::worker::cluster_time::{STEP_MAX, TimeNow};
 use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
 use crate::worker::runner::{Next, Schedule};
 use anyhow::{Result, anyhow, bail};
+use ashlar_auth::Auth;
 use ashlar_client::Client;
 use ashlar_host::{Host, Monotonic};
 use ashlar_types::feed::{
@@ -26,6 +27,8 @@ const UNUSED_AFTER: Duration = TEMPORARY_RETENTION.saturating_add(RENEW_EVERY);
 const DELETED_BACKLOG_KEPT: Duration = Duration::from_hours(1);
 /// How long a loss is reported after the last rule for its target has ended.
 const LOSS_KEPT_MS: u64 = 24 * 3600 * 1000;
+/// Bounds the delay that a jump of the clocks adds to a pending expiry.
+const EXPIRY_WAIT_MAX: Duration = Duration::from_hours(1);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST: RangeQuery = RangeQuery::Feed(FeedQuery::List);
 
@@ -34,7 +37,21 @@ pub(crate) struct FeedTrimmer {
     client: Client,
     /// For all feeds of one range together.
     bytes_max: u64,
-    seen: BTreeMap<(RangeId, BucketId), Seen>,
+    auth: Auth,
+    /// The last [`Auth::bucket_revision`] that caused a survey of all ranges, and when.
+    bucket_revision: Option<(u64, Monotonic)>,
+    seen: BTreeMap<RangeId, RangeFeeds>,
+}
+
+#[derive(Default)]
+struct RangeFeeds {
+    bytes: u64,
+    feeds: BTreeMap<BucketId, Seen>,
+}
+
+pub(crate) enum Task {
+    Propose(FeedOp),
+    RevisitAfter(Duration),
 }
 
 /// What this node has learned about one revision of a feed.
@@ -55,12 +72,28 @@ enum Setting {
 
 impl RangeWorker for FeedTrimmer {
     type Backlog = Vec<FeedStatus>;
-    type Task = FeedOp;
+    type Task = Task;
     const NAME: &'static str = "trim change feeds";
     const QUEUE: Option<RangeQuery> = Some(LIST);
+    const ON_CHANGE: bool = true;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(INTERVAL)
+    }
+
+    fn inputs_changed(&mut self) -> bool {
+        let (revision, now) = (self.auth.bucket_revision(), self.host.clock.now());
+        let is_due = self
+            .bucket_revision
+            .is_none_or(|(known, at)| known != revision && now - at >= SETTING_VALID);
+        if is_due {
+            self.bucket_revision = Some((revision, now));
+        }
+        is_due
+    }
+
+    fn forget(&mut self, range: RangeId) {
+        self.seen.remove(&range);
     }
 
     async fn survey(&self, range: LedRange<'_>) -> Result<Vec<FeedStatus>> {
@@ -70,31 +103,38 @@ impl RangeWorker for FeedTrimmer {
         }
     }
 
-    async fn plan(&mut self, ranges: PerRange<Vec<FeedStatus>>) -> Result<PerRange<FeedOp>> {
+    async fn plan(&mut self, ranges: PerRange<Vec<FeedStatus>>) -> Result<PerRange<Task>> {
         let has_events = self.observe(&ranges);
         let now_ms = if has_events { TimeNow::ask(&self.client).await?.for_dates() } else { 0 };
         let mut tasks = Vec::new();
         for (range, feeds) in &ranges {
             for feed in feeds {
-                let op = self.by_setting(range.id, feed, now_ms).await?;
-                if let Some(op) = &op {
+                let task = self.by_setting(range.id, feed, now_ms).await?;
+                if let Some(Task::Propose(op)) = &task {
                     report_discard(feed, op);
                 }
-                tasks.extend(op.map(|op| (range.clone(), op)));
+                tasks.extend(task.map(|task| (range.clone(), task)));
             }
             let new_losses =
                 feeds.iter().filter_map(|feed| date_losses(feed, self.host.clock.wall_ms()));
-            tasks.extend(new_losses.map(|op| (range.clone(), op)));
+            tasks.extend(new_losses.map(|op| (range.clone(), Task::Propose(op))));
             let bytes = size_limit(feeds.iter().map(|feed| feed.bytes).collect(), self.bytes_max);
             let large = feeds.iter().filter(|feed| feed.bytes > bytes);
-            tasks.extend(
-                large.map(|feed| (range.clone(), FeedOp::Shrink { bucket: feed.bucket, bytes })),
-            );
+            tasks.extend(large.map(|feed| {
+                (range.clone(), Task::Propose(FeedOp::Shrink { bucket: feed.bucket, bytes }))
+            }));
         }
         Ok(tasks)
     }
 
-    async fn run(&mut self, range: LedRange<'_>, op: FeedOp) -> Result<()> {
+    async fn run(&mut self, range: LedRange<'_>, task: Task) -> Result<()> {
+        let op = match task {
+            Task::Propose(op) => op,
+            Task::RevisitAfter(delay) => {
+                range.revisit_after(delay);
+                return Ok(());
+            }
+        };
         let reason = match op {
             FeedOp::Shrink { .. } => "size",
             FeedOp::Expire { .. } => "age",
@@ -125,40 +165,53 @@ impl RangeWorker for FeedTrimmer {
 }
 
 impl FeedTrimmer {
-    pub(crate) fn new(host: Host, client: Client, bytes_max: u64) -> Self {
-        Self { host, client, bytes_max, seen: BTreeMap::new() }
+    pub(crate) fn new(auth: Auth, bytes_max: u64) -> Self {
+        let (host, client) = (auth.host().clone(), auth.client().clone());
+        Self { host, client, bytes_max, auth, bucket_revision: None, seen: BTreeMap::new() }
     }
 
     /// Notes the revision and size of each feed, and returns whether any has events or consumers.
     fn observe(&mut self, ranges: &PerRange<Vec<FeedStatus>>) -> bool {
-        let (mut earlier, now) = (std::mem::take(&mut self.seen), self.host.clock.now());
-        let (mut bytes, mut has_events) = (0.0, false);
+        let (now, mut has_events) = (self.host.clock.now(), false);
         for (range, feeds) in ranges {
+            let known = self.seen.entry(range.id).or_default();
+            let mut earlier = std::mem::take(known).feeds;
             for feed in feeds {
-                let (id, revision) = ((range.id, feed.bucket), feed.revision);
+                let (id, revision) = (feed.bucket, feed.revision);
                 let same = earlier.remove(&id).filter(|seen| seen.revision == revision);
-                self.seen.insert(id, same.unwrap_or(Seen { revision, since: now, setting: None }));
-                bytes += feed.bytes as f64;
+                known
+                    .feeds
+                    .insert(id, same.unwrap_or(Seen { revision, since: now, setting: None }));
+                known.bytes += feed.bytes;
                 has_events |= feed.oldest_ms.is_some() || !feed.consumers.is_empty();
             }
         }
-        metrics::gauge!("ashlar_feed_bytes").set(bytes);
+        let bytes: u64 = self.seen.values().map(|known| known.bytes).sum();
+        metrics::gauge!("ashlar_feed_bytes").set(bytes as f64);
         has_events
     }
 
-    /// The command that the bucket's setting calls for, if any.
+    /// The task that the bucket's setting calls for, if any.
     async fn by_setting(
         &mut self,
         range: RangeId,
         feed: &FeedStatus,
         now_ms: u64,
-    ) -> Result<Option<FeedOp>> {
+    ) -> Result<Option<Task>> {
         let now = self.host.clock.now();
-        let Some(seen) = self.seen.get_mut(&(range, feed.bucket)) else { return Ok(None) };
-        if seen.setting.is_none_or(|(read, _)| now - read >= SETTING_VALID) {
+        let seen = self.seen.get_mut(&range).and_then(|known| known.feeds.get_mut(&feed.bucket));
+        let Some(seen) = seen else { return Ok(None) };
+        let changed = self.bucket_revision.map_or(now, |(_, at)| at);
+        if seen.setting.is_none_or(|(read, _)| read < changed || now - read >= SETTING_VALID) {
             seen.take_setting(read_setting(&self.client, feed).await?, now);
         }
-        Ok(seen.setting.and_then(|(_, setting)| decide(feed, setting, now - seen.since, now_ms)))
+        let Some((_, setting)) = seen.setting else {
+            return Ok(Some(Task::RevisitAfter(Duration::ZERO)));
+        };
+        Ok(match decide(feed, setting, now - seen.since, now_ms) {
+            Some(op) => Some(Task::Propose(op)),
+            None => next_check(feed, setting, now - seen.since, now_ms).map(Task::RevisitAfter),
+        })
     }
 }
 
@@ -199,6 +252,36 @@ fn decide(feed: &FeedStatus, setting: Setting, unchanged: Duration, now_ms: u64)
     };
     let before_ms = now_ms.saturating_sub(retention.as_secs() * 1000);
     (feed.oldest_ms? < before_ms).then_some(FeedOp::Expire { bucket, revision, before_ms })
+}
+
+/// How long time alone cannot make [`decide`] return a command. `None` if it never can.
+fn next_check(
+    feed: &FeedStatus,
+    setting: Setting,
+    unchanged: Duration,
+    now_ms: u64,
+) -> Option<Duration> {
+    let retention = match setting {
+        Setting::Retention(retention) if feed.is_recording => retention,
+        _ => TEMPORARY_RETENTION,
+    };
+    let lifetime = match setting {
+        Setting::Absent if feed.consumers.is_empty() => Some(UNUSED_AFTER),
+        Setting::BucketDeleted => Some(DELETED_BACKLOG_KEPT),
+        _ => None,
+    };
+    let ended = feed.consumers.iter().filter(|one| !one.is_active && !one.is_behind);
+    let losses = ended.filter_map(|one| one.last_loss_ms).map(|at| at.saturating_add(LOSS_KEPT_MS));
+    let expiry = feed.oldest_ms.map(|at| at.saturating_add(retention.as_secs() * 1000));
+    // Cluster time advances in steps, and may run at double speed.
+    let until = |due_ms: u64| match now_ms {
+        0 => Duration::ZERO,
+        _ => Duration::from_millis(due_ms.saturating_sub(now_ms) / 2)
+            .saturating_sub(STEP_MAX)
+            .min(EXPIRY_WAIT_MAX),
+    };
+    let left = lifetime.map(|lifetime| lifetime.saturating_sub(unchanged));
+    losses.chain(expiry).map(until).chain(left).min()
 }
 
 /// Ends the rules of a deleted bucket, and removes a consumer that would otherwise stay for ever.
@@ -294,6 +377,13 @@ mod tests {
         assert_eq!(decide(&feed, Setting::Absent, TEMPORARY_RETENTION, 0), None);
         assert_eq!(decide(&feed, Setting::Absent, UNUSED_AFTER, 0), disable);
         assert_eq!(decide(&feed, Setting::BucketDeleted, Duration::ZERO, 0), disable);
+        let wait =
+            |feed: &FeedStatus, setting, now_ms| next_check(feed, setting, Duration::ZERO, now_ms);
+        assert_eq!(wait(&feed, Setting::Retention(hour), 1_000), (hour / 2).checked_sub(STEP_MAX));
+        assert_eq!(wait(&feed, Setting::Retention(hour), 0), Some(Duration::ZERO));
+        let empty = FeedStatus { oldest_ms: None, ..feed.clone() };
+        assert_eq!(wait(&empty, Setting::Retention(hour), 0), None);
+        assert_eq!(wait(&empty, Setting::Absent, 0), Some(UNUSED_AFTER));
         let stopped = FeedStatus { is_recording: false, ..feed };
         assert_eq!(decide(&stopped, Setting::Retention(hour), Duration::ZERO, 0), disable);
     }

@@ -12,7 +12,7 @@ use ashlar_types::{
     Bucket, BucketId, BucketSetting, KeyPoint, RangeAnswer, RangeId, RangeQuery, SettingKind,
     WorkKind,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,7 +28,8 @@ pub(crate) struct Pruner {
     auth: Auth,
     work: Work,
     buckets: BTreeMap<BucketId, Bucket>,
-    seen: BTreeMap<(RangeId, BucketId), Seen>,
+    seen: BTreeMap<RangeId, BTreeMap<BucketId, Seen>>,
+    bucket_revision: Option<u64>,
 }
 
 /// What earlier rounds have found for a bucket in a range.
@@ -79,12 +80,23 @@ impl Seen {
 
 impl RangeWorker for Pruner {
     type Backlog = Vec<RangeHistory>;
-    type Task = (Bucket, RangeHistory);
+    /// There is no bucket while it is being deleted.
+    type Task = (Option<Bucket>, RangeHistory);
     const NAME: &'static str = "prune history";
     const QUEUE: Option<RangeQuery> = Some(SURVEY);
+    const ON_CHANGE: bool = true;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(CHECK_INTERVAL)
+    }
+
+    fn inputs_changed(&mut self) -> bool {
+        let revision = self.auth.bucket_revision();
+        self.bucket_revision.replace(revision) != Some(revision)
+    }
+
+    fn forget(&mut self, range: RangeId) {
+        self.seen.remove(&range);
     }
 
     async fn survey(&self, range: LedRange<'_>) -> Result<Self::Backlog> {
@@ -95,30 +107,39 @@ impl RangeWorker for Pruner {
     }
 
     async fn plan(&mut self, ranges: PerRange<Self::Backlog>) -> Result<PerRange<Self::Task>> {
-        let found =
-            || ranges.iter().flat_map(|(range, all)| all.iter().map(move |one| (range, *one)));
-        if found().any(|(_, state)| !self.buckets.contains_key(&state.bucket)) {
-            let all = self.auth.client().buckets().await?;
+        let mut is_known = true;
+        for (range, states) in &ranges {
+            let (mut earlier, mut seen) =
+                (self.seen.remove(&range.id).unwrap_or_default(), BTreeMap::new());
+            for state in states {
+                seen.insert(state.bucket, earlier.remove(&state.bucket).unwrap_or_default());
+                is_known &= self.buckets.contains_key(&state.bucket);
+            }
+            self.seen.insert(range.id, seen);
+        }
+        if !is_known {
+            let mut all = self.auth.client().buckets().await?;
+            let used: BTreeSet<&BucketId> = self.seen.values().flat_map(BTreeMap::keys).collect();
+            all.retain(|bucket| bucket.is_open() && used.contains(&bucket.row.bucket));
             self.buckets = all.into_iter().map(|bucket| (bucket.row.bucket, bucket)).collect();
         }
-        let (mut tasks, mut buckets, mut seen) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for (range, state) in found() {
-            let id = (range.id, state.bucket);
-            seen.insert(id, self.seen.remove(&id).unwrap_or_default());
-            if let Some(bucket) = self.buckets.get(&state.bucket).filter(|bucket| bucket.is_open())
-            {
-                buckets.insert(state.bucket, bucket.clone());
-                tasks.push((range.clone(), (bucket.clone(), state)));
+        let mut tasks = Vec::new();
+        for (range, states) in ranges {
+            for state in states {
+                tasks.push((range.clone(), (self.buckets.get(&state.bucket).cloned(), state)));
             }
         }
-        (self.buckets, self.seen) = (buckets, seen);
         Ok(tasks)
     }
 
     async fn run(&mut self, range: LedRange<'_>, (bucket, state): Self::Task) -> Result<()> {
-        let (client, id) = (self.auth.client(), (range.descriptor.id, state.bucket));
+        if bucket.is_none() || state.frozen.is_some() {
+            range.revisit_after(Duration::ZERO);
+        }
+        let Some(bucket) = bucket else { return Ok(()) };
+        let (client, id) = (self.auth.client().clone(), (range.descriptor.id, state.bucket));
         let start = KeyPoint::new(state.bucket, []).max(range.start().clone());
-        let frozen = std::mem::replace(&mut self.seen.entry(id).or_default().frozen, state.frozen);
+        let frozen = std::mem::replace(&mut self.seen_mut(id).frozen, state.frozen);
         // A frozen range skips lifecycle actions, and only a client's write would interrupt an abandoned snapshot.
         if let Some(number) = state.frozen.filter(|_| state.frozen == frozen) {
             client.interrupt_snapshot(&start, number).await?;
@@ -133,7 +154,7 @@ impl RangeWorker for Pruner {
             client.configure_history(&bucket, history).await?;
         }
         let now = self.auth.host().clock.now();
-        let seen = self.seen.entry(id).or_default();
+        let seen = self.seen_mut(id);
         // No range may still serve reads of the past, because discarding leaves no mark that would refuse them.
         let has_ended = seen.has_ended(history, now) && history.installed == history.revision;
         if let Some(earlier) = seen.due(history, now)
@@ -142,8 +163,14 @@ impl RangeWorker for Pruner {
         {
             let ended = (has_ended && earlier == *history).then_some(history.revision);
             let scan = Some(self.scan(range, &bucket, start.key, earlier, ended).await?);
-            let seen = self.seen.entry(id).or_default();
+            let seen = self.seen_mut(id);
             (seen.scan, seen.delayed) = (scan, None);
+        }
+        if state.versions > 0 {
+            let scan = self.seen_mut(id).scan.filter(|(scanned, _)| *scanned == rules(history));
+            range.revisit_after(
+                scan.map_or(Duration::ZERO, |(_, due)| due - client.monotonic_now()),
+            );
         }
         Ok(())
     }
@@ -155,7 +182,11 @@ impl RangeWorker for Pruner {
 
 impl Pruner {
     pub(crate) fn new(auth: Auth, work: Work) -> Self {
-        Self { auth, work, buckets: BTreeMap::new(), seen: BTreeMap::new() }
+        Self { auth, work, buckets: BTreeMap::new(), seen: BTreeMap::new(), bucket_revision: None }
+    }
+
+    fn seen_mut(&mut self, (range, bucket): (RangeId, BucketId)) -> &mut Seen {
+        self.seen.entry(range).or_default().entry(bucket).or_default()
     }
 
     /// Keeps the present window and the snapshots of `earlier`. Returns the rules that it has applied, and when to scan again.

@@ -198,7 +198,8 @@ impl Auditor {
     /// Like [`Self::tolerance`], but it also covers degraded writes and data in earlier profiles. `replicas` is the
     /// configured number of voters.
     pub async fn assess(&self, map: &ClusterMap, replicas: usize) -> Result<Assessment> {
-        let now = Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?;
+        let mut now = Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?;
+        now.settled = self.client.settled_ranges().await;
         Ok(Assessment::of(&self.host, &self.client, &now, self.report().as_ref(), replicas).await?)
     }
 

@@ -15,13 +15,14 @@
 //! extent id is used twice (D8).
 
 use crate::archive::Archive;
+use crate::worker::leading::Leading;
 use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
 use crate::worker::runner::{Next, Schedule};
 use crate::worker::work::Work;
 use anyhow::Result;
 use ashlar_client::{Client, GarbagePage, GatewayReads};
 use ashlar_host::{Host, Monotonic};
-use ashlar_types::holds::{HeldGarbage, HoldKind};
+use ashlar_types::holds::{HeldGarbage, HoldKind, Holds};
 use ashlar_types::{
     COLLECT_SHARDS_MAX, Cause, ClusterMap, CollectOutcome, DiskId, Extent, ExtentId, Generation,
     Job, KeyPoint, NodeId, RangeDescriptor, RangeId, RangeQuery, Role, ShardName, Slot, WorkKind,
@@ -35,6 +36,8 @@ use std::time::Duration;
 /// Between two rounds. It doubles up to [`ROUND_EVERY_MAX`] while something is left.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUND_EVERY_MAX: Duration = Duration::from_secs(60);
+/// A round with garbage calls every gateway, so rounds are further apart in a large cluster.
+const REST_PER_GATEWAY: Duration = Duration::from_millis(100);
 /// Between two looks at the reads of the gateways.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A gateway that has not answered for so long is not waited for.
@@ -62,6 +65,12 @@ pub(crate) struct Collector {
     job: Job,
     /// Whether some of that has to wait.
     is_waiting: bool,
+    /// The gateways that this round has called.
+    gateways: u32,
+    /// The backlogs of ranges whose garbage is all held. They are not read until they or the holds change.
+    held: BTreeMap<RangeId, Job>,
+    holds: Holds,
+    have_holds_changed: bool,
 }
 
 /// Since when gateways have not answered, and when they were last asked.
@@ -94,6 +103,16 @@ pub(crate) struct Queue {
     map: Option<Arc<ClusterMap>>,
 }
 
+/// What a round has left in a queue.
+enum Left {
+    /// Nothing, or extents that the next round may collect.
+    Ready,
+    /// Extents that wait for a disk, a hold, the archive or the end of a pause.
+    Waiting,
+    /// Nothing but extents under a hold.
+    OnlyHeld,
+}
+
 /// A gateway whose reads are waited for.
 struct Awaited {
     node: NodeId,
@@ -115,9 +134,26 @@ impl RangeWorker for Collector {
     type Task = Queue;
     const NAME: &'static str = NAME;
     const QUEUE: Option<RangeQuery> = Some(RangeQuery::Collectable { after: None, limit: 1 });
+    const ON_CHANGE: bool = true;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(ROUND_EVERY).with_backoff(ROUND_EVERY_MAX)
+    }
+
+    async fn begin(&mut self, _: &Leading) {
+        if !self.held.is_empty()
+            && let Ok(holds) = self.client.holds().await
+        {
+            self.note_holds(&holds);
+        }
+    }
+
+    fn inputs_changed(&mut self) -> bool {
+        std::mem::take(&mut self.have_holds_changed)
+    }
+
+    fn forget(&mut self, range: RangeId) {
+        self.held.remove(&range);
     }
 
     async fn survey(&self, range: LedRange<'_>) -> Result<GarbagePage> {
@@ -125,7 +161,10 @@ impl RangeWorker for Collector {
     }
 
     async fn plan(&mut self, heads: PerRange<GarbagePage>) -> Result<PerRange<Queue>> {
-        (self.job, self.is_waiting) = (Job::new(self.job.cause), false);
+        (self.job, self.is_waiting, self.gateways) = (Job::new(self.job.cause), false, 0);
+        for (range, _) in &heads {
+            self.held.remove(&range.id);
+        }
         let mut queues = self.queues(heads).await?;
         if queues.is_empty() || self.work.is_paused(WorkKind::Garbage, None) {
             return Ok(queues);
@@ -147,25 +186,58 @@ impl RangeWorker for Collector {
     }
 
     async fn run(&mut self, range: LedRange<'_>, queue: Queue) -> Result<()> {
-        let is_empty = match &queue.map {
-            Some(map) => self.work_off(range, &queue, map).await?,
-            None => self.count(range).await.map(|()| false)?,
+        let empty = Job::new(self.job.cause);
+        let others = std::mem::replace(&mut self.job, empty);
+        let left = match &queue.map {
+            Some(map) => self.work_off(range, &queue, map).await,
+            None => self.count(range).await.map(|()| Left::Waiting),
         };
-        self.is_waiting |= !is_empty;
+        let own = std::mem::replace(&mut self.job, others);
+        if matches!(left, Ok(Left::OnlyHeld)) {
+            self.held.insert(range.descriptor.id, own);
+        } else {
+            self.job.join(own);
+            range.revisit_after(Duration::ZERO);
+        }
+        self.is_waiting |= matches!(left?, Left::Waiting);
         Ok(())
     }
 
     fn finish(&mut self, outcome: Result<()>) -> Result<Next> {
-        self.work.show(NAME, (self.job.left > 0).then(|| self.job.clone()).into_iter().collect());
-        Ok(if self.is_waiting || outcome.is_err() { Next::Backoff } else { Next::Regular })
+        let mut job = self.job.clone();
+        self.held.values().for_each(|held| job.join(held.clone()));
+        self.work.show(NAME, (job.left > 0).then_some(job).into_iter().collect());
+        if self.is_waiting || !self.held.is_empty() || outcome.is_err() {
+            return Ok(Next::Backoff);
+        }
+        Ok(Next::After((REST_PER_GATEWAY * self.gateways).clamp(ROUND_EVERY, ROUND_EVERY_MAX)))
     }
 }
 
 impl Collector {
     pub(crate) fn new(host: Host, client: Client, work: Work, archive: Option<Archive>) -> Self {
-        let (silent, away, pinned) = Default::default();
+        let (silent, away, pinned, held, holds) = Default::default();
         let job = Job::new(Cause::of(WorkKind::Garbage));
-        Self { host, client, work, archive, silent, away, pinned, job, is_waiting: false }
+        Self {
+            host,
+            client,
+            work,
+            archive,
+            silent,
+            away,
+            pinned,
+            job,
+            is_waiting: false,
+            gateways: 0,
+            held,
+            holds,
+            have_holds_changed: false,
+        }
+    }
+
+    fn note_holds(&mut self, holds: &Holds) {
+        self.have_holds_changed |= *holds != self.holds && !self.held.is_empty();
+        self.holds.clone_from(holds);
     }
 
     /// Why the range's queued garbage must stay for its archive, if it must.
@@ -189,13 +261,14 @@ impl Collector {
     }
 
     /// The queues that are not empty.
-    async fn queues(&self, mut heads: PerRange<GarbagePage>) -> Result<PerRange<Queue>> {
+    async fn queues(&mut self, mut heads: PerRange<GarbagePage>) -> Result<PerRange<Queue>> {
         heads.retain(|(_, head)| !head.extents.is_empty());
         if heads.is_empty() {
             return Ok(Vec::new());
         }
         // after all generations: what was freed up to them was freed before any backup that is not known yet
         let mut holds = self.client.holds().await?;
+        self.note_holds(&holds);
         if bug!("collector-ignores-backup-holds") {
             holds.release(|hold| hold.kind != HoldKind::Recovery);
         }
@@ -216,6 +289,7 @@ impl Collector {
         let mut awaited: Vec<Awaited> = gateways
             .map(|node| Awaited { node: node.id, address: node.address.clone(), mark: None })
             .collect();
+        self.gateways = u32::try_from(awaited.len()).unwrap_or(u32::MAX);
         if awaited.len() > 1 && bug!("grace-of-one-gateway") {
             awaited.truncate(1);
         }
@@ -251,14 +325,13 @@ impl Collector {
         }
     }
 
-    /// `false`: extents are left that are held, or whose homes have not all answered.
     async fn work_off(
         &mut self,
         range: LedRange<'_>,
         queue: &Queue,
         map: &ClusterMap,
-    ) -> Result<bool> {
-        let (mut after, mut all) = (None, true);
+    ) -> Result<Left> {
+        let (mut after, mut all, mut has_free) = (None, true, false);
         loop {
             range.check()?;
             let page = self.client.garbage(range.start(), after, PAGE_EXTENTS).await?;
@@ -267,6 +340,7 @@ impl Collector {
                 .extents
                 .iter()
                 .partition(|(extent, freed)| queue.held.contains(extent.id, *freed));
+            has_free |= !free.is_empty();
             let freed = free
                 .into_iter()
                 .filter(|(_, freed)| *freed <= queue.upto || bug!("garbage-of-behind-the-grace"));
@@ -296,7 +370,11 @@ impl Collector {
                 tracing::debug!(range = %range.descriptor.id, extents = count, "collected garbage");
             }
             if !page.more {
-                return Ok(all);
+                return Ok(match (all, has_free) {
+                    (true, _) => Left::Ready,
+                    (false, true) => Left::Waiting,
+                    (false, false) => Left::OnlyHeld,
+                });
             }
         }
     }

@@ -92,6 +92,10 @@ impl Worker for MoveFinisher {
     }
 
     async fn step(&mut self, (): &mut Self::State, _: Step) -> anyhow::Result<Next> {
+        let directory = self.0.client.recent_replicas().await?;
+        if directory.ranges.iter().all(|held| held.moving.is_none()) {
+            return Ok(Next::Regular);
+        }
         for step in self.0.meta.settled_moves().await {
             match self.0.client.root(RootOp::EndReplicaMove(step.clone())).await {
                 Ok(_) => {
@@ -139,7 +143,7 @@ impl Replicator {
         since: Monotonic,
         now: Monotonic,
     ) -> Result<(), Failure> {
-        let directory = self.client.replicas_now().await?;
+        let directory = self.client.confirmed_replicas().await?;
         let map = self.client.map();
         let mut leaders = self.client.leaders_now().await;
         for node in leaders.keys() {
@@ -158,14 +162,23 @@ impl Replicator {
         metrics::gauge!("ashlar_replica_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
         seen.writes.look(&directory.ranges, &leaders, self.busy_after, now);
+        if seen.balanced.as_ref().is_some_and(|last| last.is_same(&directory, &nodes, &leaders)) {
+            return Ok(());
+        }
+        seen.balanced = None;
         let mut steps = plan_replicas(&nodes, &directory.ranges, self.count, seen.writes.now());
         if steps.is_empty() {
             let is_calm = seen.are_leaders_calm(&leaders, now);
             let is_any_slow = leaders.values().any(|node| node.is_slow);
-            let are_spread = self.spread_leaders(leaders, &nodes, &directory.ranges, is_calm).await;
+            let are_spread =
+                self.spread_leaders(leaders.clone(), &nodes, &directory.ranges, is_calm).await;
             // last of all: another leader costs nothing, another replica a copy of its range. Who is slow is to get no busy one
             if are_spread && is_calm && !is_any_slow {
                 steps = plan_exchange(&nodes, &directory.ranges, &seen.writes.lasting());
+                if steps.is_empty() {
+                    seen.balanced = Some(Balanced { directory, nodes, leaders });
+                    return Ok(());
+                }
             }
         }
         steps.retain(|step| self.count == 1 || !balances_sole_replica(step, &nodes));
@@ -236,6 +249,41 @@ pub(crate) struct Seen {
     late: BTreeMap<NodeId, (u32, Monotonic)>,
     /// What ranges have to write.
     writes: PastWrites,
+    balanced: Option<Balanced>,
+}
+
+/// The inputs of the last plan, if it had no step.
+#[derive(Debug)]
+struct Balanced {
+    directory: Arc<ReplicaDirectory>,
+    nodes: BTreeMap<NodeId, ReplicaNode>,
+    leaders: BTreeMap<NodeId, LeaderNode>,
+}
+
+impl Balanced {
+    /// Whether nothing has changed and all data ranges are idle, so that planning can be skipped.
+    fn is_same(
+        &self,
+        directory: &Arc<ReplicaDirectory>,
+        nodes: &BTreeMap<NodeId, ReplicaNode>,
+        leaders: &BTreeMap<NodeId, LeaderNode>,
+    ) -> bool {
+        let is_idle = |node: &LeaderNode| {
+            let mut loads = node.paces.iter().chain(&node.writes);
+            loads.all(|(range, load)| *load == 0 || *range == RangeId::ROOT)
+        };
+        let is_same = |(old, new): (&LeaderNode, &LeaderNode)| {
+            old.leads == new.leads
+                && old.may_lead == new.may_lead
+                && old.is_to_rest() == new.is_to_rest()
+                && is_idle(old)
+                && is_idle(new)
+        };
+        Arc::ptr_eq(&self.directory, directory)
+            && self.nodes == *nodes
+            && self.leaders.keys().eq(leaders.keys())
+            && self.leaders.values().zip(leaders.values()).all(is_same)
+    }
 }
 
 impl Seen {

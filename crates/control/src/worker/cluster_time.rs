@@ -24,7 +24,7 @@ const ADVANCE_EVERY: Duration = Duration::from_secs(60);
 const CLOCK_SAMPLE: usize = 7;
 const CLOCK_SPREAD_MAX: Duration = Duration::from_secs(1);
 /// Between two steps of it there is never more, as long as the root is led.
-const STEP_MAX: Duration = ADVANCE_EVERY.saturating_add(LOOK_EVERY);
+pub(crate) const STEP_MAX: Duration = ADVANCE_EVERY.saturating_add(LOOK_EVERY);
 /// Where cluster time and most clocks are an hour apart, people are told.
 const HOUR_MS: u64 = 3600 * 1000;
 const MINUTE_MS: u64 = 60 * 1000;
@@ -157,6 +157,9 @@ impl TimeNow {
     /// Asks the root, and the clocks.
     pub async fn ask(client: &Client) -> Result<Self, Failure> {
         let told_ms = client.cluster_time().await?;
+        if let Some(clock_ms) = Box::pin(sampled_clock(client, told_ms)).await {
+            return Ok(Self::of(told_ms, Some(clock_ms)));
+        }
         Ok(Self::of(told_ms, median(&clocks(client, told_ms).await?)))
     }
 

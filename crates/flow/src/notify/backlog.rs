@@ -27,9 +27,14 @@ impl Targets {
             (LocalRanges { host: self.host().clone(), leading }, &self.host().clock);
         let (deadline, mut consumers) = (clock.now() + COUNTING_TIME, Vec::new());
         let mut report = NodeDeliveries::default();
+        self.consumers.prune(&ranges.leading);
         for range in ranges.led() {
             report.ranges.push(range.0);
-            consumers.extend(ranges.consumers(range).await?.into_iter().map(|one| (range, one)));
+            let found = self
+                .consumers
+                .get(&ranges.leading, range, Box::pin(ranges.consumers(range)))
+                .await?;
+            consumers.extend(found.into_iter().map(|one| (range, one)));
         }
         consumers.retain(|(_, one)| account.is_none_or(|account| account == one.target.account));
         take_turns(&mut consumers);

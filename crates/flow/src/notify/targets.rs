@@ -1,5 +1,6 @@
 //! Adds, tests and removes targets, which are entities of the root with sealed secrets.
 
+use super::answer_cache::AnswerCache;
 use super::queue::Queue;
 use super::sink::{Secrets, Sink};
 use super::webhook::{Webhook, new_signing_secret};
@@ -15,7 +16,7 @@ use ashlar_host::Host;
 use ashlar_outbound::{ClientCertificate, Outbound};
 use ashlar_types::DELIVERY_VERSIONS;
 use ashlar_types::identity::{Account, EntityKind};
-use ashlar_types::notification::{Target, TargetName};
+use ashlar_types::notification::{ConsumerStatus, Target, TargetName};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub struct Targets {
     errors: Arc<Mutex<BTreeMap<TargetName, LastError>>>,
     /// The targets to which this node is delivering.
     pub(super) queues: Arc<Mutex<BTreeMap<TargetName, Arc<Queue>>>>,
+    pub(super) consumers: Arc<AnswerCache<Vec<ConsumerStatus>>>,
 }
 
 #[derive(Clone)]
@@ -64,7 +66,14 @@ impl Targets {
     /// `region` appears in ARNs and messages.
     pub fn new(auth: Auth, region: &str, new_outbound: NewOutbound) -> Self {
         let (errors, queues) = (Arc::default(), Arc::default());
-        Self { auth, region: region.into(), new_outbound, errors, queues }
+        Self {
+            auth,
+            region: region.into(),
+            new_outbound,
+            errors,
+            queues,
+            consumers: Arc::default(),
+        }
     }
 
     /// Stores a target through the caller's `auth`. Only an operator's target may be a broker or have a private address.

@@ -18,10 +18,10 @@ use futures::future::RemoteHandle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The pause between two surveys grows with the number of links, which bounds their share of the processor.
+/// The pause after a round grows with the links that it has read, which bounds their share of the processor.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_PER_LINK: Duration = Duration::from_micros(200);
-/// Between surveys of a range without links. While the cluster has no target, it is much longer.
+/// Between surveys of a changing range without links. While the cluster has no target, it is much longer.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the last deletes of a deleted bucket may wait for their destination.
@@ -40,6 +40,8 @@ pub struct Sender {
     importer: Importer,
     ranges: LocalRanges,
     surveyed: BTreeMap<RangeId, Survey>,
+    /// The ranges that have changed since their last survey, or in which a task has ended.
+    pending: BTreeSet<RangeId>,
     /// Dropping a handle cancels its task.
     streams: BTreeMap<StreamId, RemoteHandle<bool>>,
     /// The streams that ended with requests in flight.
@@ -51,42 +53,59 @@ impl Sender {
     /// Sends the queues of the ranges that `leading` reports, and reads objects through `importer`.
     pub fn new(replicator: Replicator, importer: Importer, leading: Leading) -> Self {
         let ranges = LocalRanges { host: replicator.host().clone(), leading };
-        let (surveyed, streams, interrupted, cleanups) = Default::default();
-        Self { replicator, importer, ranges, surveyed, streams, interrupted, cleanups }
+        let (surveyed, pending, streams, interrupted, cleanups) = Default::default();
+        Self { replicator, importer, ranges, surveyed, pending, streams, interrupted, cleanups }
     }
 
     /// Runs until it is dropped. The next leader sends again what was not acknowledged.
     pub async fn run(mut self) {
         let clock = self.ranges.host.clock.clone();
+        let (changes, mut read) = (self.ranges.leading.meta.changes(), 0_usize);
         loop {
-            let links: usize = self.surveyed.values().map(|survey| survey.links.len()).sum();
-            match u32::try_from(links).unwrap_or(u32::MAX) {
+            match u32::try_from(read).unwrap_or(u32::MAX) {
+                0 if self.replicator.targets.exist() => clock.tick(PAUSE_MIN).await,
                 0 => clock.tick(SEARCH_INTERVAL).await,
                 links => clock.sleep(PAUSE_MIN + PAUSE_PER_LINK.saturating_mul(links)).await,
             }
-            self.survey_all().await;
+            self.pending.extend(changes.take());
+            self.reap_tasks();
+            read = self.survey_pending().await;
         }
     }
 
-    async fn survey_all(&mut self) {
-        let led: BTreeSet<RangeId> = self.ranges.led().collect();
-        self.surveyed.retain(|range, _| led.contains(range));
+    /// Drops the tasks that have ended or lost their range. They may have left work.
+    fn reap_tasks(&mut self) {
         self.streams.retain(|id, task| {
             let ended = task.now_or_never();
             self.interrupted.extend((ended == Some(false)).then_some(*id));
-            led.contains(&id.0) && ended.is_none()
+            let runs = self.ranges.leads(id.0) && ended.is_none();
+            self.pending.extend((!runs).then_some(id.0));
+            runs
         });
-        self.cleanups
-            .retain(|(range, _), task| led.contains(range) && task.now_or_never().is_none());
+        self.cleanups.retain(|(range, _), task| {
+            let runs = self.ranges.leads(*range) && task.now_or_never().is_none();
+            self.pending.extend((!runs).then_some(*range));
+            runs
+        });
+    }
+
+    /// Returns the number of links that it has read.
+    async fn survey_pending(&mut self) -> usize {
         let interval =
             if self.replicator.targets.exist() { SEARCH_INTERVAL } else { IDLE_SEARCH_INTERVAL };
-        for range in led {
+        let mut read = 0;
+        for range in std::mem::take(&mut self.pending) {
             let now = self.ranges.host.clock.now();
-            let is_idle = |survey: &Survey| !survey.has_buckets && now - survey.at < interval;
-            if !self.surveyed.get(&range).is_some_and(is_idle)
-                && let Err(error) = self.survey(range, now).await
-            {
+            let is_recent = |survey: &Survey| !survey.has_buckets && now - survey.at < interval;
+            if range == RangeId::ROOT || !self.ranges.leads(range) {
+                self.surveyed.remove(&range);
+            } else if self.surveyed.get(&range).is_some_and(is_recent) {
+                self.pending.insert(range);
+            } else if let Err(error) = self.survey(range, now).await {
                 tracing::debug!(%range, %error, "cannot read the replicated buckets of a range");
+                self.pending.insert(range);
+            } else {
+                read += self.surveyed.get(&range).map_or(0, |survey| survey.links.len());
             }
         }
         let exists = |stream: &StreamId| {
@@ -94,6 +113,7 @@ impl Sender {
         };
         self.interrupted.retain(exists);
         self.replicator.prune(exists);
+        read
     }
 
     async fn survey(&mut self, range: RangeId, now: Monotonic) -> Result<()> {

@@ -1,13 +1,13 @@
 //! A node's handle to replication: its connections to stores, and the errors of its links.
 
 use super::store::Store;
-use crate::notify::{LastError, Targets};
+use crate::notify::{AnswerCache, LastError, Targets};
 use crate::site::gate::Gate;
 use anyhow::{Result, ensure};
 use ashlar_client::Client;
 use ashlar_host::Host;
 use ashlar_types::notification::{Target, TargetName};
-use ashlar_types::replication::LinkId;
+use ashlar_types::replication::{BucketLinks, LinkId};
 use ashlar_types::site::{PEER, Site};
 use ashlar_types::{BucketId, RangeId};
 use parking_lot::Mutex;
@@ -26,6 +26,7 @@ pub(super) type StreamId = (RangeId, BucketId, LinkId);
 pub struct Replicator {
     pub(crate) targets: Targets,
     pub(super) gate: Arc<Gate>,
+    pub(super) links: Arc<AnswerCache<Vec<BucketLinks>>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -39,7 +40,7 @@ struct State {
 impl Replicator {
     /// Replicates to the stores among `targets`.
     pub fn new(targets: Targets) -> Self {
-        Self { targets, gate: Arc::default(), state: Arc::default() }
+        Self { targets, gate: Arc::default(), links: Arc::default(), state: Arc::default() }
     }
 
     /// The targets with a bandwidth limit to which this node is sending now.

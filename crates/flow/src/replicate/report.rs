@@ -39,8 +39,14 @@ impl Replicator {
         let (ranges, clock) =
             (LocalRanges { host: self.host().clone(), leading }, &self.host().clock);
         let (deadline, mut reports) = (clock.now() + COUNTING_TIME, Vec::new());
+        self.links.prune(&ranges.leading);
         for range in ranges.led() {
-            for found in ranges.links(range, bucket).await? {
+            let read = Box::pin(ranges.links(range, bucket));
+            let buckets = match bucket {
+                Some(_) => read.await?,
+                None => self.links.get(&ranges.leading, range, read).await?,
+            };
+            for found in buckets {
                 let Some((name, owner)) =
                     found.owner.filter(|it| account.is_none_or(|id| id == it.1))
                 else {

@@ -256,8 +256,14 @@ fn report_changes(group: &Group, subscribers: Subscribers) {
     group.state.subscribers.get_or_init(|| subscribers.clone());
     let (range, mut server) = (group.range, group.raft.server_metrics());
     let following = Box::pin(async move {
+        let mut known = None;
         while server.changed().await.is_ok() {
-            subscribers.notify(range);
+            // These metrics also change with every heartbeat.
+            let leader = Some(server.borrow_watched().current_leader);
+            if known != leader {
+                known = leader;
+                subscribers.notify(range);
+            }
         }
         subscribers.notify(range);
     });

@@ -754,7 +754,10 @@ impl metadata_server::Metadata for MetadataService {
         Ok(Response::new(Box::pin(made)))
     }
 
-    async fn leaders(&self, _: Request<LeadersRequest>) -> Result<Response<LeadersReply>, Status> {
+    async fn leaders(
+        &self,
+        request: Request<LeadersRequest>,
+    ) -> Result<Response<LeadersReply>, Status> {
         let ids = |ranges: Vec<RangeId>| ranges.into_iter().map(|range| range.0).collect();
         let (leads, (paces, writes)) = self.0.leads().into_iter().unzip();
         let (leads, may_lead) = (ids(leads), ids(self.0.may_lead()));
@@ -764,6 +767,9 @@ impl metadata_server::Metadata for MetadataService {
         let mut response = Response::new(reply);
         if self.0.is_store_slow() {
             response.metadata_mut().insert(SLOW_STORE, MetadataValue::from_static("1"));
+        } else if ashlar_wire::settled::is_requested(request.metadata()) {
+            let unsettled = self.0.unsettled(&response.get_ref().leads).await;
+            ashlar_wire::settled::write_unsettled(response.metadata_mut(), &unsettled);
         }
         Ok(response)
     }

@@ -107,6 +107,8 @@ pub(crate) struct State {
     pub(crate) applied: Notify,
     /// Set when the replica's group is registered.
     pub(crate) subscribers: OnceLock<Subscribers>,
+    /// The applied index at which the repair index was last found empty.
+    pub(crate) repaired_at: AtomicU64,
     pub(crate) time: Arc<EntryTime>,
     /// From which time on an entry removes something that has expired.
     next_expiry_ms: AtomicU64,
@@ -267,6 +269,7 @@ impl State {
             apply_version: AtomicU32::new(0),
             applied: Notify::new(),
             subscribers: OnceLock::new(),
+            repaired_at: AtomicU64::new(u64::MAX),
             time: Arc::new(EntryTime::new(host)),
             next_expiry_ms: AtomicU64::new(u64::MAX),
             has_joined: AtomicBool::new(false),

@@ -256,17 +256,28 @@ impl Duties {
         const REASON: &str = "some metadata ranges have no reachable leader";
         self.readiness.set("metadata", false, REASON);
         let (mut pause, mut health) = (POLL_EVERY, RangeHealth::new(self.host.clock.now()));
-        let (mut available, mut checked, mut turn) = (Available::TooFew, None, self.node.0);
+        let (mut available, mut disks) = (Available::TooFew, None);
+        let mut known = Arc::<ReplicaDirectory>::default();
         while self.waits(pause).await {
+            health.settled.clear();
             if available == Available::All {
-                turn += 1;
-                let short = Box::pin(self.short_check(health.range_in_turn(turn))).await;
-                let state = short.as_ref().map(|(report, ranges)| (report.disks, ranges.clone()));
-                if let Some((report, _)) = short.filter(|_| state == checked) {
+                if let Some((report, directory)) = Box::pin(self.short_check()).await {
+                    if disks.replace(report.disks) != Some(report.disks) {
+                        self.client.refresh_disk_health();
+                    }
+                    if !Arc::ptr_eq(&known, &directory) {
+                        let listed = directory.ranges.iter().map(|held| &held.range);
+                        health.set_ranges(
+                            listed.filter(|range| !range.interval.is_empty()).cloned().collect(),
+                        );
+                        known = directory;
+                    }
                     pause = report.valid_for;
                     continue;
                 }
-                checked = state;
+                if self.client.root_leader() == Some(self.node) {
+                    health.settled = self.client.settled_ranges().await;
+                }
             }
             self.client.refresh_disk_health();
             let (clock, timeout) = (&self.host.clock, range_health::READ_TIMEOUT);
@@ -296,16 +307,15 @@ impl Duties {
         }
     }
 
-    /// Fetches the root leader's report and the directory, and reads the range at `key`. `None` unless all three succeed quickly.
-    async fn short_check(
-        &self,
-        key: Option<KeyPoint>,
-    ) -> Option<(HealthReport, Arc<ReplicaDirectory>)> {
+    /// Fetches the root leader's report and the directory. `None` unless both arrive quickly.
+    async fn short_check(&self) -> Option<(HealthReport, Arc<ReplicaDirectory>)> {
         let reads = async {
-            let both = join(self.client.recent_replicas(), self.can_read(key?));
-            let (directory, is_read) =
-                self.host.clock.timeout(SHORT_CHECK_TIMEOUT, both).await.ok()?;
-            directory.ok().filter(|_| is_read)
+            self.host
+                .clock
+                .timeout(SHORT_CHECK_TIMEOUT, self.client.recent_replicas())
+                .await
+                .ok()?
+                .ok()
         };
         let (report, directory) = join(self.adopt_report(), reads).await;
         report.zip(directory)

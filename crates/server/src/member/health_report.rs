@@ -16,9 +16,9 @@ use tonic::metadata::MetadataMap;
 const VALID_MS: &str = "ashlar-ranges-available-ms";
 const DISKS: &str = "ashlar-disk-health";
 /// Counted from the start of a check. Slightly longer than the interval between checks.
-const VALID_FOR: Duration = Duration::from_millis(3500);
+const VALID_FOR: Duration = Duration::from_millis(2500);
 
-/// States that all ranges answered their last read.
+/// States that all ranges were available at the last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HealthReport {
     pub(super) valid_for: Duration,
@@ -75,7 +75,7 @@ mod tests {
         assert_eq!(report(0), None);
         last.set(Some((at(1000), 7)));
         let valid_for = Duration::from_millis(500);
-        assert_eq!(report(4000), Some(HealthReport { valid_for, disks: 7 }));
-        assert_eq!(report(4500), None);
+        assert_eq!(report(3000), Some(HealthReport { valid_for, disks: 7 }));
+        assert_eq!(report(3500), None);
     }
 }

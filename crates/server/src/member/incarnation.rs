@@ -99,7 +99,7 @@ impl Advance {
 
 /// Who votes in the root now. `None`: it does not answer.
 pub(crate) async fn root_voters(client: &Client) -> Option<Vec<NodeId>> {
-    let directory = client.replicas_now().await.ok()?;
-    let root = directory.ranges.into_iter().find(|one| one.range.id == RangeId::ROOT)?;
-    Some(root.range.voters)
+    let directory = client.confirmed_replicas().await.ok()?;
+    let root = directory.ranges.iter().find(|one| one.range.id == RangeId::ROOT)?;
+    Some(root.range.voters.clone())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// A round reads a sample of all ranges and a sample of the unconfirmed ones, each of at most this size.
 const SAMPLE_MAX: usize = 64;
 /// While all is well, a range is read at most this often.
-const READ_INTERVAL: Duration = Duration::from_secs(3);
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// Several elections long. A round starts within 4 s of an outage, which is reported within 11 s.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(7);
 /// A starting node waits this long for all ranges, so that a rolling restart does not move on during an outage.
@@ -30,6 +30,8 @@ pub(super) struct RangeHealth {
     ranges: BTreeMap<RangeId, KeyPoint>,
     /// Ranges that failed their last read, or have not been read since the start.
     unconfirmed: BTreeSet<RangeId>,
+    /// Ranges that count as available without a read, because their leaders say so.
+    pub(super) settled: BTreeSet<RangeId>,
     /// `None` once all ranges have been available.
     starting_until: Option<Monotonic>,
     round: usize,
@@ -40,6 +42,7 @@ impl RangeHealth {
         Self {
             ranges: BTreeMap::new(),
             unconfirmed: BTreeSet::new(),
+            settled: BTreeSet::new(),
             starting_until: Some(now + STARTUP_WAIT),
             round: 0,
         }
@@ -54,7 +57,9 @@ impl RangeHealth {
     ) -> Available {
         self.round = self.round.wrapping_add(1);
         let sampled = sample(self.ranges.keys(), self.round);
-        let probed = &sampled | &sample(self.unconfirmed.iter(), self.round);
+        let mut probed = &sampled - &self.settled;
+        probed.extend(sample(self.unsettled().iter(), self.round));
+        probed.extend(sample(self.unconfirmed.iter(), self.round));
         let probes = join_all(probed.iter().map(|id| probe(self.ranges[id].clone())));
         let (directory, answers) = join(directory, probes).await;
         for (id, answered) in probed.into_iter().zip(answers) {
@@ -80,19 +85,17 @@ impl RangeHealth {
         }
     }
 
-    /// The first key of one range. Successive turns visit all ranges.
-    pub(super) fn range_in_turn(&self, turn: u64) -> Option<KeyPoint> {
-        let index = turn.checked_rem(self.ranges.len() as u64)?;
-        self.ranges.values().nth(usize::try_from(index).ok()?).cloned()
+    fn unsettled(&self) -> Vec<RangeId> {
+        self.ranges.keys().copied().filter(|range| !self.settled.contains(range)).collect()
     }
 
-    /// The delay between rounds that covers all ranges in [`READ_INTERVAL`].
+    /// The delay between rounds that covers all unsettled ranges in [`READ_INTERVAL`].
     pub(super) fn healthy_interval(&self) -> Duration {
-        let rounds = self.ranges.len().div_ceil(SAMPLE_MAX).max(1);
+        let rounds = self.unsettled().len().div_ceil(SAMPLE_MAX).max(1);
         READ_INTERVAL / u32::try_from(rounds).unwrap_or(u32::MAX)
     }
 
-    fn set_ranges(&mut self, directory: Vec<RangeDescriptor>) {
+    pub(super) fn set_ranges(&mut self, directory: Vec<RangeDescriptor>) {
         if self.ranges.is_empty() {
             self.unconfirmed = directory.iter().map(|range| range.id).collect();
         }
@@ -148,6 +151,19 @@ mod tests {
             seen.dedup();
             assert!(matches!(seen[..], [Available::Most] | [Available::All, Available::Most]));
             assert_eq!(round(&mut health, ranges, &[], 2), Available::All);
+        }
+    }
+
+    #[test]
+    fn only_unsettled_ranges_are_read() {
+        for ranges in [100, 1000] {
+            let mut health = started(ranges);
+            health.settled = (1..=ranges).map(RangeId).collect();
+            let failing_if_read = Vec::from_iter(1..=ranges);
+            assert_eq!(round(&mut health, ranges, &failing_if_read, 1), Available::All);
+            health.settled.remove(&RangeId(77));
+            assert_eq!(round(&mut health, ranges, &failing_if_read, 2), Available::Most);
+            assert_eq!(health.unconfirmed, BTreeSet::from([RangeId(77)]));
         }
     }
 

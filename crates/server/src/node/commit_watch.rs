@@ -20,7 +20,7 @@ pub(super) async fn run(clock: Arc<dyn Clock>, meta: Arc<MetaNode>, readiness: R
     let (mut before, mut checks) = (None, 0_u32);
     loop {
         clock.tick(CHECK_INTERVAL).await;
-        let root = meta.status().into_iter().find(|group| group.range == RangeId::ROOT);
+        let root = meta.status_of(RangeId::ROOT);
         let waiting = root.filter(|root| root.leader.is_some() && root.last > root.committed);
         let now = waiting.map(|root| root.committed);
         let was_stalled = checks >= STALLED_CHECKS;

@@ -286,10 +286,7 @@ impl MetadataDisks {
         let map = self.client.map();
         // A range of three has two voters while the third resyncs.
         let voters_min = if map.nodes.is_empty() || has_enough_nodes(&map) { 2 } else { 3 };
-        let is_needed = meta
-            .status()
-            .iter()
-            .any(|range| range.voters.len() < voters_min && range.voters.contains(&self.node));
+        let is_needed = meta.fewest_voters().is_some_and(|voters| voters < voters_min);
         (is_needed || self.is_ready()).then_some(!is_needed)
     }
 

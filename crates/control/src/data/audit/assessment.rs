@@ -125,7 +125,9 @@ impl Assessment {
         client: &Client,
         now: &Liveness<'_>,
     ) -> Result<(), Failure> {
-        let (starts, mut unread_spare) = (Vec::from_iter(now.starts.keys().cloned()), usize::MAX);
+        let mut starts = now.starts.clone();
+        starts.retain(|_, range| !now.settled.contains(range));
+        let (starts, mut unread_spare) = (Vec::from_iter(starts.into_keys()), usize::MAX);
         for starts in starts.chunks(RANGES_AT_ONCE) {
             let pages =
                 try_join_all(starts.iter().map(|at| client.missing(at, None, REPAIR_ENTRIES)));

@@ -31,6 +31,8 @@ pub(crate) struct Liveness<'a> {
     /// The data ranges by their first key.
     pub(super) starts: BTreeMap<KeyPoint, RangeId>,
     pub(super) leaders: BTreeMap<RangeId, NodeId>,
+    /// The ranges whose repair index need not be read.
+    pub(super) settled: BTreeSet<RangeId>,
     /// How many disks each voter that a range cannot do without can lose.
     spare_copies: u32,
 }
@@ -48,7 +50,7 @@ type Votes = BTreeMap<NodeId, Option<BTreeSet<RangeId>>>;
 impl<'a> Liveness<'a> {
     /// Reads the membership and probes every node of `map`. Fails if the root range has no majority.
     pub(crate) async fn observe(client: &Client, map: &'a ClusterMap) -> Result<Self, Failure> {
-        let directory = client.replicas_now().await?;
+        let directory = client.confirmed_replicas().await?;
         let probes = join_all(map.nodes.values().map(|node| probe(client, node)));
         let (probed, pings) = join(probes, client.ping_nodes(map)).await;
         let (mut votes, mut leaders) = (Votes::new(), BTreeMap::new());
@@ -89,6 +91,7 @@ impl<'a> Liveness<'a> {
             devices: Devices::default(),
             eligible_voters: 0,
             leaders: BTreeMap::new(),
+            settled: BTreeSet::new(),
             nodes: votes.keys().copied().collect(),
             disks,
             ranges: ranges.map(|one| (one.range.id, RangeVoters::new(one, votes))).collect(),
