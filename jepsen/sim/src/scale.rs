@@ -147,6 +147,7 @@ async fn idle(cluster: &Cluster, counters: &Counters, args: &ScaleArgs) -> Resul
     let per_node = |count| rate(count) / traffic.len() as f64;
     let mean = |of: fn(&Traffic) -> u64| per_node(traffic.iter().map(of).sum());
     let calls = |service| per_node(counters.sum("ashlar_rpc_sent_total", Some(service)));
+    let visits = counters.sum("ashlar_worker_range_visits_total", None);
     let counted = |name| rate(counters.sum(name, None));
     Ok(vec![
         Figure { budget, ..Figure::new("Mean node, messages/s", mean(|node| node.messages)) },
@@ -154,6 +155,11 @@ async fn idle(cluster: &Cluster, counters: &Counters, args: &ScaleArgs) -> Resul
         // The root leader pings each node twice per second.
         Figure { budget: 3.0, ..Figure::new("Mean node, pings/s", calls("data")) },
         Figure::new("Mean node, heartbeat calls/s", calls("raft heartbeats")),
+        // Polling would take at least two visits per range and second.
+        Figure {
+            budget: f64::from(args.ranges),
+            ..Figure::new("Mean node, range visits by workers/s", per_node(visits))
+        },
         Figure::of_root("Root leader's node, messages/s", rate(root.messages)),
         Figure::of_root("Root leader's node, bytes/s", rate(root.bytes)),
         Figure::of_root("Root reads/s", counted("ashlar_root_reads_total")),

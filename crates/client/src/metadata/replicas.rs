@@ -48,6 +48,13 @@ impl Client {
         }
     }
 
+    /// Routes requests by `directory` from now on, so that an idle client needs no root after a split. Returns its data ranges.
+    pub fn update_routes(&self, directory: &ReplicaDirectory) -> Vec<RangeDescriptor> {
+        let ranges = crate::cluster::topology::data_ranges(directory);
+        self.0.directory.install(ranges.clone());
+        ranges
+    }
+
     /// The root range's leader, as far as this client knows. Sends no request.
     pub fn root_leader(&self) -> Option<NodeId> {
         self.0.directory.leader(RangeId::ROOT).or_else(|| {

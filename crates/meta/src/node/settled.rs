@@ -2,6 +2,7 @@
 
 use super::inner::Inner;
 use crate::group::Group;
+use crate::group::sleep::Role;
 use crate::raft::{Instant, WatchReceiver};
 use ashlar_types::{RangeAnswer, RangeId, RangeQuery};
 use std::sync::atomic::Ordering;
@@ -27,13 +28,14 @@ impl Inner {
     /// Whether this node leads with a quorum, and has applied all entries of earlier leaders.
     fn is_serving(&self, group: &Group) -> bool {
         let is_leader = group.leader() == Some(self.node);
+        let lease = self.opening.config.timing.election_max;
+        let has_node_heartbeats = group.contact_age(Role::Leader).is_some_and(|age| age < lease);
         let metrics = group.raft.metrics();
         let now = metrics.borrow_watched();
         let is_current = now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term);
-        let timeout = self.opening.config.timing.election_min;
-        let is_acknowledged =
-            now.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() < timeout);
-        is_leader && is_current && is_acknowledged
+        let is_acknowledged = now.last_quorum_acked.is_some_and(|at| at.elapsed() < lease);
+        let is_sole_voter = now.membership_config.voter_ids().eq([self.node.0]);
+        is_leader && is_current && (has_node_heartbeats || is_acknowledged || is_sole_voter)
     }
 
     /// Reads the repair index only if the range has changed since it was last found empty.

@@ -266,10 +266,7 @@ impl Duties {
                         self.client.refresh_disk_health();
                     }
                     if !Arc::ptr_eq(&known, &directory) {
-                        let listed = directory.ranges.iter().map(|held| &held.range);
-                        health.set_ranges(
-                            listed.filter(|range| !range.interval.is_empty()).cloned().collect(),
-                        );
+                        health.set_ranges(self.client.update_routes(&directory));
                         known = directory;
                     }
                     pause = report.valid_for;
@@ -281,8 +278,11 @@ impl Duties {
             }
             self.client.refresh_disk_health();
             let (clock, timeout) = (&self.host.clock, range_health::READ_TIMEOUT);
-            let directory =
-                async { clock.timeout(timeout, self.client.ranges_now()).await.ok()?.ok() };
+            let directory = async {
+                let directory =
+                    clock.timeout(timeout, self.client.confirmed_replicas()).await.ok()?.ok()?;
+                Some(self.client.update_routes(&directory))
+            };
             let probe = |at: KeyPoint| async move {
                 clock.timeout(timeout, self.can_read(at)).await == Ok(true)
             };
