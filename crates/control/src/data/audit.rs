@@ -198,6 +198,14 @@ impl Auditor {
     /// Like [`Self::tolerance`], but it also covers degraded writes and data in earlier profiles. `replicas` is the
     /// configured number of voters.
     pub async fn assess(&self, map: &ClusterMap, replicas: usize) -> Result<Assessment> {
+        let now = Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?;
+        Ok(Assessment::of(&self.host, &self.client, &now, self.report().as_ref(), replicas).await?)
+    }
+
+    /// Like [`Self::assess`], but wakes no idle range. It can miss the writes of a leader that was just elected, so it is
+    /// only for periodic metrics.
+    pub async fn estimate(&self, map: &ClusterMap, replicas: usize) -> Result<Assessment> {
+        let replicas = if replicas == 0 { ashlar_placement::VOTERS_DEFAULT } else { replicas };
         let mut now = Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?;
         now.settled = self.client.settled_ranges().await;
         Ok(Assessment::of(&self.host, &self.client, &now, self.report().as_ref(), replicas).await?)

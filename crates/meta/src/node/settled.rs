@@ -25,14 +25,16 @@ impl Inner {
         unsettled
     }
 
-    /// Whether this node leads with a quorum, and has applied all entries of earlier leaders.
+    /// Whether this node leads with a quorum, and has applied its whole log. Heartbeats continue while apply is stalled.
     fn is_serving(&self, group: &Group) -> bool {
-        let is_leader = group.leader() == Some(self.node);
+        let is_leader = group.leader() == Some(self.node) && !group.state.is_spoilt();
         let lease = self.opening.config.timing.election_max;
         let has_node_heartbeats = group.contact_age(Role::Leader).is_some_and(|age| age < lease);
         let metrics = group.raft.metrics();
         let now = metrics.borrow_watched();
-        let is_current = now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term);
+        let is_current = now.last_applied.is_some_and(|id| {
+            id.leader_id.term == now.current_term && Some(id.index) == now.last_log_index
+        });
         let is_acknowledged = now.last_quorum_acked.is_some_and(|at| at.elapsed() < lease);
         let is_sole_voter = now.membership_config.voter_ids().eq([self.node.0]);
         is_leader && is_current && (has_node_heartbeats || is_acknowledged || is_sole_voter)

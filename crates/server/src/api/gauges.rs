@@ -1,7 +1,7 @@
 //! Publishes the status report as metrics, on the root leader.
 
 use crate::api::services::Services;
-use crate::api::status::{Report, gather};
+use crate::api::status::{Purpose, Report, gather_for};
 use ashlar_admin::{publish_cluster_gauges, withdraw_cluster_gauges};
 use ashlar_api::status::{Capacity, Health, Status};
 use ashlar_api::targets::TargetInfo;
@@ -39,7 +39,8 @@ impl Worker for ClusterGauges {
         {
             return Ok(Next::Regular);
         }
-        let Report { status, buckets, targets, .. } = Box::pin(gather(&self.0)).await;
+        let Report { status, buckets, targets, .. } =
+            Box::pin(gather_for(&self.0, Purpose::Gauges)).await;
         publish_cluster_gauges(*node, || {
             record_health(&status);
             record_space(&status);

@@ -80,6 +80,29 @@ pub(super) struct Report {
 }
 
 pub(super) async fn gather(services: &Services) -> Report {
+    Box::pin(gather_for(services, Purpose::Request)).await
+}
+
+/// A request reads the repair index of every range. The periodic gauges leave idle ranges asleep.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    Request,
+    Gauges,
+}
+
+async fn assess(
+    services: &Services,
+    map: &ClusterMap,
+    purpose: Purpose,
+) -> anyhow::Result<Assessment> {
+    let (auditor, replicas) = (&services.auditor, services.config.meta.replicas);
+    match purpose {
+        Purpose::Request => Box::pin(auditor.assess(map, replicas)).await,
+        Purpose::Gauges => Box::pin(auditor.estimate(map, replicas)).await,
+    }
+}
+
+pub(super) async fn gather_for(services: &Services, purpose: Purpose) -> Report {
     let client = &services.client;
     let current = within(services, CLUSTER_TIMEOUT, client.map_now()).await;
     let timeout = if current.is_some() { CLUSTER_TIMEOUT } else { Duration::ZERO };
@@ -98,7 +121,7 @@ pub(super) async fn gather(services: &Services) -> Report {
     let (pings, leaders, assessment, buckets, jobs, removals, replicas, audit) = tokio::join!(
         Box::pin(client.ping_nodes(&map)),
         Box::pin(client.leaders_now()),
-        within(services, timeout, services.auditor.assess(&map, services.config.meta.replicas)),
+        within(services, timeout, assess(services, &map, purpose)),
         within(services, timeout, bucket_usage::buckets(client)),
         within(services, timeout, jobs::gather(client)),
         within(services, timeout, removals::progress(client)),
