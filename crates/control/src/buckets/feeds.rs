@@ -105,7 +105,7 @@ impl RangeWorker for FeedTrimmer {
 
     async fn plan(&mut self, ranges: PerRange<Vec<FeedStatus>>) -> Result<PerRange<Task>> {
         let has_events = self.observe(&ranges);
-        let now_ms = if has_events { TimeNow::ask(&self.client).await?.for_dates() } else { 0 };
+        let now_ms = if has_events { TimeNow::sample(&self.client).await?.for_dates() } else { 0 };
         let mut tasks = Vec::new();
         for (range, feeds) in &ranges {
             for feed in feeds {

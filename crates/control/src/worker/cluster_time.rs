@@ -157,6 +157,13 @@ impl TimeNow {
     /// Asks the root, and the clocks.
     pub async fn ask(client: &Client) -> Result<Self, Failure> {
         let told_ms = client.cluster_time().await?;
+        Ok(Self::of(told_ms, median(&clocks(client, told_ms).await?)))
+    }
+
+    /// Like [`Self::ask`], but accepts a sample that agrees with cluster time. A sample may be a minority, so no object may
+    /// expire by it.
+    pub(crate) async fn sample(client: &Client) -> Result<Self, Failure> {
+        let told_ms = client.cluster_time().await?;
         if let Some(clock_ms) = Box::pin(sampled_clock(client, told_ms)).await {
             return Ok(Self::of(told_ms, Some(clock_ms)));
         }
