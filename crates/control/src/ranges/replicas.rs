@@ -162,6 +162,7 @@ impl Replicator {
         metrics::gauge!("ashlar_replica_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
         seen.writes.look(&directory.ranges, &leaders, self.busy_after, now);
+        seen.balanced.take_if(|last| now - last.at >= Balanced::VALID_FOR);
         if seen.balanced.as_ref().is_some_and(|last| last.is_same(&directory, &nodes, &leaders)) {
             return Ok(());
         }
@@ -176,7 +177,7 @@ impl Replicator {
             if are_spread && is_calm && !is_any_slow {
                 steps = plan_exchange(&nodes, &directory.ranges, &seen.writes.lasting());
                 if steps.is_empty() {
-                    seen.balanced = Some(Balanced { directory, nodes, leaders });
+                    seen.balanced = Some(Balanced { at: now, directory, nodes, leaders });
                     return Ok(());
                 }
             }
@@ -255,12 +256,16 @@ pub(crate) struct Seen {
 /// The inputs of the last plan, if it had no step.
 #[derive(Debug)]
 struct Balanced {
+    at: Monotonic,
     directory: Arc<ReplicaDirectory>,
     nodes: BTreeMap<NodeId, ReplicaNode>,
     leaders: BTreeMap<NodeId, LeaderNode>,
 }
 
 impl Balanced {
+    /// A plan also depends on the wanted number of voters and on past load, which are not compared.
+    const VALID_FOR: Duration = Duration::from_secs(10);
+
     /// Whether nothing has changed and all data ranges are idle, so that planning can be skipped.
     fn is_same(
         &self,
