@@ -161,10 +161,16 @@ impl RangeWorker for Pruner {
             && state.versions > 0
             && !self.work.is_paused(WorkKind::Lifecycle, None)
         {
-            let ended = (has_ended && earlier == *history).then_some(history.revision);
-            let scan = Some(self.scan(range, &bucket, start.key, earlier, ended).await?);
+            let is_current = earlier == *history;
+            let ended = (has_ended && is_current).then_some(history.revision);
+            let (scanned, due, has_expiring) =
+                self.scan(range, &bucket, start.key, earlier, ended).await?;
             let seen = self.seen_mut(id);
-            (seen.scan, seen.delayed) = (scan, None);
+            (seen.scan, seen.delayed) = (Some((scanned, due)), None);
+            if is_current && scanned == rules(history) && !has_expiring {
+                // Only a change of the range or of the setting can free what is left.
+                return Ok(());
+            }
         }
         if state.versions > 0 {
             let scan = self.seen_mut(id).scan.filter(|(scanned, _)| *scanned == rules(history));
@@ -189,7 +195,8 @@ impl Pruner {
         self.seen.entry(range).or_default().entry(bucket).or_default()
     }
 
-    /// Keeps the present window and the snapshots of `earlier`. Returns the rules that it has applied, and when to scan again.
+    /// Keeps the present window and the snapshots of `earlier`. Returns the rules that it has applied, when to scan again,
+    /// and whether time alone will free a version.
     ///
     /// If the history has `ended` at a revision, it also frees versions that a wrong clock has dated in the future. Pruning those
     /// by a retention would make the range refuse every time before their dates, also in a later window.
@@ -200,7 +207,7 @@ impl Pruner {
         start: Vec<u8>,
         earlier: History,
         ended: Option<u64>,
-    ) -> Result<(Rules, Monotonic)> {
+    ) -> Result<(Rules, Monotonic, bool)> {
         let (client, clock, id) = (self.auth.client(), &self.auth.host().clock, bucket.row.bucket);
         ensure!(!client.is_paused_after_restore().await?, "paused after a restore");
         let (started, mut has_expiring) = (clock.now(), false);
@@ -240,6 +247,7 @@ impl Pruner {
         Ok((
             rules(&history),
             now + interval.max((now - started) * REST_FACTOR).min(SCAN_INTERVAL_MAX),
+            has_expiring,
         ))
     }
 }

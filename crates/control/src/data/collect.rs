@@ -67,10 +67,13 @@ pub(crate) struct Collector {
     is_waiting: bool,
     /// The gateways that this round has called.
     gateways: u32,
-    /// The backlogs of ranges whose garbage is all held. They are not read until they or the holds change.
+    /// The backlogs of ranges whose garbage is all held or paused. They are not read until they or the holds change, or the
+    /// pause ends.
     held: BTreeMap<RangeId, Job>,
     holds: Holds,
     have_holds_changed: bool,
+    /// A round has left garbage because of a pause, whose end has not been seen yet.
+    was_paused: bool,
 }
 
 /// Since when gateways have not answered, and when they were last asked.
@@ -107,9 +110,9 @@ pub(crate) struct Queue {
 enum Left {
     /// Nothing, or extents that the next round may collect.
     Ready,
-    /// Extents that wait for a disk, a hold, the archive or the end of a pause.
+    /// Extents that wait for a disk, a hold or the archive.
     Waiting,
-    /// Nothing but extents under a hold.
+    /// Nothing but extents under a hold or a pause.
     OnlyHeld,
 }
 
@@ -149,7 +152,9 @@ impl RangeWorker for Collector {
     }
 
     fn inputs_changed(&mut self) -> bool {
-        std::mem::take(&mut self.have_holds_changed)
+        let has_resumed = self.was_paused && !self.work.is_paused(WorkKind::Garbage, None);
+        self.was_paused &= !has_resumed;
+        std::mem::take(&mut self.have_holds_changed) || has_resumed
     }
 
     fn forget(&mut self, range: RangeId) {
@@ -167,6 +172,7 @@ impl RangeWorker for Collector {
         }
         let mut queues = self.queues(heads).await?;
         if queues.is_empty() || self.work.is_paused(WorkKind::Garbage, None) {
+            self.was_paused |= !queues.is_empty();
             return Ok(queues);
         }
         // after the queues were read: a gateway that joins later reads ranges that name their extents no more
@@ -190,6 +196,7 @@ impl RangeWorker for Collector {
         let others = std::mem::replace(&mut self.job, empty);
         let left = match &queue.map {
             Some(map) => self.work_off(range, &queue, map).await,
+            None if self.was_paused => self.count(range).await.map(|()| Left::OnlyHeld),
             None => self.count(range).await.map(|()| Left::Waiting),
         };
         let own = std::mem::replace(&mut self.job, others);
@@ -232,6 +239,7 @@ impl Collector {
             held,
             holds,
             have_holds_changed: false,
+            was_paused: false,
         }
     }
 
