@@ -19,7 +19,7 @@ use ashlar_api::status::{
 use ashlar_api::targets::TargetInfo;
 use ashlar_api::topology::{DiskInfo, NodeInfo};
 use ashlar_api::{ApiError, Empty};
-use ashlar_control::data::audit::{CanStop, Margins};
+use ashlar_control::data::audit::{Assessment, CanStop, Margins};
 use ashlar_control::ops::bucket_usage::{self, BucketUsage, BucketsReport};
 use ashlar_control::ops::jobs;
 use ashlar_types::{ClusterMap, NodeId, Profile};
