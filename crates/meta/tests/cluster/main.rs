@@ -1,6 +1,7 @@
 //! Nodes in one process, over real loopback connections.
 
 mod agreement;
+mod changes;
 mod counted;
 mod disk;
 mod failover;
