@@ -23,6 +23,7 @@ mod resync;
 pub(crate) mod room;
 mod serve;
 mod service;
+mod settled;
 mod shutdown;
 mod stalled;
 mod turnover;
@@ -33,6 +34,7 @@ pub use merging::DueMerge;
 pub use open::founded_mark;
 
 use crate::archive::Source;
+use crate::changes::RangeChanges;
 use crate::config::{Beginning, MetaConfig};
 use crate::error::MetaError;
 use crate::group::load::Busy;
@@ -256,6 +258,26 @@ impl MetaNode {
     /// The ranges that this node believes it leads.
     pub fn led_ranges(&self) -> Vec<RangeId> {
         self.0.leads().into_iter().map(|(range, _)| range).collect()
+    }
+
+    /// Subscribes to the changes of the local replicas. Each consumer needs its own subscription.
+    pub fn changes(&self) -> RangeChanges {
+        self.0.replicas.changes()
+    }
+
+    /// The smallest number of voters among the ranges in which this node votes.
+    pub fn fewest_voters(&self) -> Option<usize> {
+        let count = |group: Arc<Group>| {
+            let members = group.raft.metrics().borrow_watched().membership_config.clone();
+            let voters: Vec<u64> = members.voter_ids().collect();
+            voters.contains(&self.0.node.0).then_some(voters.len())
+        };
+        self.0.groups().into_iter().filter_map(count).min()
+    }
+
+    /// The status of one local replica.
+    pub fn status_of(&self, range: RangeId) -> Option<GroupStatus> {
+        self.0.group(range).map(|group| status(&group))
     }
 
     /// Starts reading a replica for the archive. Returns `None` unless it runs here and has applied an entry.

@@ -202,6 +202,15 @@ impl Auditor {
         Ok(Assessment::of(&self.host, &self.client, &now, self.report().as_ref(), replicas).await?)
     }
 
+    /// Like [`Self::assess`], but wakes no idle range. It can miss the writes of a leader that was just elected, so it is
+    /// only for periodic metrics.
+    pub async fn estimate(&self, map: &ClusterMap, replicas: usize) -> Result<Assessment> {
+        let replicas = if replicas == 0 { ashlar_placement::VOTERS_DEFAULT } else { replicas };
+        let mut now = Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?;
+        now.settled = self.client.settled_ranges().await;
+        Ok(Assessment::of(&self.host, &self.client, &now, self.report().as_ref(), replicas).await?)
+    }
+
     /// A report for the current membership and liveness: the newest of any node if it can be reused, otherwise a new one.
     pub async fn recent(&self, age_max: Duration) -> Result<AuditReport> {
         if age_max.is_zero() {
