@@ -293,6 +293,10 @@ where
     }
 }
 
+/// After a pause, a node reads all calls that its peers have sent and cancelled meanwhile, several for each range. By default,
+/// h2 closes the connection at 20. Unauthenticated peers can connect too, so a limit remains.
+const RESET_STREAMS_MAX: usize = 8192;
+
 fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExecutor> {
     let timer = HostTimer::new(Arc::clone(&host.clock), place.clone());
     let mut builder = auto::Builder::new(HostExecutor { host: host.clone(), port: port.name });
@@ -313,6 +317,8 @@ fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExe
         .initial_stream_window_size(http2.stream_window_bytes)
         .initial_connection_window_size(http2.connection_window_bytes)
         .max_frame_size(http2.frame_bytes)
+        .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
+        .max_local_error_reset_streams(RESET_STREAMS_MAX)
         .max_concurrent_streams(http2.streams_max);
     builder
 }

@@ -175,6 +175,49 @@ async fn a_silent_connection_to_an_http2_port_times_out_or_is_evicted() {
     assert_eq!(served_after(&host).await, 1);
 }
 
+/// The port finds all frames at once, as it does after a pause.
+#[tokio::test(start_paused = true)]
+async fn an_http2_connection_survives_a_backlog_of_cancelled_calls() {
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const CALLS: u32 = 500;
+    fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+        let mut bytes = vec![0, 0, u8::try_from(payload.len()).unwrap(), kind, flags];
+        bytes.extend_from_slice(&stream.to_be_bytes());
+        bytes.extend_from_slice(payload);
+        bytes
+    }
+    // A complete `GET /`, from HPACK's static table.
+    let request = |stream| frame(HEADERS, 5, stream, &[0x82, 0x86, 0x84]);
+    let mut backlog = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    backlog.extend(frame(SETTINGS, 0, 0, &[]));
+    let last = 2 * CALLS + 1;
+    for stream in (1..last).step_by(2) {
+        backlog.extend(request(stream));
+        backlog.extend(frame(RST_STREAM, 0, stream, &[0, 0, 0, 8]));
+    }
+    backlog.extend(request(last));
+
+    let http2 = Some(Http2 {
+        stream_window_bytes: 1 << 16,
+        connection_window_bytes: 1 << 16,
+        frame_bytes: 1 << 14,
+        streams_max: 4096,
+    });
+    let (host, _serving) = start(HttpPort { http2, ..PORT }, Peer::Member).await;
+    let mut connection = host.network.connect("port").await.unwrap();
+    connection.write_all(&backlog).await.unwrap();
+    let mut head = [0_u8; 9];
+    while head[3] != HEADERS || head[5..] != last.to_be_bytes() {
+        connection.read_exact(&mut head).await.unwrap();
+        assert_ne!(head[3], GOAWAY);
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        connection.read_exact(&mut payload).await.unwrap();
+    }
+}
+
 /// One address may open all the connections that there are.
 #[tokio::test(start_paused = true)]
 async fn s5_who_says_nothing_for_the_longest_makes_room_and_who_is_served_does_not() {
