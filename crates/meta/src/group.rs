@@ -9,6 +9,9 @@ pub(crate) mod load;
 mod pace;
 mod recent_keys;
 pub(crate) mod replicas;
+pub(crate) mod roster;
+pub(crate) mod session;
+pub(crate) mod sleep;
 pub(crate) mod submission;
 mod weight;
 
@@ -29,6 +32,7 @@ use gate::Gate;
 use load::Load;
 use metrics::{Counter, Histogram};
 use parking_lot::Mutex;
+use sleep::{Role, SleepState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -152,6 +156,10 @@ pub(crate) struct Group {
     heard: Mutex<Monotonic>,
     /// When one was last taken: whoever sent that one leads, as far as this node knows.
     followed: Mutex<Option<Monotonic>>,
+    sleep: Mutex<SleepState>,
+    has_lease_reads: bool,
+    /// The entry at which all replicas last had the same state hash.
+    pub(crate) agreed: Mutex<Option<u64>>,
     /// In which term others were told to lead, and how often each.
     told_to_lead: Mutex<(u64, BTreeMap<u64, u32>)>,
     /// Why no write is taken: replicas differ, and it is not known which are right (R4).
@@ -205,6 +213,9 @@ impl Group {
             lease_end,
             heard: Mutex::new(now),
             followed: Mutex::default(),
+            sleep: Mutex::default(),
+            has_lease_reads: lease.is_some(),
+            agreed: Mutex::default(),
             told_to_lead: Mutex::default(),
             disputed: Mutex::default(),
             full_looks: AtomicU8::new(0),
@@ -224,7 +235,7 @@ impl Group {
         } else if may_have_voted {
             tracing::info!(range = %group.range, "the replica does not vote until it has caught up with a leader");
         }
-        raft.runtime_config().elect(may_vote);
+        group.set_may_stand(may_vote);
         let batcher = Batcher::new(&group).run(Waiting { queue: queued, next: None });
         let policy = if lease.is_some() { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
         // both end when the group is dropped, which closes their queues
@@ -256,6 +267,7 @@ impl Group {
         let room = Room::take(&self.waiting_bytes, bytes).ok_or_else(|| {
             busy(RETRY_LATER_MS, "the range's write queue has reached its size limit")
         })?;
+        self.wake_with_lease().await;
         let (done, end) = oneshot::channel();
         let queued = Queued { epoch, proposal, room, submission: submission.clone(), done };
         self.commands
@@ -279,6 +291,11 @@ impl Group {
     /// Waits until everything that was acknowledged before the call is applied here (R11): up to the index it gives
     /// back, which the reader's view has to hold.
     pub(crate) async fn confirm_read(&self) -> Result<u64, NotDone> {
+        if self.has_lease_reads && check_leadership(&self.raft).is_ok() {
+            self.wake_with_lease().await;
+        } else {
+            self.wake();
+        }
         let (done, confirmed) = oneshot::channel();
         self.reads
             .try_send(done)
@@ -298,6 +315,7 @@ impl Group {
     /// torn tail held a vote for another one would give a second one in the same term (R1). `false`: the group has stopped.
     pub(crate) async fn stand(&self, asks_first: bool) -> bool {
         if self.may_vote() {
+            self.wake();
             return self.raft.trigger().elect(asks_first).await.is_ok();
         }
         self.stopped().is_none()
@@ -314,6 +332,7 @@ impl Group {
         if is_heir && !self.may_vote() && (is_torn || has_forgotten(&self.state, self.anew_at)) {
             return Err("the replica cannot become leader until it has caught up".to_owned());
         }
+        self.wake_for_transfer();
         let taken = self.raft.handle_transfer_leader(order).await;
         taken.map_err(|fatal| fatal.to_string())?.map_err(|refused| refused.to_string())
     }
@@ -322,6 +341,7 @@ impl Group {
     pub(crate) async fn tell_to_lead(&self, heir: u64) -> Result<(), String> {
         let term = self.raft.metrics().borrow_watched().current_term;
         self.note_told(term, heir);
+        self.wake_for_transfer();
         let told = self.raft.trigger().transfer_leader(heir).await;
         told.map_err(|error| error.to_string())
     }
@@ -361,7 +381,7 @@ impl Group {
         }
         if !self.may_vote.swap(true, Ordering::Relaxed) {
             let is_shy = is_torn && bug!("torn-and-never-stands-again");
-            self.raft.runtime_config().elect(!is_shy);
+            self.set_may_stand(!is_shy);
             if is_torn {
                 self.note_mended();
             }
@@ -421,12 +441,14 @@ impl Group {
     /// An append was taken. One that was refused says nothing: who has been deposed, and cannot hear it, goes on to send.
     pub(crate) fn note_followed(&self) {
         *self.followed.lock() = Some(self.host.clock.now());
+        self.resume_election_timer(None);
     }
 
     /// Whether a leader was followed here within `span`.
     pub(crate) fn follows(&self, span: Duration) -> bool {
         let followed = *self.followed.lock();
         followed.is_some_and(|when| self.host.clock.now() - when <= span)
+            || self.contact_age(Role::Follower).is_some_and(|age| age <= span)
     }
 
     /// Gives back the room of a snapshot that was cut off long ago.
@@ -439,7 +461,8 @@ impl Group {
 
     /// For how long no leader has been heard in this boot.
     pub(crate) fn silence(&self) -> Duration {
-        self.host.clock.now() - *self.heard.lock()
+        let silence = self.host.clock.now() - *self.heard.lock();
+        silence.min(self.contact_age(Role::Follower).unwrap_or(Duration::MAX))
     }
 
     /// Who leads, as far as this node knows: a hint. It names whoever led when this node stopped, too, until there is

@@ -6,6 +6,7 @@
 mod commit_notices;
 pub(crate) mod heartbeat_stream;
 pub(crate) mod heartbeats;
+mod node_heartbeat;
 mod read_quorum;
 
 use crate::codec::{

@@ -24,6 +24,8 @@ pub(crate) mod room;
 mod serve;
 mod service;
 mod shutdown;
+mod sleep;
+mod sleep_service;
 mod stalled;
 mod turnover;
 mod verification;
@@ -224,14 +226,27 @@ impl MetaNode {
     /// Takes note of the range directory as the root has it. What it gives this node, and is not here, is asked for; what is
     /// here and others hold goes; the members of ranges that this node leads are made to be what it says.
     pub fn note_directory(&self, ranges: &[RangeReplicas]) {
-        self.0.directory.note(ranges, self.0.host.clock.now());
+        self.0.wake(self.0.directory.note(ranges, self.0.host.clock.now()));
+        *self.0.complete_at.lock() = None;
         self.confirm_directory(ranges);
     }
 
     /// A cheaper [`Self::note_directory`] for the same `ranges` as in the last call.
     pub fn confirm_directory(&self, ranges: &[RangeReplicas]) {
         self.0.directory.confirm(self.0.host.clock.now());
+        let revision = self.0.roster.revision();
+        if *self.0.complete_at.lock() == Some(revision) {
+            return;
+        }
         self.0.lacking(ranges).for_each(|one| self.0.note_lacking(one));
+        let mut assigned = ranges.iter().filter(|one| one.names(self.0.node));
+        let is_complete = assigned.all(|one| self.0.group(one.range.id).is_some());
+        *self.0.complete_at.lock() = is_complete.then_some(revision);
+    }
+
+    /// How many replicas on this node sleep because their range is idle.
+    pub fn sleeping_replicas(&self) -> usize {
+        self.0.roster.asleep_count()
     }
 
     /// The moves of replicas that are done, as a quorum has confirmed, in ranges that this node leads: the root may be told.

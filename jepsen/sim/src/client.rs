@@ -112,6 +112,7 @@ impl Client {
             }
             let pause = self.dice.millis(0, options.think_ms_max);
             tokio::time::sleep(pause).await;
+            crate::sleep::pause(&self.recorder, &options).await;
         }
     }
 

@@ -23,6 +23,7 @@ mod scale;
 mod second_site;
 mod selection;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod sleep;
 mod standstill;
 mod swarm;
 mod webhook;

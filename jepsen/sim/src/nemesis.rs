@@ -204,6 +204,7 @@ impl Nemesis {
             if self.world.is_safety_over() {
                 return;
             }
+            crate::sleep::count_fault(&self.world, &self.recorder, &self.options);
             self.strike(fault).await;
         }
     }

@@ -293,6 +293,8 @@ pub(crate) enum Feature {
     Versioning,
     /// The key-value store keeps a prefix of its batches after a crash, instead of none.
     KeptMaps,
+    /// Ranges sleep as soon as they can, and clients pause together for half of the time.
+    Sleep,
     /// Clients request SSE-S3 or SSE-KMS through the S3 port, and the keys are rotated.
     Encryption,
     /// A share of the requests is signed and sent to the S3 port.
@@ -338,7 +340,7 @@ impl Part {
 const SPARES: u64 = 0x05ba_4e50;
 
 /// What product code takes rarely, by the names that it has there.
-const RARE_TURNS: [&str; 10] = [
+const RARE_TURNS: [&str; 11] = [
     "answer-lost",
     "audit-short-batch",
     "bucket-forgotten",
@@ -348,6 +350,7 @@ const RARE_TURNS: [&str; 10] = [
     "log-file-ends-early",
     "log-index-early",
     "prefill-large",
+    "sleep-early",
     "snapshot-early",
 ];
 

@@ -75,6 +75,7 @@ pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
             world.hardware(index).conduct.lie_about(Some(directory));
         }
     }
+    crate::sleep::begin(&world, &options);
     let etags = Etags::default();
     let seen = safety(&world, &recorder, &etags, &options).await?;
     let mut deeds = Vec::from(seen.deeds());

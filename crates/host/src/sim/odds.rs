@@ -17,12 +17,18 @@ struct State {
     /// None while rare turns are as rare as anywhere: never taken.
     dice: Option<SeededRandom>,
     taken: BTreeMap<&'static str, usize>,
+    always: Vec<&'static str>,
 }
 
 impl Odds {
     /// From now on rare turns are taken often, as a seed says; `None`: they are rare again.
     pub fn set(&self, seed: Option<u64>) {
         self.state().dice = seed.map(SeededRandom::new);
+    }
+
+    /// From now on this turn is always taken, and no longer counted.
+    pub fn always(&self, turn: &'static str) {
+        self.state().always.push(turn);
     }
 
     /// How often each turn has been taken.
@@ -32,6 +38,9 @@ impl Odds {
 
     fn takes(&self, turn: &'static str) -> bool {
         let mut state = self.state();
+        if state.always.contains(&turn) {
+            return true;
+        }
         let takes = state.dice.as_ref().is_some_and(|dice| dice.next_u64().is_multiple_of(ONE_IN));
         if takes {
             *state.taken.entry(turn).or_default() += 1;

@@ -20,17 +20,27 @@ struct Heard {
     ranges: BTreeMap<RangeId, RangeReplicas>,
     /// Ranges that have ended and still own keys, by their first key.
     ended: BTreeMap<KeyPoint, RangeId>,
+    moving: Vec<RangeId>,
     when: Monotonic,
 }
 
 impl Directory {
-    /// What the root says now.
-    pub(crate) fn note(&self, ranges: &[RangeReplicas], now: Monotonic) {
+    /// What the root says now. Returns the ranges whose record has changed.
+    pub(crate) fn note(&self, ranges: &[RangeReplicas], now: Monotonic) -> Vec<RangeId> {
         let ended = ranges.iter().filter(|one| one.has_ended() && !one.range.interval.is_empty());
         let ended = ended.map(|one| (one.range.interval.start.clone(), one.range.id)).collect();
-        let ranges = ranges.iter().map(|one| (one.range.id, one.clone())).collect();
-        let heard = Heard { ranges, ended, when: now };
-        *self.0.lock() = Some(heard);
+        let moving =
+            ranges.iter().filter(|one| one.moving.is_some()).map(|one| one.range.id).collect();
+        let by_id = ranges.iter().map(|one| (one.range.id, one.clone())).collect();
+        let before = self.0.lock().replace(Heard { ranges: by_id, ended, moving, when: now });
+        let before = before.map(|heard| heard.ranges).unwrap_or_default();
+        let changed = ranges.iter().filter(|one| before.get(&one.range.id) != Some(*one));
+        changed.map(|one| one.range.id).collect()
+    }
+
+    /// The ranges with a replica move in progress.
+    pub(crate) fn moving(&self) -> Vec<RangeId> {
+        self.0.lock().as_ref().map(|heard| heard.moving.clone()).unwrap_or_default()
     }
 
     /// The root still says the same.

@@ -61,6 +61,7 @@ pub(crate) async fn answer(
         return RefillAnswer::NotYet("another membership change is in progress".to_owned());
     };
     let changed = async {
+        group.wake_with_lease().await;
         if emptied { take_in(group, from.0).await } else { take_out(&group.raft, from.0).await }
     };
     match sender.host.clock.timeout(CHANGE_PATIENCE, changed).await {
@@ -389,7 +390,8 @@ pub(crate) async fn settled(
     replicas: &Replicas,
 ) -> Vec<ReplicaMove> {
     let mut settled = Vec::new();
-    for group in replicas.groups() {
+    for range in directory.moving() {
+        let Some(group) = replicas.group(range) else { continue };
         let Some(known) = directory.find(group.range) else { continue };
         let wanted: BTreeSet<u64> = known.wanted().iter().map(|id| id.0).collect();
         let Some(step) = known.moving.filter(|_| group.leader() == Some(sender.node)) else {

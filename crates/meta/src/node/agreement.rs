@@ -125,7 +125,6 @@ fn majority(hashes: impl Iterator<Item = u128>, voters: usize) -> Option<u128> {
 /// Compares the replicas of this node with the others that have applied something since, every so often, until the node is
 /// gone or stops.
 pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
-    let mut agreed = BTreeMap::new();
     loop {
         let Some(inner) = node.upgrade() else { return };
         let clock = inner.host.clock.clone();
@@ -138,33 +137,36 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
         tokio::select! {
             biased;
             () = inner.until_stopping() => return,
-            () = compare_all(&inner, &mut agreed) => {}
+            () = compare_all(&inner) => {}
         }
     }
 }
 
-/// `agreed`: at which entry all had the same.
-async fn compare_all(inner: &Arc<Inner>, agreed: &mut BTreeMap<RangeId, u64>) {
-    let groups = inner.groups();
-    let is_due = |group: &&Arc<Group>| {
-        let last = group.state.hash().map(|mark| mark.0);
-        let is_new = last.is_some() && last != agreed.get(&group.range).copied();
-        let state = &group.state;
-        let is_doubted = state.is_copy() || state.is_spoilt() || state.is_doubted();
-        is_new || group.disputed().is_some() || is_doubted
-    };
-    let compared = groups
-        .iter()
-        .filter(is_due)
-        .map(|group| async move { (group.range, compare(inner, group).await) });
-    let compared = join_all(compared).await;
-    agreed.retain(|range, _| groups.iter().any(|group| group.range == *range));
-    for (range, index) in compared {
-        match index {
-            Some(index) => drop(agreed.insert(range, index)),
-            None => drop(agreed.remove(&range)),
-        }
+/// Includes the replica in the next comparison if it has changed or is in doubt.
+pub(super) fn schedule(inner: &Inner, group: &Group) {
+    if is_due(group) {
+        inner.uncompared.lock().insert(group.range);
     }
+}
+
+fn is_due(group: &Group) -> bool {
+    let state = &group.state;
+    let last = state.hash().map(|mark| mark.0);
+    let is_new = last.is_some() && last != *group.agreed.lock();
+    let is_doubted = state.is_copy() || state.is_spoilt() || state.is_doubted();
+    is_new || group.disputed().is_some() || is_doubted
+}
+
+async fn compare_all(inner: &Arc<Inner>) {
+    inner.awake_groups().iter().for_each(|group| schedule(inner, group));
+    let ranges = std::mem::take(&mut *inner.uncompared.lock());
+    let comparisons = ranges.into_iter().map(|range| async move {
+        let Some(group) = inner.group(range).filter(|group| is_due(group)) else { return };
+        let agreed = compare(inner, &group).await;
+        *group.agreed.lock() = agreed;
+        schedule(inner, &group);
+    });
+    join_all(comparisons).await;
 }
 
 /// Compares one replica, and acts on what comes of it. Gives the entry at which all agree.

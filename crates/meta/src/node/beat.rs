@@ -2,15 +2,18 @@
 
 use super::failover::Failover;
 use super::inner::Inner;
+use super::sleep::Followers;
+use crate::group::Group;
 use ashlar_host::{TaskHandle, TaskKind};
 use futures::future::join_all;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// All groups that this node leads beat at one moment, until they are closed.
+/// All awake groups that this node leads beat at one moment, until they are closed.
 pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
     let mut resigning: Option<TaskHandle> = None;
     let mut failover = Failover::default();
+    let mut followers = Followers::default();
     loop {
         let Some(inner) = node.upgrade() else { return };
         if inner.closed.is_requested() {
@@ -21,10 +24,14 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
             let task = Box::pin(inner.clone().resign());
             resigning = Some(inner.host.tasks.spawn(TaskKind::Background("resign"), task));
         }
+        inner.expire_sessions();
         failover.check(&inner);
+        // A range that falls asleep now still sends this heartbeat, in case a follower refuses to sleep.
+        let awake = inner.awake_groups();
+        followers.beat(&inner, &awake);
         let clock = inner.host.clock.clone();
         // a group whose queue is full silences the others for one more span at most
-        if clock.timeout(every, beat(&inner)).await.is_err() {
+        if clock.timeout(every, beat(&inner, awake)).await.is_err() {
             tracing::debug!("heartbeat skipped: a range's queue is full");
         }
         drop(inner);
@@ -32,9 +39,9 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
     }
 }
 
-async fn beat(inner: &Inner) {
+async fn beat(inner: &Inner, groups: Vec<Arc<Group>>) {
     let node = inner.node;
-    let beats = inner.groups().into_iter().map(|group| async move {
+    let beats = groups.into_iter().map(|group| async move {
         let is_led_here = group.leader() == Some(node);
         // whoever begins to lead is heard at once, by its first entry. Until it is seen here, the library makes it beat
         let config = group.raft.runtime_config();

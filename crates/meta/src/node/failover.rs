@@ -32,8 +32,9 @@ impl Failover {
     pub(super) fn check(&mut self, inner: &Arc<Inner>) {
         self.0.retain(|_, task| !task.is_finished());
         let late = inner.opening.config.timing.heartbeat + HEARTBEAT_SLACK;
-        for group in inner.groups().iter().filter(|group| group.silence() > late) {
-            let Some(leader) = recent_leader(inner, group) else { continue };
+        let silent = inner.awake_groups().into_iter().filter(|group| group.silence() > late);
+        let leaders = silent.filter_map(|group| recent_leader(inner, &group));
+        for leader in leaders.chain(inner.silent_leaders(late)) {
             self.0.entry(leader).or_insert_with(|| {
                 let inner = inner.clone();
                 let tasks = inner.host.tasks.clone();
@@ -88,7 +89,7 @@ async fn campaign(inner: &Inner, group: &Group, lost: NodeId) {
     clock.sleep(lease.saturating_sub(group.silence()) + LEASE_SLACK + first).await;
     while group.silence() >= lease
         && recent_leader(inner, group) == Some(lost)
-        && group.raft.runtime_config().is_elect_enabled()
+        && group.may_stand()
         && group.stand(true).await
     {
         clock.sleep(turns(count)).await;

@@ -8,6 +8,8 @@ use super::room::Room;
 use crate::error::MetaError;
 use crate::group::Group;
 use crate::group::replicas::Replicas;
+use crate::group::roster::Roster;
+use crate::group::session::Session;
 use crate::identity::boots::Boots;
 use crate::membership::directory::Directory;
 use crate::network::Sender;
@@ -46,6 +48,13 @@ pub(crate) struct Inner {
     pub(super) wal: Wal,
     pub(super) dir: PathBuf,
     pub(super) replicas: Arc<Replicas>,
+    pub(super) roster: Arc<Roster>,
+    /// The roster's revision at which every replica that the directory assigns to this node was running.
+    pub(super) complete_at: Mutex<Option<u64>>,
+    /// The node heartbeats that this node receives, by sender.
+    pub(super) leader_sessions: Mutex<BTreeMap<NodeId, Arc<Session>>>,
+    /// Replicas whose state hash must be compared, even if they fall asleep first.
+    pub(super) uncompared: Mutex<BTreeSet<RangeId>>,
     /// Ranges that have ended, and for whose keys there is room here: they never come back to this node.
     pub(super) made_room: Mutex<BTreeSet<RangeId>>,
     /// How often groups have stopped here by themselves.

@@ -2,12 +2,14 @@
 //! changed, a new beginning where one has stopped, metrics. And of the map and the disk that they share.
 
 use super::inner::Inner;
-use super::room;
+use super::{agreement, room};
 use crate::group::Group;
 use crate::group::replicas::show_leader;
 use crate::membership::members;
 use ashlar_map::TIDY_PERIOD;
+use ashlar_types::RangeId;
 use ashlar_wal::GroupHealth;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,17 +26,51 @@ const RANGES_IN_FULL: u64 = 32;
 /// New inline content extends a log by at most this many times the configured size. By default, that is the size of a full range.
 const NEW_CONTENT_FACTOR: u64 = 4;
 
+/// Sleeping replicas are checked in turn, this many per period, for example for a snapshot that has failed verification.
+const SLEEPERS_PER_PERIOD: usize = 8;
+/// While all data ranges sleep, their size is summed once in this many periods.
+const IDLE_SIZE_PERIODS: usize = 60;
+
+/// Chooses the sleeping replicas to check.
+struct Sweep {
+    cursor: RangeId,
+    /// Whether this node is low on space, and the peers that are.
+    low_on_space: (bool, BTreeSet<u64>),
+    full_rounds: u8,
+}
+
+impl Sweep {
+    fn advance(&mut self, inner: &Inner) -> Vec<RangeId> {
+        let low_on_space = (inner.room.is_short(), inner.sender.heartbeats.short_of_room());
+        if low_on_space != self.low_on_space {
+            // A range counts as full after two checks.
+            (self.low_on_space, self.full_rounds) = (low_on_space, 2);
+        }
+        let count = if self.full_rounds > 0 { usize::MAX } else { SLEEPERS_PER_PERIOD };
+        self.full_rounds = self.full_rounds.saturating_sub(1);
+        let ranges = inner.roster.asleep_after(self.cursor, count);
+        self.cursor = ranges.last().copied().unwrap_or(self.cursor);
+        ranges
+    }
+}
+
 /// Runs until the node is gone or stops.
 pub(crate) async fn run(node: Weak<Inner>) {
+    let mut sweep =
+        Sweep { cursor: RangeId::ROOT, low_on_space: (false, BTreeSet::new()), full_rounds: 0 };
     for look in 0_usize.. {
         let Some(inner) = node.upgrade() else { return };
         if inner.has_ended() {
             return;
         }
         let early = room::due_snapshot(&inner.room, &inner.replicas, inner.snapshot_log_bytes);
-        let groups = by_turns(inner.groups(), look);
-        let log_bytes = log_bytes_each(inner.snapshot_log_bytes, groups.len());
-        for group in groups {
+        inner.wake(early);
+        let (mut groups, asleep) = (inner.awake_groups(), inner.roster.asleep_count());
+        metrics::gauge!("ashlar_raft_sleeping_replicas")
+            .set(f64::from(u32::try_from(asleep).unwrap_or(u32::MAX)));
+        let log_bytes = log_bytes_each(inner.snapshot_log_bytes, groups.len() + asleep);
+        groups.extend(sweep.advance(&inner).into_iter().filter_map(|range| inner.group(range)));
+        for group in by_turns(groups, look) {
             look_after(&inner, &group, early == Some(group.range), log_bytes).await;
         }
         inner.open_due_soon();
@@ -62,7 +98,8 @@ pub(crate) async fn tidy(node: Weak<Inner>) {
 /// Looks how much the disk has left, until the node is gone or stops. By itself, and where it may block: a disk that hangs may not even
 /// say that.
 pub(crate) async fn watch_free_space(node: Weak<Inner>) {
-    loop {
+    let mut stored_bytes = 0;
+    for period in (0..IDLE_SIZE_PERIODS).cycle() {
         let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
         let (host, dir) = (inner.host.clone(), inner.dir.clone());
         drop(inner);
@@ -70,8 +107,11 @@ pub(crate) async fn watch_free_space(node: Weak<Inner>) {
         let usage = host.tasks.run_blocking(move || disk.usage(&dir)).await;
         // a disk that does not say it is taken to be as before
         if let Some(inner) = node.upgrade() {
+            if period == 0 || !inner.roster.is_idle() || inner.room.is_short() {
+                stored_bytes = room::stored_bytes(&inner.replicas);
+            }
             match usage {
-                Ok(usage) => inner.room.note(usage.free_bytes, room::stored_bytes(&inner.replicas)),
+                Ok(usage) => inner.room.note(usage.free_bytes, stored_bytes),
                 Err(_) => inner.room.lift_allowance(),
             }
         }
@@ -110,6 +150,10 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
     if let Some(why) = group.stopped() {
         return inner.let_rest(group, &why);
     }
+    if group.is_asleep() && !inner.may_sleep(group) {
+        group.wake();
+    }
+    agreement::schedule(inner, group);
     // one whose tail is whole waits for its own log alone, or for the end of a lease, if for anything
     if group.health != GroupHealth::TornTail
         || waits_in_vain(group.health, group.silence(), members::is_alone(group, inner.node))

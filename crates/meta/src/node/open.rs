@@ -11,6 +11,7 @@ use crate::config::{Beginning, Formation, MetaConfig};
 use crate::error::MetaError;
 use crate::group::Group;
 use crate::group::replicas::{Replicas, Waiting};
+use crate::group::roster::Roster;
 use crate::identity::boots::{Boot, Boots};
 use crate::identity::life::Life;
 use crate::membership::directory::Directory;
@@ -256,6 +257,10 @@ impl Opening {
             wal: self.wal.clone(),
             dir: config.dir.clone(),
             directory: Directory::default(),
+            roster: Arc::new(Roster::new(groups.keys().copied().collect())),
+            complete_at: Mutex::default(),
+            leader_sessions: Mutex::default(),
+            uncompared: Mutex::default(),
             opening: Arc::new(self),
             replicas: Arc::new(Replicas::new(groups, waiting, damaged)),
             opening_due: tokio::sync::Mutex::default(),

@@ -34,7 +34,7 @@ pub(super) async fn run(node: Weak<Inner>) {
             let is_idle =
                 before.get(range).is_some_and(|&then| bytes.abs_diff(then) < IDLE_BYTES_MAX);
             let group = running().filter(|_| is_idle).and_then(|inner| inner.group(*range));
-            let Some(group) = group else { continue };
+            let Some(group) = group.filter(|group| may_shrink(group, *bytes)) else { continue };
             let began = host.clock.now();
             if let Err(error) = shrink(&group).await {
                 tracing::debug!(%range, %error, "cannot reclaim the range's space; will retry");
@@ -46,11 +46,21 @@ pub(super) async fn run(node: Weak<Inner>) {
     }
 }
 
+fn may_shrink(group: &Group, log_bytes: u64) -> bool {
+    let (stored, churn) =
+        (group.state.stored_bytes(), group.state.churn_bytes.load(Ordering::Relaxed));
+    log_bytes >= stored + GAIN_BYTES_MIN || churn.min(stored) >= gain_bytes(stored)
+}
+
+fn gain_bytes(stored: u64) -> u64 {
+    (stored / 4).max(GAIN_BYTES_MIN)
+}
+
 async fn shrink(group: &Group) -> io::Result<()> {
     purge_to_snapshot(group).await?;
     let state = group.state.clone();
     let (stored, churn) = (state.stored_bytes(), state.churn_bytes.load(Ordering::Relaxed));
-    let gain = (stored / 4).max(GAIN_BYTES_MIN);
+    let gain = gain_bytes(stored);
     if churn.min(stored) < gain || state.is_building() || !state.may_build() {
         return Ok(());
     }

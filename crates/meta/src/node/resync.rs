@@ -3,6 +3,7 @@
 use super::inner::Inner;
 use crate::codec::RefillAnswer;
 use crate::group::Group;
+use crate::group::sleep::Role;
 use crate::membership::members::{CHANGE_PATIENCE, is_alone, members};
 use crate::network::Peers;
 use crate::raft::{Instant, Vote, WatchReceiver};
@@ -26,13 +27,15 @@ const SILENCE_OF_OTHERS: Duration = Duration::from_secs(2);
 
 /// Asks for what the replicas of this node need, until the node is gone or stops.
 pub(crate) async fn run(node: Weak<Inner>) {
+    let mut all_running_at = None;
     loop {
         let Some(inner) = node.upgrade() else { return };
         if inner.has_ended() {
             return;
         }
         // not while one of them is being opened
-        if let Ok(_one) = inner.opening_due.try_lock()
+        if has_closed_replica(&inner, &mut all_running_at)
+            && let Ok(_one) = inner.opening_due.try_lock()
             && let Err(error) = inner.note_leaving()
         {
             tracing::error!(%error, "cannot check for replicas to remove");
@@ -40,7 +43,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
         let damaged = inner.replicas.damaged();
         alarm(&inner, &damaged);
         let refills = damaged.into_iter().map(|replica| refill(&inner, replica));
-        let groups = inner.groups().into_iter();
+        let groups = inner.awake_groups().into_iter();
         let (inside, outside): (Vec<_>, Vec<_>) =
             groups.partition(|group| !may_be_outside(&inner, group));
         drop(inside);
@@ -51,6 +54,20 @@ pub(crate) async fn run(node: Weak<Inner>) {
         drop(inner);
         clock.tick(PERIOD).await;
     }
+}
+
+/// Whether a stored replica does not run. `all_running_at` is the roster's revision at which there was none.
+fn has_closed_replica(inner: &Inner, all_running_at: &mut Option<u64>) -> bool {
+    let revision = inner.roster.revision();
+    if *all_running_at == Some(revision) && inner.roster.is_idle() && !inner.replicas.has_waiting()
+    {
+        return false;
+    }
+    let is_closed =
+        |range: RangeId| inner.group(range).is_none() && inner.wal.state(range).created.is_some();
+    let has_closed = inner.wal.groups().into_iter().any(is_closed);
+    *all_running_at = (!has_closed).then_some(revision);
+    has_closed
 }
 
 /// Whether the group runs here, and its members, as this node knows them, do not have this node as a voter.
@@ -75,7 +92,8 @@ pub(super) fn silence(inner: &Inner, group: &Group) -> Duration {
         return Duration::ZERO;
     }
     let acked = group.raft.metrics().borrow_watched().last_quorum_acked;
-    acked.map_or(Duration::ZERO, |when| when.elapsed())
+    let silence = acked.map_or(Duration::ZERO, |when| when.elapsed());
+    silence.min(group.contact_age(Role::Leader).unwrap_or(Duration::MAX))
 }
 
 /// Whether the directory gives a range to others. One that it does not know may be new.
@@ -84,7 +102,10 @@ fn is_others(inner: &Inner, range: RangeId) -> bool {
 }
 
 fn alarm(inner: &Inner, damaged: &[Damaged]) {
-    inner.groups().iter().for_each(|group| show_damaged(group.range, is_outside(inner, group)));
+    inner
+        .awake_groups()
+        .iter()
+        .for_each(|group| show_damaged(group.range, is_outside(inner, group)));
     let is_alarm =
         |replica: &Damaged| matches!(replica.reason, Reason::Damaged | Reason::Unread { .. });
     damaged.iter().for_each(|replica| show_damaged(replica.descriptor.id, is_alarm(replica)));

@@ -19,6 +19,7 @@
 use crate::config::MetaConfig;
 use crate::group::Group;
 use crate::group::replicas::Replicas;
+use crate::group::sleep::Role;
 use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
 use ashlar_types::feed::FeedOp;
@@ -147,9 +148,11 @@ pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
     }
     let now = group.raft.metrics().borrow_watched().clone();
     let Some(heard) = &now.heartbeat else { return false };
+    // A range sleeps only while all its voters answer.
+    let has_slept = group.contact_age(Role::Leader).is_some_and(|age| age < AWAY_AFTER);
     let is_there = |voter: u64| {
         let last = heard.get(&voter).and_then(Option::as_ref);
-        voter == sender.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
+        has_slept || voter == sender.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
     };
     let configs = now.membership_config.membership().get_joint_config();
     configs.iter().any(|voters| lacks_room(voters, &short, is_there))

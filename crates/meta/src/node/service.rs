@@ -35,6 +35,7 @@ use ashlar_types::{
 use ashlar_wire::metadata_stream;
 use ashlar_wire::proto::heartbeat_stream_server::HeartbeatStreamServer;
 use ashlar_wire::proto::metadata_reply::Result as ReplyResult;
+use ashlar_wire::proto::node_heartbeat_server::NodeHeartbeatServer;
 use ashlar_wire::proto::{
     Busy, CutPart, CutStep, Frame, HandOverReply, HandOverRequest, LeadersReply, LeadersRequest,
     MetadataReply, MetadataRequest, VerifyReply, VerifyRequest, VersionsReply, VersionsRequest,
@@ -197,6 +198,11 @@ impl raft_server::Raft for RaftService {
         }
         if is_transfer {
             request.leadership_transfer_from = authorizing_leader(&group, &request.vote).await;
+        }
+        if request.leadership_transfer_from.is_some() {
+            group.wake_for_transfer();
+        } else if group.has_sleeping_leader(self.0.opening.config.timing.election_max) {
+            return Err(Status::unavailable("the range has a leader"));
         }
         let voted =
             if pre { group.raft.pre_vote(request).await } else { group.raft.vote(request).await };
@@ -790,6 +796,7 @@ pub(crate) fn add_routes(
     let metadata = metadata_server::MetadataServer::new(MetadataService(inner.clone()));
     let backup = BackupService::server(&inner.host, &inner.replicas, &inner.closed);
     let heartbeats = HeartbeatStreamServer::new(RaftService(inner.clone()));
+    let routes = routes.add_service(NodeHeartbeatServer::new(RaftService(inner.clone())));
     let routes = metadata_stream::add_route(routes, Arc::new(MetadataService(inner.clone())));
     routes.add_service(raft).add_service(heartbeats).add_service(metadata).add_service(backup)
 }

@@ -583,7 +583,10 @@ impl Inner {
     }
 
     async fn admit(&self, group: Arc<Group>) -> Result<(), MetaError> {
-        if let Some(refused) = self.replicas.admit(group, || self.has_ended()) {
+        let range = group.range;
+        let refused = self.replicas.admit(group, || self.has_ended());
+        self.roster.note_opened(range);
+        if let Some(refused) = refused {
             shut(&refused).await;
         }
         Ok(())

@@ -11,6 +11,7 @@ mod reads;
 mod replicas;
 mod restart;
 mod silence;
+mod sleep;
 mod split;
 
 use ashlar_host::{Host, OpenMode, Shutdown, TaskHandle, TaskKind};
@@ -71,6 +72,8 @@ struct Cluster {
     versions: Versions,
     engine: Engine,
     timing: Timing,
+    ranges: u64,
+    lease_reads: bool,
 }
 
 impl Cluster {
@@ -107,6 +110,8 @@ impl Cluster {
             versions: Versions::default(),
             engine: Engine::Fjall,
             timing: timing(),
+            ranges: 8,
+            lease_reads: false,
         }
     }
 
@@ -135,7 +140,7 @@ impl Cluster {
             nodes: self.voters.iter().map(node).collect(),
             voters: self.voters.clone(),
             region: "eu".to_owned(),
-            ranges: 8,
+            ranges: self.ranges,
         }
     }
 
@@ -159,6 +164,7 @@ impl Cluster {
             engine: self.engine,
             wal_file_bytes: 4 << 20,
             timing: self.timing,
+            lease_reads: self.lease_reads,
             snapshot_log_bytes: self.snapshot_log_bytes,
             reserve_bytes: self.reserve_bytes,
             compare_every: Duration::from_millis(100),

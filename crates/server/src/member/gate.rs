@@ -64,7 +64,10 @@ impl ashlar_wire::Gate for MemberGate {
         let mut caller = self.update(node, |_| {});
         if !caller.is_removed && caller.checked.is_none_or(|at| now >= at + VERDICT_LASTS) {
             // Raft gives up on a call sooner than the lookup does, and must not wait again at each retry.
-            if path.starts_with("/ashlar.v1.Raft/") || self.client.map().nodes.is_empty() {
+            if path.starts_with("/ashlar.v1.Raft/")
+                || path.starts_with("/ashlar.v1.NodeHeartbeat/")
+                || self.client.map().nodes.is_empty()
+            {
                 self.update(node, |caller| caller.checked = Some(now));
             }
             let map = self.host.clock.timeout(LOOKUP_TIMEOUT, self.client.map_now()).await;
