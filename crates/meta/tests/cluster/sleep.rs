@@ -135,7 +135,7 @@ async fn a_range_stays_awake_if_a_follower_lacks_node_heartbeats() {
         let (leader, followers) = cluster.roles();
         let (host, term) = (&cluster.host, cluster.status(leader, RANGE).term);
         let router = cluster.nodes[&followers[0]].meta.routes().into_axum_router();
-        let unimplemented = tonic::service::Routes::default().into_axum_router().into_service();
+        let unimplemented = tonic::service::Routes::default();
         let router = router.route_service("/ashlar.v1.NodeHeartbeat/Beat", unimplemented);
         let listener = host.network.listen("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
