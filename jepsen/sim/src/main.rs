@@ -22,8 +22,8 @@ mod s3_port;
 mod scale;
 mod second_site;
 mod selection;
-#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod sleep;
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod standstill;
 mod swarm;
 mod webhook;
