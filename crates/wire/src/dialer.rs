@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 mod liveness_tests;
+mod raft_check;
 #[cfg(test)]
 mod relay_tests;
 mod route;
@@ -39,8 +40,8 @@ use tower::service_fn;
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 /// A channel with open calls sends a ping after receiving nothing for this long.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
-/// Raft resends whatever a closed connection loses, and must resume soon after a partition.
-const RAFT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Outlasts a pause of 4 s that begins with a ping. [`Dialer::heartbeat_timed_out`] detects a partition sooner.
+const RAFT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Other calls fail with their connection, so it has to survive the pauses of an overloaded peer.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Unused channels send no pings. After this long the peer may have dropped them unnoticed, so they are closed.

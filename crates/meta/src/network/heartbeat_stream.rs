@@ -8,9 +8,9 @@ use super::heartbeats::{CALL_TIMEOUT_FACTOR, Heard, Heartbeats, Waiting};
 use crate::codec::{Envelope, Heartbeat, Message, message_bytes, read_heartbeat_answers};
 use ashlar_host::{Clock, Monotonic, TaskKind};
 use ashlar_types::NodeId;
-use ashlar_wire::Class;
 use ashlar_wire::proto::heartbeat_stream_client::HeartbeatStreamClient;
 use ashlar_wire::proto::{Frame, HeartbeatResults};
+use ashlar_wire::{Class, Dialer};
 use metrics::Counter;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -65,7 +65,7 @@ impl Sender {
             sent: Notify::new(),
         });
         if self.heartbeats.add_stream(peer, &stream) {
-            let task = Box::pin(stream.run(channel, self.heartbeats.clone()));
+            let task = Box::pin(stream.run(channel, self.heartbeats.clone(), self.dialer.clone()));
             drop(self.host.tasks.spawn(TaskKind::Background("heartbeat stream"), task));
         }
     }
@@ -95,7 +95,7 @@ impl HeartbeatStream {
         Some(answer)
     }
 
-    async fn run(self: Arc<Self>, channel: Channel, heartbeats: Arc<Heartbeats>) {
+    async fn run(self: Arc<Self>, channel: Channel, heartbeats: Arc<Heartbeats>, dialer: Dialer) {
         let frames = futures::stream::unfold(self.clone(), |stream| async move {
             stream.next_frame().await.map(|frame| (frame, stream))
         });
@@ -104,6 +104,9 @@ impl HeartbeatStream {
         if let Ok(Ok(response)) = opened {
             self.state.lock().is_open = true;
             self.receive(response.into_inner(), &heartbeats).await;
+        }
+        if self.unconfirmed_for().is_some_and(|waited| waited >= self.call_timeout()) {
+            dialer.heartbeat_timed_out(&self.address);
         }
         *self.state.lock() = State::default();
         self.sendable.notify_one();

@@ -17,6 +17,7 @@ use crate::network::Sender;
 use crate::network::heartbeat_stream::{HeartbeatStream, STREAM_OFFER};
 use crate::raft::{StreamAppendResult, Types};
 use ashlar_host::TaskKind;
+use ashlar_types::NodeId;
 use ashlar_wire::Class;
 use ashlar_wire::proto::Frame;
 use parking_lot::{Mutex, MutexGuard};
@@ -178,7 +179,12 @@ async fn call(sender: Sender, peer: u64) {
                 Heard::Apart
             }
             Ok(Err(status)) => Heard::Nothing(status.to_string()),
-            Err(late) => Heard::Nothing(late.to_string()),
+            Err(late) => {
+                if let Some(address) = (sender.addresses)(NodeId(peer)) {
+                    sender.dialer.heartbeat_timed_out(&address);
+                }
+                Heard::Nothing(late.to_string())
+            }
         };
     for unanswered in heard.into_iter().flatten() {
         drop(unanswered.send(rest.clone()));
@@ -252,7 +258,7 @@ pub(crate) mod tests {
         AppendEntriesRequest, BoxStream, RPCOption, RaftNetworkFactory, RaftNetworkV2, Vote,
         log_id, peer_node,
     };
-    use ashlar_types::{NodeId, RangeId};
+    use ashlar_types::RangeId;
     use ashlar_wire::Security;
     use ashlar_wire::proto::raft_server::{Raft, RaftServer};
     use futures::future::join_all;

@@ -49,7 +49,10 @@ impl Sender {
                 // A leader that cannot receive must fall silent, also in ranges that wake meanwhile.
                 let _overdue = self.heartbeats.overdue(peer).subscribe();
                 let late = clock.timeout(CALL_TIMEOUT_FACTOR * self.patience - limit, call).await;
-                late.map_err(|_| Status::deadline_exceeded("the node heartbeat timed out"))?
+                late.map_err(|_| {
+                    self.dialer.heartbeat_timed_out(&address);
+                    Status::deadline_exceeded("the node heartbeat timed out")
+                })?
             }
         };
         let reply = response?.into_inner();

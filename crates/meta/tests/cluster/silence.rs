@@ -141,7 +141,7 @@ impl AsyncWrite for Strand {
     }
 }
 
-/// A connection is asked for a sign of life after two seconds, and given up after two more; a new one may take as long.
+/// A connection is replaced when a heartbeat times out, once it is four seconds old; a new one may take two more.
 /// The rest is for two loaded cores.
 const HEARD_AGAIN: Duration = Duration::from_secs(9);
 

@@ -75,3 +75,30 @@ async fn a_long_request_checks_its_route_less_and_less_often() {
     let checks = peer.connections();
     assert!((9..=11).contains(&checks), "{checks}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn raft_connections_survive_four_seconds_of_silence_after_a_ping() {
+    let peer = SilentPeer::start().await;
+    for class in [Class::Heartbeats, Class::Raft] {
+        let call = peer.dialer.channel(PEER, class).oneshot(http::Request::default());
+        let silence = KEEP_ALIVE_EVERY + Duration::from_millis(4500);
+        assert!(peer.dialer.0.host.clock.timeout(silence, call).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_timeout_replaces_raft_channels_unless_the_peer_is_paused() {
+    let peer = SilentPeer::start().await;
+    let (dialer, host) = (&peer.dialer, &peer.dialer.0.host);
+    let listener = host.network.listen("running:1").await.unwrap();
+    let router = tonic::service::Routes::default().into_axum_router();
+    let serve = Box::pin(crate::serve(host.clone(), listener, Security::Plain, router));
+    let _serving = host.tasks.spawn(TaskKind::Background("port"), serve);
+    for (address, kept) in [(PEER, 1), ("running:1", 0), ("unreachable:1", 0)] {
+        drop(dialer.channel(address, Class::Raft));
+        host.clock.sleep(CHANNEL_AGE_MIN).await;
+        dialer.heartbeat_timed_out(address);
+        host.clock.sleep(Duration::from_secs(1)).await;
+        assert_eq!(dialer.peer(address).channels.lock().len(), kept, "{address}");
+    }
+}
