@@ -306,6 +306,12 @@ impl Group {
         }
     }
 
+    /// An upper estimate of the replica's size: its snapshot, and the log written since.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        let snapshot_bytes = self.state.newest().map_or(0, |file| file.length);
+        snapshot_bytes.saturating_add(self.state.log_bytes.load(Ordering::Relaxed))
+    }
+
     /// Whether this node may vote in this group now.
     pub(crate) fn may_vote(&self) -> bool {
         self.may_vote.load(Ordering::Relaxed)

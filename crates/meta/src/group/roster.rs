@@ -4,7 +4,7 @@ use super::Group;
 use super::replicas::Replicas;
 use ashlar_types::RangeId;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,13 +13,15 @@ pub(crate) struct Roster(Mutex<State>);
 struct State {
     /// May include closed replicas until the next call of [`Roster::awake`].
     awake: BTreeSet<RangeId>,
-    asleep: BTreeSet<RangeId>,
+    /// The stored bytes of each sleeping replica.
+    asleep: BTreeMap<RangeId, u64>,
+    asleep_bytes: u64,
     revision: u64,
 }
 
 impl Roster {
     pub(crate) fn new(awake: BTreeSet<RangeId>) -> Self {
-        Self(Mutex::new(State { awake, asleep: BTreeSet::new(), revision: 0 }))
+        Self(Mutex::new(State { awake, asleep: BTreeMap::new(), asleep_bytes: 0, revision: 0 }))
     }
 
     /// Must be called after the replica has been registered.
@@ -31,12 +33,30 @@ impl Roster {
     pub(super) fn note_asleep(&self, range: RangeId) {
         let mut state = self.0.lock();
         state.awake.remove(&range);
-        state.asleep.insert(range);
+        state.asleep.entry(range).or_default();
+    }
+
+    /// Records the size of a replica if it sleeps.
+    pub(crate) fn note_size(&self, range: RangeId, bytes: u64) {
+        let mut state = self.0.lock();
+        let Some(known) = state.asleep.get_mut(&range) else { return };
+        let before = std::mem::replace(known, bytes);
+        state.asleep_bytes = state.asleep_bytes - before + bytes;
+    }
+
+    /// The size of all replicas, without visiting those that sleep.
+    pub(crate) fn stored_bytes(&self, replicas: &Replicas) -> u64 {
+        let state = self.0.lock();
+        let (awake, asleep_bytes) = (state.awake.clone(), state.asleep_bytes);
+        drop(state);
+        let groups = awake.into_iter().filter_map(|range| replicas.group(range));
+        groups.map(|group| group.size_bytes()).fold(asleep_bytes, u64::saturating_add)
     }
 
     pub(super) fn note_woken(&self, range: RangeId) {
         let mut state = self.0.lock();
-        state.asleep.remove(&range);
+        let bytes = state.asleep.remove(&range).unwrap_or(0);
+        state.asleep_bytes -= bytes;
         state.awake.insert(range);
     }
 
@@ -55,7 +75,7 @@ impl Roster {
     pub(crate) fn asleep_after(&self, cursor: RangeId, count: usize) -> Vec<RangeId> {
         let state = self.0.lock();
         let later = state.asleep.range((Bound::Excluded(cursor), Bound::Unbounded));
-        later.chain(state.asleep.range(..=cursor)).take(count).copied().collect()
+        later.chain(state.asleep.range(..=cursor)).take(count).map(|(&range, _)| range).collect()
     }
 
     pub(crate) fn asleep_count(&self) -> usize {
@@ -70,5 +90,25 @@ impl Roster {
     /// Changes when a replica is opened, and within one heartbeat after one is closed.
     pub(crate) fn revision(&self) -> u64 {
         self.0.lock().revision
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_total_size_follows_sleeping_replicas() {
+        let replicas = Replicas::new(BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let roster = Roster::new(BTreeSet::new());
+        for range in [RangeId(1), RangeId(2)] {
+            roster.note_asleep(range);
+            roster.note_size(range, 100);
+        }
+        roster.note_size(RangeId(1), 30);
+        assert_eq!(roster.stored_bytes(&replicas), 130);
+        roster.note_woken(RangeId(2));
+        roster.note_size(RangeId(2), 500);
+        assert_eq!(roster.stored_bytes(&replicas), 30);
     }
 }

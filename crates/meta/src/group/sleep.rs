@@ -97,9 +97,11 @@ impl Group {
         timing: Timing,
     ) {
         let (range, (sender, woken)) = (self.range, oneshot::channel());
+        let bytes = self.size_bytes();
         let mut state = self.sleep.lock();
         self.end_sleep(&mut state);
         roster.note_asleep(range);
+        roster.note_size(range, bytes);
         let asleep = Asleep { range, role, sessions, roster, _woken: sender };
         if !asleep.sessions.iter().all(|session| session.add(range, last)) {
             return;

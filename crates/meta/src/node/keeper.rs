@@ -28,8 +28,6 @@ const NEW_CONTENT_FACTOR: u64 = 4;
 
 /// Sleeping replicas are checked in turn, this many per period, for example for a snapshot that has failed verification.
 const SLEEPERS_PER_PERIOD: usize = 8;
-/// While all data ranges sleep, their size is summed once in this many periods.
-const IDLE_SIZE_PERIODS: usize = 60;
 
 /// Chooses the sleeping replicas to check.
 struct Sweep {
@@ -98,8 +96,7 @@ pub(crate) async fn tidy(node: Weak<Inner>) {
 /// Looks how much the disk has left, until the node is gone or stops. By itself, and where it may block: a disk that hangs may not even
 /// say that.
 pub(crate) async fn watch_free_space(node: Weak<Inner>) {
-    let mut stored_bytes = 0;
-    for period in (0..IDLE_SIZE_PERIODS).cycle() {
+    loop {
         let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
         let (host, dir) = (inner.host.clone(), inner.dir.clone());
         drop(inner);
@@ -107,9 +104,7 @@ pub(crate) async fn watch_free_space(node: Weak<Inner>) {
         let usage = host.tasks.run_blocking(move || disk.usage(&dir)).await;
         // a disk that does not say it is taken to be as before
         if let Some(inner) = node.upgrade() {
-            if period == 0 || !inner.roster.is_idle() || inner.room.is_short() {
-                stored_bytes = room::stored_bytes(&inner.replicas);
-            }
+            let stored_bytes = inner.roster.stored_bytes(&inner.replicas);
             match usage {
                 Ok(usage) => inner.room.note(usage.free_bytes, stored_bytes),
                 Err(_) => inner.room.lift_allowance(),
@@ -153,6 +148,7 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
     if group.is_asleep() && !inner.may_sleep(group) {
         group.wake();
     }
+    inner.roster.note_size(group.range, group.size_bytes());
     agreement::schedule(inner, group);
     // one whose tail is whole waits for its own log alone, or for the end of a lease, if for anything
     if group.health != GroupHealth::TornTail

@@ -121,15 +121,6 @@ impl Room {
     }
 }
 
-/// An upper estimate of this node's metadata: the snapshots, and the log written since.
-pub(crate) fn stored_bytes(replicas: &Replicas) -> u64 {
-    let size = |group: &Group| {
-        let snapshot_bytes = group.state.newest().map_or(0, |file| file.length);
-        snapshot_bytes.saturating_add(group.state.log_bytes.load(Ordering::Relaxed))
-    };
-    replicas.groups().iter().map(|group| size(group)).fold(0, u64::saturating_add)
-}
-
 /// The smallest metadata reserve on a file system of this size.
 pub fn fitted_reserve(reserve_bytes: u64, capacity_bytes: u64) -> u64 {
     let mut config = MetaConfig { reserve_bytes, ..MetaConfig::default() };
