@@ -17,9 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tonic::Code;
 
-/// A range sleeps, and an unused session ends, after this many leases.
-const IDLE_LEASES: u32 = 4;
-
 /// The processes whose release lacks node heartbeats.
 type OldPeers = Arc<Mutex<BTreeMap<u64, Boot>>>;
 
@@ -42,7 +39,8 @@ impl Followers {
     /// Runs once per heartbeat interval.
     pub(super) fn beat(&mut self, inner: &Arc<Inner>, awake: &[Arc<Group>]) {
         let (now, timing) = (inner.host.clock.now(), inner.opening.config.timing);
-        let idle_time = IDLE_LEASES * timing.election_max;
+        // Waking costs about one heartbeat, so a longer wait would save nothing.
+        let idle_time = timing.election_max;
         self.peers.retain(|_, Follower { session, wanted, .. }| {
             !session.is_closed() && (!session.is_empty() || now - *wanted < idle_time)
         });
@@ -167,5 +165,28 @@ impl Inner {
             && group.may_vote()
             && group.disputed().is_none()
             && !group.has_ordered_transfer()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::node::shutdown::shut;
+    use crate::node::turnover::tests::{PATIENCE, RANGE, alone};
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn l1_a_replica_that_stops_no_longer_sleeps() {
+        let meta = alone().await;
+        let (clock, group) = (&meta.0.host.clock, meta.0.group(RANGE).expect("it runs"));
+        let until_asleep_is = async |expected: bool| {
+            while group.is_asleep() != expected {
+                clock.sleep(Duration::from_millis(5)).await;
+            }
+        };
+        clock.timeout(PATIENCE, until_asleep_is(true)).await.expect("it sleeps");
+        shut(&group).await;
+        clock.timeout(PATIENCE, until_asleep_is(false)).await.expect("it wakes");
+        drop(group);
+        meta.abandon().await;
     }
 }

@@ -74,6 +74,8 @@ struct Cluster {
     timing: Timing,
     ranges: u64,
     lease_reads: bool,
+    /// Where the next node to boot listens.
+    listen: String,
 }
 
 impl Cluster {
@@ -112,6 +114,7 @@ impl Cluster {
             timing: timing(),
             ranges: 8,
             lease_reads: false,
+            listen: "127.0.0.1:0".to_owned(),
         }
     }
 
@@ -177,7 +180,7 @@ impl Cluster {
             true => Beginning::Founder(formation),
             false => Beginning::Joined(formation.cluster),
         };
-        let listener = host.network.listen("127.0.0.1:0").await.expect("a port");
+        let listener = host.network.listen(&self.listen).await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         self.addresses.lock().expect("whole").insert(node, address);
         let meta = MetaNode::start(host.clone(), dialer, config, addresses, beginning).await?;

@@ -21,6 +21,9 @@ pub(super) async fn simulate<F: Future<Output = ()> + Send>(
         let cluster = cluster.booted().await;
         cluster.open_bucket().await;
         cluster.pause(2000).await;
+        // A sleeping leader that has lost its quorum would propose nothing.
+        cluster.execute(RangeOp::ReportHash).await.expect("the range wakes");
+        cluster.pause(20).await;
         test(cluster, machine).await;
     });
     running.await.expect("the test passes");

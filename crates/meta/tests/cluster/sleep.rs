@@ -1,7 +1,12 @@
 //! Idle ranges sleep, and wake for requests and failures. These tests run in virtual time.
 
 use super::*;
-use ashlar_host::{Fabric, SimHost, Weather};
+use ashlar_host::{Fabric, Passage, SimHost, Weather};
+use std::net::IpAddr;
+
+fn address_of(node: NodeId) -> IpAddr {
+    [10, 0, 0, u8::try_from(node.0).expect("a small id")].into()
+}
 
 /// Runs `test` with three nodes whose data ranges sleep, and whose Raft leases have expired.
 async fn asleep<T: Send + 'static, F: Future<Output = T> + Send>(
@@ -14,8 +19,16 @@ async fn asleep<T: Send + 'static, F: Future<Output = T> + Send>(
     let (host, life) = machine.boot();
     let running = life.spawn(async move {
         let (engine, timing) = (Engine::Memory, Timing::default());
-        let cluster = Cluster { engine, timing, ranges, lease_reads, ..Cluster::on(host, 3) };
-        let cluster = cluster.booted().await;
+        let mut cluster =
+            Cluster { engine, timing, ranges, lease_reads, ..Cluster::on(host.clone(), 3) };
+        let listen = cluster.listen.clone();
+        for node in cluster.voters.clone() {
+            let (own, _) = SimHost::new(&fabric, address_of(node), node.0).boot();
+            cluster.host = host.clone().with_network(own.network);
+            cluster.listen = format!("{}:0", address_of(node));
+            cluster.boot(node).await;
+        }
+        (cluster.host, cluster.listen) = (host, listen);
         cluster.until_asleep().await;
         test(cluster, fabric).await
     });
@@ -146,4 +159,51 @@ async fn a_range_stays_awake_if_a_follower_lacks_node_heartbeats() {
         assert_eq!((cluster.sleeping(), cluster.status(leader, RANGE).term), (0, term));
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn g1_a_single_write_keeps_its_range_awake_for_few_heartbeats() {
+    asleep(1, false, |cluster, _| async move {
+        cluster.execute(RangeOp::ReportHash).await.expect("the range wakes");
+        let mut heartbeats = 0;
+        while cluster.sleeping() < 3 {
+            heartbeats += 1;
+            assert!(heartbeats <= 7);
+            cluster.host.clock.sleep(cluster.timing.heartbeat).await;
+        }
+        assert!(heartbeats > 0);
+    })
+    .await;
+}
+
+/// The time until a follower leads, after the leader's links have failed in one direction shortly after a heartbeat.
+async fn one_way_failover(is_awake: bool, can_send: bool) -> Duration {
+    asleep(1, false, move |cluster, fabric| async move {
+        let ((leader, followers), clock) = (cluster.roles(), &cluster.host.clock);
+        if is_awake {
+            cluster.execute(RangeOp::ReportHash).await.expect("the range wakes");
+        }
+        clock.tick(cluster.timing.heartbeat).await;
+        clock.sleep(cluster.timing.heartbeat / 5).await;
+        assert_eq!(cluster.sleeping(), if is_awake { 0 } else { 3 });
+        for &follower in &followers {
+            let (from, to) = if can_send { (follower, leader) } else { (leader, follower) };
+            fabric.set_passage(address_of(from), address_of(to), Passage::Held);
+        }
+        let began = clock.now();
+        let leads = |node: &NodeId| cluster.nodes[node].meta.leads(RANGE);
+        cluster.wait("a follower leads", |_| followers.iter().any(leads)).await;
+        clock.now() - began
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn l1_sleep_does_not_delay_failover_in_a_one_way_partition() {
+    const JITTER: Duration = Duration::from_millis(25);
+    for can_send in [false, true] {
+        let awake = one_way_failover(true, can_send).await;
+        let sleeping = one_way_failover(false, can_send).await;
+        assert!(sleeping <= awake + JITTER, "{can_send}: {sleeping:?} {awake:?}");
+    }
 }
