@@ -22,6 +22,7 @@ mod s3_port;
 mod scale;
 mod second_site;
 mod selection;
+mod sleep;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod standstill;
 mod swarm;

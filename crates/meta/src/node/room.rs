@@ -19,6 +19,7 @@
 use crate::config::MetaConfig;
 use crate::group::Group;
 use crate::group::replicas::Replicas;
+use crate::group::sleep::Role;
 use crate::network::Sender;
 use crate::raft::{Instant, WatchReceiver};
 use ashlar_types::feed::FeedOp;
@@ -120,15 +121,6 @@ impl Room {
     }
 }
 
-/// An upper estimate of this node's metadata: the snapshots, and the log written since.
-pub(crate) fn stored_bytes(replicas: &Replicas) -> u64 {
-    let size = |group: &Group| {
-        let snapshot_bytes = group.state.newest().map_or(0, |file| file.length);
-        snapshot_bytes.saturating_add(group.state.log_bytes.load(Ordering::Relaxed))
-    };
-    replicas.groups().iter().map(|group| size(group)).fold(0, u64::saturating_add)
-}
-
 /// The smallest metadata reserve on a file system of this size.
 pub fn fitted_reserve(reserve_bytes: u64, capacity_bytes: u64) -> u64 {
     let mut config = MetaConfig { reserve_bytes, ..MetaConfig::default() };
@@ -147,9 +139,11 @@ pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
     }
     let now = group.raft.metrics().borrow_watched().clone();
     let Some(heard) = &now.heartbeat else { return false };
+    // A range sleeps only while all its voters answer.
+    let has_slept = group.contact_age(Role::Leader).is_some_and(|age| age < AWAY_AFTER);
     let is_there = |voter: u64| {
         let last = heard.get(&voter).and_then(Option::as_ref);
-        voter == sender.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
+        has_slept || voter == sender.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
     };
     let configs = now.membership_config.membership().get_joint_config();
     configs.iter().any(|voters| lacks_room(voters, &short, is_there))

@@ -12,6 +12,7 @@ mod reads;
 mod replicas;
 mod restart;
 mod silence;
+mod sleep;
 mod split;
 
 use ashlar_host::{Host, OpenMode, Shutdown, TaskHandle, TaskKind};
@@ -72,6 +73,10 @@ struct Cluster {
     versions: Versions,
     engine: Engine,
     timing: Timing,
+    ranges: u64,
+    lease_reads: bool,
+    /// Where the next node to boot listens.
+    listen: String,
 }
 
 impl Cluster {
@@ -108,6 +113,9 @@ impl Cluster {
             versions: Versions::default(),
             engine: Engine::Fjall,
             timing: timing(),
+            ranges: 8,
+            lease_reads: false,
+            listen: "127.0.0.1:0".to_owned(),
         }
     }
 
@@ -136,7 +144,7 @@ impl Cluster {
             nodes: self.voters.iter().map(node).collect(),
             voters: self.voters.clone(),
             region: "eu".to_owned(),
-            ranges: 8,
+            ranges: self.ranges,
         }
     }
 
@@ -160,6 +168,7 @@ impl Cluster {
             engine: self.engine,
             wal_file_bytes: 4 << 20,
             timing: self.timing,
+            lease_reads: self.lease_reads,
             snapshot_log_bytes: self.snapshot_log_bytes,
             reserve_bytes: self.reserve_bytes,
             compare_every: Duration::from_millis(100),
@@ -172,7 +181,7 @@ impl Cluster {
             true => Beginning::Founder(formation),
             false => Beginning::Joined(formation.cluster),
         };
-        let listener = host.network.listen("127.0.0.1:0").await.expect("a port");
+        let listener = host.network.listen(&self.listen).await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         self.addresses.lock().expect("whole").insert(node, address);
         let meta = MetaNode::start(host.clone(), dialer, config, addresses, beginning).await?;
