@@ -26,6 +26,7 @@ pub use data::shard::ShardError;
 pub use data::writer::ObjectWriter;
 pub use failure::Failure;
 pub use maintenance::audit::{AuditCall, InventoryPage, LivingSessions, LossAnswer, SessionsInUse};
+pub use maintenance::batches::RangeLocation;
 pub use maintenance::collect::{GarbagePage, GatewayReads};
 pub use maintenance::moves::ROOM_FOR_MOVES_PER_MILLE;
 pub use metadata::execute::Ticket;

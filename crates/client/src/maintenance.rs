@@ -1,6 +1,7 @@
 //! The calls that background workers make.
 
 pub(crate) mod audit;
+pub(crate) mod batches;
 pub(crate) mod collect;
 mod holds;
 mod merges;

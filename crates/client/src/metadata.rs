@@ -6,6 +6,7 @@ mod buckets;
 pub(crate) mod execute;
 pub(crate) mod fan_out;
 mod feed;
+mod freeze;
 mod history;
 mod journal;
 mod lifecycle;

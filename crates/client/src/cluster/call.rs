@@ -130,6 +130,8 @@ pub(crate) struct Attempt {
     late: u32,
     /// Where the directory of replicas is asked for: the state in which it is known here, as it is sent.
     pub(crate) known_replicas: Option<Bytes>,
+    /// The address of the leader that has answered, unless the call was relayed.
+    pub(crate) answered_by: Option<String>,
 }
 
 /// Where one try is sent.
@@ -169,6 +171,7 @@ impl Attempt {
             in_vain: 0,
             late: 0,
             known_replicas: None,
+            answered_by: None,
         }
     }
 
@@ -367,7 +370,11 @@ impl Inner {
                 failed(attempt, status.message().to_owned())
             }
             Some(Ok(reply)) => match reply.result {
-                Some(Reply::Body(body)) => Next::Done(body),
+                Some(Reply::Body(body)) => {
+                    let is_direct = route.through.is_none() && reply.leader_address.is_empty();
+                    attempt.answered_by = is_direct.then_some(address);
+                    Next::Done(body)
+                }
                 Some(Reply::Leader(0)) => failed(
                     attempt,
                     format!(
@@ -412,6 +419,14 @@ impl Inner {
                     failed(attempt, "unknown response type".to_owned())
                 }
             },
+        }
+    }
+
+    /// Remembers a leader that was found without a redirect.
+    pub(crate) fn note_leader(&self, range: &RangeDescriptor, attempt: &Attempt) {
+        if attempt.answered_by.is_some() && self.directory.leader(range.id).is_none() {
+            let has_answered = |node: &NodeId| self.node_address(*node) == attempt.answered_by;
+            self.directory.set_leader(range.id, range.voters.iter().copied().find(has_answered));
         }
     }
 
@@ -648,7 +663,7 @@ impl Inner {
         self.directory.root_among(known, self.host.clock.now())
     }
 
-    pub(super) fn node_address(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn node_address(&self, node: NodeId) -> Option<String> {
         let known = self.map.load().nodes.get(&node).map(|node| node.address.clone());
         known.or_else(|| self.directory.address(node))
     }

@@ -250,6 +250,7 @@ impl Inner {
                 match reply.outcome {
                     Outcome::Applied(applied) => {
                         note_progress();
+                        self.note_leader(&range, &attempt);
                         return Ok((applied, range));
                     }
                     Outcome::Refused(Refusal::OutsideRange) => {

@@ -3,6 +3,7 @@
 //! Every range first refuses writes, and then accepts them again. If none has resumed early, there was an instant at which all
 //! were frozen, and the snapshot is the state at that instant. A write that waits too long interrupts the snapshot.
 
+use super::freeze::{broadcast, freeze_and_release};
 use crate::cluster::call::Attempt;
 use crate::{Client, Failure};
 use ashlar_types::history::{History, HistoryOp, HistoryRefusal, Origin, Snapshot};
@@ -57,8 +58,7 @@ impl Client {
         let (id, removals) = (bucket.row.bucket, history.removals);
         let in_ranges = async {
             self.install_history(bucket, history).await?;
-            self.history_everywhere(id, HistoryOp::Freeze(number)).await?;
-            self.history_everywhere(id, HistoryOp::Release(number)).await?;
+            freeze_and_release(&*self.0, id, number).await?;
             let Origin::Pinned { time_ms } = origin else { return Ok(()) };
             self.history_everywhere(id, HistoryOp::Pin { time_ms, removals }).await
         };
@@ -83,7 +83,8 @@ impl Client {
             history.remove_snapshots(|snapshot| snapshot.number == number && !snapshot.is_complete);
             Ok(())
         });
-        let interrupt = self.history_everywhere(bucket.row.bucket, HistoryOp::Interrupt(number));
+        let op = HistoryOp::Interrupt(number);
+        let interrupt = broadcast(&*self.0, bucket.row.bucket, &op);
         let (removed, interrupted) = futures::join!(remove, interrupt);
         if let Err(failure) = removed.map(drop).and(interrupted) {
             tracing::debug!(bucket = %bucket.name, %failure, "cannot clean up after a failed snapshot");
