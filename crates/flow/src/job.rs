@@ -4,6 +4,7 @@
 //! stage that the phase requires. Every step can be repeated, and a result is stored only if the epoch and the
 //! bucket's record are unchanged, so a deposed leader cannot undo progress or count a page twice.
 
+mod batch;
 mod bucket;
 mod commands;
 mod context;

@@ -1,6 +1,7 @@
 //! Background jobs that exchange data and events with other systems.
 
 pub mod access_logs;
+pub mod batches;
 pub mod engine;
 pub mod history;
 pub mod identities;

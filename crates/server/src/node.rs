@@ -6,6 +6,7 @@
 mod access;
 mod admin_port;
 mod background;
+mod batch_service;
 pub mod bootstrap;
 mod commit_watch;
 mod enrolment;

@@ -22,7 +22,10 @@ const LARGE_TRANSFERS_MAX: usize = 8;
 
 /// The limits of one job. Clones share them.
 #[derive(Clone)]
-pub struct Limiter(Arc<Limits>);
+pub struct Limiter {
+    limits: Arc<Limits>,
+    transferred: Arc<AtomicU64>,
+}
 
 struct Limits {
     clock: Arc<dyn Clock>,
@@ -30,7 +33,6 @@ struct Limits {
     objects: Option<Rate>,
     small: Semaphore,
     large: Semaphore,
-    transferred: AtomicU64,
 }
 
 impl Limiter {
@@ -39,44 +41,72 @@ impl Limiter {
         let rate = |per_s: Option<u64>| {
             Some(Rate {
                 per_s: per_s.filter(|per_s| *per_s > 0)?.into(),
+                nodes: AtomicU64::new(1),
                 free_at: Mutex::default(),
             })
         };
-        Self(Arc::new(Limits {
+        let limits = Arc::new(Limits {
             clock: Arc::clone(&host.clock),
             bytes: rate(bytes_per_s),
             objects: rate(objects_per_s),
             small: Semaphore::new(SMALL_MEMORY_BYTES),
             large: Semaphore::new(LARGE_TRANSFERS_MAX),
-            transferred: AtomicU64::new(0),
-        }))
+        });
+        Self { limits, transferred: Arc::default() }
     }
 
     /// The bytes received so far, including those of unfinished and repeated transfers.
     pub fn bytes(&self) -> u64 {
-        self.0.transferred.load(Ordering::Relaxed)
+        self.transferred.load(Ordering::Relaxed)
+    }
+
+    /// Shares the limits, but counts only its own bytes.
+    pub(crate) fn with_own_count(&self) -> Self {
+        Self { limits: Arc::clone(&self.limits), transferred: Arc::default() }
+    }
+
+    /// Counts bytes that another node has received.
+    pub(crate) fn add_bytes(&self, bytes: u64) {
+        self.transferred.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Limits this node to an equal share of each rate.
+    pub(crate) fn share_among(&self, nodes: u64) {
+        for rate in self.limits.bytes.iter().chain(&self.limits.objects) {
+            rate.nodes.store(nodes.max(1), Ordering::Relaxed);
+        }
+    }
+
+    /// Waits until the slots of all earlier transfers have ended.
+    pub(crate) async fn await_slots(&self) {
+        if let Some(rate) = &self.limits.bytes {
+            rate.take(&*self.limits.clock, 0).await;
+        }
+        if let Some(rate) = &self.limits.objects {
+            rate.take(&*self.limits.clock, 0).await;
+        }
     }
 
     /// Changes the rate of a limiter that has one.
     pub(crate) fn set_bytes_per_s(&self, per_s: u64) {
-        if let Some(rate) = &self.0.bytes {
+        if let Some(rate) = &self.limits.bytes {
             rate.per_s.store(per_s.max(1), Ordering::Relaxed);
         }
     }
 
     pub(super) async fn admit_object(&self) {
-        if let Some(rate) = &self.0.objects {
-            rate.take(&*self.0.clock, 1).await;
+        if let Some(rate) = &self.limits.objects {
+            rate.take(&*self.limits.clock, 1).await;
         }
     }
 
     pub(crate) async fn admit_transfer(&self, length: u64) -> SemaphorePermit<'_> {
         let permit = match u32::try_from(length) {
-            Ok(bytes @ ..=SMALL_BYTES_MAX) => self.0.small.acquire_many(bytes).await,
-            _ => self.0.large.acquire().await,
+            Ok(bytes @ ..=SMALL_BYTES_MAX) => self.limits.small.acquire_many(bytes).await,
+            _ => self.limits.large.acquire().await,
         };
-        if let Some(rate) = &self.0.bytes {
-            rate.take(&*self.0.clock, length).await;
+        if let Some(rate) = &self.limits.bytes {
+            rate.take(&*self.limits.clock, length).await;
         }
         permit.expect("the semaphores are never closed")
     }
@@ -86,11 +116,11 @@ impl Limiter {
         &self,
         body: BoxStream<'static, Result<Bytes, E>>,
     ) -> BoxStream<'static, Result<Bytes, E>> {
-        let limits = Arc::clone(&self.0);
+        let Self { limits, transferred } = self.clone();
         let mut due = limits.clock.now().0;
         let paced = body.then(move |piece| {
             let length = piece.as_ref().map_or(0, |bytes| bytes.len() as u64);
-            limits.transferred.fetch_add(length, Ordering::Relaxed);
+            transferred.fetch_add(length, Ordering::Relaxed);
             let wait = due.saturating_sub(limits.clock.now().0);
             due += limits.bytes.as_ref().map_or(Duration::ZERO, |rate| rate.time_for(length));
             let sleep = (!wait.is_zero()).then(|| limits.clock.sleep(wait));
@@ -107,6 +137,8 @@ impl Limiter {
 
 struct Rate {
     per_s: AtomicU64,
+    /// The number of nodes that share the rate.
+    nodes: AtomicU64,
     /// The end of the last slot. Waiters queue on the lock, so a cancelled one uses no slot.
     free_at: Mutex<Duration>,
 }
@@ -122,6 +154,7 @@ impl Rate {
     }
 
     fn time_for(&self, amount: u64) -> Duration {
+        let amount = amount.saturating_mul(self.nodes.load(Ordering::Relaxed));
         let nanos =
             u128::from(amount) * 1_000_000_000 / u128::from(self.per_s.load(Ordering::Relaxed));
         Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX))

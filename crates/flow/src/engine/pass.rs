@@ -13,6 +13,7 @@ use ashlar_types::BucketName;
 use ashlar_types::migration::{KeyState, Mode, Phase};
 use futures::channel::oneshot;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ const CONCURRENT_KEYS: usize = 64;
 const LOCAL_KEYS_MAX: usize = 4000;
 
 /// The purpose of a pass.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Pass {
     /// Imports the differences, before the switch.

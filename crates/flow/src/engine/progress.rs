@@ -1,5 +1,7 @@
 //! The result of a page of a pass.
 
+use serde::{Deserialize, Serialize};
+
 pub(super) const ETAG_CHANGED: &str = "its ETag has an unsupported format, and was replaced";
 pub(super) const NOT_LISTED: &str = "the source does not list it, so older versions may be missing";
 pub(super) const LATE_DELETION: &str = "a version was deleted at the source after it was last compared, possibly after the switch; the deletion was copied";
@@ -7,7 +9,7 @@ pub(super) const LATE_DELETION: &str = "a version was deleted at the source afte
 pub(crate) const UNNAMED_KEYS: &str = "not migrated exactly; the log names the keys";
 
 /// Counts and findings.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progress {
     /// Keys in the source's listing.
@@ -51,7 +53,7 @@ impl Progress {
 }
 
 /// A difference between the stores that the engine cannot remove.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Finding {
     /// The key.
@@ -63,7 +65,7 @@ pub struct Finding {
 }
 
 /// See [`Finding`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum FindingKind {
     /// A version cannot be copied, so the key remains unsettled. Every pass reports it.

@@ -2,6 +2,8 @@
 //!
 //! Both compared states are in the past, so a worker that resumes finds the same differences.
 
+pub(super) mod batch;
+
 use super::copy::{Copier, KeyError};
 use super::uploads::abort_uploads;
 use anyhow::Result;
@@ -43,7 +45,12 @@ pub(super) struct Status {
 /// An error after which the restore is not tried again.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Permanent(&'static str);
+struct Permanent(String);
+
+fn is_permanent(error: &anyhow::Error) -> bool {
+    error.is::<Permanent>()
+        || matches!(error.downcast_ref(), Some(Failure::Query(QueryRefusal::NoSuchPast)))
+}
 
 struct Run<'a> {
     context: &'a Context,
@@ -101,6 +108,18 @@ pub(super) async fn run_restore(
 impl Run<'_> {
     /// Returns whether it has visited every key.
     async fn advance(&self, history: &History) -> Result<bool> {
+        // The uploads of a crashed worker may hold the quota that this one needs.
+        self.clean_up().boxed().await?;
+        while !self.stop.is_requested() {
+            if self.next_batch(history).boxed().await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Works on this node until it has reached the key `end`, or the end of the phase. Returns whether it has visited every key.
+    async fn advance_to(&self, history: &History, end: Option<&[u8]>) -> Result<bool> {
         let past = |point| -> Result<Past, Failure> {
             history.past(point).ok_or(Failure::Query(QueryRefusal::NoSuchPast))
         };
@@ -109,8 +128,6 @@ impl Run<'_> {
             Some(undo) => Side::Past(past(Point::Snapshot(undo.number))?),
             None => Side::Empty,
         };
-        // The uploads of a crashed worker may hold the quota that this one needs.
-        self.clean_up().boxed().await?;
         let copier = self.copier().await?;
         while !self.stop.is_requested() {
             let RestoreProgress { state, next_key: from, .. } = self.progress.lock().clone();
@@ -132,8 +149,12 @@ impl Run<'_> {
                 Some(next) => progress.next_key = next,
                 None if is_counting => {
                     (progress.state, progress.next_key) = (RestoreState::Running, Vec::new());
+                    break;
                 }
                 None => return Ok(true),
+            }
+            if end.is_some_and(|end| progress.next_key.as_slice() >= end) {
+                break;
             }
         }
         Ok(false)
@@ -149,10 +170,8 @@ impl Run<'_> {
                 tracing::info!(bucket = %self.bucket.name, written, deleted, conflicts, failed, "finished a restore");
             }
             Err(error) => {
-                let is_gone =
-                    matches!(error.downcast_ref(), Some(Failure::Query(QueryRefusal::NoSuchPast)));
                 progress.error = Some(error.to_string());
-                if is_gone || error.is::<Permanent>() {
+                if is_permanent(error) {
                     progress.state = RestoreState::Failed;
                 }
             }
@@ -177,7 +196,8 @@ impl Run<'_> {
 
     async fn copier(&self) -> Result<Copier<'_>> {
         let (client, destination) = (&self.context.client, self.restore.destination.as_ref());
-        let target = self.target().await?.ok_or(Permanent("the destination bucket was deleted"))?;
+        let deleted = || Permanent("the destination bucket was deleted".to_owned());
+        let target = self.target().await?.ok_or_else(deleted)?;
         let blocks_public_acls = self.removes_public_grants(&target).await?;
         Ok(Copier {
             blocks_public_acls,

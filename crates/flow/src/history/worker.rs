@@ -1,6 +1,7 @@
 //! The worker on the root leader. It gives each restore, and each bucket that needs maintenance, a task of its own.
 
-use super::restore::{Context, Status, run_restore};
+use super::restore::{Context, Status, batch, run_restore};
+use crate::batches::{BatchServer, LEASE};
 use anyhow::Result;
 use ashlar_client::Client;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
@@ -27,6 +28,8 @@ const MAINTENANCE_MAX: (usize, usize) = (32, 8);
 pub struct HistoryWorker {
     context: Context,
     work: Work,
+    /// Whether the batches of the previous root leader have ended.
+    has_taken_over: bool,
 }
 
 /// A bucket, and the id of a restore or `None` for maintenance.
@@ -93,6 +96,14 @@ impl Worker for HistoryWorker {
         if !work.is_empty() && client.is_paused_after_restore().await? {
             work.clear();
         }
+        if !self.has_taken_over && work.iter().any(|it| it.restore.is_some()) {
+            // A restore must not end while such a batch still writes.
+            self.work.show(Self::NAME, vec![Job::new(Cause::of(WorkKind::Restore))]);
+            self.context.host.clock.sleep(LEASE).await;
+            self.has_taken_over = true;
+            return Ok(Next::After(Duration::ZERO));
+        }
+        self.has_taken_over = true;
         // The node's own copy can be a second old, in which a small restore would finish.
         let is_paused = step.is_paused
             || (work.iter().any(|it| it.restore.is_some())
@@ -131,6 +142,7 @@ impl Worker for HistoryWorker {
     }
 
     fn step_down(&mut self, _: Tasks) -> Next {
+        self.has_taken_over = false;
         self.work.show(Self::NAME, Vec::new());
         Next::Regular
     }
@@ -139,7 +151,16 @@ impl Worker for HistoryWorker {
 impl HistoryWorker {
     /// The worker lists its job in `work`.
     pub fn new(host: &Host, client: Client, importer: Importer, work: Work) -> Self {
-        Self { context: Context { host: host.clone(), client, importer }, work }
+        Self {
+            context: Context { host: host.clone(), client, importer },
+            work,
+            has_taken_over: false,
+        }
+    }
+
+    /// Lets `server` work on the restores that another node coordinates.
+    pub fn serve_batches(&self, server: &BatchServer) {
+        batch::register(server, self.context.clone());
     }
 
     fn spawn(&self, bucket: Bucket, restore: Option<u64>) -> Task {

@@ -1,6 +1,9 @@
 //! One attempt at a report: it claims the run, lists the bucket into data files, and writes the manifest last.
 
+mod batch;
+
 use super::files::{self, Cells, DataFile};
+use crate::batches::Lost;
 use crate::notify::printable;
 use anyhow::{Result, ensure};
 use ashlar_client::{Client, Failure};
@@ -17,7 +20,7 @@ use ashlar_types::{
 };
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -63,7 +66,28 @@ struct Attempt<'a> {
     folder: String,
 }
 
-#[derive(Serialize)]
+/// The key and version after which a listing continues.
+type Position = (Vec<u8>, Option<VersionName>);
+
+/// The rows of one data file.
+#[derive(Clone, Serialize, Deserialize)]
+struct FilePlan {
+    number: usize,
+    after: Position,
+    /// The file ends with the page that reaches this key, unless it is full before.
+    end: Option<Vec<u8>>,
+}
+
+impl FilePlan {
+    fn continues_at(&self, (key, _): &Position) -> bool {
+        self.end.as_ref().is_none_or(|end| key < end)
+    }
+}
+
+/// A data file, and where the next one starts.
+type WrittenFile = (ManifestEntry, Option<Position>);
+
+#[derive(Serialize, Deserialize)]
 struct ManifestEntry {
     key: String,
     size: usize,
@@ -108,16 +132,31 @@ impl Reporter {
         let Some(run) = self.client.change_inventory_runs(bucket, claim).await? else {
             return Ok(());
         };
-        let (columns, folder) = (columns(inventory), folder(&bucket.name, id, inventory));
-        let attempt = Attempt { reporter: self, bucket, id, inventory, run, columns, folder };
+        let attempt = Attempt::new(self, bucket, id, inventory, run);
         match Box::pin(attempt.write(started_ms, progress)).await {
             Err(error) if error.is::<Superseded>() => attempt.release().await,
+            // The lost batch may still write its file, so this attempt can neither repeat nor omit it.
+            Err(error) if error.is::<Lost>() => {
+                tracing::info!(bucket = %bucket.name, %id, %error, "an inventory report starts again");
+                attempt.release().await
+            }
             result => attempt.record(result).await,
         }
     }
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
+    fn new(
+        reporter: &'a Reporter,
+        bucket: &'a Bucket,
+        id: &'a str,
+        inventory: &'a Inventory,
+        run: Run,
+    ) -> Self {
+        let (columns, folder) = (columns(inventory), folder(&bucket.name, id, inventory));
+        Self { reporter, bucket, id, inventory, run, columns, folder }
+    }
+
     async fn write(&self, started_ms: u64, progress: &Progress) -> Result<Report> {
         let usage = self.reporter.client.usage(self.bucket.row.bucket).await?;
         progress.total.store(usage.objects, Ordering::Relaxed);
@@ -149,36 +188,42 @@ impl Attempt<'_> {
 
     /// An empty bucket has one empty file, so that a query finds the columns.
     async fn write_files(&self, progress: &Progress) -> Result<Vec<ManifestEntry>> {
-        let (tasks, mut files) = (&self.reporter.host.tasks, Vec::new());
-        let mut file = DataFile::new(&self.columns, self.inventory.is_parquet)?;
-        let mut next = Some((Vec::new(), None));
-        while next.is_some() {
-            let rows = self.next_rows(&mut next, progress).await?;
-            file = tasks.run_blocking(move || file.append(&rows).map(|()| file)).await?;
-            if next.is_none() || file.bytes() >= CHUNK_BYTES {
-                let empty = DataFile::new(&self.columns, self.inventory.is_parquet)?;
-                let full = std::mem::replace(&mut file, empty);
-                let finish =
-                    || full.finish().map(|bytes| (hex::encode(Md5::digest(&bytes)), bytes));
-                let (md5, bytes) = tasks.run_blocking(finish).await?;
-                let (key, size) = (self.file_key(&format!("{:05}", files.len())), bytes.len());
-                self.put(&key, "application/octet-stream", bytes.into()).await?;
-                files.push(ManifestEntry { key, size, md5 });
-            }
+        let (mut files, mut next) = (Vec::new(), Some((Vec::new(), None)));
+        while let Some(after) = next {
+            let (file, rest) = Box::pin(self.next_batch(files.len(), after, progress)).await?;
+            files.push(file);
+            next = rest;
         }
         Ok(files)
+    }
+
+    async fn write_file(&self, plan: FilePlan, progress: &Progress) -> Result<WrittenFile> {
+        let (tasks, mut next) = (&self.reporter.host.tasks, Some(plan.after.clone()));
+        let mut file = DataFile::new(&self.columns, self.inventory.is_parquet)?;
+        while file.bytes() < CHUNK_BYTES && next.as_ref().is_some_and(|at| plan.continues_at(at)) {
+            let rows = self.next_rows(&plan, &mut next, progress).await?;
+            file = tasks.run_blocking(move || file.append(&rows).map(|()| file)).await?;
+        }
+        let finish = || file.finish().map(|bytes| (hex::encode(Md5::digest(&bytes)), bytes));
+        let (md5, bytes) = tasks.run_blocking(finish).await?;
+        let (key, size) = (self.file_key(&format!("{:05}", plan.number)), bytes.len());
+        self.put(&key, "application/octet-stream", bytes.into()).await?;
+        Ok((ManifestEntry { key, size, md5 }, next))
     }
 
     /// Lists one chunk after the key and version in `next`, and advances that.
     async fn next_rows(
         &self,
-        next: &mut Option<(Vec<u8>, Option<VersionName>)>,
+        plan: &FilePlan,
+        next: &mut Option<Position>,
         progress: &Progress,
     ) -> Result<Vec<Cells>> {
         let (name, account) = (self.bucket.name.as_str(), account_of_owner(&self.bucket.owner));
         let has_acls = self.reporter.client.has_acls(self.bucket).await?;
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        while let Some((key, version)) = next.take_if(|_| bytes < CHUNK_BYTES) {
+        while let Some((key, version)) =
+            next.take_if(|at| bytes < CHUNK_BYTES && plan.continues_at(at))
+        {
             while self.reporter.work.is_paused(WorkKind::Inventory, None) {
                 self.reporter.host.clock.sleep(RETRY_DELAY).await;
             }

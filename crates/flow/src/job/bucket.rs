@@ -2,12 +2,13 @@
 
 mod replace;
 
+use super::batch::{Dispatcher, Keys};
 use super::context::Migrations;
 use super::destination::objection;
 use super::findings::{self, Findings};
 use super::record::{self, BucketJob, Claim, Job, PassState};
 use super::settings::{OBJECT_LOCK, Settings};
-use crate::engine::{Engine, FindingKind, Limiter, Pass, Progress};
+use crate::engine::{Engine, FindingKind, Pass, Progress};
 use crate::source::SourceError;
 use anyhow::{Context, Result, ensure};
 use ashlar_api::migration::{Finding, Phase, Stage};
@@ -31,7 +32,7 @@ pub(super) struct Run<'a> {
     pub(super) context: &'a Migrations,
     pub(super) engine: &'a Engine,
     pub(super) job: &'a Job,
-    pub(super) limiter: Limiter,
+    pub(super) batches: Dispatcher<'a>,
     /// A bucket holds a permit for one step, so buckets take turns.
     pub(super) turns: Semaphore,
     /// A pause stops passes, but not a switch or a cancellation.
@@ -235,16 +236,18 @@ impl<'a> BucketTask<'a> {
         if self.state.stage == Stage::Copying {
             self.refresh_settings().await?;
         }
-        let Run { context, engine, limiter, .. } = self.run;
+        let Run { context, batches, .. } = self.run;
+        let id = self.state.claim.context("the destination bucket was deleted")?.bucket;
         let name = BucketName::parse(&self.name)?;
         let keys = record::load_keys(&context.auth.last_known(), &self.name)?;
         let left = keys.get(self.state.pass.keys_done..).unwrap_or_default();
         if let Some(keys) = left.chunks(KEYS_PER_STEP).next() {
-            self.count(&engine.run_keys(&name, pass, keys, limiter).await?);
+            self.count(&batches.run(id, &name, pass, Keys::Named(keys.to_vec())).await?);
             self.state.pass.keys_done += keys.len();
             return Ok(());
         }
-        let progress = engine.run_page(&name, pass, &self.state.pass.after, limiter).await?;
+        let page = Keys::After(self.state.pass.after.clone());
+        let progress = batches.run(id, &name, pass, page).await?;
         self.count(&progress);
         self.state.pass.versions += progress.versions;
         self.state.pass.bytes = self.state.pass.bytes.saturating_add(progress.bytes);

@@ -2,9 +2,11 @@
 
 mod identities;
 
+use super::batch::{self, Dispatcher};
 use super::bucket::{BucketTask, Run};
 use super::context::Migrations;
 use super::record::{self, BucketJob, Job, Superseded};
+use crate::batches::BatchServer;
 use crate::engine::{Engine, Limiter};
 use anyhow::{Context, Result, ensure};
 use ashlar_api::migration::Phase;
@@ -70,6 +72,11 @@ impl MigrationWorker {
         Self { context, engine, leading, work }
     }
 
+    /// Lets `server` copy pages for a migration that another node coordinates.
+    pub fn serve_batches(&self, server: &BatchServer) {
+        batch::register(server, self.context.clone(), self.engine.clone());
+    }
+
     async fn run_epoch(&self, is_paused: bool) -> Result<()> {
         let Self { context, engine, .. } = self;
         // The mirror may lack the previous leader's last changes, or the pause after a restore.
@@ -81,13 +88,13 @@ impl MigrationWorker {
         if !job.phase.is_active() {
             return Ok(());
         }
-        let limiter = Limiter::new(&context.host, job.bytes_per_second, job.objects_per_second);
+        let batches = Dispatcher::new(context, engine, job);
         let turns = Semaphore::new(BUCKETS_AT_ONCE);
-        let run = Run { context, engine, job, limiter, turns, is_paused };
+        let run = Run { context, engine, job, batches, turns, is_paused };
         let result = tokio::select! {
             biased;
             result = self.until_outdated(&run) => result,
-            result = self.report(&run.limiter) => result,
+            result = self.report(&run.batches.limiter) => result,
             result = self.run_phase(&run).boxed() => result,
         };
         if let Err(error) = &result

@@ -60,6 +60,7 @@ fn router(parts: &Parts) -> Router {
         .add_service(RosterServer::new(parts.roster.clone()))
         .add_service(DownloadsServer::new(reads.clone()))
         .add_service(GatewayServer::new(reads))
+        .add_service(super::batch_service::server(&parts.batches))
         .add_service(release.copies_server())
         .add_service(release.into_server())
         .add_service(operator.auditor.service(data.clone()).into_server())

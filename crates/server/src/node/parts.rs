@@ -22,6 +22,7 @@ use ashlar_control::archive::Archive;
 use ashlar_control::data::audit::Auditor;
 use ashlar_control::worker::leading::Leading;
 use ashlar_control::worker::work::Work;
+use ashlar_flow::batches::BatchServer;
 use ashlar_flow::job::{Migrations, Sources};
 use ashlar_flow::notify::Targets;
 use ashlar_flow::replicate::Replicator;
@@ -36,6 +37,7 @@ pub(super) struct Parts {
     pub(super) membership: MembershipService,
     pub(super) archive: Archive,
     pub(super) work: Work,
+    pub(super) batches: BatchServer,
     pub(super) master_keys: Arc<MasterKeys>,
     pub(super) storage: Storage,
     pub(super) setup: Setup,
@@ -112,7 +114,19 @@ impl Parts {
         let routes = crate::api::routes();
         let api =
             Api::new(host, routes, services.clone(), auth.for_admin_port(), setup.audit_log());
-        Self { api, services, roster, membership, archive, work, master_keys, storage, setup }
+        let batches = BatchServer::new(host);
+        Self {
+            api,
+            services,
+            roster,
+            membership,
+            archive,
+            work,
+            batches,
+            master_keys,
+            storage,
+            setup,
+        }
     }
 
     /// `None` on a node without metadata.

@@ -106,12 +106,17 @@ fn start_transfers(runner: &mut Runner, parts: &Parts, gateway: &Gateway) -> Eng
         runner.spawn("send replicas", sender.run());
         runner.spawn("share bandwidth limits", share_bandwidth(Arc::clone(&parts.services)));
         let work = parts.work.clone();
-        runner.start(HistoryWorker::new(host, client.clone(), gateway.importer(), work.clone()));
+        let history = HistoryWorker::new(host, client.clone(), gateway.importer(), work.clone());
+        history.serve_batches(&parts.batches);
+        runner.start(history);
         let (service, settler) = (gateway.deliverer(), Arc::new(engine.clone()));
         let reporter = Reporter::new(host, client.clone(), service, settler, work.clone());
         let day_ms = config.s3.lifecycle_day_seconds.saturating_mul(1000);
+        reporter.serve_batches(&parts.batches);
         runner.start(InventoryWorker::new(reporter, day_ms));
-        runner.start(MigrationWorker::new(migrations.clone(), engine.clone(), leading, work));
+        let migration = MigrationWorker::new(migrations.clone(), engine.clone(), leading, work);
+        migration.serve_batches(&parts.batches);
+        runner.start(migration);
     }
     engine
 }

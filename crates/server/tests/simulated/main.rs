@@ -7,6 +7,7 @@ mod archive;
 mod assessment;
 mod audit;
 mod backup;
+mod batches;
 mod clocks;
 mod cluster;
 mod history_usage;

@@ -47,7 +47,7 @@ impl BucketTask<'_> {
         client.await_versions(DELIVERY_VERSIONS).await?;
         self.set_mode(Phase::Copy).await?;
         let (bucket, claim) = self.destination().await?;
-        if !Box::pin(self.run.engine.clear(&bucket, &self.run.limiter)).await? {
+        if !Box::pin(self.run.engine.clear(&bucket, &self.run.batches.limiter)).await? {
             // An interrupted switch has opened the bucket. The final comparison reports its settings.
             self.state.settings.remove(OBJECT_LOCK);
             self.state.is_source_versioned = false;

@@ -1,0 +1,136 @@
+//! Runs batches for as long as their coordinator polls them. The coordinator limits their number.
+
+use super::protocol::{LEASE, POLL_INTERVAL, Request, Status, pack, unpack};
+use anyhow::{Context as _, Result};
+use ashlar_host::{Host, Shutdown, TaskKind};
+use ashlar_types::WorkKind;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::Notify;
+
+type Executor = Arc<dyn Fn(&[u8], Shutdown) -> Result<Execution> + Send + Sync>;
+type OnPoll = Box<dyn Fn(u64) -> Vec<u8> + Send + Sync>;
+
+/// The batches that this node runs for others. Cheap to clone.
+#[derive(Clone)]
+pub struct BatchServer {
+    host: Host,
+    executors: Arc<Mutex<BTreeMap<WorkKind, Executor>>>,
+    batches: Arc<Mutex<BTreeMap<u128, Arc<Batch>>>>,
+}
+
+/// A batch that is ready to start.
+pub(crate) struct Execution {
+    work: BoxFuture<'static, Vec<u8>>,
+    on_poll: OnPoll,
+}
+
+struct Batch {
+    on_poll: OnPoll,
+    polled: Notify,
+    stop: Shutdown,
+    ended: Shutdown,
+    output: OnceLock<Vec<u8>>,
+}
+
+impl Execution {
+    /// `work` may be dropped at any time. `on_poll` gets the number of nodes that share the rate limits, and returns the progress.
+    pub(crate) fn new<P, O>(
+        work: BoxFuture<'static, O>,
+        on_poll: impl Fn(u64) -> P + Send + Sync + 'static,
+    ) -> Self
+    where
+        P: Serialize + DeserializeOwned + 'static,
+        O: Serialize + DeserializeOwned + 'static,
+    {
+        Self { work: work.map(pack).boxed(), on_poll: Box::new(move |nodes| pack(on_poll(nodes))) }
+    }
+}
+
+impl BatchServer {
+    /// A server that declines each kind of batch until its worker has registered.
+    pub fn new(host: &Host) -> Self {
+        Self { host: host.clone(), executors: Arc::default(), batches: Arc::default() }
+    }
+
+    /// `prepare` gets a batch, and the signal that asks it to stop.
+    pub(crate) fn register<B: Serialize + DeserializeOwned + 'static>(
+        &self,
+        kind: WorkKind,
+        prepare: impl Fn(B, Shutdown) -> Execution + Send + Sync + 'static,
+    ) {
+        let executor = move |batch: &[u8], stop: Shutdown| -> Result<Execution> {
+            Ok(prepare(unpack::<B>(batch)?, stop))
+        };
+        self.executors.lock().insert(kind, Arc::new(executor));
+    }
+
+    /// Answers a message of the `Batches` service.
+    pub async fn serve(&self, request: &[u8]) -> Result<Vec<u8>> {
+        match unpack::<Request>(request)? {
+            Request::Offer { id, kind, batch } => self.accept(id, kind, &batch).map(pack),
+            Request::Poll { id, stop, nodes } => Ok(pack(self.poll(id, stop, nodes).await)),
+        }
+    }
+
+    fn accept(&self, id: u128, kind: WorkKind, batch: &[u8]) -> Result<()> {
+        let executor = self.executors.lock().get(&kind).cloned();
+        let executor = executor.context("the node does not run such batches")?;
+        let (stop, ended) = (Shutdown::default(), Shutdown::default());
+        let Execution { work, on_poll } = executor(batch, stop.clone())?;
+        let (polled, output) = (Notify::new(), OnceLock::new());
+        let batch = Arc::new(Batch { on_poll, polled, stop, ended, output });
+        self.batches.lock().insert(id, Arc::clone(&batch));
+        let server = self.clone();
+        let task = async move {
+            tokio::select! {
+                biased;
+                () = server.host.shutdown.requested() => {}
+                () = server.run(&batch, work) => {}
+            }
+            server.batches.lock().remove(&id);
+        };
+        self.host.tasks.spawn(TaskKind::Background("batch"), task.boxed());
+        Ok(())
+    }
+
+    /// Returns when the lease expires. The output stays until then, because a reply can be lost.
+    async fn run(&self, batch: &Batch, work: BoxFuture<'static, Vec<u8>>) {
+        if !self.is_renewed(batch).await {
+            return;
+        }
+        let leased = async { while self.is_renewed(batch).await {} };
+        let working = async {
+            batch.output.set(work.await).ok();
+            batch.ended.request();
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            () = leased => {}
+            () = working => {}
+        }
+    }
+
+    async fn is_renewed(&self, batch: &Batch) -> bool {
+        self.host.clock.timeout(LEASE, batch.polled.notified()).await.is_ok()
+    }
+
+    async fn poll(&self, id: u128, stop: bool, nodes: u64) -> Option<Status> {
+        let batch = self.batches.lock().get(&id).cloned()?;
+        if stop {
+            batch.stop.request();
+        }
+        // The rate limits apply from the start.
+        (batch.on_poll)(nodes);
+        batch.polled.notify_one();
+        self.host.clock.timeout(POLL_INTERVAL, batch.ended.requested()).await.ok();
+        let output = batch.output.get().cloned();
+        Some(Status { progress: (batch.on_poll)(nodes), output })
+    }
+}
