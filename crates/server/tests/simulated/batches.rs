@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, put, until};
 use crate::proxy::Proxy;
 use ashlar_flow::history::{RestorePlan, start_restore};
+use ashlar_placement::LeaderStep;
 use ashlar_types::bucket_inventory::{Inventory, Runs};
 use ashlar_types::history::{Origin, RestoreState, Selection};
 use ashlar_types::*;
