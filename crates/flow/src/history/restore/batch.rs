@@ -1,6 +1,6 @@
 //! Counts or restores the keys of one range, on that range's leader. Only the coordinator stores the progress.
 
-use super::{Context, Permanent, Run, is_permanent};
+use super::{Context, Permanent, Run, SAVE_INTERVAL, is_permanent};
 use crate::batches::{BatchServer, Execution, RemoteBatch};
 use anyhow::{Context as _, Result, bail};
 use ashlar_host::Shutdown;
@@ -9,7 +9,9 @@ use ashlar_types::{Bucket, KeyPoint, WorkKind};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[derive(Serialize, Deserialize)]
 struct Batch {
@@ -57,6 +59,21 @@ impl Run<'_> {
             }
         }
     }
+
+    /// Stops a batch whose coordinator has missed the end of the restore. Also follows the removal of snapshots, after
+    /// which every read of the source would otherwise ask the root.
+    async fn keep_checking(&self) -> Infallible {
+        loop {
+            self.context.host.clock.sleep(SAVE_INTERVAL).await;
+            let Ok(history) = self.context.client.history(self.bucket).await else { continue };
+            let stored = history.running_restore();
+            if stored.is_some_and(|it| it.id == self.restore.id && !it.is_cancelled) {
+                self.removals.fetch_max(history.removals, Ordering::Relaxed);
+            } else {
+                self.stop.request();
+            }
+        }
+    }
 }
 
 impl Batch {
@@ -77,7 +94,11 @@ impl Batch {
             copies_data: self.copies_data,
             removals: history.removals.into(),
         };
-        run.advance_to(&history, self.end.as_deref()).boxed().await
+        tokio::select! {
+            biased;
+            result = run.advance_to(&history, self.end.as_deref()).boxed() => result,
+            never = run.keep_checking().boxed() => match never {},
+        }
     }
 }
 
