@@ -5,6 +5,8 @@
 mod protocol;
 mod remote;
 mod server;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use protocol::LEASE;
 pub(crate) use remote::{Lost, RemoteBatch};

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A node drops a batch that has not been polled for this long.
+/// A node drops a batch this long after the last reply that its coordinator has acknowledged.
 pub(crate) const LEASE: Duration = Duration::from_secs(4);
 /// How long a poll waits for the end of the batch.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -13,6 +13,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     /// The batch starts only with the first poll, so an offer whose reply is lost has no effect.
+    /// The reply is a time like `Status::sent_at`.
     Offer { id: u128, kind: WorkKind, batch: Vec<u8> },
     /// The reply is an `Option<Status>`, which is `None` if the node does not have the batch.
     Poll {
@@ -20,11 +21,15 @@ pub(super) enum Request {
         stop: bool,
         /// The number of nodes that share the job's rate limits.
         nodes: u64,
+        /// The time in the previous reply. The lease counts from it, so a delay cannot extend the lease.
+        acknowledged: Duration,
     },
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Status {
+    /// On the monotonic clock of the node that runs the batch.
+    pub(super) sent_at: Duration,
     pub(super) progress: Vec<u8>,
     /// Set once the batch has ended. The progress is then final.
     pub(super) output: Option<Vec<u8>>,

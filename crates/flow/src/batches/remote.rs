@@ -7,6 +7,7 @@ use ashlar_host::{Host, TaskKind};
 use ashlar_types::WorkKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::time::Duration;
 
 /// The batch has done an unknown part of its work.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +20,7 @@ pub(crate) struct RemoteBatch {
     client: Client,
     address: String,
     id: u128,
+    acknowledged: Duration,
     has_ended: bool,
 }
 
@@ -33,11 +35,15 @@ impl RemoteBatch {
     ) -> Option<Self> {
         let (address, id) = (leader?, host.random.next_u128());
         let offer = pack(Request::Offer { id, kind, batch: pack(batch) });
-        if let Err(reason) = client.batch_call(&address, offer).await {
-            tracing::debug!(%address, %kind, %reason, "a leader did not accept a batch; running it here");
-            return None;
-        }
-        Some(Self { host: host.clone(), client: client.clone(), address, id, has_ended: false })
+        let acknowledged = match client.batch_call(&address, offer).await {
+            Ok(reply) => unpack::<Duration>(&reply).ok()?,
+            Err(reason) => {
+                tracing::debug!(%address, %kind, %reason, "a leader did not accept a batch; running it here");
+                return None;
+            }
+        };
+        let (host, client) = (host.clone(), client.clone());
+        Some(Self { host, client, address, id, acknowledged, has_ended: false })
     }
 
     /// Starts or continues the batch, and waits briefly. Returns its progress, and its output once it has ended.
@@ -50,14 +56,17 @@ impl RemoteBatch {
     {
         let status = self.status(stop, nodes).await?;
         self.has_ended = status.as_ref().is_none_or(|status| status.output.is_some());
-        let Status { progress, output } = status.ok_or_else(|| Lost(self.address.clone()))?;
+        let Status { sent_at, progress, output } =
+            status.ok_or_else(|| Lost(self.address.clone()))?;
+        self.acknowledged = sent_at;
         Ok((unpack(&progress)?, output.as_deref().map(unpack::<O>).transpose()?))
     }
 
     async fn status(&self, stop: bool, nodes: u64) -> Result<Option<Status>> {
         let (clock, began) = (&self.host.clock, self.host.clock.now());
         while clock.now() - began < LEASE {
-            let poll = pack(Request::Poll { id: self.id, stop, nodes });
+            let poll =
+                pack(Request::Poll { id: self.id, stop, nodes, acknowledged: self.acknowledged });
             match self.client.batch_call(&self.address, poll).await {
                 Ok(reply) => return Ok(unpack(&reply)?),
                 Err(reason) => {
@@ -66,8 +75,8 @@ impl RemoteBatch {
             }
             clock.sleep(POLL_INTERVAL).await;
         }
-        // The polls may have arrived, and renewed the lease.
-        clock.sleep(LEASE).await;
+        // The lease has expired, even if the polls arrived. The last writes may still be in flight.
+        clock.sleep(POLL_INTERVAL).await;
         Ok(None)
     }
 }
@@ -78,7 +87,12 @@ impl Drop for RemoteBatch {
             return;
         }
         let (client, address) = (self.client.clone(), std::mem::take(&mut self.address));
-        let stop = pack(Request::Poll { id: self.id, stop: true, nodes: 1 });
+        let stop = pack(Request::Poll {
+            id: self.id,
+            stop: true,
+            nodes: 1,
+            acknowledged: self.acknowledged,
+        });
         let task = async move {
             if let Err(reason) = client.batch_call(&address, stop).await {
                 tracing::debug!(%address, %reason, "cannot stop a batch; its lease will expire");

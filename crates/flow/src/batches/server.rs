@@ -2,7 +2,7 @@
 
 use super::protocol::{LEASE, POLL_INTERVAL, Request, Status, pack, unpack};
 use anyhow::{Context as _, Result};
-use ashlar_host::{Host, Shutdown, TaskKind};
+use ashlar_host::{Host, Monotonic, Shutdown, TaskKind};
 use ashlar_types::WorkKind;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -11,7 +11,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::Notify;
+use std::task::Poll;
+use std::time::Duration;
 
 type Executor = Arc<dyn Fn(&[u8], Shutdown) -> Result<Execution> + Send + Sync>;
 type OnPoll = Box<dyn Fn(u64) -> Vec<u8> + Send + Sync>;
@@ -32,10 +33,18 @@ pub(crate) struct Execution {
 
 struct Batch {
     on_poll: OnPoll,
-    polled: Notify,
+    expires: Mutex<Monotonic>,
+    started: Shutdown,
     stop: Shutdown,
     ended: Shutdown,
     output: OnceLock<Vec<u8>>,
+}
+
+impl Batch {
+    fn renew(&self, acknowledged: Duration) {
+        let mut expires = self.expires.lock();
+        *expires = Monotonic(acknowledged.saturating_add(LEASE)).max(*expires);
+    }
 }
 
 impl Execution {
@@ -74,17 +83,20 @@ impl BatchServer {
     pub async fn serve(&self, request: &[u8]) -> Result<Vec<u8>> {
         match unpack::<Request>(request)? {
             Request::Offer { id, kind, batch } => self.accept(id, kind, &batch).map(pack),
-            Request::Poll { id, stop, nodes } => Ok(pack(self.poll(id, stop, nodes).await)),
+            Request::Poll { id, stop, nodes, acknowledged } => {
+                Ok(pack(self.poll(id, stop, nodes, acknowledged).await))
+            }
         }
     }
 
-    fn accept(&self, id: u128, kind: WorkKind, batch: &[u8]) -> Result<()> {
+    fn accept(&self, id: u128, kind: WorkKind, batch: &[u8]) -> Result<Duration> {
         let executor = self.executors.lock().get(&kind).cloned();
         let executor = executor.context("the node does not run such batches")?;
         let (stop, ended) = (Shutdown::default(), Shutdown::default());
         let Execution { work, on_poll } = executor(batch, stop.clone())?;
-        let (polled, output) = (Notify::new(), OnceLock::new());
-        let batch = Arc::new(Batch { on_poll, polled, stop, ended, output });
+        let (now, started) = (self.host.clock.now(), Shutdown::default());
+        let (expires, output) = (Mutex::new(now + LEASE), OnceLock::new());
+        let batch = Arc::new(Batch { on_poll, expires, started, stop, ended, output });
         self.batches.lock().insert(id, Arc::clone(&batch));
         let server = self.clone();
         let task = async move {
@@ -96,16 +108,23 @@ impl BatchServer {
             server.batches.lock().remove(&id);
         };
         self.host.tasks.spawn(TaskKind::Background("batch"), task.boxed());
-        Ok(())
+        Ok(now.0)
     }
 
     /// Returns when the lease expires. The output stays until then, because a reply can be lost.
     async fn run(&self, batch: &Batch, work: BoxFuture<'static, Vec<u8>>) {
-        if !self.is_renewed(batch).await {
-            return;
-        }
-        let leased = async { while self.is_renewed(batch).await {} };
+        let leased = async {
+            while let Some(left) = self.lease_left(batch) {
+                self.host.clock.sleep(left).await;
+            }
+        };
+        // After a pause of the process, the work can be woken before the timer fires.
+        let expired = std::future::poll_fn(|_| match self.lease_left(batch) {
+            Some(_) => Poll::Pending,
+            None => Poll::Ready(()),
+        });
         let working = async {
+            batch.started.requested().await;
             batch.output.set(work.await).ok();
             batch.ended.request();
             std::future::pending::<()>().await;
@@ -113,24 +132,34 @@ impl BatchServer {
         tokio::select! {
             biased;
             () = leased => {}
+            () = expired => {}
             () = working => {}
         }
     }
 
-    async fn is_renewed(&self, batch: &Batch) -> bool {
-        self.host.clock.timeout(LEASE, batch.polled.notified()).await.is_ok()
+    fn lease_left(&self, batch: &Batch) -> Option<Duration> {
+        let left = *batch.expires.lock() - self.host.clock.now();
+        (!left.is_zero()).then_some(left)
     }
 
-    async fn poll(&self, id: u128, stop: bool, nodes: u64) -> Option<Status> {
+    async fn poll(
+        &self,
+        id: u128,
+        stop: bool,
+        nodes: u64,
+        acknowledged: Duration,
+    ) -> Option<Status> {
         let batch = self.batches.lock().get(&id).cloned()?;
+        self.lease_left(&batch)?;
+        batch.renew(acknowledged);
         if stop {
             batch.stop.request();
         }
         // The rate limits apply from the start.
         (batch.on_poll)(nodes);
-        batch.polled.notify_one();
+        batch.started.request();
         self.host.clock.timeout(POLL_INTERVAL, batch.ended.requested()).await.ok();
         let output = batch.output.get().cloned();
-        Some(Status { progress: (batch.on_poll)(nodes), output })
+        Some(Status { sent_at: self.host.clock.now().0, progress: (batch.on_poll)(nodes), output })
     }
 }
