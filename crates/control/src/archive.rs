@@ -1,14 +1,19 @@
 //! The continuous metadata archive (`docs/internals/archive.md`).
 //!
-//! On a range's leader, `writer` chooses the disks and runs a `sender` for each. On a data node, `storage` holds the copies and
-//! `prune` removes those that are no longer needed.
+//! On a leader, `writer` starts the rounds and chooses the disks, `clearance` flushes the root, a `sender` decides what a copy
+//! needs, and a `link` sends that to a disk in batches. On a data node, `storage` holds the copies, `claims` tracks which are in
+//! use, and `prune` removes the others.
 
+mod claims;
+mod clearance;
+mod link;
 mod peers;
 mod placement;
 mod progress;
 mod protocol;
 mod prune;
 mod redundancy;
+mod rotation;
 mod sender;
 mod storage;
 mod writer;
@@ -28,7 +33,7 @@ use protocol::{Fault, Message};
 use redundancy::Redundancy;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Scrubber, Storage};
+use storage::{Checkpointer, Scrubber, Storage};
 use tonic::{Request, Response, Status};
 
 /// The nodes that a stop waits for may have stopped already.
@@ -56,6 +61,8 @@ impl Archive {
             is_enabled,
             storage: data.map(|data| Arc::new(Storage::new(host, data))),
             led: Default::default(),
+            active: Default::default(),
+            uses_batches: Default::default(),
             root_leader: Default::default(),
         });
         // `peers` owns the client.
@@ -83,6 +90,7 @@ impl Archive {
         }
         if let Some(storage) = &self.0.storage {
             runner.start(Scrubber { storage: storage.clone(), cycle: scrub_cycle });
+            runner.start(Checkpointer::new(storage.clone(), scrub_cycle));
             runner.start(prune::Pruner { peers: self.0.clone(), storage: storage.clone() });
         }
     }
@@ -148,6 +156,11 @@ impl MetadataArchive for Archive {
     async fn store(&self, request: Request<ArchiveMessage>) -> Reply {
         let Message(body) = read(request.get_ref())?;
         Ok(write(&Message(self.0.store_local(body, request.into_inner().data).await)))
+    }
+
+    async fn store_batch(&self, request: Request<ArchiveMessage>) -> Reply {
+        let Message(batch) = read(request.get_ref())?;
+        Ok(write(&Message(self.0.store_batch_local(batch, request.into_inner().data).await)))
     }
 
     async fn flush(&self, request: Request<ArchiveMessage>) -> Reply {

@@ -1,13 +1,13 @@
 //! Sends archive requests to the node that has a disk or leads a range, which may be this one.
 
 use super::progress::LedRange;
-use super::protocol::{Action, Fault, Flushed, Message, StoreRequest};
+use super::protocol::{Action, Batch, BatchReply, Fault, Flushed, Message, StoreRequest};
 use super::storage::Storage;
 use ashlar_client::Client;
 use ashlar_host::Host;
 use ashlar_meta::archive::CopyState;
 use ashlar_types::{
-    Epoch, KeyPoint, NodeId, RangeDescriptor, RangeId, ReplicaDirectory, decode, encode,
+    DiskId, Epoch, KeyPoint, NodeId, RangeDescriptor, RangeId, ReplicaDirectory, decode, encode,
 };
 use ashlar_wire::proto::ArchiveMessage;
 use ashlar_wire::proto::metadata_archive_client::MetadataArchiveClient;
@@ -18,14 +18,15 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 /// One unresponsive disk delays a flush by this long, once.
-const STORE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Includes syncing and verifying a whole base.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +45,10 @@ pub(super) struct Peers {
     pub(super) storage: Option<Arc<Storage>>,
     /// The ranges that this node archives.
     pub(super) led: Mutex<BTreeMap<RangeId, Arc<LedRange>>>,
+    /// The ranges that the writer's next tick visits even if they have not changed.
+    pub(super) active: Mutex<BTreeSet<RangeId>>,
+    /// Set once every node supports batches and journals.
+    pub(super) uses_batches: AtomicBool,
     pub(super) root_leader: Mutex<Option<NodeId>>,
 }
 
@@ -53,8 +58,7 @@ impl Peers {
         request: StoreRequest,
         data: Bytes,
     ) -> Result<Option<CopyState>, Fault> {
-        let node = self.client.map().disks.get(&request.disk).map(|disk| disk.node);
-        let node = node.ok_or_else(|| Fault::failed("the disk is not in the cluster map"))?;
+        let node = self.node_of(request.disk)?;
         let call = async {
             if node == self.node {
                 return self.store_local(request, data).await;
@@ -75,9 +79,32 @@ impl Peers {
         request: StoreRequest,
         data: Bytes,
     ) -> Result<Option<CopyState>, Fault> {
-        let storage =
-            self.storage.as_ref().ok_or_else(|| Fault::failed("the node has no disks"))?;
-        storage.serve(request, data).await
+        self.local_storage()?.serve(request, data, None).await
+    }
+
+    pub(super) async fn store_batch(&self, batch: Batch, data: Bytes) -> Result<BatchReply, Fault> {
+        let node = self.node_of(batch.disk)?;
+        let call = async {
+            if node == self.node {
+                return self.store_batch_local(batch, data).await;
+            }
+            let message = ArchiveMessage { body: encode(&Message(batch)).into(), data };
+            reply(self.connect(node)?.store_batch(message).await)
+        };
+        self.host.clock.timeout(STORE_TIMEOUT, Box::pin(call)).await?
+    }
+
+    pub(super) async fn store_batch_local(&self, batch: Batch, data: Bytes) -> Result<BatchReply, Fault> {
+        self.local_storage()?.serve_batch(batch, data).await
+    }
+
+    fn local_storage(&self) -> Result<&Storage, Fault> {
+        self.storage.as_deref().ok_or_else(|| Fault::failed("the node has no disks"))
+    }
+
+    fn node_of(&self, disk: DiskId) -> Result<NodeId, Fault> {
+        let node = self.client.map().disks.get(&disk).map(|disk| disk.node);
+        node.ok_or_else(|| Fault::failed("the disk is not in the cluster map"))
     }
 
     pub(super) async fn flush_local(&self, range: RangeId) -> Result<Flushed, Fault> {

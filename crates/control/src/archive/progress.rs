@@ -5,13 +5,11 @@ use super::protocol::Fault;
 use ashlar_host::Monotonic;
 use ashlar_meta::archive::Source;
 use ashlar_placement::Devices;
-use ashlar_types::{ClusterMap, DiskId, Epoch, RangeId, bug};
+use ashlar_types::{ClusterMap, DiskId, Epoch, RangeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-/// Entries are collected for this long, which limits the syncs on a disk that holds many ranges.
-const BATCH_DELAY: Duration = Duration::from_secs(2);
 /// Longer than a process takes to restart, because a substitute needs a whole base.
 const SUBSTITUTE_AFTER: Duration = Duration::from_secs(20);
 /// Limits the disks that an isolated leader tries.
@@ -28,6 +26,8 @@ const PENDING_MAX: usize = 64;
 pub(super) struct LedRange {
     pub(super) source: Source,
     pub(super) progress: watch::Sender<Progress>,
+    /// Prompts the senders to compact their copies if these are too large.
+    pub(super) check_size: Notify,
 }
 
 impl LedRange {
@@ -175,7 +175,7 @@ impl Progress {
         self.degraded_since = is_degraded.then(|| self.degraded_since.unwrap_or(now));
     }
 
-    /// Records the applied index, and requests it once entries have waited long enough.
+    /// Records the applied index, and requests it at once for a new leader or if a copy already has it.
     pub(super) fn observe(&mut self, applied: u64, now: Monotonic) {
         self.furthest =
             self.copies.values().filter_map(|copy| copy.last).fold(self.furthest, u64::max);
@@ -187,10 +187,17 @@ impl Progress {
         }
         let is_suspended = self.is_suspended();
         self.pending.retain(|(index, _)| *index > self.furthest && !is_suspended);
-        let delay = if bug!("archive-lags") { 15 * BATCH_DELAY } else { BATCH_DELAY };
-        if self.requested == 0 || self.pending.is_empty() || self.age(now) >= delay {
+        if self.requested == 0 || self.pending.is_empty() {
             self.requested = self.requested.max(applied);
         }
+    }
+
+    /// Whether every copy is current, so that the passing of time changes nothing.
+    pub(super) fn is_settled(&self, applied: u64) -> bool {
+        self.cleared >= applied
+            && self.root_fault.is_none()
+            && self.degraded_since.is_none()
+            && self.copies.values().all(|copy| copy.fault.is_none() && copy.last >= Some(applied))
     }
 
     /// A copy that is receiving a base gets no fault, because a substitute would need one too.

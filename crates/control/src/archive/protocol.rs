@@ -2,10 +2,11 @@
 
 use ashlar_client::Failure;
 use ashlar_host::Elapsed;
-use ashlar_meta::archive::{Header, Stream};
+use ashlar_meta::archive::{CopyState, Header, Stream};
 use ashlar_types::{DiskId, Epoch, Versioned};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 
 #[derive(Serialize, Deserialize)]
@@ -30,6 +31,28 @@ pub(super) enum Action {
     Append,
     Upload { id: u64, offset: u64 },
     Install { id: u64, header: Header },
+}
+
+pub(super) type Stored = Result<Option<CopyState>, Fault>;
+
+/// Appends and probes for one disk. The segments follow one another in the message's data.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Batch {
+    pub(super) disk: DiskId,
+    /// A random id under which the leader claims the copies of `items`.
+    pub(super) session: u64,
+    /// Earlier claims that end.
+    pub(super) released: BTreeSet<Stream>,
+    /// Each stream with the length of its segment, which is 0 for a probe.
+    pub(super) items: Vec<(Stream, usize)>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct BatchReply {
+    /// The disk did not know the session, or has found damage since its last batch.
+    pub(super) must_probe: bool,
+    /// One for each item.
+    pub(super) results: Vec<Stored>,
 }
 
 /// Everything that the range had committed before the request is archived.

@@ -2,6 +2,7 @@
 //!
 //! Disuse only prompts a check. A copy is removed when leaders confirm that enough other copies hold its keys.
 
+use super::claims::UNUSED_AFTER;
 use super::peers::{Peers, find, successors};
 use super::protocol::Fault;
 use super::redundancy::Redundancy;
@@ -10,10 +11,6 @@ use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_meta::archive::Stream;
 use ashlar_types::RangeId;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Longer than the interval of a leader's probes.
-const UNUSED_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Pruner {
     pub(super) peers: Arc<Peers>,
@@ -31,11 +28,10 @@ impl Worker for Pruner {
 
     async fn step(&mut self, (): &mut (), step: Step) -> anyhow::Result<Next> {
         let map = self.peers.client.map();
-        let mut copies = self.storage.list(&map).await;
-        for copy in &copies {
-            log(copy, self.storage.discard_abandoned_upload(copy, step.now).await);
+        for copy in self.storage.abandoned_uploads(step.now) {
+            log(&copy, self.storage.discard_uploads(&copy).await);
         }
-        copies.retain(|copy| step.now - copy.times.lock().used >= UNUSED_AFTER);
+        let copies = self.storage.unused(&map, step.now).await;
         if copies.is_empty() {
             return Ok(Next::Regular);
         }
@@ -83,8 +79,7 @@ impl Pruner {
         stream: Stream,
         current: Stream,
     ) -> Result<bool, Fault> {
-        if stream.generation >= current.generation
-            || Box::pin(self.peers.client.holds()).await?.recovery().is_some()
+        if stream.generation >= current.generation || redundancy.has_recovery_hold().await?
         {
             return Ok(false);
         }

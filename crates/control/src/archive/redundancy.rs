@@ -17,13 +17,25 @@ pub(super) struct Redundancy<'a> {
     pub(super) map: Arc<ClusterMap>,
     pub(super) directory: Arc<ReplicaDirectory>,
     replies: Mutex<BTreeMap<RangeId, Result<Flushed, Fault>>>,
+    has_recovery_hold: Mutex<Option<bool>>,
 }
 
 impl<'a> Redundancy<'a> {
     pub(super) async fn new(peers: &'a Peers) -> Result<Self, Fault> {
         let (map, directory) =
             (Box::pin(peers.client.confirmed_map()).await?, peers.directory().await?);
-        Ok(Self { peers, map, directory, replies: Mutex::default() })
+        Ok(Self { peers, map, directory, replies: Mutex::default(), has_recovery_hold: Mutex::default() })
+    }
+
+    /// Asks the root once.
+    pub(super) async fn has_recovery_hold(&self) -> Result<bool, Fault> {
+        let known = *self.has_recovery_hold.lock();
+        if let Some(is_held) = known {
+            return Ok(is_held);
+        }
+        let is_held = Box::pin(self.peers.client.holds()).await?.recovery().is_some();
+        *self.has_recovery_hold.lock() = Some(is_held);
+        Ok(is_held)
     }
 
     pub(super) async fn confirm(&self, range: &RangeDescriptor) -> Result<Flushed, Fault> {

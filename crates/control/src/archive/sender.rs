@@ -1,5 +1,8 @@
 //! Keeps one copy of a range's archive current and compact. Each disk has its own sender, so a slow one delays no other.
+//!
+//! The sender of a current copy has no timer: it waits for new entries, or for its link to ask for a probe.
 
+use super::link::{Link, PROBE_EVERY};
 use super::peers::{Peers, find, successors};
 use super::progress::{CopyProgress, LedRange};
 use super::protocol::{Action, Fault, StoreRequest};
@@ -9,25 +12,26 @@ use ashlar_types::{DiskId, Epoch, RangeId, bug};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// A probe finds lost files, and tells the disk's node that the copy is in use.
-const PROBE_EVERY: Duration = Duration::from_secs(10);
+/// A segment of this size gets its own sync, instead of being written twice.
+const DIRECT_BYTES: usize = 256 << 10;
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(4);
 /// After a base did not fit, the next attempt waits a second for each so many bytes that were sent in vain.
 const WASTED_BYTES_PER_SECOND: u64 = 256 << 10;
-const COMPACT_EVERY: Duration = Duration::from_secs(5);
 const COMPACT_RETRY: Duration = Duration::from_secs(30);
 const COMPACT_BYTES_MIN: u64 = 256 << 10;
 
 pub(super) struct Sender<'a> {
     peers: &'a Peers,
-    led: &'a Arc<LedRange>,
+    led: Arc<LedRange>,
     /// Limits the bases that this node sends at once.
     bases: &'a Semaphore,
     disk: DiskId,
+    link: Arc<Link>,
     /// The disk's last reply.
     copy: Mutex<Option<CopyState>>,
     /// No base is sent before this time.
@@ -39,15 +43,16 @@ pub(super) struct Sender<'a> {
 impl<'a> Sender<'a> {
     pub(super) fn new(
         peers: &'a Peers,
-        led: &'a Arc<LedRange>,
+        led: Arc<LedRange>,
         bases: &'a Semaphore,
-        disk: DiskId,
+        link: Arc<Link>,
     ) -> Self {
         Self {
             peers,
             led,
             bases,
-            disk,
+            disk: link.disk,
+            link,
             copy: Mutex::default(),
             full_until: Mutex::default(),
             uploading: ().into(),
@@ -60,13 +65,30 @@ impl<'a> Sender<'a> {
 
     async fn keep_current(&self) {
         let (clock, mut retry) = (&self.peers.host.clock, RETRY_MIN);
-        let mut probes = true;
+        let mut invalidated = self.link.invalidated.subscribe();
+        let (mut probes, mut uses_link) = (true, false);
         loop {
-            match self.catch_up(probes).await {
+            if !uses_link && self.uses_link() {
+                // The probe claims the copy.
+                (probes, uses_link) = (true, true);
+            }
+            if probes {
+                invalidated.mark_unchanged();
+            }
+            match Box::pin(self.catch_up(probes)).await {
                 Ok(last) => {
                     self.publish(|copy| *copy = CopyProgress { last: Some(last), fault: None });
                     let more = self.led.until(|progress| (progress.cleared > last).then_some(()));
-                    (probes, retry) = (clock.timeout(PROBE_EVERY, more).await.is_err(), RETRY_MIN);
+                    retry = RETRY_MIN;
+                    probes = if uses_link {
+                        tokio::select! {
+                            biased;
+                            _ = invalidated.changed() => true,
+                            () = more => false,
+                        }
+                    } else {
+                        clock.timeout(PROBE_EVERY, more).await.is_err()
+                    };
                 }
                 Err(fault) => {
                     tracing::debug!(range = %self.range(), disk = %self.disk, %fault, "cannot write the metadata archive");
@@ -75,7 +97,7 @@ impl<'a> Sender<'a> {
                         copy.fault =
                             Some((copy.fault.take().map_or(now, |(since, _)| since), fault));
                     });
-                    clock.sleep(retry).await;
+                    clock.tick(retry).await;
                     (probes, retry) = (true, RETRY_MAX.min(retry * 2));
                 }
             }
@@ -115,7 +137,7 @@ impl<'a> Sender<'a> {
         // The estimate can be too low. Then a base as large as the last one would gain nothing.
         let mut last_estimate = None;
         loop {
-            host.clock.tick(COMPACT_EVERY).await;
+            self.led.check_size.notified().await;
             let (Some(copy), Some(estimate)) =
                 (self.intact_copy(), self.led.source.base_bytes_estimate())
             else {
@@ -201,7 +223,12 @@ impl<'a> Sender<'a> {
 
     async fn call(&self, action: Action, data: Bytes) -> Result<(), Fault> {
         let request = StoreRequest { disk: self.disk, stream: self.led.source.stream(), action };
-        let copy = self.peers.store(request, data).await?;
+        let fits_batch = matches!(action, Action::Probe | Action::Append) && data.len() < DIRECT_BYTES;
+        let copy = if fits_batch && self.uses_link() {
+            self.link.store(self.peers, request.stream, data).await?
+        } else {
+            self.peers.store(request, data).await?
+        };
         // Its reply could overwrite that of a later append.
         if !matches!(action, Action::Upload { .. }) {
             *self.copy.lock() = copy;
@@ -213,6 +240,12 @@ impl<'a> Sender<'a> {
         self.led
             .progress
             .send_if_modified(|progress| progress.copies.get_mut(&self.disk).map(change).is_some());
+        self.peers.active.lock().insert(self.range());
+    }
+
+    /// The root never waits for a batch, because all other ranges and changes of access wait for the root.
+    fn uses_link(&self) -> bool {
+        self.range() != RangeId::ROOT && self.peers.uses_batches.load(Ordering::Relaxed)
     }
 
     fn intact_copy(&self) -> Option<CopyState> {
@@ -221,5 +254,13 @@ impl<'a> Sender<'a> {
 
     fn range(&self) -> RangeId {
         self.led.source.stream().range
+    }
+}
+
+impl Drop for Sender<'_> {
+    fn drop(&mut self) {
+        if self.uses_link() {
+            self.link.release(self.led.source.stream());
+        }
     }
 }

@@ -1,17 +1,25 @@
 //! The archive copies on this node's disks: serialises access to each, enforces the space limit and scrubs them.
 
+mod batches;
+mod checkpoints;
+
+pub(super) use checkpoints::Checkpointer;
+
+use super::claims::{Claims, UNUSED_AFTER};
 use super::protocol::{Action, Fault, StoreRequest};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_host::{Host, Monotonic};
-use ashlar_meta::archive::{CopyDir, CopyState, Stream};
+use ashlar_meta::archive::{CopyDir, CopyState, Journal, JournalPin, Stream};
 use ashlar_node::DataNode;
 use ashlar_types::{ClusterId, ClusterMap, DiskId, WorkKind};
+use batches::GroupCommit;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -26,39 +34,51 @@ pub(super) struct Storage {
     host: Host,
     data: Arc<DataNode>,
     copies: Mutex<BTreeMap<(DiskId, Stream), Arc<StoredCopy>>>,
-    jobs: Mutex<BTreeMap<DiskId, Arc<Semaphore>>>,
+    disks: Mutex<BTreeMap<DiskId, Arc<ArchiveDisk>>>,
+}
+
+/// What the copies on one disk share.
+struct ArchiveDisk {
+    id: DiskId,
+    jobs: Arc<Semaphore>,
+    journal: Journal,
+    commits: GroupCommit,
+    claims: Mutex<Claims>,
+    /// Whether the copies of earlier processes have been found.
+    is_listed: AtomicBool,
 }
 
 pub(super) struct StoredCopy {
     pub(super) disk: DiskId,
     pub(super) stream: Stream,
     dir: CopyDir,
+    shared: Arc<ArchiveDisk>,
     /// `None`: the files must be read. The disk job holds the lock, so it outlasts a cancelled request.
     state: Arc<tokio::sync::Mutex<Option<CopyState>>>,
-    pub(super) times: Mutex<Times>,
+    times: Mutex<Times>,
 }
 
-pub(super) struct Times {
+struct Times {
     /// The last request from a leader, or else when the copy was found.
-    pub(super) used: Monotonic,
+    used: Monotonic,
     uploaded: Option<Monotonic>,
     scrub_due: Option<Monotonic>,
 }
 
 impl Storage {
     pub(super) fn new(host: &Host, data: Arc<DataNode>) -> Self {
-        Self { host: host.clone(), data, copies: Mutex::default(), jobs: Mutex::default() }
+        Self { host: host.clone(), data, copies: Mutex::default(), disks: Mutex::default() }
     }
 
+    /// `pin` shows that the journal has the segment to append.
     pub(super) async fn serve(
         &self,
         request: StoreRequest,
         data: Bytes,
+        pin: Option<JournalPin>,
     ) -> Result<Option<CopyState>, Fault> {
         let StoreRequest { disk, stream, action } = request;
-        let store = self.data.store(disk).filter(|store| store.usage().writable);
-        let store =
-            store.ok_or_else(|| Fault::failed("the disk is out of service or read-only"))?;
+        let admit = self.admission(disk, data.len() as u64)?;
         let (copy, now) = (self.copy(disk, stream)?, self.host.clock.now());
         copy.times.lock().used = now;
         match action {
@@ -69,8 +89,19 @@ impl Storage {
                 self.on_disk(disk, move || dir.verify_upload(id, &header)).await?;
             }
         }
-        let (files, length) = (self.host.disk.clone(), data.len() as u64);
-        let admit = move |is_shrinking| {
+        self.locked(&copy, move |copy, state| {
+            copy.apply(state, action, data, pin.as_ref(), admit).map(|()| *state)
+        })
+        .await
+    }
+
+    /// Returns a blocking check that the disk may take `length` bytes, given whether they help to shrink a copy.
+    fn admission(&self, disk: DiskId, length: u64) -> Result<impl Fn(bool) -> io::Result<()> + Send + use<>, Fault> {
+        let store = self.data.store(disk).filter(|store| store.usage().writable);
+        let store =
+            store.ok_or_else(|| Fault::failed("the disk is out of service or read-only"))?;
+        let files = self.host.disk.clone();
+        let admit = move |is_shrinking: bool| -> io::Result<()> {
             // An unmounted or wiped directory must stay empty.
             if !files.exists(&store.dir().join("ashlar.super")) {
                 return Err(io::Error::other("the data directory no longer holds the disk"));
@@ -79,43 +110,66 @@ impl Storage {
                 >= store.archive_floor_bytes(is_shrinking) + length;
             if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
         };
-        self.locked(&copy, move |copy, state| {
-            copy.apply(state, action, data, admit).map(|()| *state)
-        })
-        .await
+        Ok(admit)
     }
 
-    /// The copies on all disks that can be listed.
-    pub(super) async fn list(&self, map: &ClusterMap) -> Vec<Arc<StoredCopy>> {
+    /// The copies that no leader uses, on all disks that can be listed.
+    pub(super) async fn unused(&self, map: &ClusterMap, now: Monotonic) -> Vec<Arc<StoredCopy>> {
         let mut copies = Vec::new();
         for &disk in self.data.stores().keys() {
             if map.is_read(disk)
-                && let Ok(streams) = self.streams(disk, map.cluster).await
+                && let Ok(unused) = self.unused_on(disk, map.cluster, now).await
             {
-                copies
-                    .extend(streams.into_iter().filter_map(|stream| self.copy(disk, stream).ok()));
+                copies.extend(unused);
             }
         }
         copies
     }
 
-    /// Lists a disk's copies, and forgets those that are gone.
-    async fn streams(&self, disk: DiskId, cluster: ClusterId) -> Result<Vec<Stream>, Fault> {
-        let (files, dir) = (self.host.disk.clone(), self.directory(disk)?);
-        let streams = self.on_disk(disk, move || CopyDir::streams(&*files, &dir, cluster)).await?;
+    /// Also forgets the unclaimed copies that are gone. Does not access the disk while all its copies are in use.
+    async fn unused_on(&self, id: DiskId, cluster: ClusterId, now: Monotonic) -> Result<Vec<Arc<StoredCopy>>, Fault> {
+        let disk = self.disk(id)?;
+        disk.claims.lock().expire(now);
+        let has_unused = self.copies.lock().values().any(|copy| copy.disk == id && copy.is_unused(now));
+        if !has_unused && disk.is_listed.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
+        let (files, dir) = (self.host.disk.clone(), self.directory(id)?);
+        let streams = self.on_disk(id, move || CopyDir::streams(&*files, &dir, cluster)).await?;
+        let streams: BTreeSet<Stream> = streams.into_iter().collect();
         self.copies.lock().retain(|key, copy| {
-            key.0 != disk || streams.contains(&key.1) || Arc::strong_count(copy) > 1
+            key.0 != id || streams.contains(&key.1) || Arc::strong_count(copy) > 1 || !copy.is_unused(now)
         });
-        Ok(streams)
+        let copies = streams.into_iter().map(|stream| self.copy(id, stream));
+        let mut copies = copies.collect::<Result<Vec<_>, Fault>>()?;
+        disk.is_listed.store(true, Ordering::Relaxed);
+        copies.retain(|copy| copy.is_unused(now));
+        Ok(copies)
+    }
+
+    fn disk(&self, id: DiskId) -> Result<Arc<ArchiveDisk>, Fault> {
+        let data_dir = self.directory(id)?;
+        let open = || {
+            Arc::new(ArchiveDisk {
+                id,
+                jobs: Arc::new(Semaphore::new(JOBS_PER_DISK)),
+                journal: Journal::new(self.host.disk.clone(), &data_dir),
+                commits: GroupCommit::default(),
+                claims: Mutex::default(),
+                is_listed: AtomicBool::new(false),
+            })
+        };
+        Ok(self.disks.lock().entry(id).or_insert_with(open).clone())
     }
 
     fn copy(&self, disk: DiskId, stream: Stream) -> Result<Arc<StoredCopy>, Fault> {
         let (data_dir, now) = (self.directory(disk)?, self.host.clock.now());
+        let shared = self.disk(disk)?;
         let open = || {
             let dir = CopyDir::new(self.host.disk.clone(), &data_dir, stream);
             // An earlier process may have left an upload.
             let times = Mutex::new(Times { used: now, uploaded: Some(now), scrub_due: None });
-            Arc::new(StoredCopy { disk, stream, dir, state: Arc::default(), times })
+            Arc::new(StoredCopy { disk, stream, dir, shared, state: Arc::default(), times })
         };
         Ok(self.copies.lock().entry((disk, stream)).or_insert_with(open).clone())
     }
@@ -140,11 +194,16 @@ impl Storage {
         .await
     }
 
-    pub(super) async fn discard_abandoned_upload(
-        &self,
-        copy: &Arc<StoredCopy>,
-        now: Monotonic,
-    ) -> Result<(), Fault> {
+    /// The copies that may have an upload which nobody continues.
+    pub(super) fn abandoned_uploads(&self, now: Monotonic) -> Vec<Arc<StoredCopy>> {
+        let is_old = |last: Monotonic| now - last > ABANDONED_AFTER;
+        let copies = self.copies.lock();
+        copies.values().filter(|copy| copy.times.lock().uploaded.is_some_and(is_old)).cloned().collect()
+    }
+
+    /// Does nothing if an upload has started meanwhile.
+    pub(super) async fn discard_uploads(&self, copy: &Arc<StoredCopy>) -> Result<(), Fault> {
+        let now = self.host.clock.now();
         if copy.times.lock().uploaded.take_if(|last| now - *last > ABANDONED_AFTER).is_none() {
             return Ok(());
         }
@@ -182,13 +241,7 @@ impl Storage {
         disk: DiskId,
         job: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, Fault> {
-        self.directory(disk)?;
-        let jobs = self
-            .jobs
-            .lock()
-            .entry(disk)
-            .or_insert_with(|| Arc::new(Semaphore::new(JOBS_PER_DISK)))
-            .clone();
+        let jobs = self.disk(disk)?.jobs.clone();
         let running = async {
             let permit = jobs.acquire_owned().await;
             let (result, _permit) = self.host.tasks.run_at_disk(move || (job(), permit)).await;
@@ -207,12 +260,18 @@ impl Storage {
 }
 
 impl StoredCopy {
+    fn is_unused(&self, now: Monotonic) -> bool {
+        let used = self.times.lock().used;
+        now - used >= UNUSED_AFTER && !self.shared.claims.lock().contains(self.stream)
+    }
+
     /// `admit` checks that the disk may take `data`, given whether that helps to shrink the copy.
     fn apply(
         &self,
         state: &mut Option<CopyState>,
         action: Action,
         data: Bytes,
+        pin: Option<&JournalPin>,
         admit: impl Fn(bool) -> io::Result<()>,
     ) -> io::Result<()> {
         self.refresh(state)?;
@@ -220,7 +279,8 @@ impl StoredCopy {
             Action::Probe => Ok(()),
             Action::Append => {
                 admit(false)?;
-                state.as_mut().map_or(Ok(()), |state| self.dir.append(state, data))
+                let Some(state) = state else { return Ok(()) };
+                if pin.is_some() { self.dir.append_unsynced(state, data) } else { self.dir.append(state, data) }
             }
             Action::Upload { id, offset } => {
                 let is_shrinking =
@@ -240,7 +300,7 @@ impl StoredCopy {
 
     fn refresh(&self, state: &mut Option<CopyState>) -> io::Result<()> {
         if state.is_none() {
-            *state = self.dir.load()?;
+            *state = self.shared.journal.load_copy(&self.dir)?;
         }
         if let Some(state) = state
             && let Err(error) = self.dir.check_lengths(state)
@@ -252,6 +312,7 @@ impl StoredCopy {
 
     fn mark_damaged(&self, state: &mut CopyState, error: &io::Error) {
         if !std::mem::replace(&mut state.is_damaged, true) {
+            self.shared.claims.lock().report_damage();
             tracing::warn!(disk = %self.disk, range = %self.stream.range, %error, "a copy of the metadata archive is damaged and will be rewritten");
         }
     }

@@ -38,7 +38,7 @@ impl CopyState {
 pub struct CopyDir {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    stream: Stream,
+    pub(super) stream: Stream,
 }
 
 impl CopyDir {
@@ -123,6 +123,25 @@ impl CopyDir {
 
     /// Appends a segment durably. A repeated segment, or one that would leave a gap, changes nothing.
     pub fn append(&self, state: &mut CopyState, segment: Bytes) -> io::Result<()> {
+        self.write_segment(state, segment, true)
+    }
+
+    /// Like [`Self::append`], for a segment that is durable in the disk's journal.
+    pub fn append_unsynced(&self, state: &mut CopyState, segment: Bytes) -> io::Result<()> {
+        self.write_segment(state, segment, false)
+    }
+
+    /// Makes the log durable. After a failure, the caller must treat the copy as damaged.
+    pub fn sync(&self, state: &CopyState) -> io::Result<()> {
+        self.disk.open(&self.file(state.header.base_index, "log"), OpenMode::ReadWrite)?.sync_data()
+    }
+
+    /// Whether a log exists, even one that cannot be read.
+    pub fn has_log(&self) -> io::Result<bool> {
+        Ok(list(&*self.disk, &self.path)?.iter().any(|path| has_extension(path, "log")))
+    }
+
+    fn write_segment(&self, state: &mut CopyState, segment: Bytes, syncs: bool) -> io::Result<()> {
         let segment = Segment::decode(self.stream, segment)
             .ok_or_else(|| invalid("received a corrupt segment"))?;
         if state.is_damaged || !segment.continues(state.last_index) {
@@ -133,7 +152,7 @@ impl CopyDir {
             .open(&self.file(state.header.base_index, "log"), OpenMode::ReadWrite)
             .and_then(|file| {
                 file.write_at(&segment.bytes, state.log_bytes)?;
-                file.sync_data()
+                if syncs { file.sync_data() } else { Ok(()) }
             });
         // A later sync of the same file would prove nothing.
         written.inspect_err(|_| state.is_damaged = true)?;

@@ -14,7 +14,7 @@ pub(super) const HEADER_BYTES: usize = 86;
 /// Length, first index and time.
 const SEGMENT_HEAD_BYTES: usize = 20;
 /// Writers close a segment at about 1 MiB, so a greater length is corrupt.
-const SEGMENT_BYTES_MAX: usize = 64 << 20;
+pub(super) const SEGMENT_BYTES_MAX: usize = 64 << 20;
 
 /// One history of one range. Within a stream, an index always identifies the same entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl Stream {
         Self { cluster, generation: index / LOST, life, range }
     }
 
-    fn encode(self) -> Vec<u8> {
+    pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::new();
         bytes.put_u128_le(self.cluster.0);
         bytes.put_u128_le(self.life);

@@ -2,6 +2,8 @@
 
 use super::copy::{DIRECTORY, has_extension, list, open_base};
 use super::format::{Header, LogReader, Stream, invalid};
+use super::journal;
+use super::journal_file::{self, Record, Records};
 use ashlar_host::Disk;
 use ashlar_types::{RangeDescriptor, RangeId};
 use ashlar_wal::Entry;
@@ -47,18 +49,26 @@ struct Log {
     header: Header,
     last: u64,
     time_ms: u64,
+    /// The last entry in the file itself. Those up to `last` are in `journaled`.
+    last_in_file: u64,
+    journaled: Vec<Record>,
 }
 
 /// Reads and verifies the archives in these data directories. Blocks, and changes nothing.
 pub fn read(disk: &dyn Disk, data_dirs: &[PathBuf]) -> Found {
     let mut found = Found::default();
     let mut streams: BTreeMap<Stream, Vec<Log>> = BTreeMap::new();
-    let archives: Vec<_> = data_dirs.iter().map(|dir| dir.join(DIRECTORY)).collect();
-    let copies = found.list_all(disk, &archives);
-    for path in found.list_all(disk, &copies).into_iter().filter(|path| has_extension(path, "log"))
-    {
-        if let Some(log) = found.read_log(disk, path) {
-            streams.entry(log.header.stream).or_default().push(log);
+    for dir in data_dirs {
+        let records = found.read_journal(disk, dir);
+        let mut copies = found.list_all(disk, &[dir.join(DIRECTORY)]);
+        copies.retain(|copy| *copy != journal::directory(dir));
+        for path in found.list_all(disk, &copies) {
+            if has_extension(&path, "log")
+                && let Some(mut log) = found.read_log(disk, path)
+            {
+                log.continue_with(&records);
+                streams.entry(log.header.stream).or_default().push(log);
+            }
         }
     }
     streams.values().for_each(|logs| found.add_stream(disk, logs));
@@ -84,6 +94,14 @@ impl Found {
         dirs.iter().filter_map(|dir| self.check(dir, list(disk, dir))).flatten().collect()
     }
 
+    fn read_journal(&mut self, disk: &dyn Disk, data_dir: &Path) -> Records {
+        let (dir, mut records) = (journal::directory(data_dir), Records::new());
+        for path in self.check(&dir, journal::files(disk, &dir)).unwrap_or_default().values() {
+            self.check(path, journal_file::read(disk, path, &mut records));
+        }
+        records
+    }
+
     fn read_log(&mut self, disk: &dyn Disk, path: PathBuf) -> Option<Log> {
         let mut log = self.check(&path, LogReader::open(disk, &path))?;
         if self.check(&path, log.read_to_end()).is_some() && log.offset < log.length {
@@ -93,7 +111,7 @@ impl Found {
                 log.last
             ));
         }
-        Some(Log { path, header: log.header, last: log.last, time_ms: log.time_ms })
+        Some(Log { path, header: log.header, last: log.last, time_ms: log.time_ms, last_in_file: log.last, journaled: Vec::new() })
     }
 
     fn add_stream(&mut self, disk: &dyn Disk, logs: &[Log]) {
@@ -161,6 +179,14 @@ impl ArchivedRange {
 }
 
 impl Log {
+    fn continue_with(&mut self, records: &Records) {
+        let Some(records) = records.get(&self.header.stream) else { return };
+        self.journaled = journal_file::continuation(records, self.last);
+        if let Some(record) = self.journaled.last() {
+            (self.last, self.time_ms) = (record.last, record.time_ms);
+        }
+    }
+
     /// Reads the next segment and advances `index` over its new entries. `reader` stays open until the log ends.
     fn read_after(
         &self,
@@ -168,12 +194,19 @@ impl Log {
         reader: &mut Option<LogReader>,
         index: &mut u64,
     ) -> io::Result<Vec<Entry>> {
+        if *index >= self.last_in_file {
+            let next = self.journaled.partition_point(|record| record.last <= *index);
+            let mut entries = self.journaled[next].segment(disk)?.entries;
+            entries.retain(|entry| entry.index > *index);
+            *index += entries.len() as u64;
+            return Ok(entries);
+        }
         let mut log = reader.take().map_or_else(|| LogReader::open(disk, &self.path), Ok)?;
         let changed = || invalid(&format!("{} changed after it was verified", self.path.display()));
         let mut entries = log.next_segment()?.ok_or_else(changed)?.entries;
         entries.retain(|entry| entry.index > *index && entry.index <= self.last);
         *index += entries.len() as u64;
-        *reader = (*index < self.last).then_some(log);
+        *reader = (*index < self.last_in_file).then_some(log);
         Ok(entries)
     }
 }
