@@ -45,7 +45,7 @@ def main() -> None:
             server = Configured(program, TOPOLOGIES[arguments.topology], Path(data))
             server.archive = archive
             [sample] = run_server(Bench(load, arguments.seconds, arguments.topology, server), [each for each in ROWS if each.name == row])
-            if sample.errors or any(server.directory.glob("**/archive/*/*.log")) != archive:
+            if sample.errors or any(server.directory.glob("**/archive/range-*/*.log")) != archive:
                 raise server.failure(0, "requests failed, or meta.archive had no effect")
             return sample.rate
 

@@ -26,6 +26,9 @@ use ashlar_node::DataNode;
 use ashlar_types::{DiskId, DiskState, NodeId, RangeId, Versioned, decode, encode};
 use ashlar_wire::Dialer;
 use ashlar_wire::proto::ArchiveMessage;
+use ashlar_wire::proto::metadata_archive_batches_server::{
+    MetadataArchiveBatches, MetadataArchiveBatchesServer,
+};
 use ashlar_wire::proto::metadata_archive_server::{MetadataArchive, MetadataArchiveServer};
 use futures::future::join_all;
 use peers::Peers;
@@ -101,6 +104,12 @@ impl Archive {
             .max_decoding_message_size(ashlar_wire::METADATA_REPLY_BYTES_MAX)
     }
 
+    /// The service for batches, also for the internal port.
+    pub fn batch_server(&self) -> MetadataArchiveBatchesServer<Self> {
+        MetadataArchiveBatchesServer::new(self.clone())
+            .max_decoding_message_size(ashlar_wire::METADATA_REPLY_BYTES_MAX)
+    }
+
     /// Fails with a reason if removing these emptied disks could leave the archive with too few copies.
     pub async fn allow_removal(&self, disks: &[DiskId]) -> Result<(), String> {
         let check = async {
@@ -158,14 +167,17 @@ impl MetadataArchive for Archive {
         Ok(write(&Message(self.0.store_local(body, request.into_inner().data).await)))
     }
 
-    async fn store_batch(&self, request: Request<ArchiveMessage>) -> Reply {
-        let Message(batch) = read(request.get_ref())?;
-        Ok(write(&Message(self.0.store_batch_local(batch, request.into_inner().data).await)))
-    }
-
     async fn flush(&self, request: Request<ArchiveMessage>) -> Reply {
         let Message(range) = read(request.get_ref())?;
         Ok(write(&Message(self.0.flush_local(range).await)))
+    }
+}
+
+#[tonic::async_trait]
+impl MetadataArchiveBatches for Archive {
+    async fn store_batch(&self, request: Request<ArchiveMessage>) -> Reply {
+        let Message(batch) = read(request.get_ref())?;
+        Ok(write(&Message(self.0.store_batch_local(batch, request.into_inner().data).await)))
     }
 }
 

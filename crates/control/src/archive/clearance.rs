@@ -28,15 +28,18 @@ impl Clearance {
         let range = led.source.stream().range;
         loop {
             let index = led
-                .until(|progress| Some(progress.requested).filter(|index| *index > progress.cleared))
+                .until(|progress| {
+                    Some(progress.requested).filter(|index| *index > progress.cleared)
+                })
                 .await;
             let is_independent = range == RangeId::ROOT || bug!("archived-before-the-root");
             if !is_independent && let Err(fault) = self.flush_root(peers).await {
                 led.progress.send_modify(|progress| progress.root_fault = Some(fault));
                 peers.host.clock.tick(RETRY).await;
             } else {
-                led.progress
-                    .send_modify(|progress| (progress.cleared, progress.root_fault) = (index, None));
+                led.progress.send_modify(|progress| {
+                    (progress.cleared, progress.root_fault) = (index, None)
+                });
             }
         }
     }

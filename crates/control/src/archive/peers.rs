@@ -10,6 +10,7 @@ use ashlar_types::{
     DiskId, Epoch, KeyPoint, NodeId, RangeDescriptor, RangeId, ReplicaDirectory, decode, encode,
 };
 use ashlar_wire::proto::ArchiveMessage;
+use ashlar_wire::proto::metadata_archive_batches_client::MetadataArchiveBatchesClient;
 use ashlar_wire::proto::metadata_archive_client::MetadataArchiveClient;
 use ashlar_wire::{Class, Dialer};
 use bytes::Bytes;
@@ -89,12 +90,16 @@ impl Peers {
                 return self.store_batch_local(batch, data).await;
             }
             let message = ArchiveMessage { body: encode(&Message(batch)).into(), data };
-            reply(self.connect(node)?.store_batch(message).await)
+            reply(MetadataArchiveBatchesClient::new(self.channel(node)?).store_batch(message).await)
         };
         self.host.clock.timeout(STORE_TIMEOUT, Box::pin(call)).await?
     }
 
-    pub(super) async fn store_batch_local(&self, batch: Batch, data: Bytes) -> Result<BatchReply, Fault> {
+    pub(super) async fn store_batch_local(
+        &self,
+        batch: Batch,
+        data: Bytes,
+    ) -> Result<BatchReply, Fault> {
         self.local_storage()?.serve_batch(batch, data).await
     }
 
@@ -207,12 +212,16 @@ impl Peers {
     }
 
     fn connect(&self, node: NodeId) -> Result<MetadataArchiveClient<Channel>, Fault> {
+        self.channel(node).map(MetadataArchiveClient::new)
+    }
+
+    fn channel(&self, node: NodeId) -> Result<Channel, Fault> {
         let map = self.client.map();
         let known = map
             .nodes
             .get(&node)
             .ok_or_else(|| Fault::Failed(format!("{node} is not in the cluster map")))?;
-        Ok(MetadataArchiveClient::new(self.dialer.channel(&known.address, Class::Bulk)))
+        Ok(self.dialer.channel(&known.address, Class::Bulk))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The bodies of the `MetadataArchive` service. Every reply is a `Result` with a [`Fault`].
+//! The bodies of the `MetadataArchive` and `MetadataArchiveBatches` services. Every reply is a `Result` with a [`Fault`].
 
 use ashlar_client::Failure;
 use ashlar_host::Elapsed;

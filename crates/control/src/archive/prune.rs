@@ -79,8 +79,7 @@ impl Pruner {
         stream: Stream,
         current: Stream,
     ) -> Result<bool, Fault> {
-        if stream.generation >= current.generation || redundancy.has_recovery_hold().await?
-        {
+        if stream.generation >= current.generation || redundancy.has_recovery_hold().await? {
             return Ok(false);
         }
         redundancy.confirm_all().await.map(|()| true)

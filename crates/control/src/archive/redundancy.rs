@@ -24,7 +24,13 @@ impl<'a> Redundancy<'a> {
     pub(super) async fn new(peers: &'a Peers) -> Result<Self, Fault> {
         let (map, directory) =
             (Box::pin(peers.client.confirmed_map()).await?, peers.directory().await?);
-        Ok(Self { peers, map, directory, replies: Mutex::default(), has_recovery_hold: Mutex::default() })
+        Ok(Self {
+            peers,
+            map,
+            directory,
+            replies: Mutex::default(),
+            has_recovery_hold: Mutex::default(),
+        })
     }
 
     /// Asks the root once.

@@ -223,7 +223,8 @@ impl<'a> Sender<'a> {
 
     async fn call(&self, action: Action, data: Bytes) -> Result<(), Fault> {
         let request = StoreRequest { disk: self.disk, stream: self.led.source.stream(), action };
-        let fits_batch = matches!(action, Action::Probe | Action::Append) && data.len() < DIRECT_BYTES;
+        let fits_batch =
+            matches!(action, Action::Probe | Action::Append) && data.len() < DIRECT_BYTES;
         let copy = if fits_batch && self.uses_link() {
             self.link.store(self.peers, request.stream, data).await?
         } else {

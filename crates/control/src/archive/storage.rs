@@ -96,7 +96,11 @@ impl Storage {
     }
 
     /// Returns a blocking check that the disk may take `length` bytes, given whether they help to shrink a copy.
-    fn admission(&self, disk: DiskId, length: u64) -> Result<impl Fn(bool) -> io::Result<()> + Send + use<>, Fault> {
+    fn admission(
+        &self,
+        disk: DiskId,
+        length: u64,
+    ) -> Result<impl Fn(bool) -> io::Result<()> + Send + use<>, Fault> {
         let store = self.data.store(disk).filter(|store| store.usage().writable);
         let store =
             store.ok_or_else(|| Fault::failed("the disk is out of service or read-only"))?;
@@ -127,10 +131,16 @@ impl Storage {
     }
 
     /// Also forgets the unclaimed copies that are gone. Does not access the disk while all its copies are in use.
-    async fn unused_on(&self, id: DiskId, cluster: ClusterId, now: Monotonic) -> Result<Vec<Arc<StoredCopy>>, Fault> {
+    async fn unused_on(
+        &self,
+        id: DiskId,
+        cluster: ClusterId,
+        now: Monotonic,
+    ) -> Result<Vec<Arc<StoredCopy>>, Fault> {
         let disk = self.disk(id)?;
         disk.claims.lock().expire(now);
-        let has_unused = self.copies.lock().values().any(|copy| copy.disk == id && copy.is_unused(now));
+        let has_unused =
+            self.copies.lock().values().any(|copy| copy.disk == id && copy.is_unused(now));
         if !has_unused && disk.is_listed.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
@@ -138,7 +148,10 @@ impl Storage {
         let streams = self.on_disk(id, move || CopyDir::streams(&*files, &dir, cluster)).await?;
         let streams: BTreeSet<Stream> = streams.into_iter().collect();
         self.copies.lock().retain(|key, copy| {
-            key.0 != id || streams.contains(&key.1) || Arc::strong_count(copy) > 1 || !copy.is_unused(now)
+            key.0 != id
+                || streams.contains(&key.1)
+                || Arc::strong_count(copy) > 1
+                || !copy.is_unused(now)
         });
         let copies = streams.into_iter().map(|stream| self.copy(id, stream));
         let mut copies = copies.collect::<Result<Vec<_>, Fault>>()?;
@@ -198,7 +211,11 @@ impl Storage {
     pub(super) fn abandoned_uploads(&self, now: Monotonic) -> Vec<Arc<StoredCopy>> {
         let is_old = |last: Monotonic| now - last > ABANDONED_AFTER;
         let copies = self.copies.lock();
-        copies.values().filter(|copy| copy.times.lock().uploaded.is_some_and(is_old)).cloned().collect()
+        copies
+            .values()
+            .filter(|copy| copy.times.lock().uploaded.is_some_and(is_old))
+            .cloned()
+            .collect()
     }
 
     /// Does nothing if an upload has started meanwhile.
@@ -280,7 +297,11 @@ impl StoredCopy {
             Action::Append => {
                 admit(false)?;
                 let Some(state) = state else { return Ok(()) };
-                if pin.is_some() { self.dir.append_unsynced(state, data) } else { self.dir.append(state, data) }
+                if pin.is_some() {
+                    self.dir.append_unsynced(state, data)
+                } else {
+                    self.dir.append(state, data)
+                }
             }
             Action::Upload { id, offset } => {
                 let is_shrinking =

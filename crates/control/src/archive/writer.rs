@@ -97,7 +97,8 @@ pub(super) async fn run(peers: Arc<Peers>, meta: Arc<MetaNode>, readiness: Readi
 impl Writer<'_> {
     fn tick(&mut self, mut active: BTreeSet<RangeId>) {
         let peers = self.peers;
-        let (map, devices, now) = (peers.client.map(), peers.client.devices(), peers.host.clock.now());
+        let (map, devices, now) =
+            (peers.client.map(), peers.client.devices(), peers.host.clock.now());
         active.append(&mut peers.active.lock());
         let inputs = Some((map.epoch, devices.clone()));
         if self.planned_from != inputs {
@@ -122,7 +123,8 @@ impl Writer<'_> {
 
     /// A replica is raised only after every node supports the version.
     fn check_version(&self, range: RangeId) {
-        let needed = if range == RangeId::ROOT { SCALE_VERSIONS.root } else { SCALE_VERSIONS.ranges };
+        let needed =
+            if range == RangeId::ROOT { SCALE_VERSIONS.root } else { SCALE_VERSIONS.ranges };
         if self.meta.apply_version(range) >= Some(needed) {
             self.peers.uses_batches.store(true, Ordering::Relaxed);
         }
@@ -139,14 +141,22 @@ impl Writer<'_> {
         {
             let (progress, check_size) = (watch::Sender::default(), Notify::new());
             let led = Arc::new(LedRange { source, progress, check_size });
-            let task = Task::start(&self.tasks, self.clearance.run(self.peers, led.clone()).boxed());
+            let task =
+                Task::start(&self.tasks, self.clearance.run(self.peers, led.clone()).boxed());
             self.peers.led.lock().insert(range, led.clone());
-            self.ranges.insert(range, RangeTasks { led, senders: BTreeMap::new(), _clearance: task });
+            self.ranges
+                .insert(range, RangeTasks { led, senders: BTreeMap::new(), _clearance: task });
         }
     }
 
     /// Returns whether the range needs no further ticks, or `None` if it is not being archived.
-    fn update(&mut self, range: RangeId, map: &ClusterMap, devices: &Devices, is_round: bool) -> Option<bool> {
+    fn update(
+        &mut self,
+        range: RangeId,
+        map: &ClusterMap,
+        devices: &Devices,
+        is_round: bool,
+    ) -> Option<bool> {
         let (led, now) = (&self.ranges.get(&range)?.led, self.peers.host.clock.now());
         let Some(applied) = led.source.applied() else { return Some(false) };
         led.progress.send_modify(|progress| {
@@ -191,7 +201,9 @@ impl Writer<'_> {
             let progress = known.led.progress.borrow();
             oldest = oldest.max(progress.age(now));
             problems.extend(
-                progress.problem(now).map(|problem| (progress.age(now), format!("{range} {problem}"))),
+                progress
+                    .problem(now)
+                    .map(|problem| (progress.age(now), format!("{range} {problem}"))),
             );
         }
         metrics::gauge!("ashlar_metadata_archive_age_seconds").set(oldest.as_secs_f64());

@@ -111,7 +111,14 @@ impl Found {
                 log.last
             ));
         }
-        Some(Log { path, header: log.header, last: log.last, time_ms: log.time_ms, last_in_file: log.last, journaled: Vec::new() })
+        Some(Log {
+            path,
+            header: log.header,
+            last: log.last,
+            time_ms: log.time_ms,
+            last_in_file: log.last,
+            journaled: Vec::new(),
+        })
     }
 
     fn add_stream(&mut self, disk: &dyn Disk, logs: &[Log]) {

@@ -90,6 +90,102 @@ fn format_1_is_these_bytes() {
     assert_eq!(CopyDir::streams(&disk, Path::new("/a"), STREAM.cluster).unwrap(), [STREAM]);
 }
 
+const JOURNAL_FILE: &str = "/a/archive/journal/0.journal";
+
+fn open_journal(disk: &SimDisk) -> Journal {
+    Journal::new(Arc::new(disk.boot()), Path::new("/a"))
+}
+
+fn checkpoint(journal: &Journal, dir: &CopyDir, state: &CopyState) -> io::Result<()> {
+    journal.seal();
+    for (stream, files) in journal.unsynced()? {
+        dir.sync(state)?;
+        journal.mark_synced(stream, &files);
+    }
+    journal.remove_unused()
+}
+
+#[test]
+fn format_2_is_these_bytes_and_continues_a_copy_of_format_1() {
+    let bytes = b"ashlarjn\
+        \x02\x00\x07\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x09\x00\x00\x00\
+        \x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x03\x00\x00\x00\x00\x00\x00\x00\x34\x00\
+        \x00\x00\x0b\x00\x00\x00\x00\x00\x00\x00\xe8\x03\x00\x00\x00\x00\x00\x00\x02\x00\x00\x00\
+        \x00\x00\x00\x00\x02\x00\x00\x00\x31\x31\x02\x00\x00\x00\x00\x00\x00\x00\x02\x00\x00\x00\
+        \x31\x32\x22\x03\x51\xc3";
+    let disk = SimDisk::new();
+    filled(&dir(&disk, "/a"), 10, 11);
+    open_journal(&disk).append(&[(STREAM, segment(11..=12))]).unwrap();
+    let files: Arc<dyn Disk> = Arc::new(disk.boot());
+    assert_eq!(files.read(Path::new(JOURNAL_FILE)).unwrap(), bytes);
+    assert_eq!(recoverable(&disk), Some((10, 12)));
+    for offset in 0..bytes.len() as u64 {
+        let disk = SimDisk::new();
+        filled(&dir(&disk, "/a"), 10, 11);
+        open_journal(&disk).append(&[(STREAM, segment(11..=12))]).unwrap();
+        disk.flip(Path::new(JOURNAL_FILE), offset).unwrap();
+        assert_eq!(recoverable(&disk), Some((10, 11)));
+        assert_eq!(read(&disk, &["/a".into()]).problems.len(), 1);
+    }
+}
+
+#[test]
+fn the_journal_never_continues_a_log_across_a_gap_or_from_another_stream() {
+    let (disk, other) = (SimDisk::new(), Stream { life: 1, ..STREAM });
+    filled(&dir(&disk, "/a"), 10, 10);
+    let (journal, foreign) = (open_journal(&disk), Segment::encode(other, 1, &[entry(12)]));
+    assert!(journal.append(&[(STREAM, foreign.clone())]).is_err());
+    let segments = [(STREAM, segment(11..=11)), (other, foreign), (STREAM, segment(13..=13))];
+    journal.append(&segments).unwrap();
+    assert_eq!(recoverable(&disk), Some((10, 11)));
+}
+
+#[test]
+fn a_journal_file_stays_until_its_segments_are_in_their_logs() {
+    let disk = SimDisk::new();
+    let (journal, dir) = (open_journal(&disk), dir(&disk, "/a"));
+    let mut state = filled(&dir, 10, 10);
+    let pin = journal.append(&[(STREAM, segment(11..=11))]).unwrap();
+    checkpoint(&journal, &dir, &state).unwrap();
+    assert!(disk.exists(Path::new(JOURNAL_FILE)));
+    dir.append_unsynced(&mut state, segment(11..=11)).unwrap();
+    drop(pin);
+    checkpoint(&journal, &dir, &state).unwrap();
+    assert!(!disk.exists(Path::new(JOURNAL_FILE)));
+}
+
+#[test]
+fn a_power_loss_at_any_step_keeps_all_journaled_entries() {
+    for style in
+        (0..20).map(|seed| CutStyle::Torn { seed }).chain([CutStyle::DropAll, CutStyle::KeepAll])
+    {
+        for steps in 0.. {
+            let disk = SimDisk::new();
+            let (journal, before) = (open_journal(&disk), dir(&disk, "/a"));
+            let mut state = filled(&before, 10, 11);
+            disk.cut_after(steps, style);
+            let result = (12..=15).try_for_each(|index| -> io::Result<()> {
+                let pin = journal.append(&[(STREAM, segment(index..=index))])?;
+                before.append_unsynced(&mut state, segment(index..=index))?;
+                drop(pin);
+                if index == 13 { checkpoint(&journal, &before, &state) } else { Ok(()) }
+            });
+            disk.cut(style);
+            let (_, last) = recoverable(&disk).unwrap();
+            assert!(last >= state.last_index);
+
+            let (journal, after) = (open_journal(&disk), dir(&disk, "/a"));
+            let loaded = journal.load_copy(&after).unwrap().unwrap();
+            assert_eq!((loaded.last_index, loaded.is_damaged), (last, false));
+            checkpoint(&journal, &after, &loaded).unwrap();
+            assert_eq!(recoverable(&disk), Some((10, last)));
+            if result.is_ok() {
+                break;
+            }
+        }
+    }
+}
+
 #[test]
 fn late_repeated_and_foreign_writes_never_set_a_copy_back() {
     let disk = SimDisk::new();

@@ -64,6 +64,7 @@ fn router(parts: &Parts) -> Router {
         .add_service(release.into_server())
         .add_service(operator.auditor.service(data.clone()).into_server())
         .add_service(operator.archive.server())
+        .add_service(operator.archive.batch_server())
         .add_service(ReplacementsServer::from_arc(operator.clone()))
         .add_service(OperatorServer::from_arc(operator));
     if let Some(meta) = meta {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tonic::Code;
 
 const RANGE: RangeId = RangeId(1);
+const JOURNAL: &str = "/disk/disk/archive/journal";
 
 struct Fixture {
     cluster: Cluster,
@@ -104,6 +105,16 @@ impl Fixture {
         self.machines().iter().for_each(|machine| machine.hardware.faulty().unwrap().heal());
     }
 
+    async fn cut_power(&self) {
+        for machine in self.machines() {
+            machine.hardware.cut_power(machine.life(), CutStyle::DropAll).await;
+        }
+    }
+
+    fn machines_with(&self, path: &str) -> usize {
+        self.machines().iter().filter(|it| it.hardware.disk().exists(Path::new(path))).count()
+    }
+
     /// The number of machines whose archive contains a name.
     fn copies_with(&self, name: &str) -> usize {
         let has = |machine: &&Machine| {
@@ -177,10 +188,122 @@ async fn commits_are_durable_within_five_seconds_and_new_leaders_continue_the_lo
     test.put("before-power-loss", 1).await;
     sleep_ms(5000).await;
     assert_eq!((bases(&test), test.remarks()), (first, String::new()));
-    for machine in test.machines() {
-        machine.hardware.cut_power(machine.life(), CutStyle::DropAll).await;
-    }
+    test.cut_power().await;
     assert_eq!(test.copies_with("before-power-loss"), 3);
+}
+
+/// Returns the synced appends and root calls of 12 s with writes, and the requests to disks of 30 s without.
+async fn cost_with(ranges: u64) -> [u64; 3] {
+    let proxy = Arc::<Proxy>::default();
+    let cluster = Cluster::start(ranges, Some(&proxy)).await;
+    let mut buckets = Vec::new();
+    for number in 0..60 {
+        buckets.push(cluster.create_bucket(&format!("bucket-{number}")).await);
+    }
+    sleep_ms(25_000).await;
+    let disks = || cluster.machines[..GATEWAY].iter().map(|it| it.hardware.faulty().unwrap());
+    // This fault only counts the syncs. The root is range 0.
+    let paths = (1..=9).map(|digit| format!("archive/range-{digit}"));
+    for path in paths.chain([".journal".to_owned()]) {
+        let counter = Fault::always(Operation::Sync, Trouble::Misdirected(0)).on(&path);
+        disks().for_each(|disk| disk.add(counter.clone()));
+    }
+    let calls = |method: &str| proxy.total(method) as u64;
+    let flushes_before = calls("MetadataArchive/Flush");
+    for wave in 0..6 {
+        let keys: Vec<_> =
+            buckets.iter().map(|id| KeyPoint::new(*id, format!("wave-{wave}"))).collect();
+        let puts = keys.iter().map(|key| put(cluster.client(), key, Content::default(), None));
+        futures::future::try_join_all(puts).await.unwrap();
+        sleep_ms(2000).await;
+    }
+    sleep_ms(3000).await;
+    let appends: u64 = disks().map(|disk| disk.struck()).sum();
+    let root_calls = calls("MetadataArchive/Flush") - flushes_before;
+
+    let machine = &cluster.machines[0];
+    let mut written = found(machine).ranges;
+    written.retain(|range| {
+        String::from_utf8_lossy(&contents(machine, range).concat()).contains("wave-5")
+    });
+    assert!(written.len() as u64 > ranges / 2, "only {} ranges were written", written.len());
+
+    let requests = || calls("MetadataArchive/Store") + calls("MetadataArchiveBatches/StoreBatch");
+    let requests_before = requests();
+    sleep_ms(30_000).await;
+    [appends, root_calls, requests() - requests_before]
+}
+
+#[tokio::test(start_paused = true)]
+async fn g1_appends_root_calls_and_probes_do_not_grow_with_the_ranges() {
+    // Each of three leaders starts a round at most every 2 s, and probes two other nodes every 10 s, as the root does.
+    const ROUNDS: u64 = 8;
+    const PROBES: u64 = 5;
+    for ranges in [3, 30] {
+        let [appends, root_calls, probes] = Box::pin(cost_with(ranges)).await;
+        assert!((1..=3 * 3 * ROUNDS).contains(&appends), "{appends} appends, {ranges} ranges");
+        assert!(root_calls <= 3 * ROUNDS, "{root_calls} root calls, {ranges} ranges");
+        assert!((1..=4 * 2 * PROBES).contains(&probes), "{probes} probes, {ranges} ranges");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_journal_starts_after_an_upgrade_and_continues_the_same_copies() {
+    let cluster = Cluster::start_configured(1, None, |config| {
+        if config.name.as_deref() == Some("node-1") {
+            config.meta.versions.known = DELIVERY_VERSIONS;
+        }
+    })
+    .await;
+    let bucket = cluster.create_bucket("bucket").await;
+    let mut test = Fixture { cluster, bucket };
+    let bases = |test: &Fixture| {
+        test.copies_of(RANGE).iter().map(|copy| copy.base_index).collect::<Vec<_>>()
+    };
+    sleep_ms(15_000).await;
+    test.put("before-upgrade", 1).await;
+    within(5, "it is archived", || test.copies_with("before-upgrade") == 3).await;
+    assert_eq!(test.machines_with(JOURNAL), 0, "the old release could not read a journal");
+    let first = bases(&test);
+
+    test.cluster.machines[0].config.meta.versions.known = KNOWN_VERSIONS;
+    test.restart(0).await;
+    within(30, "the journals are used", || test.machines_with(JOURNAL) == 3).await;
+    test.put("after-upgrade", 1).await;
+    sleep_ms(5000).await;
+    test.cut_power().await;
+    assert_eq!(["before-upgrade", "after-upgrade"].map(|name| test.copies_with(name)), [3, 3]);
+    assert_eq!(bases(&test), first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_range_neither_keeps_a_journal_file_nor_loses_entries_with_it() {
+    let test = Fixture::new(None).await;
+    test.begin_split("m").await;
+    until("the split ends", async || test.range_from("m").await.is_some()).await;
+    sleep_ms(10_000).await;
+    test.put("right-object", 1).await;
+    within(5, "it is archived", || test.copies_with("right-object") == 3).await;
+    let first = format!("{JOURNAL}/0.journal");
+    assert_eq!(test.machines_with(&first), 3);
+    test.churn().await;
+    within(10, "the file is removed", || test.machines_with(&first) == 0).await;
+    for machine in test.machines() {
+        machine.hardware.disk().sync_dir(Path::new(JOURNAL)).unwrap();
+    }
+    test.cut_power().await;
+    assert_eq!(["right-object", "burst-2"].map(|name| test.copies_with(name)), [3, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_journal_does_not_stop_the_archive() {
+    let test = Fixture::new(None).await;
+    within(20, "the journals are used", || test.machines_with(JOURNAL) == 3).await;
+    test.block(JOURNAL, ErrorKind::Other);
+    test.put("some-object", 1).await;
+    sleep_ms(5000).await;
+    test.cut_power().await;
+    assert_eq!(test.copies_with("some-object"), 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,6 +31,14 @@ pub(crate) struct Machine {
 
 impl Cluster {
     pub(crate) async fn start(ranges: u64, proxy: Option<&Arc<Proxy>>) -> Self {
+        Self::start_configured(ranges, proxy, |_| {}).await
+    }
+
+    pub(crate) async fn start_configured(
+        ranges: u64,
+        proxy: Option<&Arc<Proxy>>,
+        configure: fn(&mut NodeConfig),
+    ) -> Self {
         let founder = |id: u64| Founder {
             id,
             name: format!("node-{id}"),
@@ -46,6 +54,7 @@ impl Cluster {
         let fabric = Fabric::new(1, Weather::default());
         let mut machines: Vec<_> =
             (0..4).map(|index| Machine::new(&fabric, &founding, index, proxy.cloned())).collect();
+        machines.iter_mut().for_each(|machine| configure(&mut machine.config));
         futures::future::join_all(machines.iter_mut().map(Machine::boot)).await;
         let (operator, _) = SimHost::new(&fabric, OPERATOR.into(), 9).boot();
         let cluster = Self { fabric, operator, machines };

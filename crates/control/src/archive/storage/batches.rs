@@ -49,7 +49,12 @@ impl Storage {
         Ok(BatchReply { must_probe, results: join_all(calls).await })
     }
 
-    async fn serve_item(&self, request: StoreRequest, data: Bytes, pin: Option<JournalPin>) -> Stored {
+    async fn serve_item(
+        &self,
+        request: StoreRequest,
+        data: Bytes,
+        pin: Option<JournalPin>,
+    ) -> Stored {
         self.host.clock.timeout(ITEM_TIMEOUT, Box::pin(self.serve(request, data, pin))).await?
     }
 
