@@ -298,7 +298,9 @@ async fn an_idle_range_neither_keeps_a_journal_file_nor_loses_entries_with_it() 
 #[tokio::test(start_paused = true)]
 async fn a_failing_journal_does_not_stop_the_archive() {
     let test = Fixture::new(None).await;
-    within(20, "the journals are used", || test.machines_with(JOURNAL) == 3).await;
+    sleep_ms(10_000).await;
+    test.put("first-object", 1).await;
+    within(5, "the journals are used", || test.machines_with(JOURNAL) == 3).await;
     test.block(JOURNAL, ErrorKind::Other);
     test.put("some-object", 1).await;
     sleep_ms(5000).await;
