@@ -42,6 +42,8 @@ struct JournalFile {
     /// The streams whose logs may depend on this file. Only the records of an earlier process are listed.
     streams: Records,
     pin: JournalPin,
+    /// A read failed, so `streams` may be incomplete. The file is kept for a recovery or the next process.
+    is_unread: bool,
 }
 
 impl Journal {
@@ -117,8 +119,10 @@ impl Journal {
     pub fn remove_unused(&self) -> io::Result<()> {
         let state = &mut *self.state.lock();
         let sealed = state.files.range(..state.current);
-        let unused: Vec<u64> =
-            sealed.filter(|(_, file)| file.streams.is_empty()).map(|(number, _)| *number).collect();
+        let unused: Vec<u64> = sealed
+            .filter(|(_, file)| file.streams.is_empty() && !file.is_unread)
+            .map(|(number, _)| *number)
+            .collect();
         for number in unused {
             if let Err(error) = self.disk.remove_file(&self.path(number))
                 && error.kind() != io::ErrorKind::NotFound
@@ -139,6 +143,10 @@ impl Journal {
             // At worst some copies end earlier, and their leaders send the rest again.
             if let Err(error) = journal_file::read(&*self.disk, &path, &mut file.streams) {
                 tracing::info!(path = %path.display(), %error, "ignoring the end of an archive journal");
+                file.is_unread = !matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+                );
             }
             state.files.insert(number, file);
             state.current = number.saturating_add(1);
@@ -185,7 +193,7 @@ impl State {
 
 impl JournalFile {
     fn empty() -> Self {
-        Self { streams: Records::new(), pin: JournalPin(Arc::new(())) }
+        Self { streams: Records::new(), pin: JournalPin(Arc::new(())), is_unread: false }
     }
 }
 

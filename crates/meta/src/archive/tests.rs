@@ -3,7 +3,7 @@ use super::*;
 use crate::raft::{StoredMembership, log_id};
 use crate::replica::tail::Tail;
 use crate::storage::snapshot::{Contents, SnapshotBytes};
-use ashlar_host::{CutStyle, Disk, SimDisk};
+use ashlar_host::{CutStyle, Disk, Fault, FaultyDisk, Operation, SimDisk, Trouble};
 use ashlar_types::{ClusterId, Epoch, Interval, KeyPoint, RangeDescriptor, RangeId};
 use ashlar_wal::Entry;
 use bytes::Bytes;
@@ -152,6 +152,19 @@ fn a_journal_file_stays_until_its_segments_are_in_their_logs() {
     drop(pin);
     checkpoint(&journal, &dir, &state).unwrap();
     assert!(!disk.exists(Path::new(JOURNAL_FILE)));
+}
+
+#[test]
+fn a_read_error_does_not_remove_a_journal_file() {
+    let disk = SimDisk::new();
+    let dir = dir(&disk, "/a");
+    let state = filled(&dir, 10, 10);
+    open_journal(&disk).append(&[(STREAM, segment(11..=11))]).unwrap();
+    let faulty = FaultyDisk::new(Arc::new(disk.boot()));
+    faulty.add(Fault::always(Operation::Read, Trouble::Error(io::ErrorKind::Other)));
+    checkpoint(&Journal::new(Arc::new(faulty), Path::new("/a")), &dir, &state).unwrap();
+    assert!(disk.exists(Path::new(JOURNAL_FILE)));
+    assert_eq!(recoverable(&disk), Some((10, 11)));
 }
 
 #[test]
