@@ -31,7 +31,7 @@ use ashlar_wire::proto::metadata_archive_batches_server::{
 };
 use ashlar_wire::proto::metadata_archive_server::{MetadataArchive, MetadataArchiveServer};
 use futures::future::join_all;
-use peers::Peers;
+use peers::{Peers, Priority};
 use protocol::{Fault, Message};
 use redundancy::Redundancy;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ impl Archive {
 
     /// Succeeds when the garbage that `range` has queued so far may be deleted.
     pub(crate) async fn allow_collection(&self, range: RangeId) -> Result<(), String> {
-        match self.0.flush_local(range).await {
+        match self.0.flush_local(range, Priority::Batched).await {
             // Only garbage collection can free the space that a full archive waits for.
             Ok(_) | Err(Fault::Disabled | Fault::Unsupported | Fault::Full) => Ok(()),
             Err(fault @ (Fault::NotLeader | Fault::Behind | Fault::Failed(_))) => {
@@ -169,7 +169,7 @@ impl MetadataArchive for Archive {
 
     async fn flush(&self, request: Request<ArchiveMessage>) -> Reply {
         let Message(range) = read(request.get_ref())?;
-        Ok(write(&Message(self.0.flush_local(range).await)))
+        Ok(write(&Message(self.0.flush_local(range, Priority::Urgent).await)))
     }
 }
 

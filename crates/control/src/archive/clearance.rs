@@ -32,8 +32,9 @@ impl Clearance {
                     Some(progress.requested).filter(|index| *index > progress.cleared)
                 })
                 .await;
+            let is_urgent = led.progress.borrow().is_urgent();
             let is_independent = range == RangeId::ROOT || bug!("archived-before-the-root");
-            if !is_independent && let Err(fault) = self.flush_root(peers).await {
+            if !is_independent && let Err(fault) = self.flush_root(peers, is_urgent).await {
                 led.progress.send_modify(|progress| progress.root_fault = Some(fault));
                 peers.host.clock.tick(RETRY).await;
             } else {
@@ -45,11 +46,13 @@ impl Clearance {
     }
 
     /// Returns the result of a flush that started after this call did.
-    async fn flush_root(&self, peers: &Peers) -> Result<(), Fault> {
+    async fn flush_root(&self, peers: &Peers, is_urgent: bool) -> Result<(), Fault> {
         let earlier = self.started.load(Ordering::SeqCst);
         let mut finished = self.finished.lock().await;
         if finished.0 <= earlier {
-            peers.host.clock.sleep(GATHER_FOR).await;
+            if !is_urgent {
+                peers.host.clock.sleep(GATHER_FOR).await;
+            }
             let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
             let fault = Box::pin(peers.flush_root()).await.err();
             *finished = (number, fault);

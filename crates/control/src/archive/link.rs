@@ -24,6 +24,8 @@ pub(super) struct Link {
     pub(super) disk: DiskId,
     /// Changes when what is known of the disk's copies may no longer be true.
     pub(super) invalidated: watch::Sender<()>,
+    /// Held by an urgent append that bypasses the queue. Others join a batch meanwhile, which limits the syncs.
+    pub(super) bypass: tokio::sync::Mutex<()>,
     queue: Mutex<VecDeque<Item>>,
     queued: Notify,
     released: Mutex<BTreeSet<Stream>>,
@@ -40,6 +42,7 @@ impl Link {
         Self {
             disk,
             invalidated: watch::Sender::default(),
+            bypass: ().into(),
             queue: Mutex::default(),
             queued: Notify::new(),
             released: Mutex::default(),

@@ -53,6 +53,13 @@ pub(super) struct Peers {
     pub(super) root_leader: Mutex<Option<NodeId>>,
 }
 
+/// Whether a flush waits for other ranges to share its syncs.
+#[derive(Clone, Copy)]
+pub(super) enum Priority {
+    Urgent,
+    Batched,
+}
+
 impl Peers {
     pub(super) async fn store(
         &self,
@@ -112,12 +119,19 @@ impl Peers {
         node.ok_or_else(|| Fault::failed("the disk is not in the cluster map"))
     }
 
-    pub(super) async fn flush_local(&self, range: RangeId) -> Result<Flushed, Fault> {
+    pub(super) async fn flush_local(
+        &self,
+        range: RangeId,
+        priority: Priority,
+    ) -> Result<Flushed, Fault> {
         if !self.is_enabled {
             return Err(Fault::Disabled);
         }
         let led = self.led.lock().get(&range).cloned().ok_or(Fault::NotLeader)?;
         let (index, epoch) = led.source.confirm().await.map_err(|_| Fault::NotLeader)?;
+        if matches!(priority, Priority::Urgent) {
+            led.progress.send_modify(|progress| progress.urgent = progress.urgent.max(index));
+        }
         let disks = self
             .host
             .clock
@@ -200,7 +214,7 @@ impl Peers {
 
     pub(super) async fn flush_on(&self, node: NodeId, range: RangeId) -> Result<Flushed, Fault> {
         if node == self.node {
-            return self.flush_local(range).await;
+            return self.flush_local(range, Priority::Urgent).await;
         }
         let message = ArchiveMessage { body: encode(&Message(range)).into(), data: Bytes::new() };
         reply(

@@ -60,6 +60,8 @@ impl LedRange {
 pub(super) struct Progress {
     /// Entries up to here are applied and due.
     pub(super) requested: u64,
+    /// A client may be waiting for the entries up to here, so they need not wait for a batch.
+    pub(super) urgent: u64,
     /// Entries up to here may be sent: the root's archive has all that they depend on.
     pub(super) cleared: u64,
     pub(super) root_fault: Option<Fault>,
@@ -190,6 +192,11 @@ impl Progress {
         if self.requested == 0 || self.pending.is_empty() {
             self.requested = self.requested.max(applied);
         }
+    }
+
+    /// Whether urgent entries have yet to be cleared.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.urgent > self.cleared
     }
 
     /// Whether every copy is current, so that the passing of time changes nothing.

@@ -225,7 +225,11 @@ impl<'a> Sender<'a> {
         let request = StoreRequest { disk: self.disk, stream: self.led.source.stream(), action };
         let fits_batch =
             matches!(action, Action::Probe | Action::Append) && data.len() < DIRECT_BYTES;
-        let copy = if fits_batch && self.uses_link() {
+        let is_batched = fits_batch && self.uses_link();
+        let may_bypass =
+            is_batched && matches!(action, Action::Append) && self.lacks_urgent_entries();
+        let bypass = if may_bypass { self.link.bypass.try_lock().ok() } else { None };
+        let copy = if is_batched && bypass.is_none() {
             self.link.store(self.peers, request.stream, data).await?
         } else {
             self.peers.store(request, data).await?
@@ -247,6 +251,11 @@ impl<'a> Sender<'a> {
     /// The root never waits for a batch, because all other ranges and changes of access wait for the root.
     fn uses_link(&self) -> bool {
         self.range() != RangeId::ROOT && self.peers.uses_batches.load(Ordering::Relaxed)
+    }
+
+    fn lacks_urgent_entries(&self) -> bool {
+        let urgent = self.led.progress.borrow().urgent;
+        self.intact_copy().is_some_and(|copy| copy.last_index < urgent)
     }
 
     fn intact_copy(&self) -> Option<CopyState> {

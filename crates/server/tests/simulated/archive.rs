@@ -296,6 +296,24 @@ async fn an_idle_range_neither_keeps_a_journal_file_nor_loses_entries_with_it() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiting_request_bypasses_the_journal() {
+    let test = Fixture::new(None).await;
+    sleep_ms(10_000).await;
+    test.put("first-object", 1).await;
+    within(5, "the journals are used", || test.machines_with(JOURNAL) == 3).await;
+    sleep_ms(5000).await;
+    let disk = test.machines()[0].hardware.faulty().unwrap();
+    // This fault only counts the syncs.
+    disk.add(Fault::always(Operation::Sync, Trouble::Misdirected(0)).on(".journal"));
+    test.put("urgent-object", 1).await;
+    let key = KeyPoint::new(test.bucket, "urgent-object");
+    test.cluster.client().await_archive(Some(key)).await.unwrap();
+    assert_eq!(disk.struck(), 0);
+    test.cut_power().await;
+    assert_eq!(test.copies_with("urgent-object"), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failing_journal_does_not_stop_the_archive() {
     let test = Fixture::new(None).await;
     sleep_ms(10_000).await;
