@@ -94,7 +94,11 @@ impl Archive {
         if let Some(storage) = &self.0.storage {
             runner.start(Scrubber { storage: storage.clone(), cycle: scrub_cycle });
             runner.start(Checkpointer::new(storage.clone(), scrub_cycle));
-            runner.start(prune::Pruner { peers: self.0.clone(), storage: storage.clone() });
+            runner.start(prune::Pruner {
+                peers: self.0.clone(),
+                storage: storage.clone(),
+                backoff: prune::Backoff::default(),
+            });
         }
     }
 

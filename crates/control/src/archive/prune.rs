@@ -8,13 +8,41 @@ use super::protocol::Fault;
 use super::redundancy::Redundancy;
 use super::storage::{Storage, StoredCopy};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use ashlar_host::Monotonic;
 use ashlar_meta::archive::Stream;
-use ashlar_types::RangeId;
+use ashlar_types::{DiskId, Epoch, RangeId};
 use std::sync::Arc;
+use std::time::Duration;
+
+const RETRY_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Pruner {
     pub(super) peers: Arc<Peers>,
     pub(super) storage: Arc<Storage>,
+    pub(super) backoff: Backoff,
+}
+
+/// A check can wake every range, so it is repeated less and less often while the map and the unused copies stay the same.
+#[derive(Default)]
+pub(super) struct Backoff {
+    inputs: Option<(Epoch, CopyIds)>,
+    since: Monotonic,
+    due: Monotonic,
+}
+
+type CopyIds = Vec<(DiskId, Stream)>;
+
+impl Backoff {
+    fn permits(&mut self, epoch: Epoch, copies: CopyIds, now: Monotonic) -> bool {
+        let inputs = Some((epoch, copies));
+        if self.inputs != inputs {
+            (self.inputs, self.since) = (inputs, now);
+        } else if now < self.due {
+            return false;
+        }
+        self.due = now + RETRY_MAX.min((now - self.since) / 8);
+        true
+    }
 }
 
 impl Worker for Pruner {
@@ -32,7 +60,8 @@ impl Worker for Pruner {
             log(&copy, self.storage.discard_uploads(&copy).await);
         }
         let copies = self.storage.unused(&map, step.now).await;
-        if copies.is_empty() {
+        let ids: CopyIds = copies.iter().map(|copy| (copy.disk, copy.stream)).collect();
+        if !self.backoff.permits(map.epoch, ids, step.now) || copies.is_empty() {
             return Ok(Next::Regular);
         }
         let redundancy = Redundancy::new(&self.peers).await?;
@@ -89,5 +118,22 @@ impl Pruner {
 fn log(copy: &StoredCopy, result: Result<(), Fault>) {
     if let Err(fault) = result {
         tracing::debug!(disk = %copy.disk, range = %copy.stream.range, %fault, "cannot prune the metadata archive");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_become_rare_until_the_map_changes() {
+        let mut backoff = Backoff::default();
+        let mut permits = |epoch: u64, round: u32| {
+            backoff.permits(Epoch(epoch), Vec::new(), Monotonic(UNUSED_AFTER * round))
+        };
+        assert!((0..8).all(|round| permits(1, round)));
+        let checks = (8..1000).filter(|round| permits(1, *round)).count();
+        assert!((25..60).contains(&checks), "{checks}");
+        assert!((1000..1008).all(|round| permits(2, round)));
     }
 }
