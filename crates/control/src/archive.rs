@@ -66,6 +66,7 @@ impl Archive {
             led: Default::default(),
             active: Default::default(),
             uses_batches: Default::default(),
+            linked_nodes: Default::default(),
             root_leader: Default::default(),
         });
         // `peers` owns the client.

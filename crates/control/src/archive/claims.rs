@@ -1,12 +1,15 @@
 //! Which copies on a disk the leaders rely on. One request of a session renews all its claims.
 
+use super::link::RENEW_AFTER_MAX;
 use super::protocol::Batch;
 use ashlar_host::Monotonic;
 use ashlar_meta::archive::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Longer than the interval of a leader's probes.
+/// Allows for a renewal that is delayed.
+const GRACE: Duration = Duration::from_secs(5);
+/// Longer than the interval at which a leader probes a copy that it has not claimed.
 pub(super) const UNUSED_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
@@ -14,7 +17,7 @@ pub(super) struct Claims(BTreeMap<u64, Session>);
 
 #[derive(Default)]
 struct Session {
-    renewed: Monotonic,
+    expires: Monotonic,
     streams: BTreeSet<Stream>,
     /// False for a new session, and after damage that the leader has not been told of.
     is_informed: bool,
@@ -24,7 +27,7 @@ impl Claims {
     /// Returns whether the leader must probe all its copies again.
     pub(super) fn renew(&mut self, batch: &Batch, now: Monotonic) -> bool {
         let session = self.0.entry(batch.session).or_default();
-        session.renewed = now;
+        session.expires = now + batch.renew_after.min(RENEW_AFTER_MAX) + GRACE;
         for stream in &batch.released {
             session.streams.remove(stream);
         }
@@ -38,7 +41,7 @@ impl Claims {
     }
 
     pub(super) fn expire(&mut self, now: Monotonic) {
-        self.0.retain(|_, session| now - session.renewed < UNUSED_AFTER);
+        self.0.retain(|_, session| now < session.expires);
     }
 
     pub(super) fn contains(&self, stream: Stream) -> bool {

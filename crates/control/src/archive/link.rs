@@ -9,11 +9,13 @@ use ashlar_types::DiskId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
 /// A probe finds lost files, and tells the disk's node that the copies are in use.
 pub(super) const PROBE_EVERY: Duration = Duration::from_secs(10);
+pub(super) const RENEW_AFTER_MAX: Duration = Duration::from_secs(120);
 /// Lets the other ranges of a round join the batch.
 const GATHER_FOR: Duration = Duration::from_millis(20);
 /// A batch is closed at either limit.
@@ -68,11 +70,13 @@ impl Link {
         // The first item shows that the cluster supports batches.
         self.until_queued().await;
         let mut session = host.random.next_u64();
+        let mut renew_after = PROBE_EVERY;
         loop {
-            if host.clock.timeout(PROBE_EVERY, self.until_queued()).await.is_ok() {
+            if host.clock.timeout(renew_after, self.until_queued()).await.is_ok() {
                 host.clock.sleep(GATHER_FOR).await;
             }
-            let (batch, data, waiting) = self.next_batch(session);
+            renew_after = renewal_interval(peers.linked_nodes.load(Ordering::Relaxed));
+            let (batch, data, waiting) = self.next_batch(session, renew_after);
             let (results, must_probe) = match peers.store_batch(batch, data).await {
                 Ok(reply) => (reply.results, reply.must_probe),
                 Err(fault) => {
@@ -96,9 +100,14 @@ impl Link {
         }
     }
 
-    fn next_batch(&self, session: u64) -> (Batch, Bytes, Vec<oneshot::Sender<Stored>>) {
+    fn next_batch(
+        &self,
+        session: u64,
+        renew_after: Duration,
+    ) -> (Batch, Bytes, Vec<oneshot::Sender<Stored>>) {
         let released = std::mem::take(&mut *self.released.lock());
-        let mut batch = Batch { disk: self.disk, session, released, items: Vec::new() };
+        let mut batch =
+            Batch { disk: self.disk, session, renew_after, released, items: Vec::new() };
         let (mut data, mut waiting) = (Vec::<u8>::new(), Vec::new());
         let mut queue = self.queue.lock();
         queue.retain(|item| !item.reply.is_closed());
@@ -110,4 +119,9 @@ impl Link {
         }
         (batch, data.into(), waiting)
     }
+}
+
+/// An idle leader contacts about one node a second, however many hold its copies.
+fn renewal_interval(linked_nodes: usize) -> Duration {
+    Duration::from_secs(linked_nodes as u64).clamp(PROBE_EVERY, RENEW_AFTER_MAX)
 }

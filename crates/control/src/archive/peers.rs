@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -50,6 +50,8 @@ pub(super) struct Peers {
     pub(super) active: Mutex<BTreeSet<RangeId>>,
     /// Set once every node supports batches and journals.
     pub(super) uses_batches: AtomicBool,
+    /// The number of nodes with a copy of a range in `led`.
+    pub(super) linked_nodes: AtomicUsize,
     pub(super) root_leader: Mutex<Option<NodeId>>,
 }
 

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
+use std::time::Duration;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Message<T>(pub(super) T);
@@ -41,6 +42,8 @@ pub(super) struct Batch {
     pub(super) disk: DiskId,
     /// A random id under which the leader claims the copies of `items`.
     pub(super) session: u64,
+    /// The next batch of the session follows within this time.
+    pub(super) renew_after: Duration,
     /// Earlier claims that end.
     pub(super) released: BTreeSet<Stream>,
     /// Each stream with the length of its segment, which is 0 for a probe.

@@ -118,6 +118,9 @@ impl Writer<'_> {
         }
         // This map and the link's task hold one reference each, and senders hold the others.
         self.links.retain(|_, (link, _)| Arc::strong_count(link) > 2);
+        let disks = self.links.keys().filter_map(|disk| map.disks.get(disk));
+        let nodes: BTreeSet<_> = disks.map(|disk| disk.node).collect();
+        peers.linked_nodes.store(nodes.len(), Ordering::Relaxed);
         self.size_checks.prompt(peers, now);
     }
 
