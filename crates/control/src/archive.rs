@@ -1,14 +1,19 @@
 //! The continuous metadata archive (`docs/internals/archive.md`).
 //!
-//! On a range's leader, `writer` chooses the disks and runs a `sender` for each. On a data node, `storage` holds the copies and
-//! `prune` removes those that are no longer needed.
+//! On a leader, `writer` starts the rounds and chooses the disks, `clearance` flushes the root, a `sender` decides what a copy
+//! needs, and a `link` sends that to a disk in batches. On a data node, `storage` holds the copies, `claims` tracks which are in
+//! use, and `prune` removes the others.
 
+mod claims;
+mod clearance;
+mod link;
 mod peers;
 mod placement;
 mod progress;
 mod protocol;
 mod prune;
 mod redundancy;
+mod rotation;
 mod sender;
 mod storage;
 mod writer;
@@ -21,14 +26,17 @@ use ashlar_node::DataNode;
 use ashlar_types::{DiskId, DiskState, NodeId, RangeId, Versioned, decode, encode};
 use ashlar_wire::Dialer;
 use ashlar_wire::proto::ArchiveMessage;
+use ashlar_wire::proto::metadata_archive_batches_server::{
+    MetadataArchiveBatches, MetadataArchiveBatchesServer,
+};
 use ashlar_wire::proto::metadata_archive_server::{MetadataArchive, MetadataArchiveServer};
 use futures::future::join_all;
-use peers::Peers;
+use peers::{Peers, Priority};
 use protocol::{Fault, Message};
 use redundancy::Redundancy;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Scrubber, Storage};
+use storage::{Checkpointer, Scrubber, Storage};
 use tonic::{Request, Response, Status};
 
 /// The nodes that a stop waits for may have stopped already.
@@ -56,6 +64,9 @@ impl Archive {
             is_enabled,
             storage: data.map(|data| Arc::new(Storage::new(host, data))),
             led: Default::default(),
+            active: Default::default(),
+            uses_batches: Default::default(),
+            linked_nodes: Default::default(),
             root_leader: Default::default(),
         });
         // `peers` owns the client.
@@ -83,13 +94,24 @@ impl Archive {
         }
         if let Some(storage) = &self.0.storage {
             runner.start(Scrubber { storage: storage.clone(), cycle: scrub_cycle });
-            runner.start(prune::Pruner { peers: self.0.clone(), storage: storage.clone() });
+            runner.start(Checkpointer::new(storage.clone(), scrub_cycle));
+            runner.start(prune::Pruner {
+                peers: self.0.clone(),
+                storage: storage.clone(),
+                backoff: prune::Backoff::default(),
+            });
         }
     }
 
     /// The service for the internal port.
     pub fn server(&self) -> MetadataArchiveServer<Self> {
         MetadataArchiveServer::new(self.clone())
+            .max_decoding_message_size(ashlar_wire::METADATA_REPLY_BYTES_MAX)
+    }
+
+    /// The service for batches, also for the internal port.
+    pub fn batch_server(&self) -> MetadataArchiveBatchesServer<Self> {
+        MetadataArchiveBatchesServer::new(self.clone())
             .max_decoding_message_size(ashlar_wire::METADATA_REPLY_BYTES_MAX)
     }
 
@@ -131,7 +153,7 @@ impl Archive {
 
     /// Succeeds when the garbage that `range` has queued so far may be deleted.
     pub(crate) async fn allow_collection(&self, range: RangeId) -> Result<(), String> {
-        match self.0.flush_local(range).await {
+        match self.0.flush_local(range, Priority::Batched).await {
             // Only garbage collection can free the space that a full archive waits for.
             Ok(_) | Err(Fault::Disabled | Fault::Unsupported | Fault::Full) => Ok(()),
             Err(fault @ (Fault::NotLeader | Fault::Behind | Fault::Failed(_))) => {
@@ -152,7 +174,15 @@ impl MetadataArchive for Archive {
 
     async fn flush(&self, request: Request<ArchiveMessage>) -> Reply {
         let Message(range) = read(request.get_ref())?;
-        Ok(write(&Message(self.0.flush_local(range).await)))
+        Ok(write(&Message(self.0.flush_local(range, Priority::Urgent).await)))
+    }
+}
+
+#[tonic::async_trait]
+impl MetadataArchiveBatches for Archive {
+    async fn store_batch(&self, request: Request<ArchiveMessage>) -> Reply {
+        let Message(batch) = read(request.get_ref())?;
+        Ok(write(&Message(self.0.store_batch_local(batch, request.into_inner().data).await)))
     }
 }
 
