@@ -25,6 +25,8 @@ pub(crate) struct Mirror {
     /// By access key id.
     pub(crate) credentials: Cache<String, Arc<Resolved>>,
     pub(crate) settings: Cache<BucketId, Arc<BucketSettings>>,
+    /// See [`Auth::bucket_revision`].
+    bucket_revision: u64,
     lease: Lease,
 }
 
@@ -33,15 +35,20 @@ impl Mirror {
         Self {
             credentials: Cache::new(directory.revision),
             settings: Cache::new(directory.revision),
+            bucket_revision: directory.revision,
             directory: Arc::new(directory),
             lease: Lease::default(),
         }
     }
 
-    /// Applies a complete page that starts at or before the current revision.
-    fn apply(&mut self, page: JournalPage) {
+    /// Applies a complete page that follows the revision `after`, which is at most the current one.
+    fn apply(&mut self, after: u64, page: JournalPage) {
         if page.through <= self.directory.revision {
             return;
+        }
+        // Every revision that is not in this list concerns a bucket.
+        if page.through > after + page.identities.len() as u64 {
+            self.bucket_revision = page.through;
         }
         for bucket in &page.buckets {
             self.settings.invalidate(bucket, page.through);
@@ -80,6 +87,12 @@ impl Auth {
             Some(settings) => Ok(settings),
             None => Box::pin(self.fetch_settings(bucket)).await,
         }
+    }
+
+    /// A number that changes when this node learns that a bucket or one of its settings has changed. Makes no RPC.
+    /// Before apply version 17 it follows only settings and deletions.
+    pub fn bucket_revision(&self) -> u64 {
+        self.0.mirror.read().bucket_revision
     }
 
     /// Whether the node holds a lease.
@@ -141,7 +154,7 @@ impl Auth {
         loop {
             let revision = self.revision();
             if let Some(page) = self.changes_after(revision).await? {
-                self.0.mirror.write().apply(page);
+                self.0.mirror.write().apply(revision, page);
                 return Ok(());
             }
             self.reload(revision).await?;
@@ -158,8 +171,8 @@ impl Auth {
         }
         let wait = self.freshness() == Freshness::Leased;
         let demand = self.0.own_demand.lock().clone();
-        let poll =
-            Poll { node: self.0.client.local_node().0, applied: self.revision(), wait, demand };
+        let applied = self.revision();
+        let poll = Poll { node: self.0.client.local_node().0, applied, wait, demand };
         let JournalAnswer::Poll { page, leased, demand } =
             self.0.client.journal(JournalQuery::Poll(poll)).await?
         else {
@@ -170,7 +183,7 @@ impl Auth {
             return self.catch_up().await.map(|()| None);
         };
         let mut mirror = self.0.mirror.write();
-        mirror.apply(page);
+        mirror.apply(applied, page);
         if leased {
             mirror.lease.renew(sent);
         }
@@ -222,7 +235,7 @@ impl Auth {
                 reason: "identities changed too quickly to be loaded".to_owned(),
             })?;
         let mut loaded = Mirror::new(directory);
-        loaded.apply(page);
+        loaded.apply(loaded.directory.revision, page);
         let mut mirror = self.0.mirror.write();
         if mirror.directory.revision == stale {
             loaded.lease = std::mem::take(&mut mirror.lease);

@@ -4,7 +4,7 @@ use crate::{Auth, Freshness};
 use ashlar_client::{Failure, PreloadCursor};
 use std::time::Duration;
 
-/// The time between two pages of buckets. It bounds a gateway's load on the root, however many buckets there are.
+/// The time between two pages of buckets. It bounds the rate at which a gateway fetches settings.
 const PAGE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 

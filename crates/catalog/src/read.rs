@@ -789,6 +789,22 @@ impl<'a> RangeReader<'a> {
         unread.map(|()| objects)
     }
 
+    /// The usage of each bucket that has any in this range. Quota slices are left out.
+    pub fn bucket_shares(&self) -> Result<Vec<(BucketId, BucketShare)>, CatalogError> {
+        let (from, to) = key::range_interval(family::USAGE, self.id());
+        let mut shares = Vec::new();
+        for (row, value) in self.txn.rows(&from, to.as_deref(), usize::MAX)? {
+            let bucket = row.get(9..).and_then(key::read_u64).map(BucketId);
+            let bucket =
+                bucket.ok_or(CatalogError::Inconsistent("malformed key in a usage row"))?;
+            if self.descriptor.interval.overlaps_bucket(bucket) {
+                let UsageRow { objects, bytes, uploading, .. } = decode(&value)?;
+                shares.push((bucket, BucketShare { objects, bytes, uploading, slice: None }));
+            }
+        }
+        Ok(shares)
+    }
+
     /// What a row of usage counts, unless its bucket is the other side's of a split.
     fn objects_of(&self, row: &[u8], value: &[u8]) -> Result<u64, CatalogError> {
         let bucket = row.get(9..).and_then(key::read_u64).map(BucketId);

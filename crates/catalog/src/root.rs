@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 mod accounts;
 mod apply;
+mod bucket_index;
 mod buckets;
 mod disks;
 mod groups;
@@ -61,7 +62,7 @@ pub struct Root {
     head: RootHead,
     map: Arc<ClusterMap>,
     buckets: BTreeMap<String, Bucket>,
-    bucket_ids: BTreeSet<BucketId>,
+    bucket_index: bucket_index::BucketIndex,
     identities: identities::Identities,
     /// Of buckets that have one, or had.
     quotas: BTreeMap<BucketId, BucketQuota>,

@@ -1,6 +1,7 @@
 //! Commands and queries to the root and the ranges.
 
 mod account_usage;
+mod bucket_directory;
 mod bucket_inventory;
 mod buckets;
 pub(crate) mod execute;

@@ -1,6 +1,7 @@
 //! What a client keeps in memory. Nothing here sends a request.
 
 pub(crate) mod bucket_cache;
+pub(crate) mod bucket_mirror;
 mod demand;
 pub(crate) mod directory;
 pub(crate) mod feeds;

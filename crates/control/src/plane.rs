@@ -7,7 +7,6 @@ use crate::buckets::feeds::FeedTrimmer;
 use crate::buckets::history::Pruner;
 use crate::buckets::lifecycle::LifecycleJob;
 use crate::buckets::stale_uploads::StaleUploads;
-use crate::buckets::stored_bytes::StoredBytes;
 use crate::data::audit::{Auditor, GaugeRefresh, ScheduledAudit};
 use crate::data::blocked_rebuilds;
 use crate::data::collect::Collector;
@@ -151,7 +150,6 @@ impl ControlPlane {
         });
         let day = config.lifecycle_day;
         runner.start(RangeScope(leading(), LifecycleJob::new(host(), client(), work(), day)));
-        runner.start(StoredBytes { host: host(), client: client() });
         let kept_for = config.abort_uploads_after;
         if !kept_for.is_zero() {
             runner.start(StaleUploads { host: host(), client: client(), kept_for });

@@ -40,6 +40,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     async fn bucket_now(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
     async fn existing_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure>;
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure>;
+    async fn account_buckets(&self, account: &str) -> Result<Vec<Bucket>, Failure>;
     async fn delete_bucket(&self, bucket: Bucket) -> Result<(), Failure>;
     async fn set_versioning(
         &self,
@@ -155,6 +156,10 @@ impl Cluster for Client {
 
     async fn existing_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         Self::existing_bucket(self, name).await
+    }
+
+    async fn account_buckets(&self, account: &str) -> Result<Vec<Bucket>, Failure> {
+        Self::account_buckets(self, account).await
     }
 
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {

@@ -8,7 +8,6 @@ use ashlar_auth::Auth;
 use ashlar_client::{Deadline, Failure, ListUploads};
 use ashlar_host::Monotonic;
 use ashlar_types::account_quota::{Resource, UNLIMITED};
-use ashlar_types::identity::account_of_owner;
 use ashlar_types::{Bucket, RootRefusal, UploadEntry};
 use futures::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
@@ -154,8 +153,8 @@ async fn measure(auth: &Auth, id: &str, counted: Counted) -> Result<Usage, Failu
         let used = auth.client().account_storage(id).await?;
         return Ok(RESOURCES.map(|resource| used[&resource]));
     }
-    let mut buckets = auth.client().buckets().await?;
-    buckets.retain(|bucket| bucket.is_open() && account_of_owner(&bucket.owner) == id);
+    let mut buckets = auth.client().account_buckets(id).await?;
+    buckets.retain(Bucket::is_open);
     let mut counts = futures::stream::iter(buckets)
         .map(|bucket| open_uploads(auth, bucket))
         .buffered(CONCURRENT_BUCKETS);

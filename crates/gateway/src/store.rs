@@ -165,6 +165,10 @@ impl<C: Cluster> Storage for Store<C> {
         self.granted(found.await).await
     }
 
+    async fn account_buckets(&self, account: &str) -> Result<Vec<Bucket>, Failure> {
+        self.cluster.account_buckets(account).await.map_err(translate)
+    }
+
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {
         self.cluster.buckets().await.map_err(translate)
     }

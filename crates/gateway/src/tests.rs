@@ -255,6 +255,10 @@ impl Cluster for Fake {
         Ok(self.look_up())
     }
 
+    async fn account_buckets(&self, _: &str) -> Result<Vec<Bucket>, Failure> {
+        self.buckets().await
+    }
+
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {
         Ok(self.state().bucket.clone().into_iter().collect())
     }

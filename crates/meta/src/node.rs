@@ -46,9 +46,9 @@ use crate::replica::refill::{Damaged, DamagedRange, Reason};
 use ashlar_catalog::{CatalogError, Recount};
 use ashlar_host::{Host, TaskKind};
 use ashlar_types::{
-    ApplyVersions, Command, CommandReply, Epoch, KeyPoint, NodeId, RangeAnswer, RangeDescriptor,
-    RangeId, RangeOp, RangeQuery, RangeReplicas, ReplicaMove, ReplicaReport, RootAnswer,
-    RootCommand, RootOutcome, RootQuery, encode,
+    ApplyVersions, BucketId, BucketShare, Command, CommandReply, Epoch, KeyPoint, NodeId,
+    RangeAnswer, RangeDescriptor, RangeId, RangeOp, RangeQuery, RangeReplicas, ReplicaMove,
+    ReplicaReport, RootAnswer, RootCommand, RootOutcome, RootQuery, encode,
 };
 use ashlar_wire::Dialer;
 use futures::future::BoxFuture;
@@ -203,6 +203,14 @@ impl MetaNode {
     /// Reads the local replica without confirming leadership. The answer may be stale: use it only to see whether there is work.
     pub async fn peek(&self, range: RangeId, query: RangeQuery) -> Result<RangeAnswer, NotDone> {
         self.0.peek(range, query).await
+    }
+
+    /// The epoch of the local replica and the usage of its buckets, read as by [`Self::peek`].
+    pub async fn peek_usage(
+        &self,
+        range: RangeId,
+    ) -> Result<(Epoch, Vec<(BucketId, BucketShare)>), NotDone> {
+        self.0.peek_usage(range).await
     }
 
     /// Sends a command to the root.

@@ -23,6 +23,7 @@ pub use requests::{
 pub use results::{Content, Deleted, Found, Parts, Share, Written};
 
 use ashlar_types::feed::{FeedPage, FeedRequest};
+use ashlar_types::identity::account_of_owner;
 use ashlar_types::replication::{Bookmark, ReplicaVersion, SourceBucket};
 use ashlar_types::search::{SearchPage, SearchQuery};
 use ashlar_types::{
@@ -61,6 +62,12 @@ pub trait Storage: Send + Sync + 'static {
     async fn find_bucket(&self, name: &BucketName, fresh: bool) -> Result<Bucket, Failure>;
     /// All buckets, ordered by name.
     async fn buckets(&self) -> Result<Vec<Bucket>, Failure>;
+    /// The buckets of one account, ordered by name.
+    async fn account_buckets(&self, account: &str) -> Result<Vec<Bucket>, Failure> {
+        let mut buckets = self.buckets().await?;
+        buckets.retain(|bucket| account_of_owner(&bucket.owner) == account);
+        Ok(buckets)
+    }
     /// Deletes an empty bucket.
     async fn delete_bucket(&self, name: &BucketName) -> Result<(), Failure>;
     /// Sets the versioning state for all writes that start after this call returns.

@@ -5,7 +5,7 @@
 
 use crate::account_quota::Amounts;
 use crate::identity::{Entity, EntityKey, EntityKind, IdentityChange, KeyUse};
-use crate::{BucketId, BucketName, BucketSetting, NodeId, RootRefusal};
+use crate::{Bucket, BucketId, BucketName, BucketSetting, NodeId, RootRefusal, SettingKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,6 +73,14 @@ pub enum JournalQuery {
     Exist(Vec<EntityKey>),
     /// The buckets and settings that each account has. Requires [`crate::TENANT_VERSIONS`].
     AccountUsage,
+    /// The buckets that changed after this revision. This query and the next three require [`crate::SCALE_VERSIONS`].
+    BucketChanges(u64),
+    /// A page of buckets after this id.
+    BucketEntries(Option<BucketId>),
+    /// A page of an account's buckets after this name.
+    AccountBuckets(String, Option<BucketName>),
+    /// The bucket with this id.
+    BucketById(BucketId),
 }
 
 /// A node's request for changes and a lease.
@@ -124,6 +132,51 @@ pub enum JournalAnswer {
     Exist(bool),
     /// By account id.
     AccountUsage(BTreeMap<String, Amounts>),
+    /// The current state of the changed buckets.
+    BucketChanges {
+        /// The latest revision.
+        revision: u64,
+        /// `None` if the journal does not reach back that far.
+        changes: Option<BucketChanges>,
+    },
+    /// A page of buckets; empty after the last.
+    BucketEntries {
+        /// The revision at which the page was read.
+        revision: u64,
+        /// Ordered by id.
+        entries: Vec<BucketEntry>,
+    },
+    /// A page of an account's buckets.
+    AccountBuckets {
+        /// Ordered by name.
+        buckets: Vec<Bucket>,
+        /// Whether another page follows.
+        more: bool,
+    },
+    /// The bucket, if it exists.
+    BucketById(Option<Bucket>),
+}
+
+/// The entry of each changed bucket, or `None` for a deleted one.
+pub type BucketChanges = BTreeMap<BucketId, Option<BucketEntry>>;
+
+/// What nodes mirror of a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BucketEntry {
+    /// Its name, owner and state.
+    pub bucket: Bucket,
+    /// Its quota in bytes.
+    pub limit: Option<u64>,
+    /// The settings that it has.
+    pub settings: Vec<SettingKind>,
+}
+
+impl BucketEntry {
+    /// Creates an entry.
+    pub fn new(bucket: Bucket, limit: Option<u64>, settings: Vec<SettingKind>) -> Self {
+        Self { bucket, limit, settings }
+    }
 }
 
 /// Consecutive journal entries. Entities have their current values, so only a run of pages that ends

@@ -25,7 +25,7 @@ impl Root {
                 false => RootRefusal::BucketBusy,
             });
         }
-        if self.bucket_ids.contains(&id) {
+        if self.bucket_index.contains(id) {
             return Err(RootRefusal::BucketBusy);
         }
         let setting_bytes = settings.iter().map(BucketSetting::charged_bytes).sum();
@@ -39,6 +39,7 @@ impl Root {
         };
         let bucket = Bucket { name: name.clone(), owner: owner.to_owned(), created_ms, row };
         self.put_bucket(txn, bucket.clone());
+        self.journal_bucket_row(txn, id);
         self.inherit_quota(txn, &bucket)?;
         self.store_initial_settings(txn, name, id, settings)
     }
@@ -88,7 +89,7 @@ impl Root {
             return Err(RootRefusal::BucketBusy);
         }
         self.buckets.remove(name.as_str());
-        self.bucket_ids.remove(&id);
+        self.bucket_index.remove(&bucket);
         self.charge(&bucket.owner, Resource::Buckets, 1, 0);
         self.charge(&bucket.owner, Resource::SettingBytes, self.setting_bytes(id), 0);
         self.remove_quota(txn, &bucket);
@@ -137,12 +138,13 @@ impl Root {
     ) -> RootOutcome {
         bucket.row.state = state;
         bucket.row.epoch = bucket.row.epoch.next();
+        self.journal_bucket_row(txn, bucket.row.bucket);
         self.put_bucket(txn, bucket)
     }
 
     pub(super) fn put_bucket(&mut self, txn: &mut Txn<'_>, bucket: Bucket) -> RootOutcome {
         txn.put(row_key(field::BUCKET, bucket.name.as_str().as_bytes()), &bucket);
-        self.bucket_ids.insert(bucket.row.bucket);
+        self.bucket_index.put(&bucket);
         if self.buckets.insert(bucket.name.as_str().to_owned(), bucket.clone()).is_none() {
             self.charge(&bucket.owner, Resource::Buckets, 0, 1);
         }

@@ -14,8 +14,8 @@ use ashlar_types::journal::{
     CHANGES_MAX, ClusterDemand, IdentityOp, JournalAnswer, JournalPage, JournalQuery, JournalStatus,
 };
 use ashlar_types::{
-    BucketId, Node, NodeId, Role, RootRefusal, SETTINGS_VERSIONS, SettingKind, TENANT_VERSIONS,
-    Versioned, decode, encode,
+    BucketId, Node, NodeId, Role, RootRefusal, SCALE_VERSIONS, SETTINGS_VERSIONS, SettingKind,
+    TENANT_VERSIONS, Versioned, decode, encode,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -52,6 +52,8 @@ struct JournalHead {
 pub(super) enum Changed {
     Entity(EntityKey),
     Bucket(BucketId),
+    /// The bucket's row or quota limit, but none of its settings.
+    BucketRow(BucketId),
 }
 
 impl Versioned for JournalHead {
@@ -90,6 +92,14 @@ impl Root {
         }
     }
 
+    /// Tells nodes to update their mirror of a bucket. Its cached settings stay valid.
+    pub(super) fn journal_bucket_row(&mut self, txn: &mut Txn<'_>, bucket: BucketId) {
+        if self.versions.root >= SCALE_VERSIONS.root {
+            self.identities.append(txn, Changed::BucketRow(bucket));
+            self.identities.put_head(txn);
+        }
+    }
+
     /// Leases exist only in the leader's memory, so the catalog alone grants and acknowledges nothing.
     pub(super) fn journal_query(&self, query: &JournalQuery) -> JournalAnswer {
         let identities = &self.identities;
@@ -112,6 +122,18 @@ impl Root {
             JournalQuery::Status => JournalAnswer::Status(self.journal_status()),
             JournalQuery::Acknowledged(_) => JournalAnswer::Acknowledged(false),
             JournalQuery::AccountUsage => JournalAnswer::AccountUsage(self.account_usage.clone()),
+            JournalQuery::BucketChanges(after) => {
+                JournalAnswer::BucketChanges { revision, changes: self.bucket_changes(*after) }
+            }
+            JournalQuery::BucketEntries(after) => {
+                JournalAnswer::BucketEntries { revision, entries: self.bucket_entries(*after) }
+            }
+            JournalQuery::AccountBuckets(account, after) => {
+                self.account_buckets(account, after.as_ref())
+            }
+            JournalQuery::BucketById(id) => {
+                JournalAnswer::BucketById(self.bucket_by_id(*id).cloned())
+            }
             JournalQuery::Exist(keys) => {
                 JournalAnswer::Exist(keys.iter().all(|key| identities.entities.contains_key(key)))
             }
@@ -309,6 +331,7 @@ impl Identities {
         for (&revision, changed) in self.journal.range(next..) {
             match changed {
                 Changed::Bucket(bucket) => page.buckets.push(*bucket),
+                Changed::BucketRow(_) => {}
                 Changed::Entity(key) => page.identities.push(match self.entities.get(key) {
                     Some(entity) => {
                         bytes += size(entity);

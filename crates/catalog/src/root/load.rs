@@ -69,7 +69,7 @@ impl Root {
             head: RootHead::default(),
             map: Arc::default(),
             buckets: BTreeMap::new(),
-            bucket_ids: BTreeSet::new(),
+            bucket_index: super::bucket_index::BucketIndex::default(),
             identities: identities::Identities::default(),
             quotas: BTreeMap::new(),
             retained_quotas: BTreeMap::new(),
@@ -126,7 +126,7 @@ impl Root {
             }
             field::BUCKET => {
                 let bucket: Bucket = decode(value)?;
-                self.bucket_ids.insert(bucket.row.bucket);
+                self.bucket_index.put(&bucket);
                 self.buckets.insert(bucket.name.as_str().to_owned(), bucket);
             }
             field::RANGE => {

@@ -34,6 +34,7 @@ impl Root {
         let is_heard = quota.limit.is_some() == limit.is_some()
             && limit.is_none_or(|limit| quota.granted <= limit);
         quota.limit = limit;
+        self.journal_bucket_row(txn, id);
         if !is_heard {
             let change = if limit.is_some() { SliceChange::Recall } else { SliceChange::End };
             quota.walks = true;
@@ -95,7 +96,7 @@ impl Root {
 
     /// The quota, if nothing of it is under way and this was its latest step.
     fn settled_quota(&self, bucket: BucketId, after: u64) -> Result<BucketQuota, RootRefusal> {
-        if !self.bucket_ids.contains(&bucket) {
+        if !self.bucket_index.contains(bucket) {
             return Err(RootRefusal::NoSuchBucket);
         }
         let quota = self.quota(bucket);

@@ -57,7 +57,7 @@ impl Root {
         nodes.chain(disks).chain(groups).chain(profiles).for_each(|row| txn.remove(row));
 
         let mut map = newer.clone();
-        map.profiles.retain(|id, _| id.is_class() || self.bucket_ids.contains(id));
+        map.profiles.retain(|id, _| id.is_class() || self.bucket_index.contains(*id));
         map.group_floor = map.group_floor.max(old.group_floor);
         map.nodes.values().for_each(|node| put_node(txn, node));
         map.disks.values().for_each(|disk| put_disk(txn, disk));

@@ -62,7 +62,7 @@ impl Root {
 
     /// Everything counts as changed if the revision is unknown or no longer in the journal.
     fn changed_after(&self, revision: Option<u64>) -> BTreeSet<Changed> {
-        let Self { identities, bucket_ids, .. } = self;
+        let Self { identities, bucket_index, .. } = self;
         let next = revision.map(|revision| revision + 1);
         match next
             .filter(|next| *next > identities.revision() || identities.journal.contains_key(next))
@@ -70,7 +70,7 @@ impl Root {
             Some(next) => identities.journal.range(next..).map(|(_, one)| one.clone()).collect(),
             None => {
                 let entities = identities.entities.keys().cloned().map(Changed::Entity);
-                let buckets = bucket_ids.iter().copied().map(Changed::Bucket);
+                let buckets = bucket_index.ids().map(Changed::Bucket);
                 entities.chain(buckets).chain(identities.journal.values().cloned()).collect()
             }
         }
@@ -107,7 +107,8 @@ impl Merge<'_, '_> {
         for changed in &changes {
             match changed {
                 Changed::Bucket(bucket) => self.bucket(later, *bucket),
-                Changed::Entity((EntityKind::ClusterAccess | EntityKind::Keyring, _)) => {}
+                Changed::BucketRow(_)
+                | Changed::Entity((EntityKind::ClusterAccess | EntityKind::Keyring, _)) => {}
                 Changed::Entity((kind, _)) if !kind.governs_access() => {}
                 Changed::Entity(key) => match later.identities.entities.get(key) {
                     Some(entity) => stored.push(entity),
@@ -197,10 +198,10 @@ impl Merge<'_, '_> {
             if new == setting(self.root, kind) {
                 continue;
             }
-            let found = self.root.buckets.values().find(|one| one.row.bucket == bucket);
+            let found = self.root.bucket_by_id(bucket);
             let Some(found) = found.cloned() else { return };
             // The last permissions of a deleted bucket are unknown.
-            let is_deleted = !later.bucket_ids.contains(&bucket);
+            let is_deleted = !later.bucket_index.contains(bucket);
             if is_deleted || self.unseen.contains(&Changed::Bucket(bucket)) {
                 self.conflicts.insert(format!("the permissions of bucket {}", found.name));
             }

@@ -27,7 +27,7 @@ impl Root {
 
     /// The open buckets that have or had history.
     pub(crate) fn histories(&self) -> impl Iterator<Item = (&Bucket, &History)> {
-        self.buckets.values().filter(|bucket| bucket.is_open()).filter_map(|bucket| {
+        self.scheduled_buckets().filter_map(|bucket| {
             match self.settings.get(&bucket.row.bucket)?.get(&SettingKind::History)? {
                 BucketSetting::History(history) => Some((bucket, &**history)),
                 _ => None,
@@ -54,7 +54,7 @@ impl Root {
             };
             InventoryWork::of(bucket, inventories, runs, calendar)
         };
-        self.buckets.values().filter(|bucket| bucket.is_open()).filter_map(work).collect()
+        self.scheduled_buckets().filter_map(work).collect()
     }
 
     pub(super) fn transform_targets(&self, account: Option<&str>) -> Vec<(Bucket, Vec<String>)> {
@@ -114,6 +114,7 @@ impl Root {
         if settings.is_empty() {
             self.settings.remove(&bucket);
         }
+        self.index_settings(bucket);
         if kind == SettingKind::History {
             self.update_setting_log(txn, bucket);
         }
@@ -161,6 +162,7 @@ impl Root {
             .filter(|&bucket| row == setting_key(bucket, setting.kind()))
             .ok_or(CatalogError::Inconsistent("malformed key in a bucket setting row"))?;
         self.settings.entry(bucket).or_default().insert(setting.kind(), setting);
+        self.index_settings(bucket);
         Ok(())
     }
 }

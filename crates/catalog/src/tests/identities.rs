@@ -93,6 +93,41 @@ fn key_use_and_settings_are_journalled_but_cause_no_conflict() {
     assert_eq!(entities(&roots, None), []);
 }
 
+fn bucket_changes(roots: &Roots, after: u64) -> Option<BucketChanges> {
+    match ask(roots, JournalQuery::BucketChanges(after)) {
+        JournalAnswer::BucketChanges { changes, .. } => changes,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn every_change_of_a_bucket_row_is_journalled_and_keeps_cached_settings() {
+    let (name, bucket) = (|| BucketName::parse("abc").unwrap(), BucketId(5));
+    let mut roots = upgraded_to(SCALE_VERSIONS);
+    for op in [
+        create_bucket(5),
+        RootOp::SetVersioning { name: name(), bucket, versioning: Versioning::On },
+        RootOp::SetQuota { name: name(), bucket, after: 0, limit: Some(100) },
+        RootOp::DeleteBucketBegin { name: name(), bucket },
+        RootOp::DeleteBucketRollBack { name: name(), bucket, epoch: Epoch(3) },
+    ] {
+        let before = status(&roots).revision;
+        roots.send(op);
+        let entry = bucket_changes(&roots, before).unwrap().remove(&bucket).unwrap();
+        let current = roots.root.query(&RootQuery::Bucket(name()));
+        assert_eq!(RootAnswer::Bucket(entry.map(|entry| entry.bucket)), current);
+        assert!(changes(&roots, before).unwrap().buckets.is_empty());
+    }
+    let (_, first) =
+        roots.rows.0.iter().find(|(key, _)| hex(key) == "7a290000000000000001").unwrap();
+    assert_eq!(hex(first), "010205");
+
+    let before = status(&roots).revision;
+    roots.restore();
+    assert_eq!(bucket_changes(&roots, before), None);
+    assert_eq!(bucket_changes(&upgraded(), 0), None);
+}
+
 #[test]
 fn the_journal_reports_a_gap_once_it_is_trimmed() {
     let mut roots = upgraded();

@@ -3,7 +3,6 @@
 use crate::{Client, Failure};
 use ashlar_types::TENANT_VERSIONS;
 use ashlar_types::account_quota::{Amounts, Resource};
-use ashlar_types::identity::account_of_owner;
 use ashlar_types::journal::{JournalAnswer, JournalQuery};
 use futures::{StreamExt as _, TryStreamExt as _};
 use std::collections::BTreeMap;
@@ -24,8 +23,7 @@ impl Client {
 
     /// The stored bytes and objects of an account. Each range is read at a different moment.
     pub async fn account_storage(&self, account: &str) -> Result<Amounts, Failure> {
-        let mut buckets = self.buckets().await?;
-        buckets.retain(|bucket| account_of_owner(&bucket.owner) == account);
+        let buckets = self.account_buckets(account).await?;
         let mut shares = futures::stream::iter(buckets)
             .map(|bucket| self.usage(bucket.row.bucket))
             .buffered(CONCURRENT_BUCKETS);

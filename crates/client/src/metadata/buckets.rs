@@ -4,11 +4,13 @@
 //! Absence is never remembered, and no more is a deletion that is
 //! under way. That is advice for speed only: each range judges by the epoch of its own row of the bucket.
 
+use super::bucket_directory::MIRROR_VERSIONS;
 use super::fan_out::keys_of;
 use crate::cluster::deadline::{Deadline, note_progress};
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
 use ashlar_types::identity::{FIRST_ACCOUNT, account_of_owner};
+use ashlar_types::journal::{JournalAnswer, JournalQuery};
 use ashlar_types::{
     ApplyVersions, Bucket, BucketId, BucketName, BucketSetting, BucketState, Epoch, KeyPoint,
     REFUSED_BUCKETS_APPLY_VERSION, RangeAnswer, RangeOp, RangeQuery, Refusal, RootAnswer,
@@ -21,7 +23,7 @@ use std::time::Duration;
 /// Buckets asked for at once.
 pub(crate) const PAGE_BUCKETS: u32 = 1000;
 /// How long a cache miss waits for an earlier one to fill the cache.
-const MISS_WAIT: Duration = Duration::from_secs(2);
+pub(super) const MISS_WAIT: Duration = Duration::from_secs(2);
 /// How long the root may take to refresh an expired entry before that entry is used.
 pub(crate) const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
@@ -68,6 +70,9 @@ impl Inner {
 
     /// Handles a cache miss. If every request of a burst queried the root, the responses would expire before they arrived.
     async fn fetch_missed_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
+        if let Some(bucket) = self.renew_bucket(name).await? {
+            return Ok(Some(bucket));
+        }
         let (clock, misses) = (&self.host.clock, &self.buckets.misses);
         let mut turn = misses.try_acquire().ok();
         if turn.is_none() {
@@ -93,6 +98,12 @@ impl Inner {
             if bucket.as_ref().is_some_and(|bucket| bucket.row.bucket == id) {
                 return Ok(bucket);
             }
+        }
+        if self.uses_versions(MIRROR_VERSIONS).await? {
+            return match self.root_query(RootQuery::Journal(JournalQuery::BucketById(id))).await? {
+                RootAnswer::Journal(JournalAnswer::BucketById(bucket)) => Ok(bucket),
+                _ => Err(Failure::other_answer("a bucket")),
+            };
         }
         let mut after = None;
         loop {
@@ -216,19 +227,6 @@ impl Client {
     /// The bucket of a name as the root knows it now: for who was told that the remembered one is gone.
     pub async fn bucket_now(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         self.0.fetch_bucket(name).await
-    }
-
-    /// All buckets, by name.
-    pub async fn buckets(&self) -> Result<Vec<Bucket>, Failure> {
-        let mut all: Vec<Bucket> = Vec::new();
-        loop {
-            let after = all.last().map(|bucket| bucket.name.as_str().to_owned());
-            let mut page = self.0.bucket_page(after).await?;
-            if page.is_empty() {
-                return Ok(all);
-            }
-            all.append(&mut page);
-        }
     }
 
     /// Lets a bucket keep versions from now on, or no more. When this returns every range of it goes by that: a write that

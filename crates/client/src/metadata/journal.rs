@@ -131,7 +131,7 @@ impl Client {
         Ok(())
     }
 
-    async fn journal_status(&self) -> Result<JournalStatus, Failure> {
+    pub(super) async fn journal_status(&self) -> Result<JournalStatus, Failure> {
         match self.journal(JournalQuery::Status).await? {
             JournalAnswer::Status(status) => Ok(status),
             _ => Err(Failure::other_answer("a journal status query")),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// How long a bucket is remembered.
-const REMEMBERED_FOR: Duration = Duration::from_secs(1);
+pub(crate) const REMEMBERED_FOR: Duration = Duration::from_secs(1);
 /// The capacity of the cache.
 pub(crate) const REMEMBERED_MAX: usize = 10_000;
 /// Cache misses beyond this many wait up to `MISS_WAIT` for an earlier one to fill the cache.
@@ -19,11 +19,17 @@ const MISSES_MAX: usize = 32;
 pub(crate) struct BucketCache {
     seen: Mutex<Seen>,
     pub(crate) misses: Semaphore,
+    /// Held by the request that reads the journal for all expired entries.
+    pub(crate) renewing: tokio::sync::Mutex<()>,
 }
 
 impl Default for BucketCache {
     fn default() -> Self {
-        Self { seen: Mutex::default(), misses: Semaphore::new(MISSES_MAX) }
+        Self {
+            seen: Mutex::default(),
+            misses: Semaphore::new(MISSES_MAX),
+            renewing: tokio::sync::Mutex::default(),
+        }
     }
 }
 
@@ -73,6 +79,15 @@ impl BucketCache {
         }
         seen.names.insert(bucket.row.bucket, bucket.name.clone());
         seen.by_name.insert(bucket.name.clone(), (bucket.clone(), Some(asked)));
+    }
+
+    /// Records that the root still had `bucket` at the time `confirmed`. An entry that was replaced or forgotten stays so.
+    pub(crate) fn renew(&self, bucket: &Bucket, confirmed: Monotonic) {
+        if let Some((known, when)) = self.seen.lock().by_name.get_mut(&bucket.name)
+            && *known == *bucket
+        {
+            *when = (*when).max(Some(confirmed));
+        }
     }
 
     /// Caches a sorted page that lists all buckets after one name and up to another, as far as there is free capacity. Returns its

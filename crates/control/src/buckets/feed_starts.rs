@@ -6,13 +6,27 @@ use ashlar_client::Failure;
 use ashlar_types::feed::{FeedRequest, FeedStart};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::notification::{Rule, Target, TargetName};
-use ashlar_types::{Bucket, BucketId, BucketSetting, BucketState, SettingKind};
+use ashlar_types::{Bucket, BucketId, BucketSetting, RootRefusal, SettingKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Between checks whether this node leads the root, so that a new leader starts soon.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+const KINDS: [SettingKind; 3] =
+    [SettingKind::ChangeFeed, SettingKind::Notifications, SettingKind::Replication];
+/// A range leader may have decided to disable a feed just before it got its setting, so one check is not enough.
+const CHECKS: u8 = 2;
+
+/// The buckets to check. A new leader starts with all that have one of [`KINDS`].
+#[derive(Default)]
+pub(crate) struct Checks {
+    cursor: u64,
+    /// Each with the number of checks left.
+    due: BTreeMap<BucketId, (Bucket, u8)>,
+    /// What this leader has sent to all ranges of each bucket that is due.
+    sent: BTreeMap<BucketId, Revisions>,
+}
 
 /// The revisions of a bucket's settings; 0 for one that it lacks.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -26,8 +40,7 @@ pub(crate) struct FeedStarts {
 }
 
 impl Worker for FeedStarts {
-    /// What this leader has sent to all ranges of each bucket.
-    type State = BTreeMap<BucketId, Revisions>;
+    type State = Checks;
     const NAME: &'static str = "start change feeds";
     const SCOPE: Scope = Scope::RootLeader;
 
@@ -35,15 +48,23 @@ impl Worker for FeedStarts {
         Schedule::every(IDLE_INTERVAL)
     }
 
-    async fn step(&mut self, sent: &mut Self::State, _: Step) -> anyhow::Result<Next> {
-        let buckets = self.auth.client().buckets().await?;
-        let earlier = std::mem::take(sent);
-        for bucket in buckets.iter().filter(|bucket| bucket.row.state == BucketState::Open) {
-            let id = bucket.row.bucket;
-            match Box::pin(self.start(bucket, earlier.get(&id).copied().unwrap_or_default())).await
-            {
-                Ok(revisions) if revisions == Revisions::default() => {}
-                Ok(revisions) => drop(sent.insert(id, revisions)),
+    async fn step(&mut self, checks: &mut Checks, _: Step) -> anyhow::Result<Next> {
+        let Checks { cursor, due, sent } = checks;
+        let changed = self.auth.client().changed_buckets_with(&KINDS, cursor).await?;
+        due.extend(changed.into_iter().map(|bucket| (bucket.row.bucket, (bucket, CHECKS))));
+        due.retain(|_, (bucket, left)| bucket.is_open() && *left > 0);
+        sent.retain(|id, _| due.contains_key(id));
+        for (id, (bucket, left)) in due {
+            let earlier = sent.remove(id).unwrap_or_default();
+            match Box::pin(self.start(bucket, earlier)).await {
+                Ok(revisions) => {
+                    sent.insert(*id, revisions);
+                    *left -= 1;
+                }
+                // If the deletion is rolled back, that is another change.
+                Err(Failure::Root(RootRefusal::NoSuchBucket | RootRefusal::BucketBusy)) => {
+                    *left = 0
+                }
                 Err(failure) => {
                     tracing::warn!(bucket = %bucket.name, %failure, "cannot verify that all ranges record the bucket's changes; retrying in a minute");
                 }

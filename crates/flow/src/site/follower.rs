@@ -273,16 +273,21 @@ impl Follower<'_> {
             earlier.iter().find(|it| it.bucket == name.as_str()).map(|conflict| conflict.since_ms)
         };
         let is_all = update.is_full || earlier.len() >= LIST_MAX;
-        let local = self.sites.client().buckets().await?.into_iter().map(|bucket| bucket.name);
-        let mut only_local = BTreeSet::from_iter(local);
-        let mut remote = self.remote_buckets().await?;
-        remote.retain(|name, id| {
-            !only_local.remove(name)
-                || is_all
-                || update.buckets.contains(id)
-                || since(name).is_some()
-        });
-        let work = Vec::from_iter(remote.into_keys().chain(only_local).map(|name| async move {
+        let names: Vec<BucketName> = if is_all || !update.buckets.is_empty() {
+            let local = self.sites.client().buckets().await?.into_iter().map(|bucket| bucket.name);
+            let mut only_local = BTreeSet::from_iter(local);
+            let mut remote = self.remote_buckets().await?;
+            remote.retain(|name, id| {
+                !only_local.remove(name)
+                    || is_all
+                    || update.buckets.contains(id)
+                    || since(name).is_some()
+            });
+            remote.into_keys().chain(only_local).collect()
+        } else {
+            earlier.iter().filter_map(|it| BucketName::parse(&it.bucket).ok()).collect()
+        };
+        let work = Vec::from_iter(names.into_iter().map(|name| async move {
             let result = Box::pin(self.follow_bucket(&name, since(&name).is_some())).await;
             (name, result)
         }));

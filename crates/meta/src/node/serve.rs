@@ -11,9 +11,9 @@ use crate::replica::refill::Reason;
 use ashlar_catalog::{CatalogError, RangeReader};
 use ashlar_types::journal::JournalQuery;
 use ashlar_types::{
-    Applied, BucketId, BucketName, Command, CommandReply, Epoch, Outcome, RangeAnswer, RangeId,
-    RangeOp, RangeQuery, ReplicaReport, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery,
-    bug,
+    Applied, BucketId, BucketName, BucketShare, Command, CommandReply, Epoch, Outcome, RangeAnswer,
+    RangeId, RangeOp, RangeQuery, ReplicaReport, RootAnswer, RootCommand, RootOp, RootOutcome,
+    RootQuery, bug,
 };
 use std::sync::Arc;
 
@@ -177,6 +177,16 @@ impl Inner {
         let group = self.group(range).ok_or_else(|| self.not_here(range))?;
         let (state, epoch) = (group.state.clone(), group.descriptor().epoch);
         let read = move || read_at(&state, 0, epoch, |range| range.query(&query));
+        self.host.tasks.run_blocking(read).await
+    }
+
+    pub(super) async fn peek_usage(
+        &self,
+        range: RangeId,
+    ) -> Result<(Epoch, Vec<(BucketId, BucketShare)>), NotDone> {
+        let group = self.group(range).ok_or_else(|| self.not_here(range))?;
+        let (state, epoch) = (group.state.clone(), group.descriptor().epoch);
+        let read = move || read_at(&state, 0, epoch, |range| Ok((epoch, range.bucket_shares()?)));
         self.host.tasks.run_blocking(read).await
     }
 

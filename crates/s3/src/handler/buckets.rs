@@ -34,7 +34,8 @@ impl Handler<'_> {
                 "max-buckets must be between 1 and 10000",
             ));
         }
-        let mut buckets = self.listable(done(self.storage.buckets().await)?)?;
+        let own = done(self.storage.account_buckets(&self.caller.account.id).await)?;
+        let mut buckets = self.listable(own)?;
         let region = query.get("bucket-region").filter(|region| !region.is_empty());
         if region.is_some_and(|region| region != self.config.region) {
             buckets.clear();

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
-/// A report counts every bucket. If that is slow, the next one waits so many times as long.
+/// If a report is slow, the next one waits so many times as long.
 const REST_FACTOR: u32 = 10;
 const GROWTH_WINDOW: Duration = Duration::from_secs(6 * 3600);
 const GROWTH_WINDOW_MIN: Duration = Duration::from_secs(600);
@@ -39,11 +39,11 @@ impl Worker for ClusterGauges {
         {
             return Ok(Next::Regular);
         }
-        let Report { status, buckets, targets, .. } = Box::pin(gather(&self.0)).await;
+        let Report { status, usage, targets, .. } = Box::pin(gather(&self.0)).await;
         publish_cluster_gauges(*node, || {
             record_health(&status);
             record_space(&status);
-            record_buckets(buckets, config.admin.bucket_metrics_max);
+            record_buckets(&usage.largest);
             record_targets(targets, config.admin.bucket_metrics_max);
             if let Some(site) = self.0.sites.summary() {
                 record_site(&site, host.clock.wall_ms());
@@ -112,9 +112,8 @@ fn record_space(Status { capacity, stored, disks, .. }: &Status) {
     }
 }
 
-fn record_buckets(mut buckets: Vec<BucketUsage>, count_max: usize) {
-    buckets.sort_by_key(|bucket| Reverse(bucket.held.bytes));
-    for bucket in buckets.iter().take(count_max) {
+fn record_buckets(buckets: &[BucketUsage]) {
+    for bucket in buckets {
         let labels = [("bucket", bucket.name.as_str().to_owned())];
         gauge!("ashlar_bucket_bytes", &labels).set(float(bucket.held.bytes));
         gauge!("ashlar_bucket_objects", &labels).set(float(bucket.held.objects));

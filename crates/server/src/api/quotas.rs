@@ -1,5 +1,6 @@
 //! Account quotas: shows and changes them, and finds the accounts that are above them.
 
+use crate::api::cluster_usage::Totals;
 use crate::api::iam::actor::{Reply, rejected};
 use crate::api::services::{Routes, Services, failed};
 use crate::api::usage::selected_account;
@@ -8,10 +9,8 @@ use ashlar_api::iam::InAccount;
 use ashlar_api::status::{Health, Problem};
 use ashlar_api::{ApiError, Empty, quotas as api};
 use ashlar_client::Failure;
-use ashlar_control::ops::bucket_usage::BucketUsage;
 use ashlar_iam::accounts;
 use ashlar_types::account_quota::{AccountQuota, Resource, UNLIMITED};
-use ashlar_types::identity::account_of_owner;
 use std::sync::Arc;
 
 pub(super) fn add(routes: &mut Routes) {
@@ -71,17 +70,15 @@ pub(super) fn is_nearly_reached(used: u64, limit: u64) -> bool {
     used > 0 && used >= limit - limit / 10
 }
 
-/// A note for each limit that an account is above, and the accounts that are full. `counted` is sorted by name.
+/// A note for each limit that an account is above, and the accounts that are full.
 pub(super) async fn exceeded(
     services: &Services,
-    counted: &[BucketUsage],
+    counted: &Totals,
 ) -> Result<(Vec<Problem>, Vec<FullAccount>), Failure> {
     let mut usage = services.client.account_usage().await?;
-    for bucket in services.client.buckets().await? {
-        let Ok(at) = counted.binary_search_by(|one| one.name.cmp(&bucket.name)) else { continue };
-        let used = usage.entry(account_of_owner(&bucket.owner).to_owned()).or_default();
-        *used.entry(Resource::StoredBytes).or_default() += counted[at].held.used();
-        *used.entry(Resource::Objects).or_default() += counted[at].held.objects;
+    for (account, held) in &counted.accounts {
+        let stored = [(Resource::StoredBytes, held.used()), (Resource::Objects, held.objects)];
+        usage.entry(account.clone()).or_default().extend(stored);
     }
     let (directory, mut notes, mut full) = (services.auth.last_known(), Vec::new(), Vec::new());
     for account in directory.accounts() {

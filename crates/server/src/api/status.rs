@@ -2,6 +2,7 @@
 //! an outage.
 
 use crate::api::all_nodes::ask_all;
+use crate::api::cluster_usage::{self, Totals};
 use crate::api::key_protection;
 use crate::api::metadata_space;
 use crate::api::policy_review::PolicyReview;
@@ -20,7 +21,6 @@ use ashlar_api::targets::TargetInfo;
 use ashlar_api::topology::{DiskInfo, NodeInfo};
 use ashlar_api::{ApiError, Empty};
 use ashlar_control::data::audit::{CanStop, Margins};
-use ashlar_control::ops::bucket_usage::{self, BucketUsage, BucketsReport};
 use ashlar_control::ops::jobs;
 use ashlar_types::{ClusterMap, NodeId, Profile};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ async fn status(
     audit: QuickAudit,
 ) -> Result<Status, ApiError> {
     Box::pin(disk_health::probe_briefly(&services)).await;
-    let Report { mut status, needs_audit, buckets, full_accounts, .. } =
+    let Report { mut status, needs_audit, usage, full_accounts, .. } =
         Box::pin(gather(&services)).await;
     if needs_audit {
         let audited = async {
@@ -60,7 +60,7 @@ async fn status(
     if status.has_quorum {
         // Not part of `gather`, which also runs periodically for the metrics.
         let explained =
-            history_space::explain(&services, &mut status.problems, &buckets, &full_accounts);
+            history_space::explain(&services, &mut status.problems, &usage.buckets, &full_accounts);
         let (_, notes) = tokio::join!(
             within(&services, CLUSTER_TIMEOUT / 2, explained),
             review.notes(&services)
@@ -73,7 +73,7 @@ async fn status(
 /// The status, and the buckets and targets that it sums up.
 pub(super) struct Report {
     pub(super) status: Status,
-    pub(super) buckets: Vec<BucketUsage>,
+    pub(super) usage: Arc<Totals>,
     pub(super) targets: Vec<TargetInfo>,
     full_accounts: Vec<quotas::FullAccount>,
     needs_audit: bool,
@@ -95,11 +95,18 @@ pub(super) async fn gather(services: &Services) -> Report {
         Box::pin(targets::gather(services, &map, &directory, None)),
     )
     .await;
-    let (pings, leaders, assessment, buckets, jobs, removals, replicas, audit) = tokio::join!(
+    let online: Vec<_> = map
+        .nodes
+        .values()
+        .zip(&health)
+        .filter(|(_, health)| health.is_ok())
+        .map(|(node, _)| node.clone())
+        .collect();
+    let (pings, leaders, assessment, usage, jobs, removals, replicas, audit) = tokio::join!(
         Box::pin(client.ping_nodes(&map)),
         Box::pin(client.leaders_now()),
         within(services, timeout, services.auditor.assess(&map, services.config.meta.replicas)),
-        within(services, timeout, bucket_usage::buckets(client)),
+        within(services, timeout, cluster_usage::count(services, online)),
         within(services, timeout, jobs::gather(client)),
         within(services, timeout, removals::progress(client)),
         within(services, timeout, client.replicas_now()),
@@ -120,7 +127,7 @@ pub(super) async fn gather(services: &Services) -> Report {
         problems: Vec::new(),
         profile: overview.map.wide.map(|profile| profile.to_string()),
         capacity: capacity(&disks, overview.map.wide),
-        stored: buckets.as_ref().map(stored),
+        stored: usage.as_deref().map(stored),
         tolerance: assessment.as_ref().map(|found| tolerance(found.tolerance)),
         nodes: nodes.map(|(node, health)| node_status(node, health, &draining)).collect(),
         disks,
@@ -163,8 +170,8 @@ pub(super) async fn gather(services: &Services) -> Report {
     {
         status.problems.push(target_problems::incomplete());
     }
-    let buckets = buckets.map(|report| report.buckets).unwrap_or_default();
-    let exceeded = within(services, timeout / 2, quotas::exceeded(services, &buckets)).await;
+    let usage = usage.unwrap_or_default();
+    let exceeded = within(services, timeout / 2, quotas::exceeded(services, &usage)).await;
     let (notes, full_accounts) = exceeded.unwrap_or_default();
     status.problems.extend(notes);
     let notes = within(services, timeout / 2, holds::blocked_removals(client, &overview.map)).await;
@@ -176,7 +183,7 @@ pub(super) async fn gather(services: &Services) -> Report {
         Health::Degraded => evidence.uncounted_losses.is_some(),
         Health::Critical => false,
     };
-    Report { status, buckets, targets: targets.targets, full_accounts, needs_audit }
+    Report { status, usage, targets: targets.targets, full_accounts, needs_audit }
 }
 
 async fn stop_report(
@@ -275,12 +282,8 @@ fn usable_bytes(mut free: Vec<u64>, Profile { data, parity }: Profile) -> u64 {
     (0..width).map(without).min().unwrap_or(0) * u64::from(data)
 }
 
-fn stored(BucketsReport { buckets, .. }: &BucketsReport) -> Stored {
-    Stored {
-        buckets: buckets.len(),
-        objects: buckets.iter().map(|bucket| bucket.held.objects).sum(),
-        bytes: buckets.iter().map(|bucket| bucket.held.bytes).sum(),
-    }
+fn stored(Totals { buckets, all, .. }: &Totals) -> Stored {
+    Stored { buckets: buckets.len(), objects: all.objects, bytes: all.bytes }
 }
 
 pub(super) fn tolerance(Margins { disk, node, zone }: Margins) -> Tolerance {

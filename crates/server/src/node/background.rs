@@ -4,6 +4,7 @@ use super::access;
 use super::metadata_disks::MetadataDisks;
 use super::parts::Parts;
 use crate::api::services::Services;
+use crate::api::stored_bytes::StoredBytes;
 use crate::config::{Founder, NodeConfig};
 use crate::external_key;
 use crate::identity::Identity;
@@ -76,6 +77,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
     if let Some(leading) = parts.leading() {
         control.start_feed_workers(runner, &leading, auth, config.meta.feed_bytes_max);
         control.start_history_pruner(runner, &leading, auth);
+        runner.start(StoredBytes(services.clone()));
         runner.start(SiteWorker(services.sites.clone()));
         runner
             .spawn("deliver notifications", Notifier::new(services.targets.clone(), leading).run());

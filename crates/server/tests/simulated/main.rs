@@ -11,6 +11,7 @@ mod clocks;
 mod cluster;
 mod history_usage;
 mod holds;
+mod many_buckets;
 mod proxy;
 mod quotas;
 mod range_changes;

@@ -54,7 +54,7 @@ pub(super) async fn delete(
     let actor = actor(&services, &call, None, name).await?;
     let account =
         actor.read(|tx| accounts::find(tx.directory(), name).cloned()).await.map_err(rejected)?;
-    let buckets = services.client.buckets().await.map_err(failed)?;
+    let buckets = services.client.account_buckets(&account.id).await.map_err(failed)?;
     if let Some(bucket) = buckets.iter().find(|bucket| bucket.owner == account.id) {
         return Err(ApiError::conflict(format!(
             "the account {name:?} still owns the bucket {}; delete that first",
