@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// After this many buckets and policies, a review slows down and its result is reused.
+/// After this many policies, a review slows down and its result is reused.
 const UNPACED_ITEMS_MAX: usize = 100;
 const ITEM_PAUSE: Duration = Duration::from_millis(5);
 const REUSE: Duration = Duration::from_secs(300);
@@ -94,7 +94,7 @@ impl Pass<'_> {
 
     async fn buckets(&mut self) -> Result<(), Failure> {
         let client = &self.services.client;
-        for bucket in client.buckets().await? {
+        for bucket in client.buckets_with(SettingKind::Policy).await? {
             self.pace().await;
             match client.bucket_setting(&bucket, SettingKind::Policy).await {
                 Ok(Some(BucketSetting::Policy(stored))) => {
