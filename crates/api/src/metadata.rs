@@ -21,12 +21,12 @@ pub const SPLIT_RANGE: Operation<SplitAt, SelectRange> = Operation::post(
     Scope::Cluster,
     "Start a split and return the ID of the new range",
 );
-/// Merge an empty range into the preceding one.
+/// Merge a small range into the preceding one.
 pub const MERGE_RANGE: Operation<SelectRange, Empty> = Operation::post(
     "/ranges/merge",
     action::CHANGE_RANGES,
     Scope::Cluster,
-    "Merge an empty range into the preceding one",
+    "Merge a small range into the preceding one",
 );
 /// Check and compare the replicas of a range.
 pub const VERIFY_RANGE: Operation<SelectRange, Vec<ReplicaInfo>> = Operation::post(

@@ -3,6 +3,7 @@
 //! A feed has a row in `a` and its events in `f`. The flag that it is recording lies in the bucket's `b` row, which every write
 //! reads anyway, so other buckets pay nothing.
 
+mod absorb;
 mod consumers;
 mod read;
 mod record;
@@ -28,7 +29,7 @@ use serde::{Deserialize, Serialize};
 /// Part of apply: changing it needs a new apply version.
 const TRIMMED_PER_COMMAND: usize = if cfg!(test) { 3 } else { 1024 };
 
-/// `a`: the feed of one bucket in one range.
+/// `a`: the feed of one bucket in one range. Format 2 has sections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FeedRow {
     name: BucketName,
@@ -42,6 +43,9 @@ pub(crate) struct FeedRow {
     appended_bytes: u64,
     /// The part of that total before the oldest stored event.
     removed_bytes: u64,
+    /// In the order of their keys, which is also that of their merges.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sections: Vec<absorb::Section>,
 }
 
 /// `f`: an event. Format 2 has a description.
@@ -57,7 +61,18 @@ pub(crate) struct EventRow {
 
 impl Versioned for FeedRow {
     const NAME: &'static str = "change feed row";
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
+
+    fn version(&self) -> u8 {
+        if self.sections.is_empty() { 1 } else { 2 }
+    }
+
+    fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
+        let row = |(name, revision, floor, removed, appended_bytes, removed_bytes)| Self {
+            floor, removed, appended_bytes, removed_bytes, ..Self::new(name, revision)
+        };
+        (version == 1).then(|| whole(Self::NAME, version, body).map(row))
+    }
 }
 
 impl Versioned for EventRow {
@@ -77,7 +92,7 @@ impl Versioned for EventRow {
 impl FeedRow {
     /// A feed that records the changes after `now`.
     fn new(name: BucketName, now: Generation) -> Self {
-        Self { name, revision: now, floor: now, removed: now, appended_bytes: 0, removed_bytes: 0 }
+        Self { name, revision: now, floor: now, removed: now, appended_bytes: 0, removed_bytes: 0, sections: Vec::new() }
     }
 
     /// The oldest valid position in a range whose generation is `head`.
@@ -206,6 +221,7 @@ impl Step<'_, '_> {
         if !bug!("feed-trimmed-silently") {
             feed.floor = feed.floor.max(feed.removed);
         }
+        feed.drop_expired_sections();
         feed.removed_bytes = kept.first().map_or(feed.appended_bytes, |row| row.offset);
         if kept.is_empty() && !self.known_bucket(bucket)?.is_some_and(|known| known.has_feed) {
             self.txn.remove(key::feed(self.range, bucket));

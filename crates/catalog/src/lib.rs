@@ -49,6 +49,7 @@ mod search;
 mod split;
 mod step;
 mod storage_class;
+mod transfer;
 mod txn;
 mod upload;
 mod versions;
@@ -70,6 +71,7 @@ pub use restored::{
     restore_root_with_holds,
 };
 pub use root::{Root, first_id_at, root_export, root_owned_intervals};
+pub use transfer::unpack_transfer;
 pub use weigh::{Weight, weigh};
 
 /// The state could not be read or is not understood. Never the same on every replica: this replica stops, drops its view

@@ -1,6 +1,6 @@
 //! How a range ends, and its left neighbour takes its keys (`docs/adr/0025`).
 //!
-//! Only a range that holds nothing ends, so that no object ever changes hands. What changes hands is what it has refused:
+//! A range with rows ends through [`crate::transfer`]. Every range passes on what it has refused:
 //! sessions, deleted buckets, commands that it has applied. Of the last the neighbour knows nothing but when it took the
 //! keys: a command that was perhaps sent before that is answered as one whose result is forgotten (C7).
 
@@ -11,7 +11,7 @@ use crate::step::Stop;
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan};
 use ashlar_types::{
-    Applied, BucketRow, BucketState, Caller, ENDED_QUOTAS, Estate, InUse, Interval, Join, KeyPoint,
+    Applied, BucketRow, BucketState, Caller, ENDED_QUOTAS, Epoch, Estate, InUse, Interval, Join, KeyPoint,
     MERGE_VERSIONS, MergeDone, MergeState, RangeDescriptor, RangeId, RangeOp, Refusal, bug, decode,
 };
 
@@ -70,7 +70,7 @@ impl Range {
     /// From this entry on the range refuses everybody; it has no keys.
     pub(crate) fn end(&mut self, txn: &mut Txn<'_>, id: RangeId) -> Result<Applied, Stop> {
         // told twice: a range whose keys this one has
-        if id != self.descriptor.id {
+        if id != self.descriptor.id || txn.transfer(id)?.is_some() {
             return Ok(Applied::Done);
         }
         if let Some(range) = self.merges.ended.clone() {
@@ -81,28 +81,38 @@ impl Range {
                 self.retry.floor(),
             )?)));
         }
-        if self.head.apply_version < MERGE_VERSIONS.ranges {
-            return Err(Refusal::Unsupported.into());
-        }
-        if self.descriptor.interval.start == KeyPoint::least() {
-            return Err(Refusal::NotNeighbours.into());
-        }
-        if !self.splits.is_at_rest() || self.merges.untold.is_some() {
-            return Err(Refusal::Splitting.into());
-        }
+        self.check_end(MERGE_VERSIONS.ranges)?;
         if let Some(why) = in_use(txn, &self.descriptor, self.head.apply_version)? {
             return Err(why.into());
         }
+        let estate = estate(txn, self.descriptor.clone(), &self.head, self.retry.floor())?;
+        self.give_up_keys(txn);
+        Ok(Applied::Ended(Box::new(estate)))
+    }
+
+    /// The conditions for ending that do not depend on the rows.
+    pub(crate) fn check_end(&self, apply_version: u32) -> Result<(), Refusal> {
+        if self.head.apply_version < apply_version {
+            return Err(Refusal::Unsupported);
+        }
+        if self.descriptor.interval.start == KeyPoint::least() {
+            return Err(Refusal::NotNeighbours);
+        }
+        if !self.splits.is_at_rest() || self.merges.untold.is_some() {
+            return Err(Refusal::Splitting);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn give_up_keys(&mut self, txn: &mut Txn<'_>) {
         let range = self.descriptor.clone();
-        let estate = estate(txn, range.clone(), &self.head, self.retry.floor())?;
         self.descriptor.epoch = range.epoch.next();
         self.descriptor.interval.end = Some(range.interval.start.clone());
         self.put_descriptor(txn);
         self.merges.ended = Some(range);
-        Ok(Applied::Ended(Box::new(estate)))
     }
 
-    /// The keys of the right neighbour are this range's, under an epoch above those of both.
+    /// Takes over the keys of an empty right neighbour.
     pub(crate) fn join(
         &mut self,
         txn: &mut Txn<'_>,
@@ -110,12 +120,28 @@ impl Range {
         join: &Join,
     ) -> Result<Applied, Stop> {
         let Join { base, estate } = join;
-        let Estate { range: gone, generation, time_ms, floor, living, buckets } = estate;
+        self.take_keys(txn, index, *base, estate)?;
+        for row in &estate.buckets {
+            self.inherit_bucket(txn, row)?;
+        }
+        self.step(txn).interrupt_feed(estate.range.interval.start.bucket)?;
+        Ok(Applied::Done)
+    }
+
+    /// The keys of the right neighbour are this range's, under an epoch above those of both.
+    pub(crate) fn take_keys(
+        &mut self,
+        txn: &mut Txn<'_>,
+        index: u64,
+        base: Epoch,
+        estate: &Estate,
+    ) -> Result<(), Stop> {
+        let Estate { range: gone, generation, time_ms, floor, living, .. } = estate;
         let own = &self.descriptor;
         if self.head.apply_version < MERGE_VERSIONS.ranges {
             return Err(Refusal::Unsupported.into());
         }
-        if own.epoch != *base || own.interval.end.as_ref() != Some(&gone.interval.start) {
+        if own.epoch != base || own.interval.end.as_ref() != Some(&gone.interval.start) {
             return Err(Refusal::NotNeighbours.into());
         }
         // rows of before the last split may say something of these very keys; and the root is told in order
@@ -131,15 +157,11 @@ impl Range {
         let row = self.retry.join_floor(*floor, living).clone();
         txn.put(key::state(self.descriptor.id, FLOOR_FIELD), &row);
         self.retry.drop_fenced(txn);
-        for row in buckets {
-            self.inherit_bucket(txn, row)?;
-        }
-        self.step(txn).interrupt_feed(gone.interval.start.bucket)?;
         self.merges.note_joint(gone.interval.start.clone(), index);
         let whole = self.descriptor.clone();
-        self.merges.untold = Some(MergeDone { base: *base, whole, gone: gone.id });
+        self.merges.untold = Some(MergeDone { base, whole, gone: gone.id });
         self.at_end.joined = Some(gone.clone());
-        Ok(Applied::Done)
+        Ok(())
     }
 
     /// The later of two rows counts. Not a fence where this range has objects of the bucket: it has not been asked yet
@@ -261,6 +283,8 @@ pub(crate) fn state(
         Some(why) => Some(why),
         None => (!splits.is_at_rest() || untold.is_some()).then_some(Refusal::Splitting),
     };
+    // Its estate alone would hand over the keys without the rows.
+    let ended = if txn.transfer(id)?.is_some() { None } else { ended };
     let ended = ended.map(|ended| estate(txn, ended, &head, &floor)).transpose()?;
     Ok(MergeState {
         ended: ended.map(Box::new),

@@ -9,7 +9,7 @@ use crate::step::{Step, Stop};
 use crate::txn::{Txn, row_hash};
 use crate::{CatalogError, key};
 use ashlar_types::{
-    Applied, BucketId, KeyPoint, QUOTAS, RangeId, Refusal, SliceChange, SliceChanged, SliceStep,
+    Applied, BucketId, KeyPoint, QUOTAS, RangeId, Refusal, SCALE_VERSIONS, SliceChange, SliceChanged, SliceStep,
     VersionName, Versioning, encode,
 };
 
@@ -68,6 +68,12 @@ impl Step<'_, '_> {
         };
         match known.slice {
             Some(slice) if slice.number == step.number => {
+                if self.head.apply_version >= SCALE_VERSIONS.ranges
+                    && let Some(held) = slice.bytes
+                    && held < self.usage(bucket)?.used()
+                {
+                    return Ok(Applied::SliceIncomplete(slice.changed));
+                }
                 return Ok(Applied::SliceChanged(slice.changed));
             }
             Some(slice) if slice.number > step.number => return Err(Refusal::StaleStep.into()),
@@ -105,11 +111,9 @@ pub(crate) fn divide_slice(
         Ok(usage.unwrap_or_default().used())
     };
     let (kept, taken) = (used(parent)?, used(prepared.split.child)?);
-    let idle = held
-        .checked_sub(kept)
-        .and_then(|rest| rest.checked_sub(taken))
-        .ok_or(CatalogError::Inconsistent("a bucket exceeds the range's share of its quota"))?;
-    let of_right = taken + idle / 2;
+    // A merge can add keys that a new quota has yet to reach. They lie on the right, and the slice does not cover them.
+    let rest = held.saturating_sub(kept);
+    let of_right = rest.min(taken) + rest.saturating_sub(taken) / 2;
     let with =
         |bytes| KnownBucket { slice: Some(Slice { bytes: Some(bytes), ..slice }), ..known.clone() };
     let copy = encode(&with(of_right));

@@ -142,7 +142,7 @@ impl Range {
         for command in &batch.commands {
             let is_old = batch.epoch < self.descriptor.epoch && !bug!("write-outside-of-the-range");
             // of one that has ended nothing changes any more
-            let has_ended = self.merges.ended.is_some() && !matches!(command.op, RangeOp::End(_));
+            let has_ended = self.merges.ended.is_some() && !matches!(command.op, RangeOp::End(_) | RangeOp::EndWithRows(_));
             let outcome = if is_old || has_ended {
                 Outcome::Refused(Refusal::OutsideRange)
             } else {
@@ -396,6 +396,8 @@ impl Range {
             RangeOp::SplitTold { child } => Ok(self.split_told(*child)),
             RangeOp::End(range) => self.end(txn, *range),
             RangeOp::Join(join) => self.join(txn, index, join),
+            RangeOp::EndWithRows(range) => self.end_with_rows(txn, *range),
+            RangeOp::JoinWithRows(base, rows) => self.join_with_rows(txn, index, *base, rows),
             RangeOp::SetCursor(id, position) => self.step(txn).set_cursor(*id, position.as_deref()),
             RangeOp::SetMode(op) => self.step(txn).set_mode(op),
             RangeOp::Import(op) => self.step(txn).import(op),

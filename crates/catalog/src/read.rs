@@ -275,6 +275,10 @@ impl<'a> RangeReader<'a> {
             }
             RangeQuery::History(query) => self.history(query),
             RangeQuery::Search(query) => self.search(query).map(RangeAnswer::Search),
+            RangeQuery::Transfer => {
+                let state = crate::transfer::state(&self.txn, &self.descriptor)?;
+                Ok(RangeAnswer::Transfer(Box::new(state)))
+            }
             RangeQuery::MergeState => {
                 let state = crate::merge::state(&self.txn, &self.descriptor)?;
                 Ok(RangeAnswer::MergeState(Box::new(state)))

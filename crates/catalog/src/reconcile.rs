@@ -77,6 +77,12 @@ impl Reconciliation {
         let voters = vec![self.restoration.holder];
         let mut target =
             RangeDescriptor { id, epoch: Epoch(1), interval: interval.clone(), voters };
+        if let Some(id) = source {
+            let transfer = Txn::new(&*rows.view()).transfer(id)?;
+            if let Some(transfer) = transfer {
+                rows.write(crate::unpack_transfer(&transfer))?;
+            }
+        }
         let source = match source {
             Some(id) => Range::load(&*rows.view(), id)?.ok_or_else(missing)?,
             None => Range::create(&target).0,
@@ -202,7 +208,7 @@ impl Reconciliation {
 }
 
 impl Range {
-    /// The keys for which this state is valid. A range that has ended shows that its former keys were empty.
+    /// The keys for which this state is valid. A range that has ended still has the last state of its former keys.
     pub fn covered_interval(&self) -> &Interval {
         &self.merges.ended.as_ref().unwrap_or(&self.descriptor).interval
     }

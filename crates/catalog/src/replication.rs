@@ -2,6 +2,7 @@
 //!
 //! `docs/internals/bucket-replication.md` describes the protocol.
 
+mod absorb;
 mod merge;
 mod queue;
 mod read;

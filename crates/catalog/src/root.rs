@@ -46,6 +46,7 @@ mod setting_logs;
 mod settings;
 mod site;
 mod topology;
+mod transfers;
 
 /// Ids of an entry's commands: index x this + position.
 const IDS_PER_ENTRY: u64 = 4096;
@@ -82,6 +83,7 @@ pub struct Root {
     mount_points: BTreeMap<NodeId, Vec<String>>,
     /// Ranges that have ended, for ever; what each leaves, until its keys are another's.
     ended: BTreeMap<RangeId, Option<Box<Estate>>>,
+    transfers: BTreeMap<RangeId, transfers::TransferRow>,
     sessions: BTreeMap<SessionId, Session>,
     /// Every session that was opened lies below it.
     session_floor: SessionId,

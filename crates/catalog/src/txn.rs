@@ -107,6 +107,11 @@ impl<'a> Txn<'a> {
         self.writes.0.insert(key.into_bytes(), value);
     }
 
+    /// Writes or removes a row of any family that a merge moves unchanged between ranges.
+    pub(crate) fn move_row(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        self.writes.0.insert(key, value);
+    }
+
     /// From here on nothing is there that the view has in these spans: whoever has the map removes it before the batch is written.
     /// It is no part of the state, and some replicas have none of it.
     pub(crate) fn forget(&mut self, spans: Vec<KeySpan>) {

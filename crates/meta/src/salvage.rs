@@ -10,6 +10,7 @@ mod quorum;
 mod replay;
 mod sources;
 mod tiling;
+mod transfers;
 
 pub use install::Installed;
 pub use plan::{Salvage, SalvagedRange};

@@ -245,7 +245,7 @@ pub struct MetaSection {
     /// How long a range must exceed its read or write limit before it is split.
     #[serde(deserialize_with = "units::seconds")]
     pub range_busy_after_seconds: u64,
-    /// Merge a range that was created by a split once it has been empty for this long. 0 disables merging.
+    /// Merge a range that was created by a split once it has been empty, or small and idle, for this long. 0 disables merging.
     #[serde(deserialize_with = "units::seconds")]
     pub merge_empty_after_seconds: u64,
     /// Abort a multipart upload that has received no part for this long. 0 disables the timeout.

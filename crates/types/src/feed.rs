@@ -322,7 +322,7 @@ pub struct RangeEvents {
     pub position: Generation,
     /// Whether the range has later events.
     pub more: bool,
-    /// The first key after the range, if it is in the bucket and has the prefix.
+    /// The first key that the read does not cover, if it is in the bucket and has the prefix. Ignore events from there on.
     pub end: Option<Vec<u8>>,
 }
 

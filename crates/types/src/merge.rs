@@ -1,7 +1,7 @@
-//! An empty range ends, and its left neighbour takes its keys (`docs/adr/0025`).
+//! A small range ends, and its left neighbour takes its keys (`docs/adr/0025`).
 
 use crate::{
-    ApplyVersions, BucketRow, Epoch, Generation, RangeDescriptor, RangeId, SessionId, Versioned,
+    ApplyVersions, BucketId, BucketRow, Refusal, Epoch, Generation, RangeDescriptor, RangeId, SessionId, Versioned,
 };
 use serde::{Deserialize, Serialize};
 
@@ -64,4 +64,48 @@ pub struct MergeState {
 impl Versioned for Estate {
     const NAME: &'static str = "what a range leaves";
     const VERSION: u8 = 1;
+}
+
+/// The contents of a range that has ended with rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Transfer {
+    /// The range's head. Its buckets are among the rows.
+    pub estate: Estate,
+    /// Deleted buckets whose uploads are still being aborted.
+    pub sweeping: Vec<BucketId>,
+    /// Keys and values, as the catalog stores them.
+    pub rows: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Transfer {
+    /// The most bytes of keys and values. Part of apply: changing it needs a new apply version.
+    pub const BYTES_MAX: usize = 1 << 20;
+    /// The most rows. Also part of apply.
+    pub const ROWS_MAX: usize = 8192;
+
+    /// See the fields.
+    pub fn new(estate: Estate, sweeping: Vec<BucketId>, rows: Vec<(Vec<u8>, Vec<u8>)>) -> Self {
+        Self { estate, sweeping, rows }
+    }
+}
+
+impl Versioned for Transfer {
+    const NAME: &'static str = "range transfer";
+    const VERSION: u8 = 1;
+}
+
+/// Whether the rows of a range can move to its neighbour.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TransferState {
+    /// They can.
+    Possible {
+        /// The size of their keys and values.
+        bytes: u64,
+    },
+    /// Not until they change.
+    Refused(Refusal),
+    /// The range has ended with them.
+    Ended(Box<Transfer>),
 }

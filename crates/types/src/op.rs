@@ -172,6 +172,10 @@ pub enum RangeOp {
     History(BucketId, crate::history::HistoryOp),
     /// Gives a key its past state without copying content, unless it has that state. It needs [`RangeOp::Attributed`].
     RestoreKey(Box<crate::history::RestoreKey>),
+    /// Ends this range if its rows fit into a [`crate::Transfer`]. Its leader then sends that to the root.
+    EndWithRows(RangeId),
+    /// Takes over the keys and rows of the right neighbour, if the range still has this epoch.
+    JoinWithRows(Epoch, Box<crate::Transfer>),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).
@@ -470,6 +474,8 @@ pub enum Applied {
     },
     /// Nothing has changed: the replica must be sent again with its content.
     ContentNeeded,
+    /// The repeated answer to a quota step. A merge has since added keys that need a step of their own.
+    SliceIncomplete(SliceChanged),
 }
 
 /// Why a command was not applied. The same on every replica.
@@ -619,6 +625,12 @@ pub enum Refusal {
     /// The bucket's history does not allow it.
     #[error("{0}")]
     History(crate::history::HistoryRefusal),
+    /// The range's rows do not fit into a [`crate::Transfer`].
+    #[error("the range has too much metadata to be merged")]
+    TooLargeToMerge,
+    /// The range stores events of a bucket that its left neighbour also covers.
+    #[error("the range cannot be merged until its change feed events have expired")]
+    HasEvents,
 }
 
 /// What keeps a range from ending.

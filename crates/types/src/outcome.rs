@@ -53,6 +53,8 @@ impl Refusal {
             | Self::StaleStep
             | Self::RangeInUse(_)
             | Self::NotNeighbours
+            | Self::TooLargeToMerge
+            | Self::HasEvents
             | Self::NoSuchVersion
             | Self::Locked
             | Self::Migrating

@@ -352,6 +352,8 @@ pub enum RootOp {
         /// The change.
         op: Box<Self>,
     },
+    /// Like [`RootOp::EndRange`]. The root keeps the rows until [`RootOp::Merge`].
+    EndRangeWithRows(Box<crate::Transfer>),
 }
 
 /// One command to the root.
@@ -657,6 +659,8 @@ pub enum RootQuery {
     PastSettings(BucketName, BucketId, crate::history::Point),
     /// The recorded changes of a bucket's settings.
     SettingChanges(BucketId),
+    /// The rows of an ended range.
+    Transfer(RangeId),
 }
 
 /// How the root answers.
@@ -733,6 +737,8 @@ pub enum RootAnswer {
     PastSettings(Result<Vec<crate::setting_history::PastSetting>, RootRefusal>),
     /// The answer to [`RootQuery::SettingChanges`], oldest first.
     SettingChanges(Vec<crate::setting_history::RecordedChange>),
+    /// The answer to [`RootQuery::Transfer`]; `None` if there were none, or the merge is complete.
+    Transfer(Option<Box<crate::Transfer>>),
 }
 
 /// A session that is open.

@@ -66,6 +66,8 @@ impl RangeOp {
             | Self::End(_)
             | Self::Join(_)
             | Self::SetCursor(..)
+            | Self::EndWithRows(_)
+            | Self::JoinWithRows(..)
             | Self::JoinTold { .. }
             | Self::RefuseBucket { .. } => return None,
         };
@@ -131,6 +133,8 @@ impl RangeOp {
             | Self::End(_)
             | Self::Join(_)
             | Self::SetCursor(..)
+            | Self::EndWithRows(_)
+            | Self::JoinWithRows(..)
             | Self::JoinTold { .. }
             | Self::RefuseBucket { .. }
             | Self::QueueOrphans { .. } => return,

@@ -157,6 +157,7 @@ impl RangeOp {
             Self::ChangeSlice(_) => QUOTAS.ranges,
             Self::DeleteVersion(_) => OBJECT_VERSIONS.ranges,
             Self::End(_) | Self::Join(_) | Self::JoinTold { .. } => MERGE_VERSIONS.ranges,
+            Self::EndWithRows(_) | Self::JoinWithRows(..) => SCALE_VERSIONS.ranges,
             Self::RefuseBucket { .. } => REFUSED_BUCKETS_APPLY_VERSION,
             Self::SetBucket(row) if row.versioning != Versioning::Off => OBJECT_VERSIONS.ranges,
             Self::Put(op) => checksums_version(&op.checksums),
@@ -208,6 +209,7 @@ impl RootOp {
             Self::EndSparing | Self::KeepGarbage(_) => RESTORE_APPLY_VERSION,
             Self::Hold(_) => INCIDENT_VERSIONS.root,
             Self::EndRange(_) | Self::Merge(_) => MERGE_VERSIONS.root,
+            Self::EndRangeWithRows(_) => SCALE_VERSIONS.root,
             Self::SetProfile { .. } | Self::StrikeOffGroups(_) => BUCKET_PROFILES_APPLY_VERSION,
             Self::PauseWork { kind: crate::WorkKind::Lifecycle, .. }
             | Self::ResumeWork(crate::WorkKind::Lifecycle) => SETTINGS_VERSIONS.root,

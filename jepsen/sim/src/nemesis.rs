@@ -726,7 +726,7 @@ impl Nemesis {
         }
     }
 
-    /// The first range that is empty, from any on.
+    /// The first range that can be merged, from any on.
     async fn merge(&self, index: usize) {
         let Some((client, life)) = self.asked(index) else { return };
         let first = self.dice.index(16);
@@ -735,7 +735,7 @@ impl Nemesis {
         let asking = life.spawn(async move {
             let ranges = client.ranges_now().await.ok()?;
             for range in ranges.iter().cycle().skip(first).take(ranges.len()) {
-                if client.begin_merge(range.id).await.is_ok() {
+                if client.begin_merge_with_rows(range.id).await.is_ok() {
                     return Some(range.id);
                 }
             }
@@ -745,7 +745,7 @@ impl Nemesis {
         self.rest(0, 2_000).await;
         match ended {
             Some(range) => self.recorder.healed(strike, at, &format!("{range} ends")),
-            None => self.recorder.missed(strike, "none is empty"),
+            None => self.recorder.missed(strike, "none can be merged"),
         }
     }
 

@@ -40,9 +40,9 @@ enum RangeVerb {
         #[arg(long)]
         wait: bool,
     },
-    /// Merge an empty range into the preceding range.
+    /// Merge a small range into the preceding range.
     ///
-    /// Waits for the merge to finish. Ranges created by a split are merged automatically if they stay empty.
+    /// Waits for the merge to finish. Ranges created by a split are merged automatically if they stay small and idle.
     Merge {
         /// ID of the empty range, from `range ls`.
         range: String,

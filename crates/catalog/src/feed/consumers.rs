@@ -72,6 +72,24 @@ impl ConsumersRow {
         }
     }
 
+    /// Takes over the later rules, the losses and the owners of kept events from the range `gone`, which has no other backlog.
+    pub(super) fn absorb(&mut self, range: RangeId, other: &Self, gone: RangeId, now: Generation) {
+        if other.revision > self.revision {
+            let rules = other.consumers.iter().flat_map(|consumer| &consumer.rules);
+            let active = rules.filter(|timed| timed.until.is_none()).map(|timed| timed.rule.clone());
+            self.origin.clone_from(&other.origin);
+            self.change_rules(&Notifications::new(other.revision, active.collect()), now);
+        }
+        for theirs in &other.consumers {
+            let own = self.find_or_add(&theirs.target, now);
+            if let Some(loss) = theirs.loss {
+                let events = own.lost_events(range).saturating_add(theirs.lost_events(gone));
+                let time_ms = own.loss.and_then(|it| it.time_ms).max(loss.time_ms);
+                own.loss = Some(Loss { range, events, time_ms });
+            }
+        }
+    }
+
     pub(super) fn find(&self, target: &str) -> Option<&Consumer> {
         self.consumers.iter().find(|consumer| consumer.target == target)
     }

@@ -51,13 +51,19 @@ pub(crate) fn answer(
         }
         FeedQuery::Read { at, prefix, position, limit } => match reader.start(at, *position)? {
             Break(refusal) => refusal,
-            Continue(after) => {
+            Continue((after, section)) => {
                 let limit = (*limit).min(PAGE_EVENTS_MAX) as usize;
-                RangeAnswer::Feed(FeedAnswer::Events(reader.read(at.bucket, prefix, after, limit)?))
+                let mut page = reader.read(at.bucket, prefix, after, limit)?;
+                let section = section.filter(|start| start.starts_with(prefix));
+                page.end = page.end.into_iter().chain(section).min();
+                RangeAnswer::Feed(FeedAnswer::Events(page))
             }
         },
     })
 }
+
+/// A valid position, and the first key for which it may not be valid.
+type Start = (Generation, Option<Vec<u8>>);
 
 pub(super) struct Reader<'a, 'v> {
     pub(super) txn: &'a Txn<'v>,
@@ -75,7 +81,7 @@ impl Reader<'_, '_> {
         &self,
         at: &KeyPoint,
         position: Position,
-    ) -> Result<ControlFlow<RangeAnswer, Generation>, CatalogError> {
+    ) -> Result<ControlFlow<RangeAnswer, Start>, CatalogError> {
         if !self.range.interval.contains(at) {
             return Ok(Break(RangeAnswer::Refused(QueryRefusal::OutsideRange)));
         }
@@ -87,13 +93,14 @@ impl Reader<'_, '_> {
         let Some(feed) = feed.filter(|_| known.is_some_and(|known| known.has_feed)) else {
             return Ok(Break(RangeAnswer::Feed(FeedAnswer::Gap)));
         };
-        let floor = feed.floor(self.head);
-        Ok(match position {
-            Position::Oldest => Continue(floor),
-            Position::Latest => Continue(self.head),
-            Position::After(after) if (floor..=self.head).contains(&after) => Continue(after),
-            Position::After(_) => Break(RangeAnswer::Feed(FeedAnswer::Gap)),
-        })
+        let floor = feed.floor_at(&at.key, self.head);
+        let after = match position {
+            Position::Oldest => floor,
+            Position::Latest => self.head,
+            Position::After(after) if (floor..=self.head).contains(&after) => after,
+            Position::After(_) => return Ok(Break(RangeAnswer::Feed(FeedAnswer::Gap))),
+        };
+        Ok(Continue((after, feed.next_section(&at.key, after))))
     }
 
     fn read(

@@ -55,6 +55,22 @@ impl Recording {
         }
     }
 
+    /// The state of two merged ranges. The side that is behind catches up at the merge, and an interruption of either counts.
+    pub(crate) fn combined(self, other: Self) -> Self {
+        let Self { revision, mode, .. } = std::cmp::max_by_key(self, other, |it| it.revision);
+        let progress = |it: &Self| (it.snapshot, it.phase == Phase::Open, it.phase == Phase::Released);
+        let later = std::cmp::max_by_key(self, other, progress);
+        let is_interrupted = mode == Mode::Off && later.phase == Phase::Frozen;
+        Self {
+            revision,
+            mode,
+            phase: if is_interrupted { Phase::Open } else { later.phase },
+            removals: self.removals.max(other.removals),
+            floor_ms: self.floor_ms.max(other.floor_ms),
+            ..later
+        }
+    }
+
     /// The state after a recovery, which may have taken the root from an earlier time than the range.
     pub(crate) fn without_setting(self) -> Self {
         Self { snapshot: self.snapshot, floor_ms: self.floor_ms, ..Self::default() }

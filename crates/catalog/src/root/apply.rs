@@ -187,6 +187,7 @@ impl Root {
                 self.change_setting(txn, name, *bucket, change)
             }
             RootOp::EndRange(estate) => self.end_range(txn, estate),
+            RootOp::EndRangeWithRows(transfer) => self.end_range_with_rows(txn, transfer),
             RootOp::Merge(merged) => self.merge(txn, merged),
             RootOp::Identity(op) => self.identity_op(txn, op),
             // The callers have removed one wrapper of each kind.

@@ -81,6 +81,7 @@ impl Root {
             root_voters: None,
             drained: BTreeSet::new(),
             ended: BTreeMap::new(),
+            transfers: BTreeMap::new(),
             sessions: BTreeMap::new(),
             session_floor: SessionId(0),
             tokens: BTreeMap::new(),
@@ -142,6 +143,9 @@ impl Root {
             }
             field::DRAINED => {
                 self.drained.insert(decode::<DrainedRow>(value)?.0);
+            }
+            field::TRANSFER => {
+                self.transfers.insert(RangeId(short()?), decode(value)?);
             }
             field::ENDED => {
                 self.ended.insert(RangeId(short()?), decode::<EndedRow>(value)?.0);

@@ -55,6 +55,7 @@ impl Root {
         self.ranges.remove(gone);
         txn.remove(row_key(field::RANGE, &gone.0.to_be_bytes()));
         self.put_ended(txn, *gone, None);
+        self.complete_transfer(txn, merged);
         Ok(done())
     }
 

@@ -69,6 +69,9 @@ impl Root {
             RootQuery::Spared => RootAnswer::Spared(self.holds().sessions_below()),
             RootQuery::KeptGarbage => RootAnswer::KeptGarbage(self.holds().legacy_garbage()),
             RootQuery::Holds => RootAnswer::Holds(self.holds()),
+            RootQuery::Transfer(range) => {
+                RootAnswer::Transfer(self.pending_transfer(*range).cloned().map(Box::new))
+            }
             RootQuery::Estate(range) => {
                 RootAnswer::Estate(self.ended.get(range).cloned().flatten())
             }

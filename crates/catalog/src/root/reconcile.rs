@@ -59,6 +59,7 @@ impl Root {
     ) -> Result<(Writes, Vec<String>), CatalogError> {
         let mut txn = Txn::new(view);
         self.replace_directory(&mut txn, ranges);
+        self.clear_transfers(&mut txn);
         let created = self.follow_buckets(&mut txn, buckets.clone(), owner);
         for quota in self.quotas.clone().into_values() {
             let granted = quota.limit.and_then(|_| used.get(&quota.bucket)).copied().unwrap_or(0);

@@ -27,6 +27,7 @@ pub(super) mod field {
     pub(crate) const SPARED: u8 = 14;
     pub(crate) const KEPT_GARBAGE: u8 = 15;
     pub(crate) const ENDED: u8 = 16;
+    pub(crate) const TRANSFER: u8 = 69;
     pub(crate) const REMOVAL: u8 = 17;
     pub(crate) const QUOTA: u8 = 20;
     pub(crate) const USAGE: u8 = 21;

@@ -1,10 +1,10 @@
-//! What ends an empty range, so that its left neighbour takes its keys (`docs/adr/0025`). What follows is the duty of the
+//! What ends a small range, so that its left neighbour takes its keys (`docs/adr/0025`). What follows is the duty of the
 //! two ranges' leaders.
 
 use crate::{Client, Failure};
 use ashlar_types::{
     Applied, Estate, KeyPoint, MERGE_VERSIONS, MergeState, RangeAnswer, RangeDescriptor, RangeId,
-    RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, RootRefusal,
+    RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, RootRefusal, SCALE_VERSIONS, Transfer,
 };
 
 impl Client {
@@ -27,6 +27,23 @@ impl Client {
     /// Ends a range that holds nothing. Requests for its keys wait until its left neighbour has taken them: so that one is
     /// asked first whether it can.
     pub async fn begin_merge(&self, id: RangeId) -> Result<(), Failure> {
+        self.end_range(id, false).await
+    }
+
+    /// Like [`Self::begin_merge`], but the range may have as many rows as fit into a [`Transfer`].
+    pub async fn begin_merge_with_rows(&self, id: RangeId) -> Result<(), Failure> {
+        self.end_range(id, true).await
+    }
+
+    /// The rows of an ended range; `None` if it had none, or the merge is complete.
+    pub async fn transfer_of(&self, range: RangeId) -> Result<Option<Box<Transfer>>, Failure> {
+        match self.root_query(RootQuery::Transfer(range)).await? {
+            RootAnswer::Transfer(transfer) => Ok(transfer),
+            _ => Err(Failure::other_answer("the rows of an ended range")),
+        }
+    }
+
+    async fn end_range(&self, id: RangeId, with_rows: bool) -> Result<(), Failure> {
         let ranges = self.ranges_now().await?;
         let is_held = |range: &&RangeDescriptor| !range.voters.is_empty();
         let own = ranges.iter().find(|range| range.id == id);
@@ -45,7 +62,14 @@ impl Client {
         if !heir.can_join {
             return Err(Failure::Refused(Refusal::Splitting));
         }
-        let (applied, _) = self.0.execute_duty(&own.interval.start, RangeOp::End(id)).await?;
+        let mut op = RangeOp::End(id);
+        if with_rows && heir.apply_version >= SCALE_VERSIONS.ranges {
+            let state = self.merge_state(&own.interval.start).await?;
+            if state.in_use.is_some() && state.apply_version >= SCALE_VERSIONS.ranges {
+                op = RangeOp::EndWithRows(id);
+            }
+        }
+        let (applied, _) = self.0.execute_duty(&own.interval.start, op).await?;
         // it has ended, whatever comes of this (C7): its leader tells the root, too, until that has heard it
         if let Applied::Ended(estate) = applied
             && let Err(failure) = self.root(RootOp::EndRange(estate)).await

@@ -11,7 +11,7 @@ use ashlar_types::{
     Refusal,
 };
 use futures::future::{Either, join_all, select};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::pin::pin;
 use std::time::Duration;
@@ -131,6 +131,8 @@ impl Client {
         let mut positions: Positions =
             queue.iter().map(|one| (one.start.clone(), one.position)).collect();
         let (mut page, mut failure) = (FeedPage::new(cursor.clone()), None);
+        // The starts of segments that lie in the same range as their predecessor.
+        let mut merged = BTreeSet::new();
         while !queue.is_empty() && page.events.len() < limit {
             let space = limit - page.events.len();
             let window: Vec<Segment> =
@@ -142,8 +144,14 @@ impl Client {
             let reads = join_all(reads).await;
             for (segment, read) in window.into_iter().zip(reads) {
                 match read {
-                    Ok(RangeEvents { events, position, more, end }) => {
-                        queue.extend(split_off(&mut positions, &segment, end)?);
+                    Ok(RangeEvents { mut events, position, more, end }) => {
+                        queue.extend(split_off(&mut positions, &segment, end.as_deref()));
+                        let next = next_start(&positions, &segment.start);
+                        // After a merge, the range also returns the events of other segments.
+                        events.retain(|it| {
+                            it.key >= segment.start && next.is_none_or(|next| it.key.as_slice() < next)
+                        });
+                        merged.extend(next.filter(|_| next != end.as_deref()).map(<[u8]>::to_vec));
                         positions.insert(segment.start.clone(), position);
                         // A segment that only skipped other keys waits for the next page, which bounds the work of this one.
                         if more && !events.is_empty() {
@@ -162,9 +170,10 @@ impl Client {
         if let Some(failure) = failure.filter(|_| page.events.is_empty()) {
             return Err(failure);
         }
+        join_segments(&mut positions, &merged);
         let first = queue
             .front()
-            .map_or(0, |next| positions.keys().take_while(|start| **start < next.start).count());
+            .map_or(0, |next| positions.keys().take_while(|start| **start <= next.start).count().saturating_sub(1));
         let segments = positions.into_iter().map(|(start, position)| Segment { start, position });
         page.cursor = FeedCursor::new(bucket, segments.collect(), first).map_err(bad_boundaries)?;
         Ok(page)
@@ -189,24 +198,24 @@ impl Client {
 }
 
 /// Adds and returns the part of `segment` after `end`, where its range now ends. That part keeps the old position.
-///
-/// Ranges do not merge while they record, so one that reaches into the next segment means a gap or a forged cursor.
-fn split_off(
-    positions: &mut Positions,
-    segment: &Segment,
-    end: Option<Vec<u8>>,
-) -> Result<Option<Segment>, Failure> {
-    let mut later =
-        positions.range::<Vec<u8>, _>((Bound::Excluded(&segment.start), Bound::Unbounded));
-    let expected = later.next().map(|(start, _)| start);
-    match end {
-        _ if end.as_ref() == expected => Ok(None),
-        Some(start) if expected.is_none_or(|expected| start < *expected) => {
-            positions.insert(start.clone(), segment.position);
-            Ok(Some(Segment { start, position: segment.position }))
-        }
-        _ => Err(GAP),
-    }
+fn split_off(positions: &mut Positions, segment: &Segment, end: Option<&[u8]>) -> Option<Segment> {
+    let next = next_start(positions, &segment.start);
+    let start = end.filter(|end| next.is_none_or(|next| *end < next))?.to_vec();
+    positions.insert(start.clone(), segment.position);
+    Some(Segment { start, position: segment.position })
+}
+
+fn next_start<'p>(positions: &'p Positions, start: &[u8]) -> Option<&'p [u8]> {
+    let mut later = positions.range::<[u8], _>((Bound::Excluded(start), Bound::Unbounded));
+    later.next().map(|(next, _)| next.as_slice())
+}
+
+/// Joins each of the `merged` segments to its predecessor once both have the same position.
+fn join_segments(positions: &mut Positions, merged: &BTreeSet<Vec<u8>>) {
+    let mut previous = None;
+    positions.retain(|start, position| {
+        previous.replace(*position) != Some(*position) || !merged.contains(start)
+    });
 }
 
 /// A read has no outcome that could be unknown, even if it had to enable the feed.

@@ -110,6 +110,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::Share { .. }
         | RangeQuery::SplitState
         | RangeQuery::Middle
+        | RangeQuery::Transfer
         | RangeQuery::StorageClasses(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)

@@ -167,8 +167,12 @@ impl Inner {
     async fn carry_out(&self, step: &SliceStep) -> Result<BucketQuota, Failure> {
         let bucket = step.at.bucket;
         let done = self.execute_duty(&step.at, RangeOp::ChangeSlice(step.clone())).await;
-        let (changed, range) = match done {
-            Ok((Applied::SliceChanged(changed), range)) => (changed, range),
+        let (changed, next) = match done {
+            Ok((Applied::SliceChanged(changed), range)) => (changed, range.interval.end.clone()),
+            // The walk must visit the same range again.
+            Ok((Applied::SliceIncomplete(changed), _)) => {
+                (changed, Some(KeyPoint::new(bucket, [&step.at.key[..], &[0]].concat())))
+            }
             Ok(_) => return Err(Failure::other_answer("the step of a quota")),
             Err(Failure::Refused(Refusal::StaleStep)) => return self.quota(bucket).await,
             // it has never met the bucket
@@ -180,7 +184,7 @@ impl Inner {
             }
             Err(failure) => return Err(failure),
         };
-        let next = range.interval.end.clone().filter(|end| end.bucket == bucket);
+        let next = next.filter(|end| end.bucket == bucket);
         let end = RootOp::EndSliceStep { bucket, number: step.number, changed, next };
         match self.root(end).await {
             Ok(RootOutcome::Quota(quota)) => Ok(quota),

@@ -783,6 +783,7 @@ impl Metadata for FakeNode {
                 RootQuery::Time => RootAnswer::Time(0),
                 RootQuery::KeptGarbage => RootAnswer::KeptGarbage(vec![]),
                 RootQuery::Spared => RootAnswer::Spared(SessionId(0)),
+                RootQuery::Transfer(_) => RootAnswer::Transfer(None),
                 RootQuery::Estate(_) => RootAnswer::Estate(None),
                 RootQuery::DailyUsage { .. } => RootAnswer::DailyUsage(Default::default()),
                 RootQuery::Removals => RootAnswer::Removals(Vec::new()),

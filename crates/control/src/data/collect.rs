@@ -261,7 +261,12 @@ impl Collector {
         let (mut after, mut all) = (None, true);
         loop {
             range.check()?;
-            let page = self.client.garbage(range.start(), after, PAGE_EXTENTS).await?;
+            // By id: after a merge, the key leads to a queue to which `upto` and `held` do not apply (D2).
+            let answer = range.peek(RangeQuery::Collectable { after, limit: PAGE_EXTENTS }).await?;
+            let ashlar_types::RangeAnswer::Garbage { extents, generation, more } = answer else {
+                anyhow::bail!("unexpected response to a query of the garbage queue");
+            };
+            let page = GarbagePage { extents, generation, more };
             after = page.extents.last().map(|(extent, _)| extent.id);
             let (held, free): (Vec<_>, Vec<_>) = page
                 .extents

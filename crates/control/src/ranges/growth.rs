@@ -2,10 +2,9 @@
 //! (`docs/adr/0020`).
 
 use crate::ranges::splitter::{NotNow, RangeLimits, Splitter};
-use ashlar_types::{KeyPoint, RangeAnswer, RangeId, RangeQuery, Role};
+use ashlar_types::{KeyPoint, RangeAnswer, RangeId, RangeQuery};
 
-/// Load alone splits no more ranges than so many for each node that may hold them: beyond that it is all nodes that are
-/// busy, and more groups would only cost them more.
+/// Splitting by load stops at this many busy ranges per node. All nodes are busy then, and more groups would only add cost.
 const RANGES_PER_NODE: usize = 16;
 
 /// Why a range is to be split, and before which key.
@@ -20,6 +19,15 @@ impl RangeLimits {
     fn would_split_again(&self, pace: u32) -> bool {
         let reads_max = self.busy.reads_max;
         reads_max > 0 && u64::from(pace) > reads_max / 8
+    }
+
+    /// `loads` has the pace and the commands per second of each range. Idle ranges do not count.
+    fn may_add_by_load(&self, loads: impl Iterator<Item = (u32, u32)>, nodes: usize) -> bool {
+        let commands_max = self.busy.commands_max;
+        let busy = loads.filter(|&(pace, writes)| {
+            self.would_split_again(pace) || (commands_max > 0 && u64::from(writes) > commands_max / 8)
+        });
+        busy.count() < nodes * RANGES_PER_NODE
     }
 }
 
@@ -41,7 +49,7 @@ impl Splitter {
             return Ok(Some(Outgrown { by: "bytes", at }));
         }
         match meta.busy_at(range, busy) {
-            Some(at) if self.is_room_for_another().await? => Ok(Some(Outgrown { by: "load", at })),
+            Some(at) if self.is_room_for_another().await => Ok(Some(Outgrown { by: "load", at })),
             _ => Ok(None),
         }
     }
@@ -58,16 +66,13 @@ impl Splitter {
         }
     }
 
-    async fn is_room_for_another(&self) -> Result<bool, NotNow> {
-        let ranges = self.client.ranges_now().await?.len();
-        let map = self.client.map();
-        let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta)).count();
-        Ok(may_add_by_load(ranges, nodes))
+    async fn is_room_for_another(&self) -> bool {
+        let nodes = self.client.leaders_now().await;
+        let loads = nodes.values().flat_map(|node| {
+            node.paces.iter().map(move |(id, &pace)| (pace, node.writes.get(id).copied().unwrap_or(0)))
+        });
+        self.limits.may_add_by_load(loads, nodes.len().max(1))
     }
-}
-
-fn may_add_by_load(ranges: usize, nodes: usize) -> bool {
-    ranges < nodes * RANGES_PER_NODE
 }
 
 #[cfg(test)]
@@ -88,8 +93,15 @@ mod tests {
     }
 
     #[test]
-    fn load_does_not_cut_a_small_cluster_into_ever_more_ranges() {
-        assert!(may_add_by_load(8, 1) && !may_add_by_load(16, 1));
-        assert!(may_add_by_load(47, 3) && !may_add_by_load(48, 3));
+    fn only_busy_ranges_limit_splitting_by_load() {
+        let busy = Busy { commands_max: 800, reads_max: 8_000, lasting: Duration::ZERO };
+        let limits = RangeLimits { objects_max: 0, bytes_max: 0, busy };
+        for (idle, load) in [(100, (2_000, 0)), (1_000, (840, 120))] {
+            let may_add = |busy| {
+                let loads = std::iter::repeat_n((7, 1), idle).chain(std::iter::repeat_n(load, busy));
+                limits.may_add_by_load(loads, 3)
+            };
+            assert!(may_add(47) && !may_add(48));
+        }
     }
 }

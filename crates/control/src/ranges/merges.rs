@@ -1,23 +1,36 @@
-//! Merges of the ranges that this node leads (`docs/adr/0025`): a range that has been empty for long ends, its end is told
+//! Merges of the ranges that this node leads (`docs/adr/0025`): a range that has been small and idle for long ends, its end is told
 //! to the root, its left neighbour takes its keys, and that is told, too.
 //!
 //! As with splits, all that a merge is at lies in the states of the ranges and of the root: whoever leads next goes on.
 
 use crate::ranges::splitter::{NotNow, Splitter};
-use ashlar_client::Failure;
 use ashlar_meta::DueMerge;
 use ashlar_types::{
     Join, MERGE_VERSIONS, MergeState, NodeId, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery,
-    RootOp, SplitState, bug,
+    RootOp, SCALE_VERSIONS, SplitState, Transfer, TransferState, bug,
 };
+use std::time::Duration;
+
+/// A range with objects is idle up to this many reads per second. A write counts as seven.
+const IDLE_PACE_MAX: u32 = 7;
+/// How often a small range is checked while its pace is falling.
+const PACE_CHECK_EVERY: Duration = Duration::from_secs(10);
+/// Limits the transfers that the root holds.
+const PENDING_MERGES_MAX: usize = 8;
 
 impl Splitter {
     /// What is due of the merges that have begun.
     pub(crate) async fn merge(&self, range: RangeId) -> Result<(), NotNow> {
         match self.leading.meta.due_merge(range) {
             Some(DueMerge::TellEnd) => {
-                let Some(estate) = self.merge_state(range).await?.ended else { return Ok(()) };
-                self.client.root(RootOp::EndRange(estate)).await?;
+                let op = match self.merge_state(range).await?.ended {
+                    Some(estate) => RootOp::EndRange(estate),
+                    None => match transfer_state(self.query(range, RangeQuery::Transfer).await?)? {
+                        TransferState::Ended(transfer) => RootOp::EndRangeWithRows(transfer),
+                        _ => return Ok(()),
+                    },
+                };
+                self.client.root(op).await?;
                 Ok(())
             }
             Some(DueMerge::TellJoin) if bug!("merge-reported-only-by-its-leader") => Ok(()),
@@ -33,7 +46,6 @@ impl Splitter {
         // before the estate: were it read behind it, another leader could have taken the keys meanwhile, and split them off
         // again, and this entry would name the epoch behind that, and take them once more
         let base = self.epoch(range)?;
-        let Some(estate) = self.client.estate_of(ended).await? else { return Ok(()) };
         let status = self.leading.meta.status();
         let voters = status.into_iter().find(|group| group.range == range);
         let voters = voters.map(|group| group.voters).unwrap_or_default();
@@ -43,11 +55,17 @@ impl Splitter {
         if voters.iter().filter(has_left).count() * 2 <= voters.len() {
             return Err(NotNow(format!("the replicas of {ended} have not been removed yet")));
         }
-        let join = Join { base, estate: *estate };
-        match self.execute(range, RangeOp::Join(Box::new(join))).await? {
+        let op = if let Some(estate) = self.client.estate_of(ended).await? {
+            RangeOp::Join(Box::new(Join { base, estate: *estate }))
+        } else if let Some(transfer) = self.client.transfer_of(ended).await? {
+            RangeOp::JoinWithRows(base, transfer)
+        } else {
+            return Ok(());
+        };
+        match self.execute(range, op).await? {
             Outcome::Applied(_) => {
                 metrics::counter!("ashlar_range_merges_total").increment(1);
-                tracing::info!(%range, %ended, "merged an empty range into its neighbour");
+                tracing::info!(%range, %ended, "merged a range into its neighbour");
                 self.tell_merge(range).await
             }
             Outcome::Refused(refusal) => Err(NotNow(refusal.to_string())),
@@ -64,35 +82,74 @@ impl Splitter {
         Ok(())
     }
 
-    /// Ends a range that a split has made, if it has been empty for long. Those of the first hour stay: there are several from
-    /// the beginning, so that load is spread.
-    pub(crate) async fn end_if_empty(
-        &self,
-        range: RangeId,
-        state: &SplitState,
-    ) -> Result<(), NotNow> {
-        let own = self.leading.meta.descriptor(range);
-        let is_made_by_split = own.is_some_and(|own| !own.interval.start.key.is_empty());
-        let is_supported = state.apply_version >= MERGE_VERSIONS.ranges;
-        let is_empty = state.objects == 0 && is_made_by_split && is_supported;
-        let is_idle = is_empty && !self.is_asked_much(range);
-        let now = self.host.clock.now();
-        if self.empty_after.is_zero() || !self.ends.is_due(range, is_idle, now, self.empty_after) {
+    /// Ends a range that a split has made, once it has been small and idle for long. The initial ranges stay, to spread the load.
+    pub(crate) async fn end_if_small(&self, range: RangeId, state: &SplitState) -> Result<(), NotNow> {
+        let (meta, now) = (&self.leading.meta, self.host.clock.now());
+        let is_small = !self.empty_after.is_zero()
+            && meta.descriptor(range).is_some_and(|own| !own.interval.start.key.is_empty())
+            && self.has_few_objects(state);
+        let is_idle =
+            !self.is_asked_much(range) && (state.objects == 0 || meta.pace(range) <= IDLE_PACE_MAX);
+        if !(is_small && is_idle) {
+            self.ends.forget(range);
+            self.ends.revisit(range, is_small.then(|| now + PACE_CHECK_EVERY));
             return Ok(());
         }
-        // an entry for each question would cost more than the range does
-        if let Some(why) = self.merge_state(range).await?.in_use {
-            tracing::debug!(%range, why, "cannot merge an empty range yet");
+        if !self.ends.is_due(range, now, self.empty_after) {
             return Ok(());
         }
-        match self.client.begin_merge(range).await {
-            Ok(()) => tracing::info!(%range, "started merging an empty range"),
-            Err(Failure::Refused(why)) => {
-                tracing::debug!(%range, %why, "cannot merge an empty range yet");
-            }
-            Err(failure) => return Err(failure.into()),
+        // Neighbours that end together are joined one after the other, while their requests wait.
+        let turn = self.ends.turn.try_lock().ok();
+        let Some(_turn) = turn.filter(|_| meta.pending_merges() < PENDING_MERGES_MAX) else {
+            return Err(NotNow("other merges are in progress".to_owned()));
+        };
+        self.ends.back_off(range, now);
+        if !self.can_move_rows(range, state).await? {
+            // Only a change of the range can help.
+            self.ends.revisit(range, None);
+        } else if self.neighbour_has_room(range, state.objects).await? {
+            Box::pin(self.client.begin_merge_with_rows(range)).await?;
+            tracing::info!(%range, objects = state.objects, "started merging a small range");
         }
         Ok(())
+    }
+
+    /// A split leaves about half the limit on each side, so a quarter does not undo it.
+    fn has_few_objects(&self, state: &SplitState) -> bool {
+        if state.apply_version < SCALE_VERSIONS.ranges {
+            return state.objects == 0 && state.apply_version >= MERGE_VERSIONS.ranges;
+        }
+        let limit = self.limits.objects_max;
+        state.objects <= Transfer::ROWS_MAX as u64 && (limit == 0 || state.objects <= limit / 4)
+    }
+
+    /// Asks only the local replica, so that a range that cannot be merged stays asleep.
+    async fn can_move_rows(&self, range: RangeId, state: &SplitState) -> Result<bool, NotNow> {
+        let has_transfers = state.apply_version >= SCALE_VERSIONS.ranges;
+        let query = if has_transfers { RangeQuery::Transfer } else { RangeQuery::MergeState };
+        let answer = self.leading.meta.peek(range, query).await;
+        let answer = answer.map_err(|not_done| NotNow(not_done.to_string()))?;
+        if let RangeAnswer::MergeState(merge) = &answer {
+            return Ok(merge.in_use.is_none());
+        }
+        let TransferState::Possible { bytes } = transfer_state(answer)? else { return Ok(false) };
+        // A split by size leaves at least a sixteenth of the limit on the right.
+        let limit = self.limits.bytes_max;
+        Ok(state.objects == 0 || limit == 0 || bytes <= limit / 32)
+    }
+
+    /// Whether the merged range would stay well below the limit on objects.
+    async fn neighbour_has_room(&self, range: RangeId, objects: u64) -> Result<bool, NotNow> {
+        let limit = self.limits.objects_max;
+        if objects == 0 || limit == 0 {
+            return Ok(true);
+        }
+        let ranges = self.client.ranges_now().await?;
+        let start = ranges.iter().find(|it| it.id == range).map(|own| &own.interval.start);
+        let left = ranges.iter().find(|it| start.is_some() && it.interval.end.as_ref() == start);
+        let Some(left) = left else { return Ok(false) };
+        let answer = self.client.query(&left.interval.start, RangeQuery::SplitState).await?;
+        Ok(matches!(answer, RangeAnswer::SplitState(it) if it.objects + objects <= limit / 4 * 3))
     }
 
     async fn merge_state(&self, range: RangeId) -> Result<MergeState, NotNow> {
@@ -100,5 +157,12 @@ impl Splitter {
             RangeAnswer::MergeState(state) => Ok(*state),
             other => Err(NotNow(format!("unexpected response: {other:?}"))),
         }
+    }
+}
+
+fn transfer_state(answer: RangeAnswer) -> Result<TransferState, NotNow> {
+    match answer {
+        RangeAnswer::Transfer(state) => Ok(*state),
+        other => Err(NotNow(format!("unexpected response: {other:?}"))),
     }
 }

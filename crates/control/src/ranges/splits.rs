@@ -4,9 +4,10 @@
 //! range is parted while the root does not answer: until its directory has both sides, gateways do not find the right one.
 
 use crate::ranges::growth::Outgrown;
-use crate::ranges::splitter::{NotNow, Splitter};
+use crate::ranges::splitter::{Deadlines, NotNow, Splitter};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::Failure;
+use ashlar_meta::RangeChanges;
 use ashlar_types::{
     Applied, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery, Refusal, SplitAt, SplitState, bug,
 };
@@ -38,13 +39,30 @@ impl Underway {
         [Duty::Merge, Duty::Split].into_iter().filter(move |duty| self.0.insert((range, *duty)))
     }
 
+    fn has(&self, range: RangeId) -> bool {
+        self.0.contains(&(range, Duty::Merge)) || self.0.contains(&(range, Duty::Split))
+    }
+
     fn end(&mut self, done: (RangeId, Duty)) {
         self.0.remove(&done);
     }
 }
 
+/// What the worker keeps between rounds.
+#[derive(Default)]
+pub(crate) struct Rounds {
+    /// Each also returns whether it succeeded.
+    running: FuturesUnordered<BoxFuture<'static, (RangeId, Duty, bool)>>,
+    underway: Underway,
+    changes: Option<RangeChanges>,
+    /// Ranges whose visit failed, or that changed during it.
+    again: BTreeSet<RangeId>,
+    /// When the next row of each range expires, in cluster time.
+    expiries: Deadlines<u64>,
+}
+
 impl Worker for Arc<Splitter> {
-    type State = (FuturesUnordered<BoxFuture<'static, (RangeId, Duty)>>, Underway);
+    type State = Rounds;
     const NAME: &'static str = "split ranges";
     const SCOPE: Scope = Scope::Node;
 
@@ -54,18 +72,39 @@ impl Worker for Arc<Splitter> {
 
     async fn step(&mut self, state: &mut Self::State, _: Step) -> anyhow::Result<Next> {
         // Splits and merges outlive a step and run independently, so a slow one delays no other.
-        let (running, underway) = state;
+        let Rounds { running, underway, changes, again, expiries } = state;
         let mut pause = self.host.clock.tick(ROUND_EVERY);
         loop {
             tokio::select! {
                 biased;
                 () = &mut pause => break,
-                Some(done) = running.next() => underway.end(done),
+                Some((range, duty, is_done)) = running.next() => {
+                    underway.end((range, duty));
+                    if !is_done {
+                        again.insert(range);
+                    }
+                }
             }
         }
-        let led = self.leading.data_ranges();
-        self.ends.keep(&led);
-        for range in led {
+        let meta = &self.leading.meta;
+        let mut due = changes.get_or_insert_with(|| meta.changes()).take();
+        due.append(again);
+        due.extend(meta.take_read_ranges());
+        due.extend(self.ends.take_visits(self.host.clock.now()));
+        due.extend(expiries.take_due(|_, range| meta.has_expired(range)));
+        if meta.pending_merges() > 0 {
+            due.extend(self.leading.data_ranges().into_iter().filter(|&id| meta.due_merge(id).is_some()));
+        }
+        for range in due {
+            if range == RangeId::ROOT || !meta.leads(range) {
+                self.ends.forget(range);
+                expiries.set(range, None);
+                continue;
+            }
+            expiries.set(range, meta.next_expiry_ms(range));
+            if underway.has(range) {
+                again.insert(range);
+            }
             for duty in underway.begin(range) {
                 let splitter = self.clone();
                 running.push(Box::pin(async move { splitter.look_after(range, duty).await }));
@@ -76,15 +115,16 @@ impl Worker for Arc<Splitter> {
 }
 
 impl Splitter {
-    async fn look_after(&self, range: RangeId, duty: Duty) -> (RangeId, Duty) {
+    async fn look_after(&self, range: RangeId, duty: Duty) -> (RangeId, Duty, bool) {
         let done = match duty {
             Duty::Merge => self.merge(range).await,
             Duty::Split => self.get_on(range).await,
         };
+        let is_done = done.is_ok();
         if let Err(NotNow(why)) = done {
             tracing::debug!(%range, ?duty, why, "split or merge deferred");
         }
-        (range, duty)
+        (range, duty, is_done)
     }
 
     async fn get_on(&self, range: RangeId) -> Result<(), NotNow> {
@@ -111,7 +151,7 @@ impl Splitter {
         self.let_expire(range).await?;
         // requests wait for the keys of an ended neighbour: before this range has them, it begins no split, nor does it end
         if self.leading.meta.due_merge(range).is_some() {
-            return Ok(());
+            return Err(NotNow("a merge is in progress".to_owned()));
         }
         if state.untold.is_empty()
             && state.is_supported()
@@ -119,7 +159,7 @@ impl Splitter {
         {
             return self.begin(range, outgrown).await;
         }
-        self.end_if_empty(range, &state).await
+        self.end_if_small(range, &state).await
     }
 
     /// What has expired goes with the entries of whoever writes. Where nobody does it would stay, and the range with it, however

@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// An empty range that could not end is asked again: what it deletes may be read for a while.
+/// The pause between attempts to merge a range doubles within these bounds.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const AGAIN_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Splits ranges.
 pub(crate) struct Splitter {
@@ -21,7 +22,7 @@ pub(crate) struct Splitter {
     pub(crate) leading: Leading,
     /// How far a range may grow before it is split.
     pub(crate) limits: RangeLimits,
-    /// A range that has been empty for so long ends; zero: none does.
+    /// A range that has been small and idle for so long ends; zero: none does.
     pub(crate) empty_after: Duration,
     pub(crate) ends: Ends,
 }
@@ -73,36 +74,81 @@ impl From<Failure> for NotNow {
     }
 }
 
-/// When ranges that are empty are to end.
-#[derive(Default)]
-pub(crate) struct Ends(Mutex<BTreeMap<RangeId, Monotonic>>);
+/// At most one time for each range, in order.
+pub(crate) struct Deadlines<T> {
+    by_range: BTreeMap<RangeId, T>,
+    by_time: BTreeSet<(T, RangeId)>,
+}
 
-impl Ends {
-    /// Whether a range is to end now, that is, or is not, empty.
-    pub(crate) fn is_due(
-        &self,
-        range: RangeId,
-        is_empty: bool,
-        now: Monotonic,
-        after: Duration,
-    ) -> bool {
-        let mut ends = self.0.lock();
-        if !is_empty {
-            ends.remove(&range);
-            return false;
+impl<T> Default for Deadlines<T> {
+    fn default() -> Self {
+        Self { by_range: BTreeMap::new(), by_time: BTreeSet::new() }
+    }
+}
+
+impl<T: Copy + Ord> Deadlines<T> {
+    pub(crate) fn set(&mut self, range: RangeId, time: Option<T>) {
+        if let Some(old) = self.by_range.remove(&range) {
+            self.by_time.remove(&(old, range));
         }
-        let when = ends.entry(range).or_insert(now + after);
-        let is_due = *when <= now;
-        if is_due {
-            *when = now + AGAIN_AFTER;
+        if let Some(time) = time {
+            self.by_range.insert(range, time);
+            self.by_time.insert((time, range));
         }
-        is_due
     }
 
-    /// Forgets the ranges that this node does not lead now: what they have and what is asked of them meanwhile it does not see.
-    pub(crate) fn keep(&self, led: &BTreeSet<RangeId>) {
-        let mut ends = self.0.lock();
-        ends.retain(|range, _| led.contains(range));
+    /// Removes and returns the ranges before the first that is not due.
+    pub(crate) fn take_due(&mut self, is_due: impl Fn(T, RangeId) -> bool) -> Vec<RangeId> {
+        let mut due = Vec::new();
+        while let Some((time, range)) = self.by_time.first().copied()
+            && is_due(time, range)
+        {
+            self.set(range, None);
+            due.push(range);
+        }
+        due
+    }
+}
+
+/// When small, idle ranges are to end.
+#[derive(Default)]
+pub(crate) struct Ends {
+    /// The time of the next attempt, and the pause after it.
+    attempts: Mutex<BTreeMap<RangeId, (Monotonic, Duration)>>,
+    visits: Mutex<Deadlines<Monotonic>>,
+    /// Held during an attempt.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+}
+
+impl Ends {
+    /// Whether a range that is small and idle now has been so for `after`. Schedules a visit for that time.
+    pub(crate) fn is_due(&self, range: RangeId, now: Monotonic, after: Duration) -> bool {
+        let (due, _) = *self.attempts.lock().entry(range).or_insert((now + after, AGAIN_AFTER));
+        self.revisit(range, Some(due));
+        due <= now
+    }
+
+    /// Schedules the next attempt.
+    pub(crate) fn back_off(&self, range: RangeId, now: Monotonic) {
+        if let Some((due, pause)) = self.attempts.lock().get_mut(&range) {
+            (*due, *pause) = (now + *pause, (*pause * 2).min(AGAIN_AFTER_MAX));
+            self.revisit(range, Some(*due));
+        }
+    }
+
+    /// Restarts the wait of a range that is in use, or that another node leads.
+    pub(crate) fn forget(&self, range: RangeId) {
+        self.attempts.lock().remove(&range);
+        self.revisit(range, None);
+    }
+
+    /// Sets when the range is visited even if it has not changed.
+    pub(crate) fn revisit(&self, range: RangeId, time: Option<Monotonic>) {
+        self.visits.lock().set(range, time);
+    }
+
+    pub(crate) fn take_visits(&self, now: Monotonic) -> Vec<RangeId> {
+        self.visits.lock().take_due(|time, _| time <= now)
     }
 }
 
@@ -110,27 +156,34 @@ impl Ends {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_range_ends_when_it_was_empty_all_the_time_and_is_asked_again_later() {
-        let (ends, after) = (Ends::default(), Duration::from_secs(60));
-        let is_due = |is_empty, seconds| {
-            ends.is_due(RangeId(7), is_empty, Monotonic(Duration::from_secs(seconds)), after)
-        };
-        assert!(!is_due(true, 0) && !is_due(true, 59));
-        assert!(!is_due(false, 59) && !is_due(true, 60), "its time begins anew");
-        assert!(!is_due(true, 119) && is_due(true, 120));
-        assert!(!is_due(true, 129) && is_due(true, 130));
+    const RANGE: RangeId = RangeId(7);
+    const AFTER: Duration = Duration::from_secs(60);
+
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic(Duration::from_secs(seconds))
     }
 
     #[test]
-    fn how_long_a_range_was_empty_counts_from_when_this_node_leads_it_again() {
-        let (ends, after) = (Ends::default(), Duration::from_secs(60));
-        let is_due =
-            |seconds| ends.is_due(RangeId(7), true, Monotonic(Duration::from_secs(seconds)), after);
-        assert!(!is_due(0));
-        ends.keep(&BTreeSet::from([RangeId(7)]));
-        assert!(!is_due(59) && is_due(60));
-        ends.keep(&BTreeSet::from([RangeId(8)]));
-        assert!(!is_due(200) && !is_due(259) && is_due(260));
+    fn a_range_must_be_idle_throughout_the_wait() {
+        let ends = Ends::default();
+        let is_due = |seconds| ends.is_due(RANGE, at(seconds), AFTER);
+        assert!(!is_due(0) && !is_due(59));
+        ends.forget(RANGE);
+        assert!(ends.take_visits(at(60)).is_empty());
+        assert!(!is_due(60) && !is_due(119) && is_due(120));
+    }
+
+    #[test]
+    fn an_unchanged_range_is_visited_only_for_attempts_that_back_off() {
+        let (ends, mut visits) = (Ends::default(), Vec::new());
+        assert!(!ends.is_due(RANGE, at(0), AFTER));
+        for second in 0..300 {
+            for range in ends.take_visits(at(second)) {
+                assert!(ends.is_due(range, at(second), AFTER));
+                ends.back_off(range, at(second));
+                visits.push(second);
+            }
+        }
+        assert_eq!(visits, [60, 70, 90, 130, 210]);
     }
 }

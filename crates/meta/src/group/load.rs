@@ -14,7 +14,7 @@ use ashlar_host::Monotonic;
 use ashlar_types::{Epoch, KeyPoint, ListObjects, ListVersions, RangeAnswer, RangeQuery};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -47,9 +47,19 @@ pub(crate) struct Load {
     /// The pace of the commands alone: all replicas apply them, and only the leader answers reads.
     writes: Pace,
     pub(crate) recent_keys: RecentKeys,
+    was_read: AtomicBool,
 }
 
 impl Load {
+    /// Returns whether this is the first read since [`Self::clear_read`].
+    pub(crate) fn mark_read(&self) -> bool {
+        !self.was_read.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn clear_read(&self) {
+        self.was_read.store(false, Ordering::Relaxed);
+    }
+
     /// Commands are sent to the range.
     pub(crate) fn note_commands<'k>(&self, epoch: Epoch, keys: impl Iterator<Item = &'k KeyPoint>) {
         for at in keys {
@@ -87,6 +97,7 @@ impl Load {
             | RangeQuery::Inventory { .. }
             | RangeQuery::SplitState
             | RangeQuery::Middle
+            | RangeQuery::Transfer
             | RangeQuery::StorageClasses(_)
             | RangeQuery::Cursor(_)
             | RangeQuery::Migration(_)

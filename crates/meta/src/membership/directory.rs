@@ -79,6 +79,10 @@ impl Directory {
         heard.as_ref()?.ended.get(own.interval.end.as_ref()?).copied()
     }
 
+    pub(crate) fn pending_merges(&self) -> usize {
+        self.0.lock().as_ref().map_or(0, |heard| heard.ended.len())
+    }
+
     /// Who may lead a range.
     pub(crate) fn holders(&self, range: RangeId) -> Option<Vec<NodeId>> {
         let one = self.find(range)?;

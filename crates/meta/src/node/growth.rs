@@ -4,11 +4,28 @@ use super::inner::Inner;
 use crate::group::NotDone;
 use crate::group::load::{Busy, even_part};
 use ashlar_types::{KeyPoint, RangeId};
+use std::collections::BTreeSet;
 
 /// Into so many parts the limit is cut to find where half of the bytes are.
 const MARKS: u64 = 256;
 /// An uneven split leaves at most this many marks on the left, so that a few late writes do not split it again.
 const LEFT_MARKS_MAX: usize = 240;
+
+impl super::MetaNode {
+    /// The ranges that were queried since the last call. Only one consumer may call it.
+    pub fn take_read_ranges(&self) -> BTreeSet<RangeId> {
+        let ranges = std::mem::take(&mut *self.0.read_ranges.lock());
+        for group in ranges.iter().filter_map(|&range| self.0.group(range)) {
+            group.load.clear_read();
+        }
+        ranges
+    }
+
+    /// The cluster time from which [`Self::has_expired`] is true, if the range has rows that expire.
+    pub fn next_expiry_ms(&self, range: RangeId) -> Option<u64> {
+        Some(self.0.group(range)?.state.next_expiry_ms()).filter(|&time| time != u64::MAX)
+    }
+}
 
 impl Inner {
     pub(super) fn busy_at(&self, range: RangeId, busy: &Busy) -> Option<KeyPoint> {

@@ -48,6 +48,8 @@ pub(crate) struct Inner {
     pub(super) replicas: Arc<Replicas>,
     /// Ranges that have ended, and for whose keys there is room here: they never come back to this node.
     pub(super) made_room: Mutex<BTreeSet<RangeId>>,
+    /// See `MetaNode::take_read_ranges`.
+    pub(super) read_ranges: Mutex<BTreeSet<RangeId>>,
     /// How often groups have stopped here by themselves.
     pub(super) stops: Mutex<BTreeMap<RangeId, Stops>>,
     /// How many replicas were found since the start whose state was not that of the others.

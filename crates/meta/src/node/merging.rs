@@ -28,6 +28,13 @@ fn overlap(one: &Interval, other: &Interval) -> bool {
     !one.is_empty() && one.without(other) != [one.clone()]
 }
 
+impl super::MetaNode {
+    /// How many ended ranges of the cluster wait for a neighbour to take their keys, as far as this node knows.
+    pub fn pending_merges(&self) -> usize {
+        self.0.directory.pending_merges()
+    }
+}
+
 impl Inner {
     pub(super) fn due_merge(&self, range: RangeId) -> Option<DueMerge> {
         let state = self.group(range)?.state.clone();

@@ -262,6 +262,7 @@ impl Opening {
             reading_again: tokio::sync::Mutex::default(),
             archive_bytes: Arc::default(),
             made_room: Mutex::default(),
+            read_ranges: Mutex::default(),
             stops: Mutex::default(),
             distrusted: AtomicU64::new(0),
             outgrown: OnceLock::new(),

@@ -244,6 +244,8 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         | RangeOp::SplitTold { .. }
         | RangeOp::End(_)
         | RangeOp::Join(_)
+        | RangeOp::EndWithRows(_)
+        | RangeOp::JoinWithRows(..)
         | RangeOp::SetCursor(..)
         | RangeOp::JoinTold { .. } => false,
     }

@@ -53,10 +53,15 @@ impl Inner {
                 reason: "the cluster clock is not initialised yet".to_owned(),
             });
         }
-        if let RangeOp::Join(join) = &command.op
+        let joined = match &command.op {
+            RangeOp::Join(join) => Some(&join.estate.range),
+            RangeOp::JoinWithRows(_, transfer) => Some(&transfer.estate.range),
+            _ => None,
+        };
+        if let Some(ended) = joined
             && !bug!("joined-without-room")
         {
-            let made = self.make_room(range, &join.estate.range).await;
+            let made = self.make_room(range, ended).await;
             made.map_err(|reason| NotDone::Busy { retry_after_ms: 50, reason })?;
         }
         let is_delete = matches!(command.op, RangeOp::Delete(_));
@@ -127,6 +132,9 @@ impl Inner {
     ) -> Result<RangeAnswer, NotDone> {
         let group = self.group_at(range, epoch)?;
         let page = group.load.note_read(epoch, &query);
+        if group.load.mark_read() {
+            self.read_ranges.lock().insert(range);
+        }
         let blocks = is_long(&query);
         let unasked = bug!("read-unconfirmed") || (blocks && bug!("list-unconfirmed"));
         let confirmed = if unasked { 0 } else { group.confirm_read().await? };
@@ -272,6 +280,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::Missing { .. }
         | RangeQuery::SplitState
         | RangeQuery::Middle
+        | RangeQuery::Transfer
         | RangeQuery::StorageClasses(_)
         | RangeQuery::ListVersions(_)
         | RangeQuery::Cursor(_)

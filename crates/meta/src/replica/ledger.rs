@@ -37,7 +37,7 @@ impl Proposal {
 
     /// Whether it merges another range into this one.
     pub(crate) fn is_join(&self) -> bool {
-        matches!(self, Self::Range(command) if matches!(command.op, RangeOp::Join(_)))
+        matches!(self, Self::Range(command) if matches!(command.op, RangeOp::Join(_) | RangeOp::JoinWithRows(..)))
     }
 
     /// Whether its entry holds nothing else: who does not know it comes to nothing with all of its entry. A merge is looked
@@ -45,7 +45,7 @@ impl Proposal {
     pub(crate) fn is_alone(&self) -> bool {
         match self {
             Self::Range(command) => {
-                matches!(command.op, RangeOp::RaiseApplyVersion { .. } | RangeOp::Join(_))
+                matches!(command.op, RangeOp::RaiseApplyVersion { .. } | RangeOp::EndWithRows(_)) || self.is_join()
             }
             Self::Root(command) => matches!(command.op, RootOp::RaiseApplyVersions { .. }),
         }
@@ -209,6 +209,7 @@ pub(crate) fn joined_by(batch: &[u8]) -> Option<RangeDescriptor> {
     let Batch { commands, .. } = decode(batch).ok()?;
     commands.into_iter().find_map(|command| match command.op {
         RangeOp::Join(join) => Some(join.estate.range),
+        RangeOp::JoinWithRows(_, transfer) => Some(transfer.estate.range),
         _ => None,
     })
 }

@@ -303,6 +303,10 @@ impl State {
         self.next_expiry_ms.load(Ordering::Relaxed) <= self.time.behind_next_entry()
     }
 
+    pub(crate) fn next_expiry_ms(&self) -> u64 {
+        self.next_expiry_ms.load(Ordering::Relaxed)
+    }
+
     /// Whether it has taken keys of ranges that have ended.
     pub(crate) fn has_joined(&self) -> bool {
         self.has_joined.load(Ordering::Relaxed)
@@ -665,7 +669,7 @@ impl State {
                 return Ok(Some(Parting { entry: entry.log_id, child, effect, waiting, began }));
             }
             if let Some(ended) = &effect.joined {
-                // that range had no objects; what is here of it is of before that: nobody has removed it, as nobody had it
+                // The entry has all rows of that range. Any others are left from a replica that was behind.
                 remove_spans(&*self.map, ashlar_catalog::ended_intervals(ended))?;
                 tracing::info!(range = %self.range, ended = %ended.id, "ranges merged");
             }

@@ -45,6 +45,10 @@ impl Sources {
             .with_holds(KnownHolds::new(salvage.holds.clone(), host.clock.wall_ms()));
         for (interval, tile) in &salvage.tiles {
             let (source, (rows, last)) = match *tile {
+                Tile::Of(range) if !salvage.ranges.contains_key(&range) => {
+                    let rows = super::transfers::rows_from_root(&load_root()?, range)?;
+                    (Some(range), (rows, log_id(1, 1)))
+                }
                 Tile::Of(range) => (Some(range), self.as_planned(salvage, range)?),
                 Tile::Empty | Tile::Missing(_) => (None, (MemMap::default(), log_id(1, 1))),
             };

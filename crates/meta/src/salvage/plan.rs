@@ -2,7 +2,7 @@
 
 use super::replay::{Replayed, Splits};
 use super::sources::{Replica, Source, Sources};
-use super::tiling::{Claim, Tile, tile};
+use super::tiling::{Claim, Tile};
 use crate::backup::{BackupError, ranges_of};
 use crate::raft::LogId;
 use crate::replica::ledger::Ledger;
@@ -92,7 +92,7 @@ impl Sources {
         };
         self.record(&mut salvage, &state);
         let claims = self.replay_all(&mut salvage, &root)?;
-        salvage.tiles = tile(&claims, &ranges_of(&root));
+        salvage.tiles = super::transfers::tile_with_transfers(claims, &root);
         let is_used = |id| salvage.tiles.iter().any(|(_, tile)| *tile == Tile::Of(id));
         salvage.ranges.retain(|&id, _| id == RangeId::ROOT || is_used(id));
         Ok(Some(salvage))
@@ -132,6 +132,11 @@ impl Sources {
             if !root.has_ended(id) || epoch.0 / LOST > root.map().epoch.0 / LOST {
                 claims.insert(id, Claim { range: id, epoch, interval });
                 self.record(salvage, &state);
+            } else if root.completed_transfers().any(|merge| merge.gone == id) {
+                // It is used only if the neighbour's state lacks the merge, and so any later writes.
+                claims.insert(id, Claim { range: id, epoch, interval });
+                self.record(salvage, &state);
+                salvage.ranges.entry(id).and_modify(|it| (it.is_complete, it.has_quorum) = (false, false));
             }
         }
         Ok(claims.into_values().collect())

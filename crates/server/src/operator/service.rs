@@ -134,7 +134,7 @@ impl OperatorService {
     }
 
     pub(crate) async fn merge_range(&self, range: RangeId) -> Result<(), Status> {
-        match self.client.begin_merge(range).await {
+        match self.client.begin_merge_with_rows(range).await {
             Ok(()) => {}
             Err(Failure::Refused(refusal)) => {
                 return Err(Status::failed_precondition(refusal.to_string()));
