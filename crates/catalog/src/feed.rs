@@ -69,7 +69,11 @@ impl Versioned for FeedRow {
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
         let row = |(name, revision, floor, removed, appended_bytes, removed_bytes)| Self {
-            floor, removed, appended_bytes, removed_bytes, ..Self::new(name, revision)
+            floor,
+            removed,
+            appended_bytes,
+            removed_bytes,
+            ..Self::new(name, revision)
         };
         (version == 1).then(|| whole(Self::NAME, version, body).map(row))
     }
@@ -92,7 +96,15 @@ impl Versioned for EventRow {
 impl FeedRow {
     /// A feed that records the changes after `now`.
     fn new(name: BucketName, now: Generation) -> Self {
-        Self { name, revision: now, floor: now, removed: now, appended_bytes: 0, removed_bytes: 0, sections: Vec::new() }
+        Self {
+            name,
+            revision: now,
+            floor: now,
+            removed: now,
+            appended_bytes: 0,
+            removed_bytes: 0,
+            sections: Vec::new(),
+        }
     }
 
     /// The oldest valid position in a range whose generation is `head`.

@@ -11,8 +11,9 @@ use crate::step::Stop;
 use crate::txn::Txn;
 use crate::{CatalogError, KeySpan};
 use ashlar_types::{
-    Applied, BucketRow, BucketState, Caller, ENDED_QUOTAS, Epoch, Estate, InUse, Interval, Join, KeyPoint,
-    MERGE_VERSIONS, MergeDone, MergeState, RangeDescriptor, RangeId, RangeOp, Refusal, bug, decode,
+    Applied, BucketRow, BucketState, Caller, ENDED_QUOTAS, Epoch, Estate, InUse, Interval, Join,
+    KeyPoint, MERGE_VERSIONS, MergeDone, MergeState, RangeDescriptor, RangeId, RangeOp, Refusal,
+    bug, decode,
 };
 
 /// More buckets are not handed on: what a range leaves is one entry of two logs.
@@ -157,6 +158,7 @@ impl Range {
         let row = self.retry.join_floor(*floor, living).clone();
         txn.put(key::state(self.descriptor.id, FLOOR_FIELD), &row);
         self.retry.drop_fenced(txn);
+        self.step(txn).forget_summaries(gone.interval.start.bucket)?;
         self.merges.note_joint(gone.interval.start.clone(), index);
         let whole = self.descriptor.clone();
         self.merges.untold = Some(MergeDone { base, whole, gone: gone.id });

@@ -9,8 +9,8 @@ use crate::step::{Step, Stop};
 use crate::txn::{Txn, row_hash};
 use crate::{CatalogError, key};
 use ashlar_types::{
-    Applied, BucketId, KeyPoint, QUOTAS, RangeId, Refusal, SCALE_VERSIONS, SliceChange, SliceChanged, SliceStep,
-    VersionName, Versioning, encode,
+    Applied, BucketId, KeyPoint, QUOTAS, RangeId, Refusal, SCALE_VERSIONS, SliceChange,
+    SliceChanged, SliceStep, VersionName, Versioning, encode,
 };
 
 impl Step<'_, '_> {

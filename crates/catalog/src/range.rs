@@ -142,7 +142,8 @@ impl Range {
         for command in &batch.commands {
             let is_old = batch.epoch < self.descriptor.epoch && !bug!("write-outside-of-the-range");
             // of one that has ended nothing changes any more
-            let has_ended = self.merges.ended.is_some() && !matches!(command.op, RangeOp::End(_) | RangeOp::EndWithRows(_));
+            let has_ended = self.merges.ended.is_some()
+                && !matches!(command.op, RangeOp::End(_) | RangeOp::EndWithRows(_));
             let outcome = if is_old || has_ended {
                 Outcome::Refused(Refusal::OutsideRange)
             } else {

@@ -45,6 +45,7 @@ mod stored_messages;
 mod stories;
 pub(crate) mod support;
 mod topology;
+mod transfer;
 mod version_bytes;
 mod versions;
 mod web;

@@ -24,7 +24,11 @@ const PAGE_ROWS: usize = 64;
 
 impl Range {
     /// Replaces the range's rows by their transfer. The range then refuses all requests.
-    pub(crate) fn end_with_rows(&mut self, txn: &mut Txn<'_>, id: RangeId) -> Result<Applied, Stop> {
+    pub(crate) fn end_with_rows(
+        &mut self,
+        txn: &mut Txn<'_>,
+        id: RangeId,
+    ) -> Result<Applied, Stop> {
         // A repeated command can reach the range that has taken over.
         if id != self.descriptor.id || self.merges.ended.is_some() {
             return Ok(Applied::Done);

@@ -1,7 +1,8 @@
 //! A small range ends, and its left neighbour takes its keys (`docs/adr/0025`).
 
 use crate::{
-    ApplyVersions, BucketId, BucketRow, Refusal, Epoch, Generation, RangeDescriptor, RangeId, SessionId, Versioned,
+    ApplyVersions, BucketId, BucketRow, Epoch, Generation, RangeDescriptor, RangeId, Refusal,
+    SessionId, Versioned,
 };
 use serde::{Deserialize, Serialize};
 

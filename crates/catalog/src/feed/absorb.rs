@@ -30,7 +30,8 @@ impl FeedRow {
 
     /// The first key after `key` for which `position` must be checked separately.
     pub(super) fn next_section(&self, key: &[u8], position: Generation) -> Option<Vec<u8>> {
-        let next = self.sections.iter().find(|it| it.start.as_slice() > key && it.merged > position);
+        let next =
+            self.sections.iter().find(|it| it.start.as_slice() > key && it.merged > position);
         next.map(|it| it.start.clone())
     }
 

@@ -76,7 +76,8 @@ impl ConsumersRow {
     pub(super) fn absorb(&mut self, range: RangeId, other: &Self, gone: RangeId, now: Generation) {
         if other.revision > self.revision {
             let rules = other.consumers.iter().flat_map(|consumer| &consumer.rules);
-            let active = rules.filter(|timed| timed.until.is_none()).map(|timed| timed.rule.clone());
+            let active =
+                rules.filter(|timed| timed.until.is_none()).map(|timed| timed.rule.clone());
             self.origin.clone_from(&other.origin);
             self.change_rules(&Notifications::new(other.revision, active.collect()), now);
         }

@@ -58,7 +58,8 @@ impl Recording {
     /// The state of two merged ranges. The side that is behind catches up at the merge, and an interruption of either counts.
     pub(crate) fn combined(self, other: Self) -> Self {
         let Self { revision, mode, .. } = std::cmp::max_by_key(self, other, |it| it.revision);
-        let progress = |it: &Self| (it.snapshot, it.phase == Phase::Open, it.phase == Phase::Released);
+        let progress =
+            |it: &Self| (it.snapshot, it.phase == Phase::Open, it.phase == Phase::Released);
         let later = std::cmp::max_by_key(self, other, progress);
         let is_interrupted = mode == Mode::Off && later.phase == Phase::Frozen;
         Self {

@@ -155,7 +155,13 @@ impl Queues<'_, '_, '_> {
     }
 
     /// Writes both rows of an entry: at `place`, or else at the end of its queue.
-    pub(super) fn put(&mut self, at: &KeyPoint, item: Item, mut row: PendingRow, place: Option<u64>) {
+    pub(super) fn put(
+        &mut self,
+        at: &KeyPoint,
+        item: Item,
+        mut row: PendingRow,
+        place: Option<u64>,
+    ) {
         let lane = &mut self.progress.lanes[row.lane as usize];
         row.sequence = place.unwrap_or(lane.end);
         lane.end = lane.end.max(row.sequence.saturating_add(1));

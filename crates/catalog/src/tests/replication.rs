@@ -462,6 +462,22 @@ fn c15_an_empty_range_of_a_replicated_bucket_does_not_merge_even_after_its_rules
     assert_eq!(entry(&mut from.range, RIGHT, RangeOp::End(RIGHT)), refusal);
 }
 
+#[test]
+fn c15_merged_ranges_send_the_queues_of_both() {
+    let [mut from, mut to] = pair(Versioning::On);
+    for site in [&mut from, &mut to] {
+        site.range.duty(RangeOp::RaiseApplyVersion { version: SCALE_VERSIONS.ranges });
+    }
+    split(&mut from.range, LEFT, RIGHT, "m");
+    for key in ["a", "z", "b", "y"] {
+        from.put(key);
+    }
+    super::transfer::merge_rows(&mut from.range, LEFT, RIGHT);
+    assert_eq!(from.range.count(family::QUEUE), 4);
+    from.drain_to(&mut to);
+    assert_eq!((from.range.count(family::QUEUE), to.range.usage().0), (0, 4));
+}
+
 /// A bucket with history in which a replica was removed and then received again. Both have the same position.
 fn with_readded_replica(first: u64, second: u64) -> (Site, Generation) {
     let (mut from, mut to) = (Site::linked(1, Versioning::Off), destination(Versioning::Off));

@@ -73,6 +73,8 @@ impl Step<'_, '_> {
                     let ExtentRow { extent, .. } = decode(value)?;
                     self.txn.put(row, &ExtentRow { extent, generation: self.head.generation });
                 }
+                // The next scan rebuilds it.
+                family::SUMMARY => {}
                 family::USAGE => {
                     change_usage(self.txn, row, change_by(&decode::<UsageRow>(value)?, 1))?;
                 }

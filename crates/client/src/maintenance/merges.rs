@@ -4,7 +4,8 @@
 use crate::{Client, Failure};
 use ashlar_types::{
     Applied, Estate, KeyPoint, MERGE_VERSIONS, MergeState, RangeAnswer, RangeDescriptor, RangeId,
-    RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, RootRefusal, SCALE_VERSIONS, Transfer,
+    RangeOp, RangeQuery, Refusal, RootAnswer, RootOp, RootQuery, RootRefusal, SCALE_VERSIONS,
+    Transfer,
 };
 
 impl Client {

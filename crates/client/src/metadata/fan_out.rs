@@ -50,9 +50,17 @@ impl Inner {
         let read = &read;
         let visit = |at: KeyPoint| async move {
             let (answer, range) = self.query(&at, query.clone()).await?;
-            Ok((read(answer, &range.interval)?, range))
+            // A range that has merged meanwhile also answers for keys that were counted already.
+            let overlaps = !at.key.is_empty() && range.interval.start < at;
+            let result = read(answer, &range.interval)?;
+            Ok(((!overlaps).then_some(result), range))
         };
-        cover(&keys_of(bucket), |at| self.directory.find(at), visit).await
+        loop {
+            let results = cover(&keys_of(bucket), |at| self.directory.find(at), visit).await?;
+            if let Some(results) = results.into_iter().collect::<Option<Vec<T>>>() {
+                return Ok(results);
+            }
+        }
     }
 }
 

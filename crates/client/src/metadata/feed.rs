@@ -149,7 +149,8 @@ impl Client {
                         let next = next_start(&positions, &segment.start);
                         // After a merge, the range also returns the events of other segments.
                         events.retain(|it| {
-                            it.key >= segment.start && next.is_none_or(|next| it.key.as_slice() < next)
+                            it.key >= segment.start
+                                && next.is_none_or(|next| it.key.as_slice() < next)
                         });
                         merged.extend(next.filter(|_| next != end.as_deref()).map(<[u8]>::to_vec));
                         positions.insert(segment.start.clone(), position);
@@ -171,9 +172,9 @@ impl Client {
             return Err(failure);
         }
         join_segments(&mut positions, &merged);
-        let first = queue
-            .front()
-            .map_or(0, |next| positions.keys().take_while(|start| **start <= next.start).count().saturating_sub(1));
+        let first = queue.front().map_or(0, |next| {
+            positions.keys().take_while(|start| **start <= next.start).count().saturating_sub(1)
+        });
         let segments = positions.into_iter().map(|(start, position)| Segment { start, position });
         page.cursor = FeedCursor::new(bucket, segments.collect(), first).map_err(bad_boundaries)?;
         Ok(page)

@@ -25,7 +25,8 @@ impl RangeLimits {
     fn may_add_by_load(&self, loads: impl Iterator<Item = (u32, u32)>, nodes: usize) -> bool {
         let commands_max = self.busy.commands_max;
         let busy = loads.filter(|&(pace, writes)| {
-            self.would_split_again(pace) || (commands_max > 0 && u64::from(writes) > commands_max / 8)
+            self.would_split_again(pace)
+                || (commands_max > 0 && u64::from(writes) > commands_max / 8)
         });
         busy.count() < nodes * RANGES_PER_NODE
     }
@@ -69,7 +70,9 @@ impl Splitter {
     async fn is_room_for_another(&self) -> bool {
         let nodes = self.client.leaders_now().await;
         let loads = nodes.values().flat_map(|node| {
-            node.paces.iter().map(move |(id, &pace)| (pace, node.writes.get(id).copied().unwrap_or(0)))
+            node.paces
+                .iter()
+                .map(move |(id, &pace)| (pace, node.writes.get(id).copied().unwrap_or(0)))
         });
         self.limits.may_add_by_load(loads, nodes.len().max(1))
     }
@@ -98,7 +101,8 @@ mod tests {
         let limits = RangeLimits { objects_max: 0, bytes_max: 0, busy };
         for (idle, load) in [(100, (2_000, 0)), (1_000, (840, 120))] {
             let may_add = |busy| {
-                let loads = std::iter::repeat_n((7, 1), idle).chain(std::iter::repeat_n(load, busy));
+                let loads =
+                    std::iter::repeat_n((7, 1), idle).chain(std::iter::repeat_n(load, busy));
                 limits.may_add_by_load(loads, 3)
             };
             assert!(may_add(47) && !may_add(48));

@@ -83,7 +83,11 @@ impl Splitter {
     }
 
     /// Ends a range that a split has made, once it has been small and idle for long. The initial ranges stay, to spread the load.
-    pub(crate) async fn end_if_small(&self, range: RangeId, state: &SplitState) -> Result<(), NotNow> {
+    pub(crate) async fn end_if_small(
+        &self,
+        range: RangeId,
+        state: &SplitState,
+    ) -> Result<(), NotNow> {
         let (meta, now) = (&self.leading.meta, self.host.clock.now());
         let is_small = !self.empty_after.is_zero()
             && meta.descriptor(range).is_some_and(|own| !own.interval.start.key.is_empty())

@@ -93,7 +93,9 @@ impl Worker for Arc<Splitter> {
         due.extend(self.ends.take_visits(self.host.clock.now()));
         due.extend(expiries.take_due(|_, range| meta.has_expired(range)));
         if meta.pending_merges() > 0 {
-            due.extend(self.leading.data_ranges().into_iter().filter(|&id| meta.due_merge(id).is_some()));
+            due.extend(
+                self.leading.data_ranges().into_iter().filter(|&id| meta.due_merge(id).is_some()),
+            );
         }
         for range in due {
             if range == RangeId::ROOT || !meta.leads(range) {

@@ -132,7 +132,8 @@ impl Inner {
     ) -> Result<RangeAnswer, NotDone> {
         let group = self.group_at(range, epoch)?;
         let page = group.load.note_read(epoch, &query);
-        if group.load.mark_read() {
+        // The splitter's own query must not cause its next visit.
+        if !matches!(query, RangeQuery::Middle) && group.load.mark_read() {
             self.read_ranges.lock().insert(range);
         }
         let blocks = is_long(&query);

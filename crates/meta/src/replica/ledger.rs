@@ -45,7 +45,8 @@ impl Proposal {
     pub(crate) fn is_alone(&self) -> bool {
         match self {
             Self::Range(command) => {
-                matches!(command.op, RangeOp::RaiseApplyVersion { .. } | RangeOp::EndWithRows(_)) || self.is_join()
+                matches!(command.op, RangeOp::RaiseApplyVersion { .. } | RangeOp::EndWithRows(_))
+                    || self.is_join()
             }
             Self::Root(command) => matches!(command.op, RootOp::RaiseApplyVersions { .. }),
         }

@@ -136,7 +136,10 @@ impl Sources {
                 // It is used only if the neighbour's state lacks the merge, and so any later writes.
                 claims.insert(id, Claim { range: id, epoch, interval });
                 self.record(salvage, &state);
-                salvage.ranges.entry(id).and_modify(|it| (it.is_complete, it.has_quorum) = (false, false));
+                salvage
+                    .ranges
+                    .entry(id)
+                    .and_modify(|it| (it.is_complete, it.has_quorum) = (false, false));
             }
         }
         Ok(claims.into_values().collect())

@@ -376,6 +376,25 @@ async fn lose_during_changes(delay_ms: u64, machines: &[usize]) {
     assert!(store.try_put("z").await);
 }
 
+/// Loses all metadata disks `delay_ms` after a range with an object has ended.
+async fn lose_during_transfer(delay_ms: u64) {
+    let mut store = Store::start().await;
+    let right = store.split("m").await;
+    sleep_ms(ARCHIVE_LAG_MS).await;
+    store.cluster.client().begin_merge_with_rows(right).await.unwrap();
+    sleep_ms(delay_ms).await;
+    store.lose(&[0, 1, 2]).await;
+    store.recover_in_turn().await;
+    store.boot_and_check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_survive_a_recovery_during_their_merge() {
+    for delay_ms in [0, 800, 1_600, 2_400, 3_200, 15_000] {
+        Box::pin(lose_during_transfer(delay_ms)).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_interrupted_recovery_can_be_repeated() {
     Box::pin(interrupt(7)).await;
