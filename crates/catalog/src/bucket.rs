@@ -43,6 +43,7 @@ impl Step<'_, '_> {
 
     pub(crate) fn fence_bucket(&mut self, bucket: BucketId, epoch: Epoch) -> Result<Applied, Stop> {
         let is_new = self.refuse(bucket, epoch)?;
+        self.forget_summaries(bucket)?;
         let may_have_uploads = self.head.apply_version >= REFUSED_BUCKETS_APPLY_VERSION
             && !self.head.sweeping.contains(&bucket);
         if is_new || may_have_uploads {

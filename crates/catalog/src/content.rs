@@ -72,7 +72,7 @@ impl Step<'_, '_> {
             self.txn.put_bytes(key::inline(at, object), inline_row(&content.tail));
         }
         content.extents.iter().for_each(|extent| self.note_missing(extent, owner));
-        Ok(())
+        self.summarize_content(at.bucket, content)
     }
 
     /// Removes a content's rows and queues its extents.

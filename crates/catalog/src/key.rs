@@ -20,6 +20,8 @@ pub(crate) mod family {
     pub(crate) const LINKS: u8 = b'L';
     /// Range: the events that notification targets have refused.
     pub(crate) const KEPT: u8 = b'N';
+    /// Range: what background jobs may find in a bucket.
+    pub(crate) const SUMMARY: u8 = b'S';
     /// Range: the change feed of a bucket, and its consumers.
     pub(crate) const FEED: u8 = b'a';
     /// Range: the bucket as the range knows it.
@@ -91,8 +93,8 @@ pub(crate) mod family {
         EXTENTS,
     ];
     /// Keyed by range, in byte order.
-    pub(crate) const OF_RANGES: [u8; 12] =
-        [LINKS, KEPT, FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, QUEUE, REPAIR, STATE, RESULT];
+    pub(crate) const OF_RANGES: [u8; 13] =
+        [LINKS, KEPT, SUMMARY, FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, QUEUE, REPAIR, STATE, RESULT];
 }
 
 /// An interval of the map's keys: the first key inside, and the first behind.

@@ -104,7 +104,7 @@ fn unchanged(found: Option<VersionRow>, target: &Scanned) -> Result<Generation, 
     same.map(|row| row.generation()).ok_or(Refusal::ObjectChanged)
 }
 
-fn scanned(row: &VersionRow) -> Scanned {
+pub(crate) fn scanned(row: &VersionRow) -> Scanned {
     let (modified_ms, etag, attributes) = match row {
         VersionRow::Object(object) => (
             object.modified_ms,

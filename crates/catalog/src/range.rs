@@ -390,6 +390,8 @@ impl Range {
             RangeOp::MarkLost(op) => self.step(txn).mark_lost(op),
             RangeOp::QueueOrphans { orphans } => self.queue_orphans(txn, orphans),
             RangeOp::Recode(op) => self.step(txn).recode(op),
+            RangeOp::MoveInline(owner, copy) => self.step(txn).move_inline(owner, copy),
+            RangeOp::Summary(op) => self.step(txn).summary(op),
             RangeOp::PrepareSplit(split) => self.prepare_split(split),
             RangeOp::StepSplit => Ok(self.step_split()),
             RangeOp::Split(split) => self.split(split, members_change),

@@ -6,6 +6,7 @@ use crate::row::{
     ExtentsRow, MissingRow, ObjectContent, ObjectRow, PartRow, StoredContent, Version,
 };
 use crate::step::{Step, Stop, margin};
+use crate::txn::Txn;
 use crate::{CatalogError, key};
 use ashlar_types::{
     Applied, Extent, ExtentId, ExtentOwner, MarkLost, Refusal, Slot, SlotSet, decode,
@@ -81,30 +82,7 @@ impl Step<'_, '_> {
         owner: &ExtentOwner,
         id: ExtentId,
     ) -> Result<Option<Extent>, CatalogError> {
-        let near = match owner {
-            ExtentOwner::Object { at, object } => match self.txn.get(&key::current(at))? {
-                Some(ObjectRow {
-                    object: current, content: ObjectContent::Plain(content), ..
-                }) if current == *object => content,
-                Some(_) | None => return Ok(None),
-            },
-            ExtentOwner::Version { at, generation, object } => {
-                match self.txn.object_at(at, *generation, *object)? {
-                    Some(ObjectRow {
-                        object: found,
-                        content: ObjectContent::Plain(content),
-                        ..
-                    }) if found == *object => content,
-                    Some(_) | None => return Ok(None),
-                }
-            }
-            ExtentOwner::Part { at, upload, number, object } => {
-                match self.txn.get(&key::part(at, *upload, *number))? {
-                    Some(PartRow { record, content }) if record.object == *object => content,
-                    Some(_) | None => return Ok(None),
-                }
-            }
-        };
+        let Some(near) = self.txn.owned_content(owner)? else { return Ok(None) };
         let extents = self.txn.extents_of(owner.at(), owner.object(), &near)?;
         Ok(extents.into_iter().find(|extent| extent.id == id))
     }
@@ -164,6 +142,37 @@ impl Step<'_, '_> {
         }
         Err(lost())
     }
+}
+
+impl Txn<'_> {
+    /// The content in an owner's row; `None` if the owner is gone.
+    pub(crate) fn owned_content(&self, owner: &ExtentOwner) -> Result<Option<StoredContent>, CatalogError> {
+        let content = match owner {
+            ExtentOwner::Object { at, object } => match self.get(&key::current(at))? {
+                Some(ObjectRow {
+                    object: current, content: ObjectContent::Plain(content), ..
+                }) if current == *object => content,
+                Some(_) | None => return Ok(None),
+            },
+            ExtentOwner::Version { at, generation, object } => {
+                match self.object_at(at, *generation, *object)? {
+                    Some(ObjectRow {
+                        object: found,
+                        content: ObjectContent::Plain(content),
+                        ..
+                    }) if found == *object => content,
+                    Some(_) | None => return Ok(None),
+                }
+            }
+            ExtentOwner::Part { at, upload, number, object } => {
+                match self.get(&key::part(at, *upload, *number))? {
+                    Some(PartRow { record, content }) if record.object == *object => content,
+                    Some(_) | None => return Ok(None),
+                }
+            }
+        };
+Ok(Some(content))
+}
 }
 
 /// Puts `extent` in the place of the one that has this id. `false`: there is none.

@@ -23,6 +23,7 @@ mod disks;
 mod groups;
 mod holds;
 mod identities;
+mod inline_limits;
 mod load;
 mod losses;
 mod merges;
@@ -80,6 +81,7 @@ pub struct Root {
     /// Nodes that are to hold no replicas.
     drained: BTreeSet<NodeId>,
     mount_points: BTreeMap<NodeId, Vec<String>>,
+    inline_limits: BTreeMap<NodeId, u64>,
     /// Ranges that have ended, for ever; what each leaves, until its keys are another's.
     ended: BTreeMap<RangeId, Option<Box<Estate>>>,
     sessions: BTreeMap<SessionId, Session>,

@@ -33,9 +33,10 @@ use std::collections::BTreeMap;
 /// takes a new version of apply.
 const ROWS_PER_STEP: usize = if cfg!(test) { 3 } else { 512 };
 /// What is keyed by the range, and copied for the right side.
-const COPIED: [u8; 9] = [
+const COPIED: [u8; 10] = [
     family::LINKS,
     family::KEPT,
+    family::SUMMARY,
     family::FEED,
     family::BUCKET,
     family::EVENT,
@@ -46,9 +47,10 @@ const COPIED: [u8; 9] = [
 ];
 /// What is keyed by the range, and of which the left side keeps only its own. All results stay: a resend finds its own
 /// on the side where its key is now.
-const TRIMMED: [u8; 9] = [
+const TRIMMED: [u8; 10] = [
     family::LINKS,
     family::KEPT,
+    family::SUMMARY,
     family::FEED,
     family::BUCKET,
     family::EVENT,
@@ -58,9 +60,10 @@ const TRIMMED: [u8; 9] = [
     family::REPAIR,
 ];
 /// What the right side has under its own id before it is a range.
-pub(crate) const BEFORE_BIRTH: [u8; 10] = [
+pub(crate) const BEFORE_BIRTH: [u8; 11] = [
     family::LINKS,
     family::KEPT,
+    family::SUMMARY,
     family::FEED,
     family::BUCKET,
     family::EVENT,
@@ -145,7 +148,7 @@ pub(crate) fn is_of(interval: &Interval, row: &[u8]) -> bool {
 /// Whether a row that is keyed by a range says something of keys in an interval.
 pub(crate) fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<bool, CatalogError> {
     match row[0] {
-        family::LINKS | family::FEED | family::BUCKET | family::USAGE => {
+        family::LINKS | family::SUMMARY | family::FEED | family::BUCKET | family::USAGE => {
             Ok(interval.overlaps_bucket(bucket_of(row)?))
         }
         family::EVENT => {

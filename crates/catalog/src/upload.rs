@@ -51,6 +51,7 @@ impl Step<'_, '_> {
         self.txn.put(state, &UploadStateRow::Open(generation));
         let row = UploadRow { upload: op.upload, record, attributes: attributes.clone() };
         self.txn.put(key::upload(&op.at, generation), &row);
+        self.summarize_upload(&op.at, op.record.created_ms)?;
         Ok(Applied::Done)
     }
 

@@ -4,6 +4,7 @@ mod cell;
 mod choose;
 pub(crate) mod column;
 mod extent;
+pub(crate) mod inline;
 pub(crate) mod reader;
 mod rebuild;
 mod recode;

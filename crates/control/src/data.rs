@@ -5,6 +5,7 @@ pub(crate) mod blocked_rebuilds;
 pub(crate) mod collect;
 mod emptiness;
 pub(crate) mod empty_groups;
+pub(crate) mod inline_limit;
 mod last_space;
 pub(crate) mod moves;
 mod per_disk;

@@ -12,6 +12,7 @@ use crate::data::audit::{Auditor, GaugeRefresh, ScheduledAudit};
 use crate::data::blocked_rebuilds;
 use crate::data::collect::Collector;
 use crate::data::empty_groups::EmptyGroups;
+use crate::data::inline_limit::InlineLimit;
 use crate::data::moves::Mover;
 use crate::data::recode::Recoder;
 use crate::data::rejoin::Rejoiner;
@@ -51,7 +52,7 @@ pub struct ControlConfig {
     pub session_timeout: Duration,
     /// The interval between audits.
     pub audit_interval: Duration,
-    /// The interval between scans for extents to re-encode.
+    /// The rest between two scans of a range that may have extents to re-encode.
     pub recode_interval: Duration,
     /// Shard placement.
     pub placement: Settings,
@@ -92,6 +93,12 @@ impl ControlPlane {
         let (client, work) = (self.client.clone(), self.work.clone());
         runner.start(Pauser { client, work, data, readiness: self.readiness.clone() });
         runner.start(GaugeRefresh(self.auditor.clone()));
+    }
+
+    /// Starts the worker that follows the cluster's limit for inline content. `leading` is present on metadata nodes.
+    pub fn start_inline_limit(&self, runner: &mut Runner, node: ashlar_types::NodeId, leading: Option<&Leading>) {
+        let meta = leading.map(|leading| leading.meta.clone());
+        runner.start(InlineLimit { client: self.client.clone(), node, meta });
     }
 
     /// Starts the workers of a gateway that holds no metadata.
@@ -154,7 +161,7 @@ impl ControlPlane {
         runner.start(StoredBytes { host: host(), client: client() });
         let kept_for = config.abort_uploads_after;
         if !kept_for.is_zero() {
-            runner.start(StaleUploads { host: host(), client: client(), kept_for });
+            runner.start(RangeScope(leading(), StaleUploads::new(host(), client(), kept_for)));
         }
         runner.start(Deletions { client: client() });
     }

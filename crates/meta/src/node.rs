@@ -205,6 +205,11 @@ impl MetaNode {
         self.0.peek(range, query).await
     }
 
+    /// Whether the metadata takes so much of its disk that inline content should move to the data disks.
+    pub fn is_disk_filling(&self) -> bool {
+        self.0.room.is_filling()
+    }
+
     /// Sends a command to the root.
     pub async fn root_execute(&self, command: RootCommand) -> Result<RootOutcome, NotDone> {
         let bytes = encode(&command).len();

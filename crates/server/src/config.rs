@@ -16,7 +16,7 @@ use ashlar_control::data::audit::OrphanPolicy;
 use ashlar_host::{Disk, Host};
 use ashlar_meta::Versions;
 use ashlar_types::{
-    ApplyVersions, ClusterId, NodeId, Profile, Role, SMALL_EXTENT_BYTES_MAX, VOTERS_MAX,
+    ApplyVersions, ClusterId, NodeId, Profile, Role, INLINE_BYTES_MAX, INLINE_BYTES_MIN, SMALL_EXTENT_BYTES_MAX, VOTERS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -251,6 +251,10 @@ pub struct MetaSection {
     /// Abort a multipart upload that has received no part for this long. 0 disables the timeout.
     #[serde(deserialize_with = "units::seconds")]
     pub abort_uploads_after_seconds: u64,
+    /// Store content up to this size, from 512 bytes to 8 KiB, [in the metadata](../deploy/sizing.md#small-objects). The lowest
+    /// value of all `meta` nodes applies, or 512 bytes while a metadata disk is filling up. Longer content moves to the data disks.
+    #[serde(skip_serializing_if = "defaults::is_inline_up_to", deserialize_with = "units::bytes")]
+    pub inline_up_to_bytes: u64,
     /// Mark a disk as suspect and move its data after it has failed reads or writes for this long.
     #[serde(deserialize_with = "units::seconds")]
     pub disk_suspect_after_seconds: u64,
@@ -310,7 +314,7 @@ pub struct DataSection {
     /// Period within which the scrub verifies every block of a disk.
     #[serde(deserialize_with = "units::seconds")]
     pub scrub_cycle_seconds: u64,
-    /// Interval between scans for objects that are not stored with the current erasure coding profile.
+    /// Rest between two scans of a range that may have content to re-encode. Other ranges are not scanned.
     #[serde(deserialize_with = "units::seconds")]
     pub recode_cycle_seconds: u64,
     /// Rate limit per disk for moves, repairs and recoding, unless no redundancy is left. 0 disables the limit.
@@ -435,6 +439,10 @@ mod defaults {
 
     pub(super) fn is_feed_bytes(bytes: &u64) -> bool {
         *bytes == super::MetaSection::default().feed_bytes_max
+    }
+
+    pub(super) fn is_inline_up_to(bytes: &u64) -> bool {
+        *bytes == super::MetaSection::default().inline_up_to_bytes
     }
 
     pub(super) fn is_replicate_up_to(bytes: &u64) -> bool {
@@ -607,6 +615,7 @@ impl Default for MetaSection {
             merge_empty_after_seconds: 3600,
             // as long as the result of a completed one is kept
             abort_uploads_after_seconds: 7 * 24 * 3600,
+            inline_up_to_bytes: INLINE_BYTES_MAX as u64,
             disk_suspect_after_seconds: 60,
             disk_dead_after_seconds: 30 * 60,
             replicas: 3,
@@ -786,6 +795,10 @@ impl NodeConfig {
         let limit = self.data.replicate_up_to_bytes;
         if !(SMALL_EXTENT_BYTES_MAX..=1 << 20).contains(&limit) {
             bail!("data.replicate_up_to_bytes is {limit}: use a size from 64 KiB to 1 MiB");
+        }
+        let limit = self.meta.inline_up_to_bytes;
+        if !(INLINE_BYTES_MIN as u64..=INLINE_BYTES_MAX as u64).contains(&limit) {
+            bail!("meta.inline_up_to_bytes is {limit}: use a size from 512 bytes to 8 KiB");
         }
         if self.founding.is_some() && self.join.is_some() {
             bail!("[founding] and [join] cannot be combined: remove one of them");
@@ -1008,6 +1021,14 @@ mod tests {
                 .contains("not a profile")
         );
         assert!(message("dir = 'd'\nroles = ['gateway']\nsise = 3\n").contains("sise"));
+    }
+
+    #[test]
+    fn the_inline_limit_is_bounded() {
+        let is_valid = |bytes: u64| {
+            parse(&format!("dir = 'd'\ndata.disks = ['a']\nmeta.inline_up_to_bytes = {bytes}\n")).is_ok()
+        };
+        assert_eq!([511, 512, 8192, 8193].map(is_valid), [false, true, true, false]);
     }
 
     #[test]

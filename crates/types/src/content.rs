@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most bytes of content that ride inside a metadata command.
 pub const INLINE_BYTES_MAX: usize = 8 * 1024;
+/// The limit for inline content while a metadata disk is filling up, and the lowest that can be configured.
+pub const INLINE_BYTES_MIN: usize = 512;
 /// Up to this length an extent is kept as RS(1+2), three copies through the same code.
 pub const SMALL_EXTENT_BYTES_MAX: u64 = 64 * 1024;
 /// The longest extent.

@@ -14,7 +14,7 @@ pub struct CursorId(u8);
 impl CursorId {
     /// Lifecycle rules.
     pub const LIFECYCLE: Self = Self(0);
-    /// Re-encoding.
+    /// Re-encoding, in earlier releases.
     pub const RECODE: Self = Self(1);
 
     /// The last byte of the row's key.

@@ -56,6 +56,7 @@ pub mod site;
 mod split;
 mod storage_class;
 mod subject;
+pub mod summary;
 pub mod topology;
 mod verify;
 mod versions;

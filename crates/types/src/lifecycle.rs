@@ -1,5 +1,9 @@
 //! Lifecycle rules, and the guarded actions that a scan derives from them.
 
+mod due;
+
+pub use due::VersionPlace;
+
 use crate::{Attribute, AttributeKind, Attributes, BucketId, Etag, Tags, UploadId, VersionName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,6 +28,11 @@ pub struct Lifecycle {
     pub minimum_size: Option<String>,
     /// The rules.
     pub rules: Vec<Rule>,
+}
+
+impl crate::Versioned for Lifecycle {
+    const NAME: &'static str = "lifecycle rules";
+    const VERSION: u8 = 1;
 }
 
 /// For each rule whose tags were not sorted, by index: the written position of each tag, in key order.

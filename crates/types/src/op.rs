@@ -172,6 +172,10 @@ pub enum RangeOp {
     History(BucketId, crate::history::HistoryOp),
     /// Gives a key its past state without copying content, unless it has that state. It needs [`RangeOp::Attributed`].
     RestoreKey(Box<crate::history::RestoreKey>),
+    /// Starts or ends a scan that narrows a summary.
+    Summary(Box<crate::summary::SummaryOp>),
+    /// Replaces the inline bytes of a content with the one extent that holds a copy of them.
+    MoveInline(Box<ExtentOwner>, Content),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).

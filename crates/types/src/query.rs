@@ -163,6 +163,8 @@ pub enum RangeQuery {
     History(crate::history::HistoryQuery),
     /// A filtered listing.
     Search(Box<crate::search::SearchQuery>),
+    /// What background jobs need to find their work.
+    Summary(Box<crate::summary::SummaryQuery>),
 }
 
 /// Which bytes of an object a read wants.
@@ -350,6 +352,8 @@ pub enum RangeAnswer {
     History(crate::history::HistoryAnswer),
     /// The answer to [`RangeQuery::Search`].
     Search(crate::search::SearchPage),
+    /// The answer to [`RangeQuery::Summary`].
+    Summary(crate::summary::SummaryAnswer),
 }
 
 /// A page, and where the next one begins.

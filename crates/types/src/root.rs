@@ -352,6 +352,13 @@ pub enum RootOp {
         /// The change.
         op: Box<Self>,
     },
+    /// Records the longest inline content that a metadata node accepts.
+    SetInlineLimit {
+        /// The node.
+        node: NodeId,
+        /// Its limit.
+        bytes: u64,
+    },
 }
 
 /// One command to the root.
@@ -657,6 +664,8 @@ pub enum RootQuery {
     PastSettings(BucketName, BucketId, crate::history::Point),
     /// The recorded changes of a bucket's settings.
     SettingChanges(BucketId),
+    /// The limits for inline content of the cluster and of this node.
+    InlineLimit(NodeId),
 }
 
 /// How the root answers.
@@ -733,6 +742,13 @@ pub enum RootAnswer {
     PastSettings(Result<Vec<crate::setting_history::PastSetting>, RootRefusal>),
     /// The answer to [`RootQuery::SettingChanges`], oldest first.
     SettingChanges(Vec<crate::setting_history::RecordedChange>),
+    /// The answer to [`RootQuery::InlineLimit`], in bytes.
+    InlineLimit {
+        /// The lowest limit of all nodes.
+        cluster: u64,
+        /// What the node has reported.
+        node: u64,
+    },
 }
 
 /// A session that is open.

@@ -21,6 +21,7 @@ impl RangeOp {
             Self::PutPart(op) => (&op.at, Some(&op.content)),
             Self::Abandon(op) => (&op.at, Some(&op.content)),
             Self::Recode(op) => (op.owner.at(), Some(&op.content)),
+            Self::MoveInline(owner, content) => (owner.at(), Some(content)),
             Self::RestoreKey(op) => (&op.at, None),
             Self::Delete(op) => (&op.at, None),
             Self::DeleteVersion(op) | Self::DeleteVersionWith(op, _) => (&op.at, None),
@@ -57,6 +58,7 @@ impl RangeOp {
             | Self::RaiseApplyVersion { .. }
             | Self::ReportHash
             | Self::Lifecycle(_)
+            | Self::Summary(_)
             | Self::Repaired { .. }
             | Self::QueueOrphans { .. }
             | Self::PrepareSplit(_)
@@ -120,8 +122,10 @@ impl RangeOp {
             | Self::RaiseApplyVersion { .. }
             | Self::ReportHash
             | Self::Lifecycle(_)
+            | Self::Summary(_)
             | Self::Repaired { .. }
             | Self::Recode(_)
+            | Self::MoveInline(..)
             | Self::MarkLost(_)
             | Self::PrepareSplit(_)
             | Self::StepSplit

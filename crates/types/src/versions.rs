@@ -138,6 +138,7 @@ impl RangeOp {
             | Self::DeleteVersionWith(..)
             | Self::ChangeRetention(..)
             | Self::Lifecycle(_) => SETTINGS_VERSIONS.ranges,
+            Self::Summary(_) | Self::MoveInline(..) => SCALE_VERSIONS.ranges,
             Self::SetCursor(..) => crate::cursor::CURSOR_APPLY_VERSION,
             Self::SetMode(_) | Self::Import(_) => MIGRATION_VERSIONS.ranges,
             Self::Feed(crate::feed::FeedOp::Consumer(
@@ -218,6 +219,7 @@ impl RootOp {
             Self::PauseWork { kind: crate::WorkKind::Inventory, .. }
             | Self::ResumeWork(crate::WorkKind::Inventory) => SEARCH_VERSIONS.root,
             Self::PauseWork { .. } | Self::ResumeWork(_) => PAUSE_APPLY_VERSION,
+            Self::SetInlineLimit { .. } => SCALE_VERSIONS.root,
             Self::ScheduleRemoval(_) => SETTINGS_VERSIONS.root,
             Self::TurnMove { .. } => TURNED_MOVES_APPLY_VERSION,
             Self::Bootstrap { .. }

@@ -121,6 +121,7 @@ impl Step<'_, '_> {
     ) -> Result<(), CatalogError> {
         let owner =
             self.txn.content_row(at, row.object)?.and_then(HiddenRow::into_owner).ok_or(MISSING)?;
+        self.summarize_class(at.bucket, Some(&owner), row)?;
         let attributes = row.attributes.clone().select(CONTENT_ATTRIBUTES);
         self.edit_hidden(at, &ObjectRow { attributes, ..owner }).map(drop)
     }

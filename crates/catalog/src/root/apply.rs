@@ -230,6 +230,10 @@ impl Root {
                 self.pause_work(txn, *kind, *for_ms, *all);
                 Ok(done())
             }
+            RootOp::SetInlineLimit { node, bytes } => {
+                self.set_inline_limit(txn, *node, *bytes);
+                Ok(done())
+            }
             RootOp::ResumeWork(kind) => {
                 self.resume_work(txn, *kind);
                 Ok(done())

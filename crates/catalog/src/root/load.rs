@@ -90,6 +90,7 @@ impl Root {
             metering: metering::Metering::default(),
             removals: BTreeSet::new(),
             mount_points: BTreeMap::new(),
+            inline_limits: BTreeMap::new(),
             pauses: Pauses::default(),
             losses: losses::AcceptedLosses::default(),
             versions: ApplyVersions::FIRST,
@@ -115,6 +116,10 @@ impl Root {
             field::NODE => {
                 let NodeRow(node) = decode(value)?;
                 map.nodes.insert(node.id, node);
+            }
+            field::INLINE_LIMIT => {
+                let super::inline_limits::InlineLimitRow(bytes) = decode(value)?;
+                self.inline_limits.insert(NodeId(short()?), bytes);
             }
             field::DISK => {
                 let DiskRow(disk) = decode(value)?;

@@ -76,6 +76,7 @@ impl Root {
             RootQuery::MountPoints(node) => {
                 RootAnswer::MountPoints(self.mount_points.get(node).cloned().unwrap_or_default())
             }
+            RootQuery::InlineLimit(node) => self.inline_limit(*node),
             RootQuery::Removals => RootAnswer::Removals(self.removals.iter().copied().collect()),
             RootQuery::AcceptedLosses(extents) => {
                 RootAnswer::AcceptedLosses(self.losses.among(extents))

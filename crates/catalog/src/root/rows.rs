@@ -42,6 +42,7 @@ pub(super) mod field {
     pub(crate) const IDENTITY: u8 = 40;
     pub(crate) const JOURNAL: u8 = 41;
     pub(crate) const ACCEPTED_LOSSES: u8 = 50;
+    pub(crate) const INLINE_LIMIT: u8 = 70;
     pub(crate) const HASH: u8 = 255;
 }
 

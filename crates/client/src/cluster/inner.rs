@@ -66,6 +66,7 @@ pub(crate) struct Inner {
     pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
     /// See [`crate::Client::set_replication_limit`].
     pub(crate) replication_limit: AtomicU64,
+    pub(crate) inline_limits: crate::data::inline::InlineLimits,
     pub(crate) topology: TopologyCache,
     pub(crate) directory: Directory,
     /// When the directory was last read: held while it is being read, so that one reads for all.
@@ -126,6 +127,7 @@ impl Inner {
             map: ArcSwap::default(),
             small_profile: ArcSwap::default(),
             replication_limit: AtomicU64::new(ashlar_types::SMALL_EXTENT_BYTES_MAX),
+            inline_limits: Default::default(),
             chooser: ArcSwap::from_pointee(Chooser::new(&ClusterMap::default())),
             topology: TopologyCache::default(),
             directory: Directory::default(),

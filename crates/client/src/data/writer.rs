@@ -26,7 +26,7 @@ use crate::state::session::OpenSeq;
 use crate::{Client, Failure};
 use ashlar_erasure::Geometry;
 use ashlar_types::{
-    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, INLINE_BYTES_MAX, PgId,
+    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, PgId,
     PlacementGroup, Profile, bug,
 };
 use bytes::{Bytes, BytesMut};
@@ -68,6 +68,8 @@ pub struct ObjectWriter {
     memory: OwnedSemaphorePermit,
     /// An offset at which an extent must end.
     batch_end: u64,
+    /// Fixed at the start, so that no extent can follow inline bytes.
+    inline_limit: u64,
 }
 
 /// The extent that is being written.
@@ -120,8 +122,14 @@ impl Client {
             avoided: BTreeSet::new(),
             memory,
             batch_end: length,
+            inline_limit: self.inline_limit(),
         })
     }
+}
+
+fn whole_group(inner: &Inner, id: ExtentId, profile: Profile, shard_bytes: u64) -> Result<PlacementGroup, Failure> {
+    let reason = || format!("no {profile} placement group has all its disks writable");
+    inner.whole_group(id, profile, shard_bytes).ok_or_else(|| Failure::unavailable(reason()))
 }
 
 impl ObjectWriter {
@@ -204,7 +212,7 @@ impl ObjectWriter {
     async fn write_all(&mut self, mut bytes: Bytes) -> Result<(), Failure> {
         while !bytes.is_empty() {
             let rest = self.length - self.written;
-            if self.extent.is_none() && rest <= INLINE_BYTES_MAX as u64 {
+            if self.extent.is_none() && rest <= self.inline_limit {
                 self.written += bytes.len() as u64;
                 self.tail.extend_from_slice(&bytes);
                 return Ok(());
@@ -267,11 +275,7 @@ impl ObjectWriter {
     ) -> Result<(), Failure> {
         let (id, inner) = (self.next_extent(), self.inner.clone());
         let shard_bytes = Geometry::for_extent(profile, source.length).shard_bytes();
-        let whole_group = || {
-            let away = || format!("no {profile} placement group has all its disks writable");
-            let group = inner.whole_group(id, profile, shard_bytes);
-            group.ok_or_else(|| Failure::unavailable(away()))
-        };
+        let whole_group = || whole_group(&inner, id, profile, shard_bytes);
         let mut turn = inner.let_clients_go_first(&whole_group()?.homes, shard_bytes).await;
         // it may have changed meanwhile
         let writer = self.extent_in(whole_group()?, id, source.length);
@@ -283,6 +287,24 @@ impl ObjectWriter {
                 return Err(Failure::unavailable(failed.to_string()));
             }
         };
+        self.name_copy(copied)
+    }
+
+    /// The same for content that is in memory.
+    pub(crate) async fn copy_bytes(&mut self, mut bytes: Bytes, profile: Profile) -> Result<(), Failure> {
+        let (id, inner, length) = (self.next_extent(), self.inner.clone(), self.length);
+        let shard_bytes = Geometry::for_extent(profile, length).shard_bytes();
+        let whole_group = || whole_group(&inner, id, profile, shard_bytes);
+        let mut turn = inner.let_clients_go_first(&whole_group()?.homes, shard_bytes).await;
+        let mut writer = self.extent_in(whole_group()?, id, length);
+        turn.sends(shard_bytes);
+        let unavailable = |failed: ExtentFailed| Failure::unavailable(failed.to_string());
+        writer.write(&mut bytes).await.map_err(unavailable)?;
+        let copied = writer.finish().await.map_err(unavailable)?;
+        self.name_copy(copied)
+    }
+
+    fn name_copy(&mut self, copied: Extent) -> Result<(), Failure> {
         if !copied.missing.is_empty() {
             return Err(Failure::unavailable("a disk failed while the copy was being written"));
         }

@@ -111,6 +111,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::SplitState
         | RangeQuery::Middle
         | RangeQuery::StorageClasses(_)
+        | RangeQuery::Summary(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
         | RangeQuery::Feed(_)

@@ -786,6 +786,7 @@ impl Metadata for FakeNode {
                 RootQuery::Estate(_) => RootAnswer::Estate(None),
                 RootQuery::DailyUsage { .. } => RootAnswer::DailyUsage(Default::default()),
                 RootQuery::Removals => RootAnswer::Removals(Vec::new()),
+                RootQuery::InlineLimit(_) => RootAnswer::InlineLimit { cluster: 8192, node: 8192 },
                 RootQuery::Pauses => RootAnswer::Pauses(Pauses::default()),
                 RootQuery::Sessions => RootAnswer::Sessions(vec![]),
                 RootQuery::LivingSessions => {

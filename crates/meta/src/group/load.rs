@@ -88,6 +88,7 @@ impl Load {
             | RangeQuery::SplitState
             | RangeQuery::Middle
             | RangeQuery::StorageClasses(_)
+            | RangeQuery::Summary(_)
             | RangeQuery::Cursor(_)
             | RangeQuery::Migration(_)
             | RangeQuery::Feed(_)

@@ -30,7 +30,7 @@ use ashlar_types::{
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A voter that has answered nothing for so long is away.
@@ -47,6 +47,13 @@ const CONCURRENT_REWRITES: u64 = 5;
 const SPACE_PER_BYTE: u64 = 16;
 /// Always allowed between two measurements, so that a nearly full disk fills up instead of delaying writes indefinitely.
 const ALLOWANCE_BYTES_MIN: u64 = 512 << 10;
+/// The disk is filling up once the free space above the reserve is less than this multiple of the stored metadata. Snapshots
+/// and the store each hold a copy, so the metadata then takes half of the space available to it.
+const FILLING_FACTOR: u64 = 2;
+/// That ends at this multiple.
+const RELIEVED_FACTOR: u64 = 8;
+/// With less metadata, moving inline content out would not help.
+const FILLING_BYTES_MIN: u64 = 4 << 20;
 
 /// The disk of this node's metadata.
 pub(crate) struct Room {
@@ -61,13 +68,14 @@ pub(crate) struct Room {
     left_bytes: AtomicU64,
     /// So many looks of the keeper are to pass without an early snapshot.
     looks_to_pass: AtomicU32,
+    is_filling: AtomicBool,
 }
 
 impl Room {
     pub(crate) fn new(dir: PathBuf, reserve_bytes: u64, reserve_bytes_max: u64) -> Self {
         let (left_bytes, looks_to_pass) = (AtomicU64::new(u64::MAX), AtomicU32::new(0));
         let allowance_bytes = AtomicU64::new(u64::MAX);
-        Self { dir, reserve_bytes, reserve_bytes_max, allowance_bytes, left_bytes, looks_to_pass }
+        Self { dir, reserve_bytes, reserve_bytes_max, allowance_bytes, left_bytes, looks_to_pass, is_filling: AtomicBool::new(false) }
     }
 
     /// Charges a write to the allowance, so that a burst cannot consume the reserve between two measurements.
@@ -91,12 +99,22 @@ impl Room {
         self.left_if_short().is_some()
     }
 
+    pub(crate) fn is_filling(&self) -> bool {
+        self.is_filling.load(Ordering::Relaxed)
+    }
+
     /// What a look has found.
     pub(crate) fn note(&self, free_bytes: u64, stored_bytes: u64) {
         let rewrite_bytes = stored_bytes.saturating_mul(CONCURRENT_REWRITES);
         let reserve_bytes = rewrite_bytes.min(self.reserve_bytes_max).max(self.reserve_bytes);
         let allowance_bytes = free_bytes.saturating_sub(reserve_bytes) / SPACE_PER_BYTE;
         self.allowance_bytes.store(allowance_bytes.max(ALLOWANCE_BYTES_MIN), Ordering::Relaxed);
+        let spare_bytes = free_bytes.saturating_sub(reserve_bytes);
+        let is_filling = match self.is_filling() {
+            true => spare_bytes / RELIEVED_FACTOR < stored_bytes,
+            false => spare_bytes / FILLING_FACTOR < stored_bytes && stored_bytes >= FILLING_BYTES_MIN,
+        };
+        self.is_filling.store(is_filling, Ordering::Relaxed);
         let was_short = self.is_short();
         // files of the log come and go: an eighth more is wanted before there is room again
         let margin_bytes = if was_short { reserve_bytes / 8 } else { 0 };
@@ -236,6 +254,8 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         | RangeOp::MarkLost(_)
         | RangeOp::Repaired { .. }
         | RangeOp::Recode(_)
+        | RangeOp::MoveInline(..)
+        | RangeOp::Summary(_)
         | RangeOp::RaiseApplyVersion { .. }
         | RangeOp::ReportHash
         | RangeOp::PrepareSplit(_)
@@ -332,6 +352,17 @@ mod tests {
         let nothing_is_kept = Room::new(PathBuf::new(), 0, 0);
         nothing_is_kept.note(0, 0);
         assert!(!nothing_is_kept.is_short());
+    }
+
+    #[test]
+    fn a_disk_counts_as_filling_until_much_more_space_is_free() {
+        let room = Room::new(PathBuf::new(), 10 << 20, 10 << 20);
+        let states = [(0, 1), (210, 100), (209, 100), (809, 100), (810, 100), (210, 100)];
+        let filling = states.map(|(free_mib, stored_mib): (u64, u64)| {
+            room.note(free_mib << 20, stored_mib << 20);
+            room.is_filling()
+        });
+        assert_eq!(filling, [false, false, true, true, false, false]);
     }
 
     #[test]

@@ -273,6 +273,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::SplitState
         | RangeQuery::Middle
         | RangeQuery::StorageClasses(_)
+        | RangeQuery::Summary(_)
         | RangeQuery::ListVersions(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)

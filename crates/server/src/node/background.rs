@@ -143,6 +143,9 @@ fn start_roles(
 ) {
     control.auditor.set_orphan_policy(config.audit.orphan_policy(), &control.readiness);
     control.start_common(runner, duty.data.clone());
+    if leading.is_some() || config.has(Role::Gateway) {
+        control.start_inline_limit(runner, duty.node, leading.as_ref());
+    }
     let meta = leading.as_ref().map(|leading| leading.meta.clone());
     archive.start(
         runner,

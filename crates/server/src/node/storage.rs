@@ -55,6 +55,7 @@ impl Storage {
         let client =
             Client::start(host.clone(), dialer.clone(), client_config(enrolled, config)).await;
         client.set_replication_limit(config.data.replicate_up_to_bytes);
+        client.set_inline_limit(config.meta.inline_up_to_bytes);
         Ok(Self { client, herald, meta, data, dialer, book, discovered })
     }
 }
