@@ -7,3 +7,4 @@ pub(crate) mod history;
 pub mod lifecycle;
 pub(crate) mod stale_uploads;
 pub mod stored_bytes;
+mod uploads;

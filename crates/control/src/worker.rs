@@ -7,5 +7,6 @@ pub mod leading;
 pub(crate) mod pauses;
 pub(crate) mod range_scope;
 pub mod runner;
+pub(crate) mod summary;
 pub(crate) mod watch;
 pub mod work;

@@ -17,6 +17,7 @@
 //! | `lone-disk` (`lone`) | shards that are counted and were refused, or are not durable, or are too few |
 //! | `cut-twice` (`twice`) | files whose names are not durable |
 //! | `rot-kept` (`kept`) | shards that are healed as what they are not |
+//! | `move-inline` (`inline`) | inline content that changes while it moves to the data disks |
 //! | `waiting-garbage` (`garbage`) | what a collector of garbage takes to be as it was before it had to wait |
 //! | `split-moving` (`moving`) | members of a new range that are those of a change that is not done |
 //! | `lone-leader` (`alone`) | commands of which it is said too early that they were not done |
@@ -33,6 +34,7 @@ mod filled;
 mod garbage;
 mod given_up;
 mod heir;
+mod inline;
 mod kept;
 mod lone;
 mod map;
@@ -50,6 +52,7 @@ pub(crate) use filled::end_filled;
 pub(crate) use garbage::keep_garbage_waiting;
 pub(crate) use given_up::give_up_move;
 pub(crate) use heir::kill_heir;
+pub(crate) use inline::move_inline;
 pub(crate) use kept::rot_kept;
 pub(crate) use lone::spare_one_disk;
 pub(crate) use map::cut_map;

@@ -63,6 +63,8 @@ pub(crate) enum Fault {
     CutTwice,
     /// The same as with `RotAll`, where long objects lie there that nobody overwrites.
     RotKept,
+    /// The inline limit drops for a while, so that inline content moves to the data disks.
+    MoveInline,
     /// Garbage has to wait for a read, and meanwhile slots move, and its range is asked to end.
     WaitingGarbage,
     /// A range is to split while two of its three replicas change places.
@@ -191,6 +193,7 @@ impl Fault {
             | Self::SlowDisk
             | Self::SlowReader
             | Self::Lister
+            | Self::MoveInline
             | Self::Racers
             | Self::HangUp
             | Self::CutVoter

@@ -119,7 +119,7 @@ impl Root {
             }
             field::INLINE_LIMIT => {
                 let super::inline_limits::InlineLimitRow(bytes) = decode(value)?;
-                self.inline_limits.insert(NodeId(short()?), bytes);
+                self.inline_limits.insert(ashlar_types::NodeId(short()?), bytes);
             }
             field::DISK => {
                 let DiskRow(disk) = decode(value)?;

@@ -1,21 +1,23 @@
-//! Multipart uploads that nobody ends: their parts take room, and no list of objects shows them.
+//! Aborts multipart uploads that have received no part for too long.
 //!
-//! The root's leader looks at the open uploads of all buckets, and aborts those that are older than the setting allows, and have
-//! got no part for as long: a large one over a slow line takes weeks. It sends what a client would, so where an upload is
-//! completed at that moment the log's order decides.
+//! A range's leader lists its open uploads once, and again when the least recently used one can be stale. It sends the same
+//! command as a client, so the log orders an abort and a completion.
 //!
-//! What expires goes by cluster time, but when an upload was created says the clock of one gateway. So what most clocks say
-//! counts where that is earlier. And if that one clock is wrong by years, nobody shall lose an upload at which he works: none
-//! goes before this node has known it for a day, too. Whoever leads the root next begins anew, and a stale upload stays a day
-//! longer.
+//! An upload is dated by one gateway, whose clock may be wrong. It is therefore aborted only after this node has also seen it
+//! as old for a day. A new leader starts that day again.
 
-use crate::worker::cluster_time::TimeNow;
+use super::uploads::page_in_range;
+use crate::worker::cluster_time::{TimeNow, millis};
 use crate::worker::expiry::ExpiryClock;
-use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
+use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
+use crate::worker::runner::{Next, Schedule};
+use crate::worker::summary::{UNEXPECTED, count_scanned};
+use anyhow::{Result, bail};
 use ashlar_client::{Client, Failure, ListUploads};
 use ashlar_host::{Host, Monotonic};
+use ashlar_types::summary::{SummaryAnswer, SummaryQuery};
 use ashlar_types::{
-    AbortUpload, Bucket, KeyPoint, RangeAnswer, RangeOp, RangeQuery, Refusal, UploadEntry, UploadId,
+    AbortUpload, Bucket, BucketId, Epoch, KeyPoint, RangeAnswer, RangeId, RangeOp, RangeQuery, Refusal, UploadEntry, UploadId,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,55 +32,98 @@ const KNOWN_MAX: usize = 100_000;
 const PAGE_UPLOADS: u32 = 1000;
 const PAGE_PARTS: u32 = 1000;
 
-/// Aborts what nobody ends.
 pub(crate) struct StaleUploads {
-    pub(crate) host: Host,
-    pub(crate) client: Client,
+    host: Host,
+    client: Client,
     /// How long an open upload may get no part.
-    pub(crate) kept_for: Duration,
+    kept_for: Duration,
+    known: Known,
+    clock: ExpiryClock,
+    /// The epoch of each range at its last scan, and the time of the next one.
+    scans: BTreeMap<RangeId, (Epoch, Monotonic)>,
 }
 
-impl Worker for StaleUploads {
-    type State = (Known, ExpiryClock);
+impl RangeWorker for StaleUploads {
+    /// The buckets to scan.
+    type Backlog = Vec<BucketId>;
+    /// With the date before which an upload is stale.
+    type Task = (Vec<BucketId>, u64);
     const NAME: &'static str = "abort stale uploads";
-    const SCOPE: Scope = Scope::RootLeader;
+    const SURVEYS_AT_ONCE: usize = 1;
+    const ON_CHANGE: bool = true;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(LOOK_EVERY.min(self.kept_for))
     }
 
-    async fn step(&mut self, (known, clock): &mut Self::State, _: Step) -> anyhow::Result<Next> {
-        self.look(known, clock).await?;
-        Ok(Next::Regular)
+    fn forget(&mut self, range: RangeId) {
+        self.scans.remove(&range);
+    }
+
+    async fn survey(&self, range: LedRange<'_>) -> Result<Vec<BucketId>> {
+        let now = self.host.clock.now();
+        if let Some(&(epoch, next)) = self.scans.get(&range.descriptor.id)
+            && epoch == range.descriptor.epoch
+            && now < next
+        {
+            range.revisit_after(next - now);
+            return Ok(Vec::new());
+        }
+        match range.summary(SummaryQuery::Uploading).await? {
+            SummaryAnswer::Uploading(buckets) => Ok(buckets),
+            _ => bail!(UNEXPECTED),
+        }
+    }
+
+    async fn plan(&mut self, mut ranges: PerRange<Vec<BucketId>>) -> Result<PerRange<Self::Task>> {
+        self.known.forget_ended(self.host.clock.now());
+        ranges.retain(|(_, buckets)| !buckets.is_empty());
+        if ranges.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A new cluster has no time yet. Then nothing is older than 0.
+        let (time, kept_ms) = (TimeNow::ask(&self.client).await?, millis(self.kept_for));
+        let measured = self.clock.observe(time, self.host.clock.now());
+        let cutoff_ms = measured.and_then(|time| time.cutoff_ms(kept_ms)).unwrap_or(0);
+        let stale_before_ms = time.for_dates().saturating_sub(kept_ms).max(cutoff_ms);
+        Ok(ranges.into_iter().map(|(range, buckets)| (range, (buckets, stale_before_ms))).collect())
+    }
+
+    async fn run(&mut self, range: LedRange<'_>, task: Self::Task) -> Result<()> {
+        let ((buckets, stale_before_ms), mut oldest_ms) = (task, u64::MAX);
+        for id in buckets {
+            let Some(bucket) = self.client.bucket_by_id(id).await? else { continue };
+            let found_ms = match self.scan(range.start(), &bucket, stale_before_ms).await {
+                Ok(found_ms) => found_ms,
+                Err(failure) => {
+                    tracing::debug!(bucket = %bucket.name, %failure, "cannot list multipart uploads");
+                    0
+                }
+            };
+            oldest_ms = oldest_ms.min(found_ms);
+        }
+        // The rest must end before an upload that begins now can be stale.
+        let rest_max = self.kept_for.saturating_sub(LOOK_EVERY);
+        let rest = Duration::from_millis(oldest_ms.saturating_sub(stale_before_ms)).min(rest_max);
+        self.scans.insert(range.descriptor.id, (range.descriptor.epoch, self.host.clock.now() + rest));
+        range.revisit_after(rest);
+        Ok(())
+    }
+
+    fn finish(&mut self, outcome: Result<()>) -> Result<Next> {
+        outcome.map(|()| Next::Regular)
     }
 }
 
 impl StaleUploads {
-    async fn look(&self, known: &mut Known, clock: &mut ExpiryClock) -> Result<(), Failure> {
-        let kept_ms = u64::try_from(self.kept_for.as_millis()).unwrap_or(u64::MAX);
-        // a new cluster has no time yet: then nothing is older than 0
-        let time = TimeNow::ask(&self.client).await?;
-        let measured = clock.observe(time, self.host.clock.now());
-        let cutoff_ms = measured.and_then(|time| time.cutoff_ms(kept_ms)).unwrap_or(0);
-        let stale_before_ms = time.for_dates().saturating_sub(kept_ms).max(cutoff_ms);
-        known.forget_ended(self.host.clock.now());
-        for bucket in self.client.buckets().await? {
-            // the uploads of a bucket that is being deleted end with it
-            if bucket.is_open()
-                && let Err(failure) = self.look_at(&bucket, stale_before_ms, known).await
-            {
-                tracing::debug!(bucket = %bucket.name, %failure, "cannot list multipart uploads");
-            }
-        }
-        Ok(())
+    pub(crate) fn new(host: Host, client: Client, kept_for: Duration) -> Self {
+        let (known, clock, scans) = Default::default();
+        Self { host, client, kept_for, known, clock, scans }
     }
 
-    async fn look_at(
-        &self,
-        bucket: &Bucket,
-        stale_before_ms: u64,
-        known: &mut Known,
-    ) -> Result<(), Failure> {
+    /// Aborts the stale uploads. Returns a date since which all others have been used.
+    async fn scan(&mut self, start: &KeyPoint, bucket: &Bucket, stale_before_ms: u64) -> Result<u64, Failure> {
+        let mut oldest_ms = u64::MAX;
         let mut list = ListUploads {
             bucket: bucket.row.bucket,
             bucket_epoch: bucket.row.epoch,
@@ -89,29 +134,31 @@ impl StaleUploads {
             limit: PAGE_UPLOADS,
         };
         loop {
-            let page = self.client.list_uploads(list.clone()).await?;
+            let page = page_in_range(&self.client, start, list.clone()).await?;
+            count_scanned(Self::NAME, page.entries.len() as u64);
             for entry in page.entries {
                 let UploadEntry::Upload { key, upload, record } = entry else { continue };
                 let at = KeyPoint::new(bucket.row.bucket, &key[..]);
-                let is_due = record.created_ms < stale_before_ms
-                    && known.meet(upload, self.host.clock.now(), self.kept_for.min(KNOWN_FOR))
-                    && self.is_left(&at, upload, stale_before_ms).await;
-                if is_due && self.abort(bucket, &at, upload).await {
-                    known.0.remove(&upload);
+                let is_old = record.created_ms < stale_before_ms
+                    && self.known.meet(upload, self.host.clock.now(), self.kept_for.min(KNOWN_FOR));
+                let last_part_ms = if is_old { self.last_part_ms(&at, upload).await } else { None };
+                if last_part_ms.is_some_and(|last_ms| last_ms < stale_before_ms) && self.abort(bucket, &at, upload).await {
+                    self.known.0.remove(&upload);
                 } else {
+                    oldest_ms = oldest_ms.min(last_part_ms.unwrap_or(record.created_ms));
                     // the list goes on behind one that is still there
                     (list.after_key, list.after_upload) = (key, Some(upload));
                 }
             }
             if !page.more {
-                return Ok(());
+                return Ok(oldest_ms);
             }
         }
     }
 
-    /// Whether it is known that no part has come since.
-    async fn is_left(&self, at: &KeyPoint, upload: UploadId, since_ms: u64) -> bool {
-        let mut after = 0;
+    /// The date of the latest part, or 0 if there is none. `None` if the parts cannot be read.
+    async fn last_part_ms(&self, at: &KeyPoint, upload: UploadId) -> Option<u64> {
+        let (mut after, mut last_ms) = (0, 0);
         loop {
             let query = RangeQuery::Upload { at: at.clone(), upload, after, limit: PAGE_PARTS };
             let Ok(
@@ -119,14 +166,12 @@ impl StaleUploads {
                 | RangeAnswer::UploadWith { parts, more, .. },
             ) = self.client.query(at, query).await
             else {
-                return false;
+                return None;
             };
-            if parts.iter().any(|part| part.modified_ms >= since_ms) {
-                return false;
-            }
+            last_ms = parts.iter().map(|part| part.modified_ms).fold(last_ms, u64::max);
             match parts.last() {
                 Some(last) if more => after = last.number,
-                Some(_) | None => return true,
+                Some(_) | None => return Some(last_ms),
             }
         }
     }
@@ -152,7 +197,7 @@ impl StaleUploads {
 
 /// Uploads that are too old by their date: when this node met them first, and when last.
 #[derive(Debug, Default)]
-pub(crate) struct Known(BTreeMap<UploadId, (Monotonic, Monotonic)>);
+struct Known(BTreeMap<UploadId, (Monotonic, Monotonic)>);
 
 impl Known {
     /// Whether the first time was long ago.

@@ -1,308 +1,328 @@
-//! Gives extents the code that new content gets: what was written as copies while too few homes lived, what was written
-//! when the cluster was smaller, and what was written before its bucket got the
-//! profile that it has. The profile of an object's storage class takes precedence over that of its bucket.
+//! Stores old content as new content would be stored: re-encodes extents that have another profile, and moves inline
+//! content above the cluster's limit to the data disks.
 //!
-//! The node that leads a range walks over what the range names, and writes what has another code again, a few extents at a
-//! time: readers go on reading the old one, and the range takes the copy only where nothing has changed meanwhile. A
-//! walk that only counts comes first. A range has a cursor for as long as it has such extents, so that its next leader continues
-//! without waiting for the next cycle.
+//! A range's leader scans only the buckets whose summary is missing or shows work. A first pass counts the work and narrows
+//! the summary; a second one writes the copies. The range accepts a copy only if the original is unchanged.
 
-use crate::worker::cursor::{self, Cursor};
+mod outdated;
+
 use crate::worker::leading::Leading;
-use crate::worker::range_scope::{Deposed, LedRange, PerRange, RangeWorker};
+use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
 use crate::worker::runner::{Next, Schedule};
+use crate::worker::summary::{UNEXPECTED, count_scanned};
 use crate::worker::work::Work;
-use anyhow::Result;
+use anyhow::{Result, bail};
 use ashlar_client::{Client, Failure};
-use ashlar_host::{Host, Meter};
-use ashlar_types::cursor::CursorId;
-use ashlar_types::{
-    BucketId, Cause, Extent, ExtentOwner, HeldContent, InventoryEntry, InventoryPosition, Job,
-    Profile, RangeId, Versioned, WorkKind,
-};
+use ashlar_host::{Host, Meter, Monotonic};
+use ashlar_types::summary::{ScanStep, StorageSummary, StoredItem, SummaryAnswer, SummaryQuery};
+use ashlar_types::{BucketId, Cause, INLINE_BYTES_MAX, InventoryPosition, Job, Profile, RangeId, WorkKind};
 use futures::stream::{FuturesUnordered, StreamExt};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use outdated::{Outdated, shows_work};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Extents of one page.
-const PAGE_EXTENTS: u32 = 500;
-/// When a bucket has got another profile, a gateway may not have heard of it for as long as it asks for the map, and some
-/// more. What one writes by the old profile that heard of it even later is found by the next walk.
+/// Gateways learn of a new profile within this time. What they write with the old one later needs another scan.
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
-/// So many copies in a row that cannot be made now end a walk: their homes are away, and the next walk comes.
+/// This many consecutive failures end a round, because the target disks are probably unavailable.
 const FAILURES_MAX: u32 = 3;
 /// Extents that one node re-encodes concurrently. The move rate of each target disk limits them too.
 const RECODES_AT_ONCE: usize = 4;
+/// The same for inline content, whose moves share syncs.
+const INLINE_MOVES_AT_ONCE: usize = 64;
 const CHECKS_PER_CYCLE: u32 = 40;
-/// After the default profile has gained parity, so many walks may run ahead of the cycle.
-const EARLY_WALKS_MAX: u32 = 3;
-/// What this duty is called where its work is shown.
+/// How often unfinished work is retried before the range rests for a cycle.
+const RETRIES_MAX: u32 = 2;
 const NAME: &str = "recode";
 
 /// Recodes in the ranges that this node leads.
 pub(crate) struct Recoder {
     host: Host,
     client: Client,
-    /// Between two walks.
+    /// The rest between two scans of a range.
     every: Duration,
     work: Work,
-    seen: Seen,
-    walk: Walk,
-}
-
-/// The walk continues after this position, or at the start.
-#[derive(Serialize, Deserialize)]
-struct Position(Option<InventoryPosition>);
-
-impl Versioned for Position {
-    const NAME: &'static str = "re-encoding cursor";
-    const VERSION: u8 = 1;
-}
-
-impl Cursor for Position {
-    const ID: CursorId = CursorId::RECODE;
-}
-
-/// What the walks over all led ranges have come to.
-struct Walk {
-    /// Extents that have another code than they should.
-    job: Job,
+    inputs: Inputs,
+    /// Until then, a change of profiles counts as recent.
+    urgent_until: Monotonic,
+    /// The ranges that wait for a scan or have just had one.
+    rests: Mutex<BTreeMap<RangeId, Rest>>,
+    /// The ranges with unfinished work.
+    jobs: BTreeMap<RangeId, Job>,
+    /// Consecutive failures in this round.
     failures: u32,
     meter: Meter,
 }
 
-impl Default for Walk {
-    fn default() -> Self {
-        Self { job: Job::new(Cause::of(WorkKind::Recode)), failures: 0, meter: Meter::default() }
-    }
-}
-
-/// An extent with another profile than its bucket or storage class has.
-struct Outdated {
-    owner: ExtentOwner,
-    extent: Extent,
-    profile_id: BucketId,
-}
-
-/// What the last walk was based on.
-#[derive(Default)]
-struct Seen {
+/// What decides, apart from a range's rows, whether it has work.
+#[derive(Default, PartialEq, Eq)]
+struct Inputs {
     profiles: BTreeMap<BucketId, Profile>,
-    /// The default profile and the number of led ranges, while closed groups have less parity than that profile.
-    upgrade: Option<(Profile, usize)>,
-    early_walks: u32,
-    /// The led ranges that have a cursor. Empty during a pause.
-    unfinished: BTreeSet<RangeId>,
+    /// For the shortest and the longest extents.
+    defaults: [Option<Profile>; 2],
+    /// Whether closed groups have less parity than the default profile.
+    gains_parity: bool,
+    inline_limit: u64,
+    is_paused: bool,
+}
+
+#[derive(Default)]
+struct Rest {
+    until: Monotonic,
+    retries: u32,
 }
 
 impl RangeWorker for Recoder {
-    type Backlog = Job;
-    /// The number of outdated extents.
-    type Task = u64;
+    /// The work and the buckets that have it; `None` while the range rests.
+    type Backlog = Option<(Job, Vec<BucketId>)>;
+    type Task = Vec<BucketId>;
     const NAME: &'static str = NAME;
     const SURVEYS_AT_ONCE: usize = 1;
+    const ON_CHANGE: bool = true;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(Duration::ZERO)
     }
 
-    /// Waits for the next cycle, or less if a profile has changed or an interrupted walk can continue.
-    async fn begin(&mut self, leading: &Leading) {
-        let seen = &mut self.seen;
-        for _ in 0..CHECKS_PER_CYCLE {
-            if self.client.profiles_change(&seen.profiles, self.every / CHECKS_PER_CYCLE).await {
-                seen.profiles.clone_from(&self.client.map().profiles);
-                return self.host.clock.sleep(HEARD_WITHIN).await;
-            }
-            let map = self.client.map();
-            let is_upgrade = |wide: &Profile| {
-                map.groups.values().any(|group| !group.open && group.profile.parity < wide.parity)
-            };
-            let upgrade =
-                map.wide.filter(is_upgrade).map(|wide| (wide, leading.meta.led_ranges().len()));
-            if std::mem::replace(&mut seen.upgrade, upgrade) != upgrade && upgrade.is_some() {
-                seen.early_walks = EARLY_WALKS_MAX;
-            }
-            let before = std::mem::take(&mut seen.unfinished);
-            if !self.work.is_paused(WorkKind::Recode, None) {
-                seen.unfinished = cursor::unfinished(leading, Position::ID).await;
-            }
-            if !seen.unfinished.is_subset(&before) {
-                seen.early_walks = seen.early_walks.max(1);
-            }
-            if seen.early_walks > 0 {
-                seen.early_walks -= 1;
-                return;
-            }
+    async fn begin(&mut self, _: &Leading) {
+        if self.client.profiles_change(&self.inputs.profiles, self.every / CHECKS_PER_CYCLE).await {
+            self.host.clock.sleep(HEARD_WITHIN).await;
         }
     }
 
-    async fn survey(&self, range: LedRange<'_>) -> Result<Job> {
-        let (mut job, mut after) = (Job::new(Cause::of(WorkKind::Recode)), None);
-        loop {
-            let (outdated, next) = self.page(range, after).await?;
-            outdated.iter().for_each(|one| job.add_left(one.extent.length, None));
-            after = next;
-            if after.is_none() {
-                break;
-            }
+    fn inputs_changed(&mut self) -> bool {
+        let map = self.client.map();
+        let gains_parity = map.wide.is_some_and(|wide| {
+            map.groups.values().any(|group| !group.open && group.profile.parity < wide.parity)
+        });
+        let inputs = Inputs {
+            profiles: map.profiles.clone(),
+            defaults: [1, u64::MAX].map(|length| self.client.wanted_profile(BucketId(0), length)),
+            gains_parity,
+            inline_limit: self.client.cluster_inline_limit(),
+            is_paused: self.work.is_paused(WorkKind::Recode, None),
+        };
+        if inputs == self.inputs {
+            return false;
         }
-        let position = range.cursor().await.unwrap_or(Position(None));
-        range.save_cursor(&self.host, (job.left > 0).then_some(position)).await;
-        Ok(job)
+        if inputs.profiles != self.inputs.profiles {
+            self.urgent_until = self.host.clock.now() + self.every;
+        }
+        self.inputs = inputs;
+        self.rests.get_mut().values_mut().for_each(|rest| *rest = Rest::default());
+        true
     }
 
-    async fn plan(&mut self, backlogs: PerRange<Job>) -> Result<PerRange<u64>> {
-        let (mut walk, mut tasks) = (Walk::default(), Vec::new());
-        for (range, job) in backlogs.into_iter().filter(|(_, job)| job.left > 0) {
-            tasks.push((range, job.left));
-            walk.job.join(job);
+    fn forget(&mut self, range: RangeId) {
+        self.rests.get_mut().remove(&range);
+        self.jobs.remove(&range);
+    }
+
+    async fn survey(&self, range: LedRange<'_>) -> Result<Self::Backlog> {
+        let (candidates, is_confirmed) = self.candidates(range).await?;
+        let (mut job, mut buckets) = (no_work(), Vec::new());
+        if candidates.is_empty() {
+            self.rests.lock().remove(&range.descriptor.id);
+            return Ok(Some((job, buckets)));
         }
-        self.show(&mut walk);
-        self.walk = walk;
+        if self.is_resting(range, is_confirmed) {
+            return Ok(None);
+        }
+        for bucket in candidates {
+            let found = self.count(range, bucket).await?;
+            buckets.extend((found.left > 0).then_some(bucket));
+            job.join(found);
+        }
+        self.rest(range, false);
+        Ok(Some((job, buckets)))
+    }
+
+    async fn plan(&mut self, backlogs: PerRange<Self::Backlog>) -> Result<PerRange<Self::Task>> {
+        let mut tasks = Vec::new();
+        for (range, backlog) in backlogs {
+            let Some((job, buckets)) = backlog else { continue };
+            self.jobs.remove(&range.id);
+            if job.left > 0 {
+                self.jobs.insert(range.id, job);
+                tasks.push((range, buckets));
+            }
+        }
+        self.show();
         Ok(tasks)
     }
 
-    async fn run(&mut self, range: LedRange<'_>, count: u64) -> Result<()> {
-        let mut walk = std::mem::take(&mut self.walk);
-        let result = self.recode_range(range, count, &mut walk).await;
-        self.walk = walk;
+    async fn run(&mut self, range: LedRange<'_>, buckets: Self::Task) -> Result<()> {
+        let result = self.recode_buckets(range, buckets).await;
+        self.rest(range, result.is_err() || self.failures > 0);
+        // The pause may end before the next round sees it.
+        self.inputs.is_paused |= self.work.is_paused(WorkKind::Recode, None);
         result
     }
 
     fn finish(&mut self, outcome: Result<()>) -> Result<Next> {
-        let mut walk = Walk { meter: Meter::default(), ..std::mem::take(&mut self.walk) };
-        self.show(&mut walk);
-        if self.work.is_paused(WorkKind::Recode, None) {
-            // The pause may end before `begin` sees it.
-            self.seen.unfinished.clear();
-        }
-        if outcome.as_ref().is_err_and(anyhow::Error::is::<Deposed>) {
-            // The job list still counts the extents of the lost range.
-            self.seen.early_walks = self.seen.early_walks.max(1);
-        }
-        outcome?;
-        if walk.job.left == 0 {
-            self.seen.early_walks = 0;
-        }
-        let waiting = u32::try_from(walk.job.left).unwrap_or(u32::MAX);
-        metrics::gauge!("ashlar_recode_waiting_extents").set(f64::from(waiting));
-        Ok(Next::Regular)
+        (self.failures, self.meter) = (0, Meter::default());
+        self.jobs.retain(|_, job| job.left > 0);
+        self.show();
+        let waiting: u64 = self.jobs.values().map(|job| job.left).sum();
+        metrics::gauge!("ashlar_recode_waiting_extents").set(waiting as f64);
+        outcome.map(|()| Next::Regular)
     }
 }
 
 impl Recoder {
     pub(crate) fn new(host: Host, client: Client, work: Work, every: Duration) -> Self {
-        Self { host, client, every, work, seen: Seen::default(), walk: Walk::default() }
+        let (inputs, urgent_until, rests, jobs, meter) = Default::default();
+        Self { host, client, every, work, inputs, urgent_until, rests, jobs, failures: 0, meter }
     }
 
-    /// Walks from the cursor to the end, and then from the start if some of the `count` extents remain.
-    async fn recode_range(&self, range: LedRange<'_>, count: u64, walk: &mut Walk) -> Result<()> {
-        let mut after = range.cursor().await.and_then(|Position(after)| after);
-        let (mut has_skipped, goal) = (after.is_some(), walk.job.done + count);
-        while self.may_continue(range, walk) {
-            let (outdated, next) = self.page(range, after).await?;
-            let done_before = walk.job.done;
-            self.recode_all(range, outdated, walk).await;
+    /// The buckets that may have work, and whether an earlier scan has seen some of it.
+    async fn candidates(&self, range: LedRange<'_>) -> Result<(Vec<BucketId>, bool)> {
+        let SummaryAnswer::Storage(summaries) = range.summary(SummaryQuery::Storage).await? else {
+            bail!(UNEXPECTED)
+        };
+        let (mut buckets, mut is_confirmed) = (Vec::new(), false);
+        for (bucket, scanned, mut all) in summaries {
+            if let Some(scanned) = &scanned {
+                is_confirmed |= shows_work(&self.client, bucket, scanned);
+                all.include(scanned);
+            }
+            if scanned.is_none() || shows_work(&self.client, bucket, &all) {
+                buckets.push(bucket);
+            }
+        }
+        Ok((buckets, is_confirmed))
+    }
+
+    /// Work that ordinary writes cause accumulates for a cycle, so that one scan finds all of it.
+    fn is_resting(&self, range: LedRange<'_>, is_confirmed: bool) -> bool {
+        let now = self.host.clock.now();
+        let is_urgent = is_confirmed
+            || now < self.urgent_until
+            || self.inputs.gains_parity
+            || self.inputs.inline_limit < INLINE_BYTES_MAX as u64;
+        let first = Rest { until: if is_urgent { now } else { now + self.every }, retries: 0 };
+        let until = self.rests.lock().entry(range.descriptor.id).or_insert(first).until;
+        if now < until {
+            range.revisit_after(until - now);
+        }
+        now < until
+    }
+
+    fn rest(&self, range: LedRange<'_>, has_failed: bool) {
+        let mut rests = self.rests.lock();
+        let rest = rests.entry(range.descriptor.id).or_default();
+        let is_retry = has_failed && rest.retries < RETRIES_MAX;
+        let delay = if is_retry { Duration::ZERO } else { self.every };
+        rest.retries += u32::from(is_retry);
+        rest.until = self.host.clock.now() + delay;
+        range.revisit_after(delay);
+    }
+
+    /// Counts the work in a bucket, and narrows its summary.
+    async fn count(&self, range: LedRange<'_>, bucket: BucketId) -> Result<Job> {
+        let started = range.start_scan(&self.host, bucket, ScanStep::StartStorage).await;
+        let (mut job, mut summary, mut after) = (no_work(), StorageSummary::default(), None);
+        loop {
+            let (items, next) = page(range, bucket, after).await?;
+            items.iter().for_each(|item| summary.add(item.class, &item.extents, item.inline_bytes));
+            Outdated::among(&self.client, &items).iter().for_each(|one| job.add_left(one.length, None));
             after = next;
-            let is_done = walk.job.done >= goal;
-            let is_at_end = after.is_none() && (is_done || !std::mem::take(&mut has_skipped));
-            // After failures the next walk starts over, so that they cannot block the earlier extents.
-            if is_at_end || walk.failures >= FAILURES_MAX {
-                range.save_cursor(&self.host, (!is_done).then_some(Position(None))).await;
+            if after.is_none() {
                 break;
             }
-            if walk.job.done > done_before && self.may_continue(range, walk) {
-                range.save_cursor(&self.host, Some(Position(after.clone()))).await;
+        }
+        range.end_scan(&self.host, started, ScanStep::EndStorage(summary)).await;
+        Ok(job)
+    }
+
+    async fn recode_buckets(&mut self, range: LedRange<'_>, buckets: Vec<BucketId>) -> Result<()> {
+        for bucket in buckets {
+            let mut after = None;
+            while self.may_continue(range) {
+                let (items, next) = page(range, bucket, after).await?;
+                let outdated = Outdated::among(&self.client, &items).into_iter();
+                let (extents, inline) = outdated.partition(|one| one.extent.is_some());
+                self.recode_all(range, extents, RECODES_AT_ONCE).await;
+                self.recode_all(range, inline, INLINE_MOVES_AT_ONCE).await;
+                after = next;
+                if after.is_none() {
+                    break;
+                }
             }
         }
         Ok(range.check()?)
     }
 
-    fn may_continue(&self, range: LedRange<'_>, walk: &Walk) -> bool {
-        walk.failures < FAILURES_MAX
-            && !self.work.is_paused(WorkKind::Recode, None)
-            && range.check().is_ok()
-    }
-
-    fn show(&self, walk: &mut Walk) {
-        walk.job.bytes_per_second = walk.meter.rate(self.host.clock.now());
-        let is_work = walk.job.left > 0;
-        self.work.show(NAME, is_work.then(|| walk.job.clone()).into_iter().collect());
-    }
-
-    /// Objects come first, then parts, which name whatever objects of several parts have; then garbage, which stays as
-    /// it is.
-    async fn page(
-        &self,
-        range: LedRange<'_>,
-        after: Option<InventoryPosition>,
-    ) -> Result<(Vec<Outdated>, Option<InventoryPosition>)> {
-        range.check()?;
-        let page = self.client.inventory(range.start(), after, PAGE_EXTENTS).await?;
-        let at_garbage = matches!(page.entries.last(), Some(InventoryEntry::Garbage(_)));
-        let outdated = self.outdated(self.client.with_profile_ids(page.entries).await?);
-        Ok((outdated, page.next.filter(|_| !at_garbage)))
-    }
-
-    /// The profile that an extent should have, if it has another one.
-    fn new_profile(&self, extent: &Extent, profile_id: BucketId) -> Option<Profile> {
-        self.client.wanted_profile(profile_id, extent.length).filter(|new| *new != extent.profile)
-    }
-
-    fn outdated(&self, contents: Vec<(HeldContent, BucketId)>) -> Vec<Outdated> {
-        let mut outdated = Vec::new();
-        for (content, profile_id) in contents {
-            for extent in content.extents {
-                if self.new_profile(&extent, profile_id).is_some() {
-                    outdated.push(Outdated { owner: content.owner.clone(), extent, profile_id });
-                }
-            }
-        }
-        outdated
-    }
-
-    async fn recode_all(&self, range: LedRange<'_>, outdated: Vec<Outdated>, walk: &mut Walk) {
+    async fn recode_all(&mut self, range: LedRange<'_>, outdated: Vec<Outdated>, at_once: usize) {
+        let client = self.client.clone();
         let (mut waiting, mut running) = (outdated.into_iter(), FuturesUnordered::new());
         loop {
-            if self.may_continue(range, walk) {
-                let started = waiting.by_ref().take(RECODES_AT_ONCE - running.len());
-                running.extend(started.map(|one| self.recode(one)));
+            if self.may_continue(range) {
+                let started = waiting.by_ref().take(at_once - running.len());
+                running.extend(started.map(|one| recode(&client, range, one)));
             }
-            match running.next().await {
-                None => return,
-                Some(Ok(bytes)) => {
-                    walk.job.note_done(bytes);
-                    walk.meter.add(self.host.clock.now(), bytes);
-                    walk.failures = 0;
+            let Some(result) = running.next().await else { return };
+            let job = self.jobs.entry(range.descriptor.id).or_insert_with(no_work);
+            match result {
+                Ok(bytes) => {
+                    job.note_done(bytes);
+                    self.meter.add(self.host.clock.now(), bytes);
+                    self.failures = 0;
                 }
-                Some(Err(failure)) => {
-                    walk.failures += u32::from(!is_its_own(&failure));
-                    walk.job.held_up = Some(failure.to_string());
+                Err(error) => {
+                    metrics::counter!("ashlar_recode_failed_total").increment(1);
+                    tracing::debug!(range = %range.descriptor.id, %error, "cannot re-encode content");
+                    self.failures += u32::from(!error.downcast_ref::<Failure>().is_some_and(is_its_own));
+                    job.held_up = Some(error.to_string());
                 }
             }
-            self.show(walk);
+            self.show();
         }
     }
 
-    /// Returns the extent's length.
-    async fn recode(&self, outdated: Outdated) -> Result<u64, Failure> {
-        let Outdated { owner, extent, profile_id } = outdated;
-        let (id, bytes) = (extent.id, extent.length);
-        // The profile may have changed again since the page was read.
-        let Some(wanted) = self.new_profile(&extent, profile_id) else { return Ok(bytes) };
-        let changed = self.client.recode(owner, extent, wanted).await.inspect_err(|failure| {
-            metrics::counter!("ashlar_recode_failed_total").increment(1);
-            tracing::debug!(extent = %id, %failure, "cannot re-encode extent");
-        })?;
-        if changed {
+    fn may_continue(&self, range: LedRange<'_>) -> bool {
+        self.failures < FAILURES_MAX && !self.work.is_paused(WorkKind::Recode, None) && range.check().is_ok()
+    }
+
+    fn show(&mut self) {
+        let mut total = no_work();
+        self.jobs.values().for_each(|job| total.join(job.clone()));
+        total.bytes_per_second = self.meter.rate(self.host.clock.now());
+        self.work.show(NAME, (total.left > 0).then_some(total).into_iter().collect());
+    }
+}
+
+fn no_work() -> Job {
+    Job::new(Cause::of(WorkKind::Recode))
+}
+
+async fn page(range: LedRange<'_>, bucket: BucketId, after: Option<InventoryPosition>) -> Result<(Vec<StoredItem>, Option<InventoryPosition>)> {
+    range.check()?;
+    let answer = range.summary(SummaryQuery::Contents(bucket, after)).await?;
+    let SummaryAnswer::Contents(items, next) = answer else { bail!(UNEXPECTED) };
+    count_scanned(NAME, items.len() as u64);
+    Ok((items, next))
+}
+
+/// Returns the length of the content.
+async fn recode(client: &Client, range: LedRange<'_>, outdated: Outdated) -> Result<u64> {
+    let bytes = outdated.length;
+    // The settings may have changed since the page was read.
+    let Some(profile) = outdated.new_profile(client) else { return Ok(bytes) };
+    let Outdated { owner, extent, .. } = outdated;
+    if let Some(extent) = extent {
+        let id = extent.id;
+        if client.recode(owner, extent, profile).await? {
             metrics::counter!("ashlar_recode_extents_total").increment(1);
             metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
-            tracing::info!(extent = %id, profile = %wanted, "re-encoded an extent with the current profile");
+            tracing::info!(extent = %id, %profile, "re-encoded an extent with the current profile");
         }
-        Ok(bytes)
+    } else if let SummaryAnswer::Inline(Some(inline)) = range.summary(SummaryQuery::Inline(owner.clone())).await?
+        && client.move_inline(owner, inline, profile).await?
+    {
+        metrics::counter!("ashlar_inline_moved_bytes_total").increment(bytes);
     }
+    Ok(bytes)
 }
 
 /// Whether an extent cannot be written again because of itself: what is lost, or damaged beyond its code, says nothing of the
@@ -314,7 +334,7 @@ fn is_its_own(failure: &Failure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::{ExtentId, Ownership, PgId, SessionId, SlotSet};
+    use ashlar_types::{Extent, ExtentId, Ownership, PgId, SessionId, SlotSet};
 
     #[test]
     fn l1_what_is_lost_does_not_keep_the_rest_from_being_written_again() {

@@ -10,7 +10,6 @@ use ashlar_types::cursor::{CURSOR_APPLY_VERSION, CursorId};
 use ashlar_types::{
     Command, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery, Versioned, decode, encode,
 };
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,17 +41,6 @@ impl LedRange<'_> {
             result => tracing::debug!(%range, cursor = C::NAME, ?result, "cannot save a cursor"),
         }
     }
-}
-
-/// The ranges that this node leads and that have a cursor. Sends no message.
-pub(crate) async fn unfinished(leading: &Leading, id: CursorId) -> BTreeSet<RangeId> {
-    let mut ranges = BTreeSet::new();
-    for range in leading.data_ranges() {
-        if stored(leading, range, id).await.is_some() {
-            ranges.insert(range);
-        }
-    }
-    ranges
 }
 
 async fn stored(leading: &Leading, range: RangeId, id: CursorId) -> Option<Vec<u8>> {

@@ -37,6 +37,11 @@ impl ExpiryTime {
                 && due.time_ms(since_ms.max(self.start_ms), day_ms) <= self.end_ms)
     }
 
+    /// No action with a later due time is due.
+    pub(crate) fn latest_ms(self) -> u64 {
+        self.passed_ms.max(self.end_ms)
+    }
+
     /// Items dated before the result have reached `age_ms` within the current period. `None` if the period is shorter.
     pub(crate) fn cutoff_ms(self, age_ms: u64) -> Option<u64> {
         self.end_ms.checked_sub(age_ms).filter(|&date_ms| date_ms >= self.start_ms)

@@ -133,7 +133,7 @@ impl<C: Cluster> Store<C> {
                             "the bucket was recreated during the upload; retry the request".into(),
                         ));
                     }
-                    ticket = self.store_inline(&bucket, &stored.content).await?;
+                    ticket = self.inline_ticket(&bucket).await?;
                 }
                 other => {
                     let done = other.map_err(translate);
@@ -214,14 +214,10 @@ impl<C: Cluster> Store<C> {
         }
     }
 
-    /// A ticket for bytes that lie inline.
-    async fn store_inline(&self, bucket: &Bucket, content: &Content) -> Result<C::Ticket, Failure> {
-        let writing = async {
-            let mut writer = self.cluster.writer(bucket.row.bucket, content.length()).await?;
-            writer.write(content.tail.clone()).await?;
-            writer.finish().await
-        };
-        writing.await.map(|(_, ticket)| ticket).map_err(translate)
+    /// A ticket for inline content. The bytes are not written again, because the inline limit may have dropped.
+    async fn inline_ticket(&self, bucket: &Bucket) -> Result<C::Ticket, Failure> {
+        let writer = self.cluster.writer(bucket.row.bucket, 0).await.map_err(translate)?;
+        writer.finish().await.map(|(_, ticket)| ticket).map_err(translate)
     }
 
     pub(super) fn written(&self, applied: Applied) -> Result<Written, Failure> {

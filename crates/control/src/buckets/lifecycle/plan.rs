@@ -2,7 +2,7 @@
 
 use crate::worker::expiry::ExpiryTime;
 use ashlar_types::lifecycle::{
-    Action, Due, Lifecycle, Noncurrent, Rule, Scanned, TRANSITION_CLASSES,
+    Action, Due, Lifecycle, Noncurrent, Rule, Scanned, TRANSITION_CLASSES, VersionPlace,
 };
 use ashlar_types::lock::LockCheck;
 use ashlar_types::{UploadId, VersionName};
@@ -27,6 +27,10 @@ pub(super) struct Planner<'a> {
     /// The removal of a current delete marker, until it is known that no version follows.
     marker: Option<Planned>,
     pub(super) due: Vec<Planned>,
+    /// The earliest due time so far.
+    pub(super) next_due_ms: u64,
+    /// The due time of a current delete marker, until it is known that no version follows.
+    marker_due_ms: u64,
 }
 
 /// The versions of a key that have been visited.
@@ -41,11 +45,16 @@ struct Newer {
 
 impl<'a> Planner<'a> {
     pub(super) fn new(lifecycle: &'a Lifecycle, time: ExpiryTime) -> Self {
-        Self { lifecycle, time, newer: None, marker: None, due: Vec::new() }
+        Self { lifecycle, time, newer: None, marker: None, due: Vec::new(), next_due_ms: u64::MAX, marker_due_ms: u64::MAX }
     }
 
     pub(super) fn version(&mut self, key: Vec<u8>, size: u64, is_latest: bool, version: Scanned) {
         let newer = self.newer.take().filter(|newer| !is_latest && newer.key == key);
+        self.note_due_time(&key, size, &version, newer.as_ref());
+        if newer.is_none() && !is_latest {
+            // Its newer versions are unknown.
+            self.next_due_ms = 0;
+        }
         let marker = self.marker.take();
         self.due.extend(marker.filter(|marker| marker.key != key));
         let rules: Vec<&Rule> = self
@@ -76,10 +85,24 @@ impl<'a> Planner<'a> {
 
     pub(super) fn end_of_versions(&mut self) {
         self.due.extend(self.marker.take());
+        self.next_due_ms = self.next_due_ms.min(self.marker_due_ms);
+    }
+
+    fn note_due_time(&mut self, key: &[u8], size: u64, version: &Scanned, newer: Option<&Newer>) {
+        let place = newer.map_or(VersionPlace::Current, |newer| VersionPlace::Noncurrent { replaced_ms: newer.replaced_ms, newer: newer.noncurrent });
+        let due_ms = self.lifecycle.due_ms(key, size, version, place);
+        let (confirmed_ms, marker_due_ms) = match (newer, version.etag) {
+            (Some(_), _) => (due_ms, u64::MAX),
+            (None, Some(_)) => (due_ms.min(self.marker_due_ms), u64::MAX),
+            (None, None) => (self.marker_due_ms, due_ms),
+        };
+        self.next_due_ms = self.next_due_ms.min(confirmed_ms);
+        self.marker_due_ms = marker_due_ms;
     }
 
     /// Returns whether the upload is to be aborted.
     pub(super) fn upload(&mut self, key: &[u8], upload: UploadId, created_ms: u64) -> bool {
+        self.next_due_ms = self.next_due_ms.min(self.lifecycle.upload_due_ms(key, created_ms));
         let is_due =
             |rule: &&Rule| rule.abort_due(key).is_some_and(|due| self.is_due(due, created_ms));
         let Some(rule) = self.lifecycle.rules.iter().find(is_due) else { return false };

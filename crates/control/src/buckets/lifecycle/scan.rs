@@ -1,6 +1,7 @@
 //! Lists the versions and then the open uploads of a bucket, a page at a time.
 
 use super::plan::{Planned, Planner};
+use crate::buckets::uploads::page_in_range;
 use crate::worker::expiry::ExpiryTime;
 use ashlar_client::{Client, Failure, ListUploads};
 use ashlar_types::lifecycle::{Lifecycle, SCANNED_ATTRIBUTES, Scanned};
@@ -18,6 +19,7 @@ pub struct Scan<'a> {
     planner: Planner<'a>,
     versions: Option<ListVersions>,
     uploads: Option<ListUploads>,
+    is_one_range: bool,
     /// The number of versions seen so far.
     pub visited: u64,
 }
@@ -31,10 +33,13 @@ impl<'a> Scan<'a> {
         lifecycle: &'a Lifecycle,
         now_ms: u64,
     ) -> Self {
-        Self::at(client, bucket, keys, lifecycle, ExpiryTime::at(now_ms))
+        let mut scan = Self::in_range(client, bucket, keys, lifecycle, ExpiryTime::at(now_ms));
+        scan.uploads.take_if(|list| keys.start.bucket == list.bucket && !keys.start.key.is_empty());
+        Self { is_one_range: false, ..scan }
     }
 
-    pub(super) fn at(
+    /// Scans `keys`, which lie in one range, and the uploads of that range.
+    pub(super) fn in_range(
         client: &'a Client,
         bucket: &Bucket,
         keys: &'a Interval,
@@ -47,7 +52,7 @@ impl<'a> Scan<'a> {
         let newest = VersionName::Id(VersionId { generation: Generation(u64::MAX), tag: 0 });
         let after_version = (!after.is_empty()).then_some(newest);
         let prefix = common_prefix(lifecycle);
-        let uploads = prefix.clone().filter(|_| after.is_empty()).map(|prefix| ListUploads {
+        let uploads = prefix.clone().map(|prefix| ListUploads {
             bucket,
             bucket_epoch,
             prefix,
@@ -65,7 +70,7 @@ impl<'a> Scan<'a> {
             after_version,
             limit,
         });
-        Self { client, keys, planner: Planner::new(lifecycle, time), versions, uploads, visited: 0 }
+        Self { client, keys, planner: Planner::new(lifecycle, time), versions, uploads, is_one_range: true, visited: 0 }
     }
 
     /// The actions of the next page; `None` at the end. `is_dry_run`: they will not be applied.
@@ -81,6 +86,11 @@ impl<'a> Scan<'a> {
             return Ok(None);
         }
         Ok(Some(std::mem::take(&mut self.planner.due)))
+    }
+
+    /// The earliest due time of everything that a complete scan has seen.
+    pub(super) fn next_due_ms(&self) -> u64 {
+        self.planner.next_due_ms
     }
 
     /// The key at which a new scan would continue this one; `None` after the last version.
@@ -124,7 +134,10 @@ impl<'a> Scan<'a> {
         mut list: ListUploads,
         is_dry_run: bool,
     ) -> Result<Option<ListUploads>, Failure> {
-        let page = self.client.list_uploads(list.clone()).await?;
+        let page = match self.is_one_range {
+            true => page_in_range(self.client, &self.keys.start, list.clone()).await?,
+            false => self.client.list_uploads(list.clone()).await?,
+        };
         for entry in page.entries {
             let UploadEntry::Upload { key, upload, record } = entry else { continue };
             // A listing can only continue after an upload that still exists.
