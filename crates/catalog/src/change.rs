@@ -75,7 +75,7 @@ impl Step<'_, '_> {
         if let (Cause::Edit(_), Some(edited)) = (cause, after) {
             self.write_row(at, edited, false)?;
             self.track_change(change)?;
-self.summarize_change(change)?;
+            self.summarize_change(change)?;
             return self.record_event(change);
         }
         self.count(at.bucket, before.map(Version::owned_bytes), after.map(Version::owned_bytes))?;
@@ -100,7 +100,7 @@ self.summarize_change(change)?;
             self.index_foreign_id(at, after)?;
         }
         self.track_change(change)?;
-self.summarize_change(change)?;
+        self.summarize_change(change)?;
         self.record_event(change)
     }
 

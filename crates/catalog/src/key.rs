@@ -93,8 +93,10 @@ pub(crate) mod family {
         EXTENTS,
     ];
     /// Keyed by range, in byte order.
-    pub(crate) const OF_RANGES: [u8; 13] =
-        [LINKS, KEPT, SUMMARY, FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, QUEUE, REPAIR, STATE, RESULT];
+    pub(crate) const OF_RANGES: [u8; 13] = [
+        LINKS, KEPT, SUMMARY, FEED, BUCKET, EVENT, GARBAGE, EXPIRY, USAGE, QUEUE, REPAIR, STATE,
+        RESULT,
+    ];
 }
 
 /// An interval of the map's keys: the first key inside, and the first behind.

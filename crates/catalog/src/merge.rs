@@ -135,7 +135,6 @@ impl Range {
             self.inherit_bucket(txn, row)?;
         }
         self.step(txn).interrupt_feed(gone.interval.start.bucket)?;
-        self.step(txn).forget_summaries(gone.interval.start.bucket)?;
         self.merges.note_joint(gone.interval.start.clone(), index);
         let whole = self.descriptor.clone();
         self.merges.untold = Some(MergeDone { base: *base, whole, gone: gone.id });

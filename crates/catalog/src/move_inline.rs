@@ -14,13 +14,20 @@ use bytes::Bytes;
 const MISSING: CatalogError = CatalogError::Inconsistent("the owner of a content is missing");
 
 impl Step<'_, '_> {
-    pub(crate) fn move_inline(&mut self, owner: &ExtentOwner, copy: &Content) -> Result<Applied, Stop> {
+    pub(crate) fn move_inline(
+        &mut self,
+        owner: &ExtentOwner,
+        copy: &Content,
+    ) -> Result<Applied, Stop> {
         let (at, object) = (owner.at(), owner.object());
         if !self.interval.contains(at) {
             return Err(Refusal::OutsideRange.into());
         }
         let [extent] = &copy.extents[..] else { return Err(Refusal::Unsupported.into()) };
-        if self.head.apply_version < SCALE_VERSIONS.ranges || !copy.tail.is_empty() || extent.ownership != Ownership::Owned {
+        if self.head.apply_version < SCALE_VERSIONS.ranges
+            || !copy.tail.is_empty()
+            || extent.ownership != Ownership::Owned
+        {
             return Err(Refusal::Unsupported.into());
         }
         // Replication can store other bytes under the same object id.
@@ -44,10 +51,16 @@ impl Step<'_, '_> {
         Ok(Applied::Done)
     }
 
-    fn set_content(&mut self, owner: &ExtentOwner, content: StoredContent) -> Result<(), CatalogError> {
+    fn set_content(
+        &mut self,
+        owner: &ExtentOwner,
+        content: StoredContent,
+    ) -> Result<(), CatalogError> {
         let before = match owner {
             ExtentOwner::Object { at, .. } => self.txn.current(at)?,
-            ExtentOwner::Version { at, generation, object } => self.txn.object_at(at, *generation, *object)?,
+            ExtentOwner::Version { at, generation, object } => {
+                self.txn.object_at(at, *generation, *object)?
+            }
             ExtentOwner::Part { at, upload, number, .. } => {
                 let row = key::part(at, *upload, *number);
                 let part: PartRow = self.txn.get(&row)?.ok_or(MISSING)?;

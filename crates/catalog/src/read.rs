@@ -264,7 +264,9 @@ impl<'a> RangeReader<'a> {
             RangeQuery::ListVersions(list) => {
                 Ok(RangeAnswer::Versions(self.list_versions(list, &[])?.without_attributes()))
             }
-            RangeQuery::Summary(query) => Ok(crate::summary::answer(&self.txn, &self.descriptor, query)?),
+            RangeQuery::Summary(query) => {
+                Ok(crate::summary::answer(&self.txn, &self.descriptor, query)?)
+            }
             RangeQuery::Cursor(id) => Ok(RangeAnswer::Cursor(self.txn.cursor(self.id(), *id)?)),
             RangeQuery::Migration(query) => self.migration(query).map(RangeAnswer::Migration),
             RangeQuery::Feed(query) => {

@@ -146,7 +146,10 @@ impl Step<'_, '_> {
 
 impl Txn<'_> {
     /// The content in an owner's row; `None` if the owner is gone.
-    pub(crate) fn owned_content(&self, owner: &ExtentOwner) -> Result<Option<StoredContent>, CatalogError> {
+    pub(crate) fn owned_content(
+        &self,
+        owner: &ExtentOwner,
+    ) -> Result<Option<StoredContent>, CatalogError> {
         let content = match owner {
             ExtentOwner::Object { at, object } => match self.get(&key::current(at))? {
                 Some(ObjectRow {
@@ -171,8 +174,8 @@ impl Txn<'_> {
                 }
             }
         };
-Ok(Some(content))
-}
+        Ok(Some(content))
+    }
 }
 
 /// Puts `extent` in the place of the one that has this id. `false`: there is none.

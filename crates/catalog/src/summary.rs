@@ -56,7 +56,8 @@ impl Step<'_, '_> {
             return Err(Refusal::Unsupported.into());
         }
         self.overlapping(op.bucket)?;
-        let [storage, lifecycle] = [STORAGE, LIFECYCLE].map(|kind| row_key(self.range, op.bucket, kind));
+        let [storage, lifecycle] =
+            [STORAGE, LIFECYCLE].map(|kind| row_key(self.range, op.bucket, kind));
         let scan = op.scan;
         match &op.step {
             ScanStep::StartStorage => {
@@ -68,7 +69,9 @@ impl Step<'_, '_> {
                 self.txn.put(storage, &StorageRow { scan, ..row });
             }
             ScanStep::EndStorage(found) => {
-                if let Some(row) = self.txn.get::<StorageRow>(&storage)?.filter(|row| row.scan == scan) {
+                if let Some(row) =
+                    self.txn.get::<StorageRow>(&storage)?.filter(|row| row.scan == scan)
+                {
                     self.txn.put(storage, &StorageRow { scanned: Some(found.clone()), ..row });
                 }
             }
@@ -81,7 +84,9 @@ impl Step<'_, '_> {
                 self.txn.put(lifecycle, &row);
             }
             ScanStep::EndLifecycle(due_ms) => {
-                if let Some(row) = self.txn.get::<LifecycleRow>(&lifecycle)?.filter(|row| row.scan == scan) {
+                if let Some(row) =
+                    self.txn.get::<LifecycleRow>(&lifecycle)?.filter(|row| row.scan == scan)
+                {
                     self.txn.put(lifecycle, &LifecycleRow { scanned_ms: *due_ms, ..row });
                 }
             }
@@ -114,7 +119,11 @@ impl Step<'_, '_> {
     }
 
     /// New content has no class until its version gives it one.
-    pub(crate) fn summarize_content(&mut self, bucket: BucketId, content: &Content) -> Result<(), CatalogError> {
+    pub(crate) fn summarize_content(
+        &mut self,
+        bucket: BucketId,
+        content: &Content,
+    ) -> Result<(), CatalogError> {
         let inline_bytes = u32::try_from(content.tail.len()).unwrap_or(u32::MAX);
         self.widen_storage(bucket, |summary| summary.add(None, &content.extents, inline_bytes))
     }
@@ -130,10 +139,16 @@ impl Step<'_, '_> {
         if old == new {
             return Ok(());
         }
-        self.widen_storage(bucket, |summary| summary.changed_classes.extend(old.into_iter().chain(new)))
+        self.widen_storage(bucket, |summary| {
+            summary.changed_classes.extend(old.into_iter().chain(new))
+        })
     }
 
-    fn widen_storage(&mut self, bucket: BucketId, widen: impl FnOnce(&mut StorageSummary)) -> Result<(), CatalogError> {
+    fn widen_storage(
+        &mut self,
+        bucket: BucketId,
+        widen: impl FnOnce(&mut StorageSummary),
+    ) -> Result<(), CatalogError> {
         if !self.has_summaries() {
             return Ok(());
         }

@@ -96,7 +96,12 @@ impl ControlPlane {
     }
 
     /// Starts the worker that follows the cluster's limit for inline content. `leading` is present on metadata nodes.
-    pub fn start_inline_limit(&self, runner: &mut Runner, node: ashlar_types::NodeId, leading: Option<&Leading>) {
+    pub fn start_inline_limit(
+        &self,
+        runner: &mut Runner,
+        node: ashlar_types::NodeId,
+        leading: Option<&Leading>,
+    ) {
         let meta = leading.map(|leading| leading.meta.clone());
         runner.start(InlineLimit { client: self.client.clone(), node, meta });
     }

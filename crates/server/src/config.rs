@@ -16,7 +16,8 @@ use ashlar_control::data::audit::OrphanPolicy;
 use ashlar_host::{Disk, Host};
 use ashlar_meta::Versions;
 use ashlar_types::{
-    ApplyVersions, ClusterId, NodeId, Profile, Role, INLINE_BYTES_MAX, INLINE_BYTES_MIN, SMALL_EXTENT_BYTES_MAX, VOTERS_MAX,
+    ApplyVersions, ClusterId, INLINE_BYTES_MAX, INLINE_BYTES_MIN, NodeId, Profile, Role,
+    SMALL_EXTENT_BYTES_MAX, VOTERS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -1026,7 +1027,8 @@ mod tests {
     #[test]
     fn the_inline_limit_is_bounded() {
         let is_valid = |bytes: u64| {
-            parse(&format!("dir = 'd'\ndata.disks = ['a']\nmeta.inline_up_to_bytes = {bytes}\n")).is_ok()
+            parse(&format!("dir = 'd'\ndata.disks = ['a']\nmeta.inline_up_to_bytes = {bytes}\n"))
+                .is_ok()
         };
         assert_eq!([511, 512, 8192, 8193].map(is_valid), [false, true, true, false]);
     }

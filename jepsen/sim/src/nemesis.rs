@@ -274,7 +274,9 @@ impl Nemesis {
                 aimed::spare_one_disk(&self.world, &self.recorder, &self.dice, &self.options).await;
             }
             Fault::CutTwice => aimed::cut_twice(&self.world, &self.recorder, &self.options).await,
-            Fault::MoveInline => aimed::move_inline(&self.world, &self.recorder, &self.dice, &self.options),
+            Fault::MoveInline => {
+                aimed::move_inline(&self.world, &self.recorder, &self.dice, &self.options)
+            }
             Fault::RotKept => {
                 aimed::rot_kept(&self.world, &self.recorder, &self.dice, &self.options).await;
             }

@@ -20,7 +20,11 @@ impl Step<'_, '_> {
         self.lower_due(change.at.bucket, |txn, rules| due_ms(txn, rules, change))
     }
 
-    pub(crate) fn summarize_upload(&mut self, at: &KeyPoint, created_ms: u64) -> Result<(), CatalogError> {
+    pub(crate) fn summarize_upload(
+        &mut self,
+        at: &KeyPoint,
+        created_ms: u64,
+    ) -> Result<(), CatalogError> {
         self.lower_due(at.bucket, |_, rules| Ok(rules.upload_due_ms(&at.key, created_ms)))
     }
 
@@ -46,6 +50,9 @@ impl Step<'_, '_> {
 }
 
 /// A change adds at most one version, so it suffices to read up to the first one that no rule exempts.
+///
+/// Removing a version beyond those makes the next older one due earlier only if their dates are out of order. It then keeps
+/// its former due time.
 fn due_ms(txn: &Txn<'_>, rules: &Lifecycle, change: &Change<'_>) -> Result<u64, CatalogError> {
     let (at, keep) = (change.at, largest_keep(rules));
     let wanted = keep.unwrap_or(0).min(KEEP_MAX) as usize + 2;
@@ -53,8 +60,9 @@ fn due_ms(txn: &Txn<'_>, rules: &Lifecycle, change: &Change<'_>) -> Result<u64, 
         Some(Version::Current(row)) if keep.is_none() => vec![VersionRow::Object(row.clone())],
         _ => newest_versions(txn, at, wanted)?,
     };
-    if let (Some(keep), Some(last), Some(after)) = (keep, versions.get(wanted - 1), change.after)
-        && (keep > KEEP_MAX || after.generation() <= last.generation())
+    if let (Some(keep), Some(last)) = (keep, versions.get(wanted - 1))
+        && (keep > KEEP_MAX
+            || change.after.is_some_and(|after| after.generation() <= last.generation()))
     {
         // The change may affect versions that were not read.
         return Ok(0);
@@ -79,7 +87,11 @@ fn largest_keep(lifecycle: &Lifecycle) -> Option<u32> {
     steps.map(|step| step.keep.unwrap_or(0)).max()
 }
 
-fn newest_versions(txn: &Txn<'_>, at: &KeyPoint, count: usize) -> Result<Vec<VersionRow>, CatalogError> {
+fn newest_versions(
+    txn: &Txn<'_>,
+    at: &KeyPoint,
+    count: usize,
+) -> Result<Vec<VersionRow>, CatalogError> {
     let span = |family| key::key_interval(family, at);
     let mut versions = Versions::new(txn, span(family::CURRENT), span(family::VERSION));
     let mut rows = Vec::new();

@@ -7,13 +7,18 @@ use crate::txn::Txn;
 use crate::{CatalogError, inventory, storage_class};
 use ashlar_types::summary::{StoredItem, SummaryAnswer, SummaryQuery};
 use ashlar_types::{
-    BucketId, HeldContent, InventoryEntry, InventoryPosition, KeyPoint, OBJECT_VERSIONS, RangeAnswer, RangeDescriptor,
+    BucketId, HeldContent, InventoryEntry, InventoryPosition, KeyPoint, OBJECT_VERSIONS,
+    RangeAnswer, RangeDescriptor,
 };
 use std::collections::BTreeSet;
 
 const PAGE_EXTENTS: u32 = 500;
 
-pub(crate) fn answer(txn: &Txn<'_>, range: &RangeDescriptor, query: &SummaryQuery) -> Result<RangeAnswer, CatalogError> {
+pub(crate) fn answer(
+    txn: &Txn<'_>,
+    range: &RangeDescriptor,
+    query: &SummaryQuery,
+) -> Result<RangeAnswer, CatalogError> {
     let answer = match query {
         SummaryQuery::Storage => storage(txn, range)?,
         SummaryQuery::Lifecycle(bucket, digest) => {
@@ -23,7 +28,9 @@ pub(crate) fn answer(txn: &Txn<'_>, range: &RangeDescriptor, query: &SummaryQuer
         }
         SummaryQuery::Uploading => SummaryAnswer::Uploading(uploading(txn, range)?),
         SummaryQuery::Contents(bucket, after) => contents(txn, range, *bucket, after.as_ref())?,
-        SummaryQuery::Inline(owner) if !range.interval.contains(owner.at()) => SummaryAnswer::Inline(None),
+        SummaryQuery::Inline(owner) if !range.interval.contains(owner.at()) => {
+            SummaryAnswer::Inline(None)
+        }
         SummaryQuery::Inline(owner) => SummaryAnswer::Inline(txn.inline_of(owner)?),
     };
     Ok(RangeAnswer::Summary(answer))
@@ -72,7 +79,9 @@ fn contents(
         return Err(CatalogError::Inconsistent("unexpected answer to an inventory query"));
     };
     let held = entries.into_iter().filter_map(|entry| match entry {
-        InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => Some(content),
+        InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => {
+            Some(content)
+        }
         // The parts of a composite object are also listed individually.
         InventoryEntry::Composite { .. } | InventoryEntry::Garbage(_) => None,
     });

@@ -2,7 +2,8 @@
 
 use crate::{Client, Failure};
 use ashlar_types::{
-    ExtentOwner, INLINE_BYTES_MAX, INLINE_BYTES_MIN, NodeId, Profile, RangeOp, Refusal, RootAnswer, RootOp, RootQuery, SCALE_VERSIONS,
+    ExtentOwner, INLINE_BYTES_MAX, INLINE_BYTES_MIN, NodeId, Profile, RangeOp, Refusal, RootAnswer,
+    RootOp, RootQuery, SCALE_VERSIONS,
 };
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +23,10 @@ impl Default for InlineLimits {
 impl Client {
     /// Sets this node's limit for inline content. The default and maximum is [`INLINE_BYTES_MAX`].
     pub fn set_inline_limit(&self, bytes: u64) {
-        self.0.inline_limits.configured.store(bytes.min(INLINE_BYTES_MAX as u64), Ordering::Relaxed);
+        self.0
+            .inline_limits
+            .configured
+            .store(bytes.min(INLINE_BYTES_MAX as u64), Ordering::Relaxed);
     }
 
     /// The longest content that this client stores inline.
@@ -37,7 +41,11 @@ impl Client {
 
     /// Reads the cluster's limit, and reports that of `node` if it has changed. `is_filling` tells whether the node's
     /// metadata disk is filling up, and is `None` if it has none.
-    pub async fn refresh_inline_limit(&self, node: NodeId, is_filling: Option<bool>) -> Result<(), Failure> {
+    pub async fn refresh_inline_limit(
+        &self,
+        node: NodeId,
+        is_filling: Option<bool>,
+    ) -> Result<(), Failure> {
         if !self.0.uses_versions(SCALE_VERSIONS).await? {
             return Ok(());
         }
@@ -59,7 +67,12 @@ impl Client {
     }
 
     /// Moves the inline `bytes` of a content to an extent. Returns `false` if the content has changed meanwhile.
-    pub async fn move_inline(&self, owner: ExtentOwner, bytes: Bytes, profile: Profile) -> Result<bool, Failure> {
+    pub async fn move_inline(
+        &self,
+        owner: ExtentOwner,
+        bytes: Bytes,
+        profile: Profile,
+    ) -> Result<bool, Failure> {
         let at = owner.at().clone();
         let mut writer = self.writer(at.bucket, Some(bytes.len() as u64)).await?;
         Box::pin(writer.copy_bytes(bytes, profile)).await?;

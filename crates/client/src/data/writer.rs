@@ -26,8 +26,8 @@ use crate::state::session::OpenSeq;
 use crate::{Client, Failure};
 use ashlar_erasure::Geometry;
 use ashlar_types::{
-    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, PgId,
-    PlacementGroup, Profile, bug,
+    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, PgId, PlacementGroup, Profile,
+    bug,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +127,12 @@ impl Client {
     }
 }
 
-fn whole_group(inner: &Inner, id: ExtentId, profile: Profile, shard_bytes: u64) -> Result<PlacementGroup, Failure> {
+fn whole_group(
+    inner: &Inner,
+    id: ExtentId,
+    profile: Profile,
+    shard_bytes: u64,
+) -> Result<PlacementGroup, Failure> {
     let reason = || format!("no {profile} placement group has all its disks writable");
     inner.whole_group(id, profile, shard_bytes).ok_or_else(|| Failure::unavailable(reason()))
 }
@@ -291,7 +296,11 @@ impl ObjectWriter {
     }
 
     /// The same for content that is in memory.
-    pub(crate) async fn copy_bytes(&mut self, mut bytes: Bytes, profile: Profile) -> Result<(), Failure> {
+    pub(crate) async fn copy_bytes(
+        &mut self,
+        mut bytes: Bytes,
+        profile: Profile,
+    ) -> Result<(), Failure> {
         let (id, inner, length) = (self.next_extent(), self.inner.clone(), self.length);
         let shard_bytes = Geometry::for_extent(profile, length).shard_bytes();
         let whole_group = || whole_group(&inner, id, profile, shard_bytes);

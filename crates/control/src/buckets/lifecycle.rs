@@ -23,10 +23,8 @@ use ashlar_host::{Host, Monotonic};
 use ashlar_types::cursor::CursorId;
 use ashlar_types::lifecycle::{Action, LifecycleBatch};
 use ashlar_types::summary::{ScanStep, SummaryAnswer, SummaryQuery};
+use ashlar_types::{BucketId, Cause, Interval, Job, KeyPoint, RangeId, Versioned, WorkKind};
 use rules::{BucketRules, RuleCache};
-use ashlar_types::{
-    BucketId, Cause, Interval, Job, KeyPoint, RangeId, Versioned, WorkKind,
-};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -124,7 +122,8 @@ impl RangeWorker for LifecycleJob {
                 Err(failure) => return Err(failure.into()),
             };
             let cursor = cursor.clone().filter(|key| key.bucket == bucket.row.bucket);
-            let delay = if cursor.is_some() { Duration::ZERO } else { self.delay(range, &rules).await? };
+            let delay =
+                if cursor.is_some() { Duration::ZERO } else { self.delay(range, &rules).await? };
             range.revisit_after(delay);
             if delay.is_zero() {
                 tasks.push(Task { rules, cursor, planned });
@@ -175,7 +174,18 @@ impl RangeWorker for LifecycleJob {
 impl LifecycleJob {
     pub(crate) fn new(host: Host, client: Client, work: Work, day: Duration) -> Self {
         let (cache, scans, clock, next_reading, reading) = Default::default();
-        Self { host, client, work, day, cache, scans, clock, next_reading, reading, inputs_changed: false }
+        Self {
+            host,
+            client,
+            work,
+            day,
+            cache,
+            scans,
+            clock,
+            next_reading,
+            reading,
+            inputs_changed: false,
+        }
     }
 
     fn check_interval(&self) -> Duration {
@@ -212,7 +222,13 @@ impl LifecycleJob {
 
     /// Counts the due actions. If there are none, the summary records when the first will be due.
     /// Otherwise it stays due until a later scan, because the range may skip any action.
-    async fn count(&self, range: LedRange<'_>, keys: &Interval, rules: &BucketRules, time: ExpiryTime) -> Result<Job> {
+    async fn count(
+        &self,
+        range: LedRange<'_>,
+        keys: &Interval,
+        rules: &BucketRules,
+        time: ExpiryTime,
+    ) -> Result<Job> {
         let step = rules.start_step(keys.clone());
         let started = range.start_scan(&self.host, rules.bucket.row.bucket, step).await;
         let mut job = Job::new(Cause::of(WorkKind::Lifecycle));

@@ -17,7 +17,8 @@ use ashlar_client::{Client, Failure, ListUploads};
 use ashlar_host::{Host, Monotonic};
 use ashlar_types::summary::{SummaryAnswer, SummaryQuery};
 use ashlar_types::{
-    AbortUpload, Bucket, BucketId, Epoch, KeyPoint, RangeAnswer, RangeId, RangeOp, RangeQuery, Refusal, UploadEntry, UploadId,
+    AbortUpload, Bucket, BucketId, Epoch, KeyPoint, RangeAnswer, RangeId, RangeOp, RangeQuery,
+    Refusal, UploadEntry, UploadId,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -105,7 +106,8 @@ impl RangeWorker for StaleUploads {
         // The rest must end before an upload that begins now can be stale.
         let rest_max = self.kept_for.saturating_sub(LOOK_EVERY);
         let rest = Duration::from_millis(oldest_ms.saturating_sub(stale_before_ms)).min(rest_max);
-        self.scans.insert(range.descriptor.id, (range.descriptor.epoch, self.host.clock.now() + rest));
+        self.scans
+            .insert(range.descriptor.id, (range.descriptor.epoch, self.host.clock.now() + rest));
         range.revisit_after(rest);
         Ok(())
     }
@@ -122,7 +124,12 @@ impl StaleUploads {
     }
 
     /// Aborts the stale uploads. Returns a date since which all others have been used.
-    async fn scan(&mut self, start: &KeyPoint, bucket: &Bucket, stale_before_ms: u64) -> Result<u64, Failure> {
+    async fn scan(
+        &mut self,
+        start: &KeyPoint,
+        bucket: &Bucket,
+        stale_before_ms: u64,
+    ) -> Result<u64, Failure> {
         let mut oldest_ms = u64::MAX;
         let mut list = ListUploads {
             bucket: bucket.row.bucket,
@@ -142,7 +149,9 @@ impl StaleUploads {
                 let is_old = record.created_ms < stale_before_ms
                     && self.known.meet(upload, self.host.clock.now(), self.kept_for.min(KNOWN_FOR));
                 let last_part_ms = if is_old { self.last_part_ms(&at, upload).await } else { None };
-                if last_part_ms.is_some_and(|last_ms| last_ms < stale_before_ms) && self.abort(bucket, &at, upload).await {
+                if last_part_ms.is_some_and(|last_ms| last_ms < stale_before_ms)
+                    && self.abort(bucket, &at, upload).await
+                {
                     self.known.0.remove(&upload);
                 } else {
                     oldest_ms = oldest_ms.min(last_part_ms.unwrap_or(record.created_ms));

@@ -15,7 +15,9 @@ use anyhow::{Result, bail};
 use ashlar_client::{Client, Failure};
 use ashlar_host::{Host, Meter, Monotonic};
 use ashlar_types::summary::{ScanStep, StorageSummary, StoredItem, SummaryAnswer, SummaryQuery};
-use ashlar_types::{BucketId, Cause, INLINE_BYTES_MAX, InventoryPosition, Job, Profile, RangeId, WorkKind};
+use ashlar_types::{
+    BucketId, Cause, INLINE_BYTES_MAX, InventoryPosition, Job, Profile, RangeId, WorkKind,
+};
 use futures::stream::{FuturesUnordered, StreamExt};
 use outdated::{Outdated, shows_work};
 use parking_lot::Mutex;
@@ -225,7 +227,9 @@ impl Recoder {
         loop {
             let (items, next) = page(range, bucket, after).await?;
             items.iter().for_each(|item| summary.add(item.class, &item.extents, item.inline_bytes));
-            Outdated::among(&self.client, &items).iter().for_each(|one| job.add_left(one.length, None));
+            Outdated::among(&self.client, &items)
+                .iter()
+                .for_each(|one| job.add_left(one.length, None));
             after = next;
             if after.is_none() {
                 break;
@@ -272,7 +276,8 @@ impl Recoder {
                 Err(error) => {
                     metrics::counter!("ashlar_recode_failed_total").increment(1);
                     tracing::debug!(range = %range.descriptor.id, %error, "cannot re-encode content");
-                    self.failures += u32::from(!error.downcast_ref::<Failure>().is_some_and(is_its_own));
+                    self.failures +=
+                        u32::from(!error.downcast_ref::<Failure>().is_some_and(is_its_own));
                     job.held_up = Some(error.to_string());
                 }
             }
@@ -281,7 +286,9 @@ impl Recoder {
     }
 
     fn may_continue(&self, range: LedRange<'_>) -> bool {
-        self.failures < FAILURES_MAX && !self.work.is_paused(WorkKind::Recode, None) && range.check().is_ok()
+        self.failures < FAILURES_MAX
+            && !self.work.is_paused(WorkKind::Recode, None)
+            && range.check().is_ok()
     }
 
     fn show(&mut self) {
@@ -296,7 +303,11 @@ fn no_work() -> Job {
     Job::new(Cause::of(WorkKind::Recode))
 }
 
-async fn page(range: LedRange<'_>, bucket: BucketId, after: Option<InventoryPosition>) -> Result<(Vec<StoredItem>, Option<InventoryPosition>)> {
+async fn page(
+    range: LedRange<'_>,
+    bucket: BucketId,
+    after: Option<InventoryPosition>,
+) -> Result<(Vec<StoredItem>, Option<InventoryPosition>)> {
     range.check()?;
     let answer = range.summary(SummaryQuery::Contents(bucket, after)).await?;
     let SummaryAnswer::Contents(items, next) = answer else { bail!(UNEXPECTED) };
@@ -317,7 +328,8 @@ async fn recode(client: &Client, range: LedRange<'_>, outdated: Outdated) -> Res
             metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
             tracing::info!(extent = %id, %profile, "re-encoded an extent with the current profile");
         }
-    } else if let SummaryAnswer::Inline(Some(inline)) = range.summary(SummaryQuery::Inline(owner.clone())).await?
+    } else if let SummaryAnswer::Inline(Some(inline)) =
+        range.summary(SummaryQuery::Inline(owner.clone())).await?
         && client.move_inline(owner, inline, profile).await?
     {
         metrics::counter!("ashlar_inline_moved_bytes_total").increment(bytes);

@@ -240,7 +240,7 @@ fn next_time(known_ms: u64, gone: Duration, clock_ms: u64) -> u64 {
     clock_ms.clamp(known_ms.saturating_add(gone_ms / 2), latest_ms)
 }
 
-pub(super) fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -27,10 +27,16 @@ impl LedRange<'_> {
     }
 
     /// Call it before the first read. `None` if the result of the scan cannot be stored.
-    pub(crate) async fn start_scan(self, host: &Host, bucket: BucketId, step: ScanStep) -> Option<StartedScan> {
+    pub(crate) async fn start_scan(
+        self,
+        host: &Host,
+        bucket: BucketId,
+        step: ScanStep,
+    ) -> Option<StartedScan> {
         let version = self.leading.meta.apply_version(self.descriptor.id)?;
         let started = StartedScan { bucket, scan: host.random.next_u64() };
-        (version >= SCALE_VERSIONS.ranges && self.save_step(host, started, step).await).then_some(started)
+        (version >= SCALE_VERSIONS.ranges && self.save_step(host, started, step).await)
+            .then_some(started)
     }
 
     /// Stores the result of a complete scan. A failure only causes another scan.

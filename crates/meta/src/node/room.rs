@@ -75,7 +75,15 @@ impl Room {
     pub(crate) fn new(dir: PathBuf, reserve_bytes: u64, reserve_bytes_max: u64) -> Self {
         let (left_bytes, looks_to_pass) = (AtomicU64::new(u64::MAX), AtomicU32::new(0));
         let allowance_bytes = AtomicU64::new(u64::MAX);
-        Self { dir, reserve_bytes, reserve_bytes_max, allowance_bytes, left_bytes, looks_to_pass, is_filling: AtomicBool::new(false) }
+        Self {
+            dir,
+            reserve_bytes,
+            reserve_bytes_max,
+            allowance_bytes,
+            left_bytes,
+            looks_to_pass,
+            is_filling: AtomicBool::new(false),
+        }
     }
 
     /// Charges a write to the allowance, so that a burst cannot consume the reserve between two measurements.
@@ -112,7 +120,9 @@ impl Room {
         let spare_bytes = free_bytes.saturating_sub(reserve_bytes);
         let is_filling = match self.is_filling() {
             true => spare_bytes / RELIEVED_FACTOR < stored_bytes,
-            false => spare_bytes / FILLING_FACTOR < stored_bytes && stored_bytes >= FILLING_BYTES_MIN,
+            false => {
+                spare_bytes / FILLING_FACTOR < stored_bytes && stored_bytes >= FILLING_BYTES_MIN
+            }
         };
         self.is_filling.store(is_filling, Ordering::Relaxed);
         let was_short = self.is_short();

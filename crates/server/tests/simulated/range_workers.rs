@@ -8,6 +8,8 @@ use ashlar_types::cursor::CursorId;
 use ashlar_types::lifecycle::{Due, Lifecycle, Rule};
 use ashlar_types::*;
 use futures::future::join_all;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const RANGE: RangeId = RangeId(1);
 /// One page of a lifecycle scan and a half.
@@ -21,7 +23,7 @@ struct Objects {
 impl Objects {
     async fn create(cluster: &Cluster, count: u32, size: usize) -> Self {
         let (client, name) = (cluster.client().clone(), BucketName::parse("bucket").unwrap());
-        client.await_versions(TENANT_VERSIONS).await.unwrap();
+        client.await_versions(SCALE_VERSIONS).await.unwrap();
         let objects = Self { bucket: client.create_bucket(&name, "owner").await.unwrap(), client };
         for first in (0..count).step_by(50) {
             join_all((first..count).take(50).map(|number| objects.put(number, size))).await;
@@ -158,6 +160,8 @@ async fn lifecycle_covers_both_sides_of_a_split_before_its_cursor() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_continues_re_encoding_before_the_next_cycle() {
+    let scanned = ScannedItems::default();
+    let _guard = metrics::set_default_local_recorder(&scanned);
     let mut cluster = Cluster::start(1, None).await;
     let objects =
         Objects::create(&cluster, 6, usize::try_from(SMALL_EXTENT_BYTES_MAX).unwrap() + 1).await;
@@ -168,14 +172,15 @@ async fn a_new_leader_continues_re_encoding_before_the_next_cycle() {
     let wish = Some(ProfileWish { profile: Some(profile), dry_run: false, accept: true });
     let asked = AskProfile { bucket: objects.bucket.name.clone(), wish };
     bucket_profile::ask(&objects.client, &asked).await.unwrap();
-    let killed = kill_leader_at_cursor(&mut cluster, CursorId::RECODE).await;
+    until("the work is counted", async || scanned.count() > 0).await;
+    let killed = leader(&cluster).unwrap().0;
+    cluster.machines[killed].kill().await;
     cluster.machines[killed].boot().await;
     // Every node has now made the walk that a new profile causes.
     sleep_ms(50_000).await;
     assert!(!is_recoded().await);
     objects.client.resume_work(WorkKind::Recode).await.unwrap();
-    until_finished(&cluster, CursorId::RECODE).await;
-    assert!(is_recoded().await);
+    until("everything is re-encoded", is_recoded).await;
 }
 
 async fn cluster_with_short_cycles() -> Cluster {
@@ -210,7 +215,7 @@ async fn lifecycle_runs_while_other_buckets_are_being_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scans_that_find_no_work_write_nothing() {
+async fn ranges_without_work_get_no_log_entries() {
     let cluster = cluster_with_short_cycles().await;
     let objects = Objects::create(&cluster, OBJECTS, 1).await;
     objects.expire(Due::Date(u64::MAX), 96_000).await;
@@ -223,4 +228,90 @@ async fn scans_that_find_no_work_write_nothing() {
     let before = last_index();
     sleep_ms(15_000).await;
     assert_eq!(last_index(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn g1_writes_and_a_failover_cause_no_scan_until_something_is_due() {
+    for count in [20, 200] {
+        let scanned = ScannedItems::default();
+        let _guard = metrics::set_default_local_recorder(&scanned);
+        let mut cluster = cluster_with_short_cycles().await;
+        let objects = Objects::create(&cluster, count, 1).await;
+        let mut rule = Rule { enabled: true, expiration: Some(Due::Days(1)), ..Rule::default() };
+        rule.filter.larger_than = Some(10);
+        let rules = Lifecycle { day_ms: 96_000, minimum_size: None, rules: vec![rule] };
+        let change = SettingChange::Put(BucketSetting::Lifecycle(rules));
+        objects.client.change_bucket_setting(&objects.bucket, change).await.unwrap();
+        sleep_ms(20_000).await;
+        let first_scans = scanned.count();
+        assert!(first_scans > u64::from(count));
+
+        for number in 0..10 {
+            objects.put(number, 2).await;
+            sleep_ms(1000).await;
+        }
+        let index = leader(&cluster).unwrap().0;
+        cluster.machines[index].kill().await;
+        cluster.machines[index].boot().await;
+        sleep_ms(15_000).await;
+        assert_eq!(scanned.count(), first_scans);
+
+        objects.put(0, 11).await;
+        until("it expires", async || objects.near(0).await.len() == count as usize - 1).await;
+    }
+}
+
+/// Sums `ashlar_scanned_items_total` over all nodes, which run on the test's thread.
+#[derive(Default)]
+struct ScannedItems(Arc<AtomicU64>);
+
+impl ScannedItems {
+    fn count(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl metrics::Recorder for ScannedItems {
+    fn describe_counter(
+        &self,
+        _: metrics::KeyName,
+        _: Option<metrics::Unit>,
+        _: metrics::SharedString,
+    ) {
+    }
+
+    fn describe_gauge(
+        &self,
+        _: metrics::KeyName,
+        _: Option<metrics::Unit>,
+        _: metrics::SharedString,
+    ) {
+    }
+
+    fn describe_histogram(
+        &self,
+        _: metrics::KeyName,
+        _: Option<metrics::Unit>,
+        _: metrics::SharedString,
+    ) {
+    }
+
+    fn register_counter(&self, key: &metrics::Key, _: &metrics::Metadata<'_>) -> metrics::Counter {
+        match key.name() {
+            "ashlar_scanned_items_total" => metrics::Counter::from_arc(self.0.clone()),
+            _ => metrics::Counter::noop(),
+        }
+    }
+
+    fn register_gauge(&self, _: &metrics::Key, _: &metrics::Metadata<'_>) -> metrics::Gauge {
+        metrics::Gauge::noop()
+    }
+
+    fn register_histogram(
+        &self,
+        _: &metrics::Key,
+        _: &metrics::Metadata<'_>,
+    ) -> metrics::Histogram {
+        metrics::Histogram::noop()
+    }
 }

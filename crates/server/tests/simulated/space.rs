@@ -1,4 +1,4 @@
-//! An idle cluster frees the log and snapshot space of deleted inline objects.
+//! An idle cluster frees the log and snapshot space of deleted or moved inline objects.
 
 use crate::cluster::{Cluster, Machine, put, until};
 use ashlar_host::OpenMode;
@@ -37,4 +37,46 @@ async fn deleted_inline_objects_free_their_space_and_the_rest_survives_a_restart
     }
     let query = RangeQuery::Object { at: at(0), bucket_epoch, span: Span::Nothing };
     assert!(matches!(client.query(&at(0), query).await, Ok(RangeAnswer::Object { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filling_disk_lowers_the_inline_limit_and_a_lower_limit_frees_the_space() {
+    let mut cluster = Cluster::start(1, None).await;
+    let (bucket, client) = (cluster.create_bucket("bucket").await, cluster.client().clone());
+    let at = |number: u32| KeyPoint::new(bucket, number.to_string());
+    let write_is_inline = async |number: u32| {
+        let mut writer = client.writer(bucket, Some(8000)).await.unwrap();
+        writer.write(vec![7; 8000].into()).await.unwrap();
+        let (content, ticket) = writer.finish().await.unwrap();
+        let is_inline = content.extents.is_empty();
+        put(&client, &at(number), content, Some(ticket)).await.unwrap();
+        is_inline
+    };
+    client.await_versions(SCALE_VERSIONS).await.unwrap();
+    client.pause_work(WorkKind::Recode, None, false).await.unwrap();
+    for number in 0..600 {
+        assert!(write_is_inline(number).await);
+    }
+    let machine = &mut cluster.machines[0];
+    let usage = machine.host().disk.usage(&machine.config.dir).unwrap();
+    machine.hardware.disk().set_capacity(Some(usage.total_bytes - usage.free_bytes + (10 << 20)));
+    until("the gateway lowers its limit", async || client.inline_limit() == 512).await;
+    machine.hardware.disk().set_capacity(None);
+    assert!(!write_is_inline(600).await);
+    until("the gateway raises its limit", async || client.inline_limit() == 8192).await;
+
+    machine.stop().await;
+    machine.config.meta.inline_up_to_bytes = 512;
+    machine.boot().await;
+    client.resume_work(WorkKind::Recode).await.unwrap();
+    until("the last key has moved", async || {
+        let page = client.inventory(&at(0), Some(InventoryPosition::Object(at(98))), 1).await.unwrap();
+        matches!(&page.entries[0], InventoryEntry::Plain { content, .. } if content.extents.len() == 1)
+    })
+    .await;
+    let voters = &cluster.machines[..3];
+    until("the space is free", async || {
+        voters.iter().all(|voter| metadata_bytes(voter) < 1_200_000)
+    })
+    .await;
 }

@@ -38,7 +38,11 @@ impl Rule {
             version.etag.is_some() && rank(class) > rank(version.attributes.storage_class())
         };
         match place {
-            VersionPlace::Current if version.etag.is_none() && self.expired_markers == Some(true) => Some(0),
+            VersionPlace::Current
+                if version.etag.is_none() && self.expired_markers == Some(true) =>
+            {
+                Some(0)
+            }
             VersionPlace::Current => {
                 let steps = self.transitions.iter().filter(|step| is_colder(&step.1));
                 let all = steps.map(|step| step.0).chain(self.expiration);
@@ -46,11 +50,13 @@ impl Rule {
             }
             VersionPlace::Noncurrent { replaced_ms, newer } => {
                 let time_ms = |Noncurrent { days, keep }| {
-                    let due_ms = days.map_or(0, |days| Due::Days(days).time_ms(replaced_ms, day_ms));
+                    let due_ms =
+                        days.map_or(0, |days| Due::Days(days).time_ms(replaced_ms, day_ms));
                     (newer >= keep.unwrap_or(0)).then_some(due_ms)
                 };
                 let expiration = self.noncurrent_expiration.and_then(time_ms);
-                let expiration = expiration.map(|due_ms| due_ms.max(unlocked_ms(&version.attributes)));
+                let expiration =
+                    expiration.map(|due_ms| due_ms.max(unlocked_ms(&version.attributes)));
                 let steps = self.noncurrent_transitions.iter().filter(|step| is_colder(&step.1));
                 steps.filter_map(|step| time_ms(step.0)).chain(expiration).min()
             }

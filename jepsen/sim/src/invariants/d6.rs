@@ -39,6 +39,7 @@ fn keeps_disks(fault: &Fault) -> bool {
             | Fault::RareTurns
             | Fault::SlowReader
             | Fault::Lister
+            | Fault::MoveInline
             | Fault::Racers
             | Fault::HangUp
             | Fault::KillHeir

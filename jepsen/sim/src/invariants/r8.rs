@@ -38,6 +38,7 @@ fn keeps_replicas(fault: &Fault) -> bool {
             | Fault::RareTurns
             | Fault::SlowReader
             | Fault::Lister
+            | Fault::MoveInline
             | Fault::Racers
             | Fault::HangUp
             | Fault::Overload

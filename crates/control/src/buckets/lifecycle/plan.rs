@@ -45,7 +45,15 @@ struct Newer {
 
 impl<'a> Planner<'a> {
     pub(super) fn new(lifecycle: &'a Lifecycle, time: ExpiryTime) -> Self {
-        Self { lifecycle, time, newer: None, marker: None, due: Vec::new(), next_due_ms: u64::MAX, marker_due_ms: u64::MAX }
+        Self {
+            lifecycle,
+            time,
+            newer: None,
+            marker: None,
+            due: Vec::new(),
+            next_due_ms: u64::MAX,
+            marker_due_ms: u64::MAX,
+        }
     }
 
     pub(super) fn version(&mut self, key: Vec<u8>, size: u64, is_latest: bool, version: Scanned) {
@@ -89,7 +97,10 @@ impl<'a> Planner<'a> {
     }
 
     fn note_due_time(&mut self, key: &[u8], size: u64, version: &Scanned, newer: Option<&Newer>) {
-        let place = newer.map_or(VersionPlace::Current, |newer| VersionPlace::Noncurrent { replaced_ms: newer.replaced_ms, newer: newer.noncurrent });
+        let place = newer.map_or(VersionPlace::Current, |newer| VersionPlace::Noncurrent {
+            replaced_ms: newer.replaced_ms,
+            newer: newer.noncurrent,
+        });
         let due_ms = self.lifecycle.due_ms(key, size, version, place);
         let (confirmed_ms, marker_due_ms) = match (newer, version.etag) {
             (Some(_), _) => (due_ms, u64::MAX),

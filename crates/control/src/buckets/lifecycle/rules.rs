@@ -22,7 +22,8 @@ impl BucketRules {
     /// Long rules lose their filters, which can only make them due earlier.
     pub(super) fn start_step(&self, keys: Interval) -> ScanStep {
         let fits = |rules: &Lifecycle| encode(rules).len() <= SUMMARY_RULES_BYTES_MAX;
-        let rules = [true, false].into_iter().map(|keeps_filters| self.reduced(keeps_filters)).find(fits);
+        let rules =
+            [true, false].into_iter().map(|keeps_filters| self.reduced(keeps_filters)).find(fits);
         ScanStep::StartLifecycle { keys, digest: self.digest, rules }
     }
 
@@ -66,13 +67,21 @@ impl RuleCache {
         following.take_while(|bucket| keys.overlaps_bucket(bucket.row.bucket)).collect()
     }
 
-    pub(super) async fn get(&self, client: &Client, bucket: &Bucket) -> Result<Option<Arc<BucketRules>>, Failure> {
+    pub(super) async fn get(
+        &self,
+        client: &Client,
+        bucket: &Bucket,
+    ) -> Result<Option<Arc<BucketRules>>, Failure> {
         let cached = self.rules.lock().get(&bucket.row.bucket).cloned();
         if let Some(cached) = cached {
             return Ok(cached);
         }
         let found = client.lifecycle(bucket).await?.map(|rules| {
-            Arc::new(BucketRules { bucket: bucket.clone(), digest: xxh3_128(&encode(&rules)), rules })
+            Arc::new(BucketRules {
+                bucket: bucket.clone(),
+                digest: xxh3_128(&encode(&rules)),
+                rules,
+            })
         });
         self.rules.lock().insert(bucket.row.bucket, found.clone());
         Ok(found)

@@ -70,7 +70,15 @@ impl<'a> Scan<'a> {
             after_version,
             limit,
         });
-        Self { client, keys, planner: Planner::new(lifecycle, time), versions, uploads, is_one_range: true, visited: 0 }
+        Self {
+            client,
+            keys,
+            planner: Planner::new(lifecycle, time),
+            versions,
+            uploads,
+            is_one_range: true,
+            visited: 0,
+        }
     }
 
     /// The actions of the next page; `None` at the end. `is_dry_run`: they will not be applied.

@@ -19,7 +19,12 @@ impl Outdated {
         for StoredItem { owner, class, extents, inline_bytes } in items {
             let extents = extents.iter().map(|extent| (Some(extent.clone()), extent.length));
             let pieces = extents.chain([(None, u64::from(*inline_bytes))]);
-            let pieces = pieces.map(|(extent, length)| Self { owner: owner.clone(), extent, length, class: *class });
+            let pieces = pieces.map(|(extent, length)| Self {
+                owner: owner.clone(),
+                extent,
+                length,
+                class: *class,
+            });
             found.extend(pieces.filter(|piece| piece.new_profile(client).is_some()));
         }
         found
@@ -44,10 +49,17 @@ pub(super) fn shows_work(client: &Client, bucket: BucketId, summary: &StorageSum
     if !others.is_empty() {
         others.push(None);
     }
-    let has_outdated_extents = summary.lengths.iter().any(|(&(class, profile), &(shortest, longest))| {
-        let differs = |class, length| wanted(client, bucket, class, length).is_some_and(|new| new != profile);
-        others.iter().copied().chain([class]).any(|class| differs(class, shortest) || differs(class, longest))
-    });
+    let has_outdated_extents =
+        summary.lengths.iter().any(|(&(class, profile), &(shortest, longest))| {
+            let differs = |class, length| {
+                wanted(client, bucket, class, length).is_some_and(|new| new != profile)
+            };
+            others
+                .iter()
+                .copied()
+                .chain([class])
+                .any(|class| differs(class, shortest) || differs(class, longest))
+        });
     has_outdated_extents || u64::from(summary.inline_bytes) > client.cluster_inline_limit()
 }
 

@@ -1,0 +1,93 @@
+//! Inline content moves to extents, whoever owns it.
+
+use super::attributes::retag;
+use super::feed::attributed;
+use super::history::configure;
+use super::root::{Roots, done};
+use super::summaries::ask;
+use super::support::*;
+use crate::key::family;
+use ashlar_types::history::Mode;
+use ashlar_types::summary::{StoredItem, SummaryAnswer, SummaryQuery};
+use ashlar_types::*;
+
+const CHANGED: Outcome = Outcome::Refused(Refusal::ExtentChanged);
+
+fn items(range: &Replicas) -> Vec<StoredItem> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let answer = ask(&range.rows, 1, SummaryQuery::Contents(BUCKET, after));
+        let SummaryAnswer::Contents(page, next) = answer else { panic!("no page") };
+        all.extend(page);
+        after = next;
+        if after.is_none() {
+            return all;
+        }
+    }
+}
+
+fn move_to(owner: &ExtentOwner, counter: u64, text: &str) -> RangeOp {
+    let mut copy = extents(counter..counter + 1, text.len() as u64);
+    copy.extents[0].crc64 = ashlar_crc::crc64(0, text.as_bytes());
+    RangeOp::MoveInline(Box::new(owner.clone()), copy)
+}
+
+#[test]
+fn current_hidden_and_shared_content_and_parts_move_without_a_visible_change() {
+    let mut range = Replicas::applying_by(SCALE_VERSIONS.ranges);
+    range.duty(configure(1, Mode::All));
+    let writes = [
+        put_op("replaced", 1, inline("text")),
+        put_op("replaced", 2, inline("text")),
+        put_op("shared", 3, inline("text")),
+        RangeOp::ChangeAttribute(retag("shared", None, Some("tag"))),
+        put_op("long", 4, Content { tail: "text".into(), ..extents(1..70, 5) }),
+        create_upload("upload", 1),
+        put_part("upload", 1, 1, 5, inline("text")),
+    ];
+    for (time_ms, op) in (1..).zip(writes) {
+        assert!(matches!(range.send(attributed(time_ms, op)), Outcome::Applied(_)));
+    }
+    let visible = |range: &Replicas| {
+        let heads = ["replaced", "shared", "long"]
+            .map(|key| range.object(key, Span::Nothing).into_object().unwrap().record);
+        (heads, range.usage(), range.count(family::HIDDEN))
+    };
+    let (before, old) = (visible(&range), items(&range));
+    assert_eq!((old.len(), range.count(family::INLINE)), (5, 5));
+    for (counter, item) in (100..).zip(&old) {
+        assert_eq!(
+            range.send(move_to(&item.owner, counter, "text")),
+            Outcome::Applied(Applied::Done)
+        );
+    }
+    assert_eq!((visible(&range), range.count(family::INLINE)), (before, 0));
+    for (old, new) in old.iter().zip(items(&range)) {
+        assert_eq!((new.extents.split_last().unwrap().1, new.inline_bytes), (&old.extents[..], 0));
+    }
+    assert!(range.garbage().is_empty());
+}
+
+#[test]
+fn a_late_repeated_or_different_copy_becomes_garbage() {
+    let mut range = Replicas::applying_by(SCALE_VERSIONS.ranges);
+    let owner = |id| ExtentOwner::Object { at: at("key"), object: ObjectId(id) };
+    range.send(put_op("key", 1, inline("text")));
+    range.send(put_op("key", 2, inline("text")));
+    assert_eq!(range.send(move_to(&owner(1), 1, "text")), CHANGED);
+    assert_eq!(range.send(move_to(&owner(2), 2, "test")), CHANGED);
+    range.send(move_to(&owner(2), 3, "text"));
+    assert_eq!(range.send(move_to(&owner(2), 4, "text")), CHANGED);
+    assert_eq!(range.garbage(), [1, 2, 4]);
+}
+
+#[test]
+fn the_inline_limit_is_the_lowest_of_all_members() {
+    let mut root = Roots::bootstrapped();
+    for (node, bytes, cluster) in [(1, 1024, 1024), (9, 512, 1024), (1, 8192, 8192)] {
+        assert_eq!(root.send(RootOp::SetInlineLimit { node: NodeId(node), bytes }), done());
+        let answer = root.root.query(&RootQuery::InlineLimit(NodeId(node)));
+        assert_eq!(answer, RootAnswer::InlineLimit { cluster, node: bytes });
+    }
+    assert_eq!(root.rows.0[&b"z\x46\0\0\0\0\0\0\0\x09"[..]], [1, 0x80, 4]);
+}
