@@ -176,6 +176,10 @@ pub enum RangeOp {
     EndWithRows(RangeId),
     /// Takes over the keys and rows of the right neighbour, if the range still has this epoch.
     JoinWithRows(Epoch, Box<crate::Transfer>),
+    /// Starts or ends a scan that narrows a summary.
+    Summary(Box<crate::summary::SummaryOp>),
+    /// Replaces the inline bytes of a content with the one extent that holds a copy of them.
+    MoveInline(Box<ExtentOwner>, Content),
 }
 
 /// The condition of a write, judged where the write is ordered (C3).

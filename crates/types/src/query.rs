@@ -165,6 +165,8 @@ pub enum RangeQuery {
     Search(Box<crate::search::SearchQuery>),
     /// Whether the range can end with its rows, or has done so.
     Transfer,
+    /// What background jobs need to find their work.
+    Summary(Box<crate::summary::SummaryQuery>),
 }
 
 /// Which bytes of an object a read wants.
@@ -354,6 +356,8 @@ pub enum RangeAnswer {
     Search(crate::search::SearchPage),
     /// The answer to [`RangeQuery::Transfer`].
     Transfer(Box<crate::TransferState>),
+    /// The answer to [`RangeQuery::Summary`].
+    Summary(crate::summary::SummaryAnswer),
 }
 
 /// A page, and where the next one begins.

@@ -354,6 +354,13 @@ pub enum RootOp {
     },
     /// Like [`RootOp::EndRange`]. The root keeps the rows until [`RootOp::Merge`].
     EndRangeWithRows(Box<crate::Transfer>),
+    /// Records the longest inline content that a metadata node accepts.
+    SetInlineLimit {
+        /// The node.
+        node: NodeId,
+        /// Its limit.
+        bytes: u64,
+    },
 }
 
 /// One command to the root.
@@ -661,6 +668,8 @@ pub enum RootQuery {
     SettingChanges(BucketId),
     /// The rows of an ended range.
     Transfer(RangeId),
+    /// The limits for inline content of the cluster and of this node.
+    InlineLimit(NodeId),
 }
 
 /// How the root answers.
@@ -739,6 +748,13 @@ pub enum RootAnswer {
     SettingChanges(Vec<crate::setting_history::RecordedChange>),
     /// The answer to [`RootQuery::Transfer`]; `None` if there were none, or the merge is complete.
     Transfer(Option<Box<crate::Transfer>>),
+    /// The answer to [`RootQuery::InlineLimit`], in bytes.
+    InlineLimit {
+        /// The lowest limit of all nodes.
+        cluster: u64,
+        /// What the node has reported.
+        node: u64,
+    },
 }
 
 /// A session that is open.

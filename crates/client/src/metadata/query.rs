@@ -112,6 +112,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::Middle
         | RangeQuery::Transfer
         | RangeQuery::StorageClasses(_)
+        | RangeQuery::Summary(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
         | RangeQuery::Feed(_)

@@ -99,6 +99,7 @@ impl Load {
             | RangeQuery::Middle
             | RangeQuery::Transfer
             | RangeQuery::StorageClasses(_)
+            | RangeQuery::Summary(_)
             | RangeQuery::Cursor(_)
             | RangeQuery::Migration(_)
             | RangeQuery::Feed(_)

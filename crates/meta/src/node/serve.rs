@@ -293,6 +293,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::Middle
         | RangeQuery::Transfer
         | RangeQuery::StorageClasses(_)
+        | RangeQuery::Summary(_)
         | RangeQuery::ListVersions(_)
         | RangeQuery::Cursor(_)
         | RangeQuery::Migration(_)
