@@ -77,6 +77,8 @@ pub struct Root {
     moves: BTreeMap<RangeId, ReplicaMove>,
     /// `None`: nothing has moved yet, and they are those of every range.
     root_voters: Option<Vec<NodeId>>,
+    /// Set in clusters that were created with apply version 17 or later.
+    voters_follow_profile: bool,
     /// Nodes that are to hold no replicas.
     drained: BTreeSet<NodeId>,
     mount_points: BTreeMap<NodeId, Vec<String>>,

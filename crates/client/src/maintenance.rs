@@ -6,5 +6,6 @@ mod holds;
 mod merges;
 pub(crate) mod moves;
 mod place;
+mod slot_sizes;
 mod splits;
 mod work;

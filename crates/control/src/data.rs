@@ -8,6 +8,7 @@ pub(crate) mod empty_groups;
 mod last_space;
 pub(crate) mod moves;
 mod per_disk;
+mod plan_inputs;
 pub(crate) mod recode;
 pub(crate) mod rejoin;
 pub(crate) mod repair;

@@ -41,7 +41,7 @@ pub struct ControlConfig {
     pub range_limits: RangeLimits,
     /// How long a range stays empty before it is merged; zero disables merges.
     pub merge_empty_after: Duration,
-    /// Voters per range.
+    /// Voters per range; zero selects the default of the cluster.
     pub replicas: usize,
     /// How long a node is unreachable before its replicas move.
     pub node_lost_after: Duration,

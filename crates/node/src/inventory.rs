@@ -28,6 +28,7 @@ impl DataNode {
             DiskQuery::Holds { pg, pg_epoch, shards, .. } => {
                 self.holds(store, *pg, *pg_epoch, shards)
             }
+            DiskQuery::SlotBytes { .. } => Ok(DiskAnswer::SlotBytes(store.slot_bytes())),
             DiskQuery::Positions { pg, slot, after, .. } => {
                 store.slot_positions(*pg, *slot, *after, PAGE_SHARDS).map(DiskAnswer::Positions)
             }

@@ -1,5 +1,6 @@
 //! Disks that share a physical device. Nodes report this while they run, because mounts change; the map does not store it.
 
+use crate::sizes::{EMPTY, SlotSizes};
 use ashlar_types::{ClusterMap, DiskId};
 use std::collections::BTreeMap;
 
@@ -28,12 +29,19 @@ impl FromIterator<(DiskId, u64)> for Devices {
 pub struct Planner<'a> {
     pub(crate) map: &'a ClusterMap,
     pub(crate) devices: &'a Devices,
+    pub(crate) sizes: &'a SlotSizes,
 }
 
 impl<'a> Planner<'a> {
     /// A planner for these disks.
     pub fn new(map: &'a ClusterMap, devices: &'a Devices) -> Self {
-        Self { map, devices }
+        Self { map, devices, sizes: &EMPTY }
+    }
+
+    /// Weighs slots by these sizes. Otherwise they are only counted.
+    #[must_use]
+    pub fn with_sizes(self, sizes: &'a SlotSizes) -> Self {
+        Self { sizes, ..self }
     }
 
     pub(crate) fn separate(map: &'a ClusterMap) -> Self {

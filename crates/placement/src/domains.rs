@@ -44,7 +44,7 @@ pub(crate) struct Bounds {
 
 impl Domains {
     /// The healthy disks of a map.
-    pub(crate) fn of(Planner { map, devices }: Planner<'_>) -> Self {
+    pub(crate) fn of(Planner { map, devices, .. }: Planner<'_>) -> Self {
         let mut domains = Self::default();
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -173,6 +173,6 @@ pub(crate) fn count(slots: usize) -> f64 {
     clippy::cast_precision_loss,
     reason = "a weight is a ratio: its 53 leading bits are more than it is known by"
 )]
-fn to_f64(weight: u64) -> f64 {
+pub(crate) fn to_f64(weight: u64) -> f64 {
     weight as f64
 }

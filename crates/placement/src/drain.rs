@@ -2,11 +2,11 @@
 //! zones each group survives before and after. Pure: whoever asks says so to an operator before anything is changed.
 
 use crate::devices::Planner;
-use crate::plan::moves;
+use crate::plan::{Balance, moves};
 use crate::replacement::to_replacements;
 use crate::schedule::settled;
 use crate::survival::{node_of, survives, zone_of};
-use ashlar_types::{ClusterMap, DiskId, DiskState, PgId, Slot};
+use ashlar_types::{DiskId, DiskState, PgId, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many groups survive the loss of how many domains, whichever they are.
@@ -29,46 +29,49 @@ pub struct DrainForecast {
     pub zone_risks: usize,
 }
 
-/// Computes it for disks that are to be emptied together, to those that take slots.
-pub fn drain_forecast(
-    map: &ClusterMap,
-    disks: &BTreeSet<DiskId>,
-    takes: &dyn Fn(DiskId) -> bool,
-) -> DrainForecast {
-    let before = settled(map);
-    let mut after = before.clone();
-    for disk in after.disks.values_mut().filter(|disk| disks.contains(&disk.id)) {
-        if disk.state.is_read() {
-            disk.state = DiskState::Draining;
+impl Planner<'_> {
+    /// Computes it for disks that are to be emptied together, to those that take slots.
+    pub fn drain_forecast(
+        self,
+        disks: &BTreeSet<DiskId>,
+        takes: &dyn Fn(DiskId) -> bool,
+    ) -> DrainForecast {
+        let map = self.map;
+        let before = settled(map);
+        let mut after = before.clone();
+        for disk in after.disks.values_mut().filter(|disk| disks.contains(&disk.id)) {
+            if disk.state.is_read() {
+                disk.state = DiskState::Draining;
+            }
         }
-    }
-    let mut forecast = DrainForecast::default();
-    // only what must leave: nothing is evened out
-    let mut leaving = moves(Planner::separate(&after), f64::INFINITY, takes);
-    leaving.extend(to_replacements(&after, &|disk| disks.contains(&disk), takes));
-    for (id, slot, to) in leaving {
-        let Some(group) = after.groups.get_mut(&id) else { continue };
-        let home = &mut group.homes[usize::from(slot.0)];
-        if disks.contains(home) {
-            forecast.leaving.push((id, slot, to));
+        let mut forecast = DrainForecast::default();
+        // only what must leave: nothing is evened out
+        let mut leaving = moves(Planner { map: &after, ..self }, Balance::Never, takes);
+        leaving.extend(to_replacements(&after, &|disk| disks.contains(&disk), takes));
+        for (id, slot, to) in leaving {
+            let Some(group) = after.groups.get_mut(&id) else { continue };
+            let home = &mut group.homes[usize::from(slot.0)];
+            if disks.contains(home) {
+                forecast.leaving.push((id, slot, to));
+            }
+            *home = to;
         }
-        *home = to;
-    }
-    for group in after.groups.values() {
-        let places = group.profile.slots().zip(&group.homes);
-        let stays = places.filter(|(_, home)| disks.contains(home));
-        forecast.stuck.extend(stays.map(|(slot, _)| (group.id, slot)));
-    }
-    let groups = before.groups.values().zip(after.groups.values());
-    for (old, new) in groups {
-        let nodes = [old, new].map(|group| survives(map, group, node_of));
-        let zones = [old, new].map(|group| survives(map, group, zone_of));
-        for at in 0..2 {
-            *forecast.nodes[at].entry(nodes[at]).or_default() += 1;
-            *forecast.zones[at].entry(zones[at]).or_default() += 1;
+        for group in after.groups.values() {
+            let places = group.profile.slots().zip(&group.homes);
+            let stays = places.filter(|(_, home)| disks.contains(home));
+            forecast.stuck.extend(stays.map(|(slot, _)| (group.id, slot)));
         }
-        forecast.node_risks += usize::from(nodes[0] > 0 && nodes[1] == 0);
-        forecast.zone_risks += usize::from(zones[0] > 0 && zones[1] == 0);
+        let groups = before.groups.values().zip(after.groups.values());
+        for (old, new) in groups {
+            let nodes = [old, new].map(|group| survives(map, group, node_of));
+            let zones = [old, new].map(|group| survives(map, group, zone_of));
+            for at in 0..2 {
+                *forecast.nodes[at].entry(nodes[at]).or_default() += 1;
+                *forecast.zones[at].entry(zones[at]).or_default() += 1;
+            }
+            forecast.node_risks += usize::from(nodes[0] > 0 && nodes[1] == 0);
+            forecast.zone_risks += usize::from(zones[0] > 0 && zones[1] == 0);
+        }
+        forecast
     }
-    forecast
 }

@@ -29,6 +29,13 @@ impl Givers {
         Self { slots, open_zones }
     }
 
+    /// Tells whether the zone of a disk allows it to give any slot to `taker`.
+    pub(crate) fn may_give_to(&self, solver: &Solver<'_>, taker: usize) -> impl Fn(usize) -> bool {
+        let zone = solver.zone(taker);
+        let is_open = self.open_zones.contains(&zone);
+        move |giver| is_open || solver.zone(giver) == zone
+    }
+
     /// The first legal slot of the most over-full disks that have one, and its disk.
     pub(crate) fn best(
         &self,
@@ -36,10 +43,9 @@ impl Givers {
         taker: usize,
         is_legal: impl Fn(PgId, usize) -> bool,
     ) -> Option<((PgId, usize), usize)> {
-        let zone = solver.zone(taker);
-        let is_open = self.open_zones.contains(&zone);
+        let is_near = self.may_give_to(solver, taker);
         let (mut best, mut least) = (None, 0.0);
-        for giver in (0..solver.disks()).filter(|&at| is_open || solver.zone(at) == zone) {
+        for giver in (0..solver.disks()).filter(|&at| is_near(at)) {
             let behind = solver.behind(giver);
             if behind > least {
                 continue;

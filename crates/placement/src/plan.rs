@@ -6,6 +6,7 @@
 
 use crate::devices::Planner;
 use crate::domains::{Domains, count};
+use crate::fill::{Fill, Transfer};
 use crate::givers::Givers;
 use crate::solver::Solver;
 use ashlar_types::{ClusterMap, DiskId, Epoch, PgId, PlacementDiff, PlacementGroup, Profile, Slot};
@@ -31,7 +32,17 @@ impl Default for Settings {
 /// A table grows by appending at most to this many times its first size; beyond that, slots must move.
 const GROWTH_MAX: usize = 4;
 /// Slots over or under its share at which a disk gives or takes: less is the rounding of whole slots.
-pub(crate) const MOVE_FROM_SLOTS: f64 = 1.0;
+const MOVE_FROM_SLOTS: f64 = 1.0;
+/// A disk that lacks this many slots starts a rebalance, however little is stored. New tables can be off by a few.
+const UNEVEN_SLOTS: f64 = 6.0;
+
+/// When slots move that could stay where they are.
+#[derive(Clone, Copy)]
+pub(crate) enum Balance<'a> {
+    Never,
+    /// For disks that are far from their share, and for the given ones, which are being filled already.
+    Filling(&'a dyn Fn(DiskId) -> bool),
+}
 
 /// The profiles that this cluster should have groups of, the wide one first. Empty: there is no healthy disk.
 pub fn profiles(map: &ClusterMap, settings: &Settings) -> Vec<Profile> {
@@ -58,6 +69,17 @@ fn wide_by_size(domains: &Domains) -> Option<Profile> {
 impl Planner<'_> {
     /// Appends groups for disks that have fewer slots than they should. `None`: nothing is to be done.
     pub fn extend(self, settings: &Settings) -> Option<PlacementDiff> {
+        self.extend_tables(settings, false)
+    }
+
+    /// Appends groups until every disk has its share of the slots, and so of new writes. For use after a rebalance, which
+    /// evens out bytes. `None`: nothing is to be added, or the profiles have to change first.
+    pub fn even_writes(self, settings: &Settings) -> Option<PlacementDiff> {
+        self.extend_tables(settings, true)
+            .filter(|diff| diff.wide.is_none() && diff.closed.is_empty())
+    }
+
+    fn extend_tables(self, settings: &Settings, evens_writes: bool) -> Option<PlacementDiff> {
         let map = self.map;
         let domains = Domains::of(self);
         let tables = Tables::wanted(map, settings);
@@ -67,7 +89,7 @@ impl Planner<'_> {
             let Some(mut solver) = Solver::new(&domains, profile, open_groups(map, profile)) else {
                 continue;
             };
-            append(&mut solver, profile, settings, &domains, &mut next, &mut added);
+            append(&mut solver, profile, settings, evens_writes, &mut next, &mut added);
         }
         let is_old = |group: &&PlacementGroup| group.open && !tables.uses(group.profile);
         let closed: Vec<PgId> = map.groups.values().filter(is_old).map(|group| group.id).collect();
@@ -100,7 +122,7 @@ pub fn groups_for(
     let domains = Domains::of(Planner::separate(map));
     let mut solver = Solver::new(&domains, profile, map.groups_of(profile))?;
     let mut added = Vec::new();
-    append(&mut solver, profile, settings, &domains, &mut next_id(map), &mut added);
+    append(&mut solver, profile, settings, false, &mut next_id(map), &mut added);
     Some(added)
 }
 
@@ -155,28 +177,40 @@ fn append(
     solver: &mut Solver<'_>,
     profile: Profile,
     settings: &Settings,
-    domains: &Domains,
+    evens_writes: bool,
     next: &mut u32,
     added: &mut Vec<PlacementGroup>,
 ) {
-    let (width, disks) = (usize::from(profile.width()), domains.homes.len());
+    let (width, disks) = (usize::from(profile.width()), solver.disks());
     let slots_a_disk = usize::try_from(settings.groups_per_disk.max(1)).unwrap_or(usize::MAX);
     let base = slots_a_disk.saturating_mul(disks).div_ceil(width);
-    let most = base.saturating_mul(GROWTH_MAX);
+    let (first, most) = (*next, base.saturating_mul(GROWTH_MAX));
+    let mut add = |solver: &mut Solver<'_>| {
+        let (id, homes) = (PgId(*next), solver.fill(PgId(*next)));
+        *next += 1;
+        PlacementGroup { id, profile, epoch: Epoch(1), homes, moving: None, open: true }
+    };
     while solver.groups() < base
         || (solver.groups() < most && someone_is_behind(solver, disks, base))
     {
-        let (id, homes) = (PgId(*next), solver.fill(PgId(*next)));
-        *next += 1;
-        added.push(PlacementGroup {
-            id,
-            profile,
-            epoch: Epoch(1),
-            homes,
-            moving: None,
-            open: true,
-        });
+        added.push(add(solver));
     }
+    let required = added.len();
+    while evens_writes && are_writes_uneven(solver) {
+        if solver.groups() >= most {
+            // More groups do not help.
+            added.truncate(required);
+            *next = added.last().map_or(first, |group| group.id.0 + 1);
+            return;
+        }
+        added.push(add(solver));
+    }
+}
+
+/// Whether a disk's number of slots is off by 5%. Two slots are rounding, and the upper limit is below [`UNEVEN_SLOTS`].
+fn are_writes_uneven(solver: &Solver<'_>) -> bool {
+    let tolerance = |at| (count(solver.slots(at)) * 0.05).clamp(2.0, UNEVEN_SLOTS - 1.0);
+    (0..solver.disks()).any(|at| solver.behind(at).abs() > tolerance(at))
 }
 
 /// Whether a disk has less than the first table would have given it, by more than the rounding.
@@ -189,17 +223,17 @@ fn someone_is_behind(solver: &Solver<'_>, disks: usize, base: usize) -> bool {
 /// Slots that move are data that is copied, which is the migration's work; and a group moves one slot at a time, so a
 /// large difference is worked off in several rounds.
 pub fn rebalance(map: &ClusterMap, settings: &Settings) -> Option<PlacementDiff> {
-    let moved = moves(Planner::separate(map), MOVE_FROM_SLOTS, &|_| true);
+    let moved = moves(Planner::separate(map), Balance::Filling(&|_| true), &|_| true);
     let idle = moved.is_empty();
     let diff = PlacementDiff { base: map.epoch, moved, ..PlacementDiff::default() };
     if idle { Planner::separate(map).extend(settings) } else { Some(diff) }
 }
 
-/// The slots that must move, because their disk is no home any more, because they lie together and need not, or because a
-/// disk is `behind_slots` or more behind its share; then all are evened out. Only disks that take slots get some.
+/// The slots that must move, because their disk is no home any more, because they lie together and need not, or for
+/// the balance. Only disks that take slots get some.
 pub(crate) fn moves(
     planner: Planner<'_>,
-    behind_slots: f64,
+    balance: Balance<'_>,
     takes: &dyn Fn(DiskId) -> bool,
 ) -> Vec<(PgId, Slot, DiskId)> {
     let (map, domains) = (planner.map, Domains::of(planner));
@@ -212,10 +246,20 @@ pub(crate) fn moves(
         solver.only_to(takes);
         let mut table = Table::of(map, profile, &solver);
         let mut moves = BTreeMap::new();
-        table.leave(map, &mut solver, &mut moves);
-        let is_far_behind = |at: usize| solver.takes(at) && solver.behind(at) >= behind_slots;
-        if (0..solver.disks()).any(is_far_behind) {
-            table.even_out(map, &mut solver, &mut moves);
+        let mut fill = Fill::new(&solver, planner.sizes, &table.0);
+        table.leave(map, &mut solver, &mut fill, &mut moves);
+        if let Balance::Filling(is_filling) = balance {
+            let mut is_due = false;
+            for at in 0..solver.disks() {
+                let is_far_behind = solver.takes(at) && solver.behind(at) >= UNEVEN_SLOTS;
+                if is_far_behind || fill.is_uneven(at) || is_filling(solver.disk(at)) {
+                    fill.start_filling(at);
+                    is_due = true;
+                }
+            }
+            if is_due {
+                table.even_out(map, &mut solver, &mut fill, &mut moves);
+            }
         }
         let disk = |at: usize| solver.disk(at);
         moved.extend(moves.into_iter().map(|((id, slot), at)| (id, slot_of(slot), disk(at))));
@@ -243,7 +287,13 @@ impl Table {
     /// Slots of disks that are gone get a new home. So do some of those that lie together on a node or in a zone, where there
     /// is room to part them by now (D6): the cluster was smaller when their group was made, or a part of it was away when they
     /// moved. Of these the ones on the most over-full disks go. What a closed group has is written again elsewhere anyway.
-    fn leave(&mut self, map: &ClusterMap, solver: &mut Solver<'_>, moves: &mut Moves) {
+    fn leave(
+        &mut self,
+        map: &ClusterMap,
+        solver: &mut Solver<'_>,
+        fill: &mut Fill<'_>,
+        moves: &mut Moves,
+    ) {
         for (&id, homes) in &mut self.0 {
             let parts = map.groups.get(&id).is_some_and(|group| group.open);
             let must_leave = |solver: &Solver<'_>, homes: &[Option<usize>], slot: usize| {
@@ -263,12 +313,15 @@ impl Table {
                 let home = homes[slot].take();
                 home.into_iter().for_each(|at| solver.give_up(at));
                 let others: Vec<usize> = homes.iter().flatten().chain(&left).copied().collect();
-                let mut new = solver.replace(id, &others);
+                let eligible = (0..solver.disks()).filter(|&at| solver.may_join(at, &others));
+                let by_bytes = fill.best_home(id, eligible).inspect(|&at| solver.take(at));
+                let mut new = by_bytes.or_else(|| solver.replace(id, &others));
                 if new.is_none() && home.is_none() {
                     new = solver.replace_on_any_device(id, &others);
                 }
                 if let Some(at) = new {
                     moves.insert((id, slot), at);
+                    fill.note_move(id, home, at);
                     left.extend(home);
                 } else {
                     home.into_iter().for_each(|at| solver.take(at));
@@ -278,32 +331,77 @@ impl Table {
         }
     }
 
-    /// Slots go from the over-full to those that are a whole slot behind, the hungriest first. Where no group of the profile is
+    /// Slots with data move to even out bytes, and then empty ones to even out the number of slots. Where no group of the profile is
     /// open, what they have is written again under another one: copied before, it would be written twice. Only disks without
     /// room give slots then, because what is written again needs some there.
-    fn even_out(&mut self, map: &ClusterMap, solver: &mut Solver<'_>, moves: &mut Moves) {
+    fn even_out(
+        &mut self,
+        map: &ClusterMap,
+        solver: &mut Solver<'_>,
+        fill: &mut Fill<'_>,
+        moves: &mut Moves,
+    ) {
         let is_used = self.0.keys().any(|id| map.groups.get(id).is_some_and(|group| group.open));
         let gives: Vec<bool> = (0..solver.disks()).map(|at| is_used || !solver.takes(at)).collect();
         let mut givers = Givers::new(solver, self.0.iter());
-        let mut hopeless = BTreeSet::new();
         loop {
-            let may_take = |at: usize| solver.takes(at) && !hopeless.contains(&at);
+            let may_pair = |giver: usize, taker| {
+                gives[giver] && solver.takes(taker) && givers.may_give_to(solver, taker)(giver)
+            };
+            let is_legal = |transfer| self.may_copy(map, solver, transfer);
+            let Some(transfer) = fill.next_transfer(&may_pair, &is_legal) else { break };
+            fill.note_move(transfer.group, Some(transfer.giver), transfer.taker);
+            self.transfer(solver, &mut givers, transfer, moves);
+        }
+        let is_content = |&at: &usize| {
+            fill.has_data() && !fill.is_filling(at) && solver.behind(at) < UNEVEN_SLOTS
+        };
+        let mut skipped: BTreeSet<usize> = (0..solver.disks()).filter(is_content).collect();
+        loop {
+            let may_take = |at: usize| solver.takes(at) && !skipped.contains(&at);
             let is_hungry = |at: &usize| solver.behind(*at) >= MOVE_FROM_SLOTS && may_take(*at);
             let hungry = (0..solver.disks()).filter(is_hungry);
             let hungriest = hungry.max_by(|&a, &b| solver.behind(a).total_cmp(&solver.behind(b)));
             let Some(taker) = hungriest else { return };
-            let is_legal =
-                |id, giver: usize| gives[giver] && self.may_move(map, solver, id, giver, taker);
-            let Some(((id, slot), giver)) = givers.best(solver, taker, is_legal) else {
-                hopeless.insert(taker);
+            let is_legal = |id, giver: usize| {
+                gives[giver] && fill.is_empty(id) && self.may_move(map, solver, id, giver, taker)
+            };
+            let Some(((group, _), giver)) = givers.best(solver, taker, is_legal) else {
+                skipped.insert(taker);
                 continue;
             };
-            givers.note_move(solver, (id, slot), giver, taker);
-            solver.give_up(giver);
-            solver.take(taker);
-            self.0.get_mut(&id).expect("the move was found in it")[slot] = Some(taker);
-            moves.insert((id, slot), taker);
+            self.transfer(solver, &mut givers, Transfer { group, giver, taker }, moves);
         }
+    }
+
+    fn transfer(
+        &mut self,
+        solver: &mut Solver<'_>,
+        givers: &mut Givers,
+        Transfer { group, giver, taker }: Transfer,
+        moves: &mut Moves,
+    ) {
+        let homes = self.0.get_mut(&group).expect("the move was found in this table");
+        let slot = homes.iter().position(|&home| home == Some(giver)).expect("the giver is a home");
+        homes[slot] = Some(taker);
+        givers.note_move(solver, (group, slot), giver, taker);
+        solver.give_up(giver);
+        solver.take(taker);
+        moves.insert((group, slot), taker);
+    }
+
+    /// Whether a move is legal both after and before the other planned moves of its group.
+    fn may_copy(
+        &self,
+        map: &ClusterMap,
+        solver: &Solver<'_>,
+        Transfer { group, giver, taker }: Transfer,
+    ) -> bool {
+        let homes = map.groups[&group].homes.iter().zip(&self.0[&group]);
+        let others = homes.filter(|(_, planned)| **planned != Some(giver));
+        let others = others.filter_map(|(&home, _)| solver.index_of(home));
+        self.may_move(map, solver, group, giver, taker)
+            && solver.may_join(taker, &others.collect::<Vec<_>>())
     }
 
     /// Whether a group's slot on `giver` may go to `taker`.

@@ -76,7 +76,7 @@ pub fn plan_replicas(
             continue;
         }
         let (range, voters) = (one.range.id, &one.range.voters);
-        let step = plan.shrink(range, voters).or_else(|| plan.replace(range, voters));
+        let step = plan.shrink(range, voters, VOTERS_MAX).or_else(|| plan.replace(range, voters));
         let step = step.or_else(|| plan.grow(range, voters, count));
         is_repairing |= step.is_some();
         if let Some(step) = step.filter(|step| plan.has_capacity(&step.to)) {
@@ -85,6 +85,28 @@ pub fn plan_replicas(
     }
     if steps.is_empty() && !is_repairing && plan.all_answer(ranges) {
         return balance(plan, ranges, &Writes::of(ranges, writes));
+    }
+    steps
+}
+
+/// Reduces ranges with a `drained` voter to `most` voters, for when no node is left to replace that voter.
+pub fn plan_fewer_voters(
+    nodes: &BTreeMap<NodeId, ReplicaNode>,
+    ranges: &[RangeReplicas],
+    most: usize,
+    drained: &[NodeId],
+) -> Vec<ReplicaStep> {
+    let (mut plan, mut steps) = (Plan::of(nodes, ranges), Vec::new());
+    for one in ranges.iter().filter(|one| one.moving.is_none()) {
+        let voters = &one.range.voters;
+        // A single extra voter was added by the operator.
+        if voters.len() >= most + 2
+            && voters.iter().any(|voter| drained.contains(voter))
+            && plan.has_capacity(voters)
+            && let Some(step) = plan.shrink(one.range.id, voters, most)
+        {
+            steps.push(plan.begin(voters, step));
+        }
     }
     steps
 }
@@ -235,12 +257,12 @@ impl<'a> Plan<'a> {
 
     /// A cluster may be founded with any number of voters, and a range with more than the root allows would keep them, lost and
     /// drained ones too: no other step is taken of it. Those go first, and then voters that share a zone.
-    fn shrink(&self, range: RangeId, voters: &[NodeId]) -> Option<ReplicaMove> {
-        if voters.len() <= VOTERS_MAX || !self.can_change(voters) {
+    fn shrink(&self, range: RangeId, voters: &[NodeId], most: usize) -> Option<ReplicaMove> {
+        if voters.len() <= most || !self.can_change(voters) {
             return None;
         }
         let (mut stay, mut from) = (voters.to_vec(), Vec::new());
-        while stay.len() > VOTERS_MAX {
+        while stay.len() > most {
             let price = |&&gone: &&NodeId| {
                 let left: Vec<NodeId> =
                     stay.iter().copied().filter(|&voter| voter != gone).collect();

@@ -1,22 +1,18 @@
 //! Which slots may begin to move now, of all that must: the most urgent first, one of a group at a time, and few on one
 //! disk.
 //!
-//! It is computed anew from each map, as if all moves that have begun had ended. So it needs no memory: who takes over
+//! It is computed anew from each map, as if all moves that have begun had ended. So it needs no stored state: who takes over
 //! in the middle goes on where another one stopped.
 
 use crate::devices::{Devices, Planner};
-use crate::plan::{MOVE_FROM_SLOTS, Settings, moves};
+use crate::plan::{Balance, Settings, moves};
 use crate::replacement::to_replacements;
+use crate::sizes::{EMPTY, SlotSizes};
 use ashlar_types::{
     Cause, ClusterMap, DiskId, DiskState, Job, Margin, PgId, PlacementDiff, PlacementGroup, Slot,
     SlotMove, WorkKind, urgency,
 };
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Slots that a disk is behind its share before data moves for it. New tables of small clusters are further off than a
-/// whole slot or two, and that is no reason to copy. As long as a slot moves for the balance, others follow until all is even.
-/// Small ones arrive before the next begins: then less than this may be left, and the groups that are appended next make it up.
-const UNEVEN_SLOTS: f64 = 6.0;
 
 /// How many slots one disk gives and takes at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +59,14 @@ pub trait Reach {
     fn devices(&self) -> Devices {
         Devices::default()
     }
+    /// The sizes of the slots.
+    fn sizes(&self) -> &SlotSizes {
+        &EMPTY
+    }
+    /// Whether a disk has received slots in the current rebalance: see [`Outlook::track_filling`].
+    fn is_filling(&self, _disk: DiskId) -> bool {
+        false
+    }
 }
 
 /// What has to move.
@@ -70,8 +74,24 @@ pub trait Reach {
 pub struct Outlook {
     /// What may begin now, behind what is taken back: such a step names the home as its target.
     pub steps: Vec<SlotMove>,
-    /// All of it, counted in slots: a job for each disk that is to be left, and one for the balance.
+    /// All of it, in slots and bytes: a job for each disk that is to be left, and one for the balance.
     pub jobs: Vec<Job>,
+}
+
+impl Outlook {
+    /// Updates the set of disks that the current rebalance fills. They go on to their full share, even if all moves end
+    /// between two plans.
+    pub fn track_filling(&self, map: &ClusterMap, filling: &mut BTreeSet<DiskId>) {
+        let is_rebalance = |step: &&SlotMove| {
+            map.groups.get(&step.group).is_some_and(|group| {
+                map.cause_of_move(group, step.slot).0.kind == WorkKind::Rebalance
+            })
+        };
+        filling.extend(self.steps.iter().filter(is_rebalance).map(|step| step.to));
+        if self.jobs.iter().all(|job| job.cause.kind != WorkKind::Rebalance) {
+            filling.clear();
+        }
+    }
 }
 
 const NO_PLACE: &str = "no eligible target disk has free space; add a disk";
@@ -116,7 +136,7 @@ pub fn elsewhere(
         disk.state = DiskState::Draining;
     }
     // only what must leave: nothing is evened out
-    let mut leaving = moves(Planner::separate(&after), f64::INFINITY, takes).into_iter();
+    let mut leaving = moves(Planner::separate(&after), Balance::Never, takes).into_iter();
     let other = leaving.find_map(|(of, at, to)| ((of, at) == (id, slot)).then_some(to));
     let home = group.homes.get(usize::from(slot.0)).copied();
     other.or_else(|| home.filter(|&home| takes(home)))
@@ -127,7 +147,7 @@ impl Planner<'_> {
     pub fn are_moves_left(self) -> bool {
         let map = self.map;
         let is_one_moving = map.groups.values().any(|group| group.moving.is_some());
-        is_one_moving || !wanted(self, &|_| true, &|_| false).is_empty()
+        is_one_moving || !wanted(self, &|_| false, &|_| true, &|_| false).is_empty()
     }
 }
 
@@ -169,12 +189,16 @@ pub fn schedule(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Vec<
 /// What has to move, and what of it may begin now.
 pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlook {
     let (is_there, takes) = (|disk| reach.is_there(disk), |disk| reach.takes(disk));
-    let mut wanted =
-        wanted(Planner::new(map, &reach.devices()), &takes, &|disk| reach.is_replaced(disk));
+    let mut wanted = wanted(
+        Planner::new(map, &reach.devices()).with_sizes(reach.sizes()),
+        &|disk| reach.is_filling(disk),
+        &takes,
+        &|disk| reach.is_replaced(disk),
+    );
     wanted.sort_by_key(|&(id, slot, _)| place_in_line(map, id, slot));
     let mut steps: Vec<SlotMove> = taken_back(map).collect();
     let mut touched: BTreeSet<PgId> = steps.iter().map(|step| step.group).collect();
-    let (mut books, mut jobs) = (Books::of(map, reach), Jobs::of(map));
+    let (mut books, mut jobs) = (Books::of(map, reach), Jobs::of(map, reach.sizes()));
     for (id, slot, to) in wanted {
         let Some(group) = map.groups.get(&id) else { continue };
         let (cause, margin) = map.cause_of_move(group, slot);
@@ -204,18 +228,22 @@ pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlo
 }
 
 fn wanted(
-    Planner { map, devices }: Planner<'_>,
+    planner: Planner<'_>,
+    is_filling: &dyn Fn(DiskId) -> bool,
     takes: &dyn Fn(DiskId) -> bool,
     is_replaced: &dyn Fn(DiskId) -> bool,
 ) -> Vec<(PgId, Slot, DiskId)> {
+    let map = planner.map;
     // what has begun to even out goes on until it is even
-    let is_evening = |group: &PlacementGroup| {
-        let home = group.moving.and_then(|(slot, _)| group.homes.get(usize::from(slot.0)));
-        home.is_some_and(|home| is_home(map, *home))
+    let target = |group: &PlacementGroup| {
+        let (slot, to) = group.moving?;
+        is_home(map, *group.homes.get(usize::from(slot.0))?).then_some(to)
     };
-    let uneven = if map.groups.values().any(is_evening) { MOVE_FROM_SLOTS } else { UNEVEN_SLOTS };
+    let targets: BTreeSet<DiskId> = map.groups.values().filter_map(target).collect();
+    let is_filling = |disk| targets.contains(&disk) || is_filling(disk);
+    let balance = Balance::Filling(&is_filling);
     let settled = settled(map);
-    let mut wanted = moves(Planner::new(&settled, devices), uneven, takes);
+    let mut wanted = moves(Planner { map: &settled, ..planner }, balance, takes);
     wanted.extend(to_replacements(&settled, is_replaced, takes));
     wanted
 }
@@ -315,12 +343,12 @@ impl Counted {
 }
 
 /// What has to move, by its cause.
-struct Jobs(BTreeMap<Cause, Counted>);
+struct Jobs<'a>(BTreeMap<Cause, Counted>, &'a SlotSizes);
 
-impl Jobs {
+impl<'a> Jobs<'a> {
     /// The slots that move, and those that have to leave their disks.
-    fn of(map: &ClusterMap) -> Self {
-        let mut jobs = Self(BTreeMap::new());
+    fn of(map: &ClusterMap, sizes: &'a SlotSizes) -> Self {
+        let mut jobs = Self(BTreeMap::new(), sizes);
         for group in map.groups.values() {
             for (slot, home) in group.profile.slots().zip(&group.homes) {
                 let moves = group.target(slot).is_some_and(|to| map.is_read(to));
@@ -334,8 +362,9 @@ impl Jobs {
 
     fn add(&mut self, map: &ClusterMap, group: &PlacementGroup, slot: Slot) -> &mut Counted {
         let (cause, margin) = map.cause_of_move(group, slot);
+        let bytes = self.1.of(group.id);
         let counted = self.at(cause);
-        counted.job.add_left(0, margin);
+        counted.job.add_left(bytes, margin);
         counted
     }
 

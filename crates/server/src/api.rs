@@ -45,6 +45,7 @@ mod topology;
 mod transforms;
 mod uncounted_losses;
 mod usage;
+mod voters;
 
 use services::Routes;
 

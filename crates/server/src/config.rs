@@ -258,7 +258,9 @@ pub struct MetaSection {
     #[serde(deserialize_with = "units::seconds")]
     pub disk_dead_after_seconds: u64,
     /// Target number of voting replicas per range, given enough `meta` nodes. Must be odd and at most 7. Lowering it
-    /// removes no replicas.
+    /// removes no replicas. The default, 0, [follows the profile](../deploy/sizing.md#metadata-voters), or means 3 in a
+    /// cluster from an earlier release.
+    #[serde(skip_serializing_if = "defaults::is_replicas")]
     pub replicas: usize,
     /// Replace a node's metadata replicas after it has been unreachable for this long.
     #[serde(deserialize_with = "units::seconds")]
@@ -449,6 +451,10 @@ mod defaults {
         *count == super::AuditSection::default().orphans_max
     }
 
+    pub(super) fn is_replicas(count: &usize) -> bool {
+        *count == 0
+    }
+
     pub(super) fn ranges() -> u64 {
         super::RANGES_DEFAULT
     }
@@ -609,7 +615,7 @@ impl Default for MetaSection {
             abort_uploads_after_seconds: 7 * 24 * 3600,
             disk_suspect_after_seconds: 60,
             disk_dead_after_seconds: 30 * 60,
-            replicas: 3,
+            replicas: 0,
             mirror: true,
             archive: true,
             // longer than a restart of a machine takes; until then a range of three survives no further loss
@@ -810,7 +816,7 @@ impl NodeConfig {
                 "meta.range_busy_after_seconds is 0: use at least 1; to disable splitting by load, set meta.range_commands_max and meta.range_reads_max to 0"
             );
         }
-        if self.meta.replicas.is_multiple_of(2) {
+        if self.meta.replicas != 0 && self.meta.replicas.is_multiple_of(2) {
             bail!(
                 "meta.replicas is {}: use an odd number, because an even one adds no fault tolerance",
                 self.meta.replicas

@@ -216,6 +216,11 @@ pub enum DiskQuery {
         /// The page starts after this extent.
         after: Option<ExtentId>,
     },
+    /// The bytes in each of its slots. Older nodes reject this query.
+    SlotBytes {
+        /// The disk.
+        disk: DiskId,
+    },
 }
 
 impl DiskQuery {
@@ -225,7 +230,8 @@ impl DiskQuery {
             Self::Cells { disk, .. }
             | Self::Shards { disk, .. }
             | Self::Holds { disk, .. }
-            | Self::Positions { disk, .. } => *disk,
+            | Self::Positions { disk, .. }
+            | Self::SlotBytes { disk } => *disk,
         }
     }
 }
@@ -262,6 +268,8 @@ pub enum DiskAnswer {
     OtherEpoch,
     /// A page of shards in extent order, each with its segment and offset. An empty page is the last.
     Positions(Vec<(ExtentId, u64, u64)>),
+    /// The bytes in each slot that has shards.
+    SlotBytes(std::collections::BTreeMap<(PgId, Slot), u64>),
 }
 
 macro_rules! versioned {

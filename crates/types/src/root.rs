@@ -657,6 +657,8 @@ pub enum RootQuery {
     PastSettings(BucketName, BucketId, crate::history::Point),
     /// The recorded changes of a bucket's settings.
     SettingChanges(BucketId),
+    /// Whether the default number of voters follows the profile. Requires apply version 17.
+    VotersFollowProfile,
 }
 
 /// How the root answers.
@@ -733,6 +735,8 @@ pub enum RootAnswer {
     PastSettings(Result<Vec<crate::setting_history::PastSetting>, RootRefusal>),
     /// The answer to [`RootQuery::SettingChanges`], oldest first.
     SettingChanges(Vec<crate::setting_history::RecordedChange>),
+    /// The answer to [`RootQuery::VotersFollowProfile`].
+    VotersFollowProfile(bool),
 }
 
 /// A session that is open.

@@ -1,12 +1,12 @@
 //! Applies log entries: dispatches each command, remembers its answer and updates the hashes.
 
-use super::rows::{Answer, ApplyVersionsRow, RootHash, field, row_key};
+use super::rows::{Answer, ApplyVersionsRow, RootHash, VoterPolicyRow, field, row_key};
 use super::{IDS_PER_ENTRY, Judged, Root, done, first_id_at, replicas, topology};
 use crate::txn::Txn;
 use crate::{CatalogError, View, Writes};
 use ashlar_types::{
     ApplyVersions, Epoch, NodeId, RangeId, RootBatch, RootCommand, RootOp, RootOutcome,
-    RootRefusal, SessionId, UNDO_VERSIONS, encode,
+    RootRefusal, SCALE_VERSIONS, SessionId, UNDO_VERSIONS, encode,
 };
 
 /// How many answers are remembered: minutes of the root's traffic.
@@ -256,6 +256,11 @@ impl Root {
         let ApplyVersions { root, ranges } = self.versions;
         self.versions = ApplyVersions { root: root.max(to.root), ranges: ranges.max(to.ranges) };
         txn.put(row_key(field::APPLY_VERSIONS, &[]), &ApplyVersionsRow(self.versions));
+        // Every release raises the versions after the bootstrap, so only a new cluster takes this step.
+        if root == ApplyVersions::FIRST.root && to.root >= SCALE_VERSIONS.root {
+            self.voters_follow_profile = true;
+            txn.put(row_key(field::VOTER_POLICY, &[]), &VoterPolicyRow(true));
+        }
         if root < UNDO_VERSIONS.root {
             self.start_setting_logs(txn);
         }

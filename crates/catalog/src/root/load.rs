@@ -2,7 +2,8 @@
 
 use super::rows::{
     Answer, ApplyVersionsRow, DiskRow, DrainedRow, EndedRow, GroupRow, NodeRow, RetainedQuotaRow,
-    RootHash, RootHead, RootVotersRow, SessionFloorRow, TokenRow, field, interval, row_key,
+    RootHash, RootHead, RootVotersRow, SessionFloorRow, TokenRow, VoterPolicyRow, field, interval,
+    row_key,
 };
 use super::{GroupFloorRow, ProfileRow, Root, identities, losses, metering, topology};
 use crate::txn::{Txn, row_hash};
@@ -79,6 +80,7 @@ impl Root {
             ranges: BTreeMap::new(),
             moves: BTreeMap::new(),
             root_voters: None,
+            voters_follow_profile: false,
             drained: BTreeSet::new(),
             ended: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -171,6 +173,7 @@ impl Root {
             field::PAUSES => self.pauses = decode(value)?,
             field::IDENTITY | field::JOURNAL => self.identities.load(row, value)?,
             field::ROOT_VOTERS => self.root_voters = Some(decode::<RootVotersRow>(value)?.0),
+            field::VOTER_POLICY => self.voters_follow_profile = decode::<VoterPolicyRow>(value)?.0,
             field::SESSION_FLOOR => self.session_floor = decode::<SessionFloorRow>(value)?.0,
             field::TOKEN => {
                 let hash = id.try_into().map_err(|_| malformed())?;

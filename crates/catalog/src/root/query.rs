@@ -52,6 +52,9 @@ impl Root {
             RootQuery::Topology(known) => {
                 RootAnswer::Topology(Box::new(self.topology_since(*known)))
             }
+            RootQuery::VotersFollowProfile => {
+                RootAnswer::VotersFollowProfile(self.voters_follow_profile)
+            }
             RootQuery::ApplyVersions => RootAnswer::ApplyVersions(self.versions),
             RootQuery::Quota(bucket) => RootAnswer::Quota(self.quota(*bucket)),
             RootQuery::Setting { name, bucket, kind } => {

@@ -42,6 +42,7 @@ pub(super) mod field {
     pub(crate) const IDENTITY: u8 = 40;
     pub(crate) const JOURNAL: u8 = 41;
     pub(crate) const ACCEPTED_LOSSES: u8 = 50;
+    pub(crate) const VOTER_POLICY: u8 = 67;
     pub(crate) const HASH: u8 = 255;
 }
 
@@ -82,6 +83,8 @@ pub(super) struct SessionFloorRow(pub(super) SessionId);
 #[derive(Serialize, Deserialize)]
 pub(super) struct RootVotersRow(pub(super) Vec<NodeId>);
 #[derive(Serialize, Deserialize)]
+pub(super) struct VoterPolicyRow(pub(super) bool);
+#[derive(Serialize, Deserialize)]
 pub(super) struct DrainedRow(pub(super) NodeId);
 #[derive(Serialize, Deserialize)]
 pub(super) struct ApplyVersionsRow(pub(super) ApplyVersions);
@@ -116,6 +119,7 @@ rows! {
     TokenRow: "join token row",
     SessionFloorRow: "root session floor row",
     RootVotersRow: "root voters row",
+    VoterPolicyRow: "voter policy row",
     DrainedRow: "drained node row",
     ApplyVersionsRow: "apply versions row",
     SparedRow: "spared sessions row",

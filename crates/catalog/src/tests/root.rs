@@ -955,3 +955,17 @@ fn a_range_that_has_ended_is_held_by_nobody_for_ever_and_its_keys_go_to_its_neig
     assert_eq!(root.send(RootOp::EndRange(estate(&right))), done(), "told late");
     assert_eq!(left.interval.end, Some(right.interval.start));
 }
+
+#[test]
+fn voters_follow_the_profile_in_new_clusters_only() {
+    for (first, follows) in [(ashlar_types::QUOTAS, false), (ashlar_types::SCALE_VERSIONS, true)] {
+        let mut roots = Roots::bootstrapped();
+        for to in [first, ashlar_types::SCALE_VERSIONS] {
+            let base = roots.root.map().epoch;
+            assert_eq!(roots.send(RootOp::RaiseApplyVersions { base, to }), done());
+        }
+        roots.restore();
+        let answer = roots.root.query(&RootQuery::VotersFollowProfile);
+        assert_eq!(answer, RootAnswer::VotersFollowProfile(follows));
+    }
+}

@@ -6,7 +6,7 @@ use crate::{Client, Failure};
 use ashlar_placement::{LeaderNode, LeaderStep};
 use ashlar_types::{
     Node, NodeId, RangeDescriptor, RangeId, ReplicaDirectory, ReplicaMove, Role, RootAnswer,
-    RootOp, RootQuery,
+    RootOp, RootQuery, SCALE_VERSIONS,
 };
 use ashlar_wire::proto::{HandOverRequest, LeadersReply, LeadersRequest};
 use futures::future::join_all;
@@ -24,6 +24,17 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const LEAVE_POLL: Duration = Duration::from_millis(200);
 
 impl Client {
+    /// Whether the default number of voters follows the profile. It does not in clusters from earlier releases.
+    pub async fn voters_follow_profile(&self) -> Result<bool, Failure> {
+        if self.apply_versions().await?.root < SCALE_VERSIONS.root {
+            return Ok(false);
+        }
+        match self.root_query(RootQuery::VotersFollowProfile).await? {
+            RootAnswer::VotersFollowProfile(follows) => Ok(follows),
+            _ => Err(Failure::other_answer("the voter policy")),
+        }
+    }
+
     /// Where the replicas of all ranges are, and which of them move, as the root has it now.
     pub async fn replicas_now(&self) -> Result<ReplicaDirectory, Failure> {
         self.confirmed_replicas().await.map(Arc::unwrap_or_clone)

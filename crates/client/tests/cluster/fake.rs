@@ -768,6 +768,7 @@ impl Metadata for FakeNode {
                 RootQuery::ReplicasUnless(_) | RootQuery::Topology(_) => {
                     return Err(Status::invalid_argument("earlier releases do not know it"));
                 }
+                RootQuery::VotersFollowProfile => RootAnswer::VotersFollowProfile(false),
                 RootQuery::ApplyVersions => {
                     let used = shared.quota.as_ref().map_or(ApplyVersions::FIRST, |_| QUOTAS);
                     let ranges = shared.ranges_apply_by.unwrap_or(used.ranges);

@@ -196,8 +196,9 @@ impl Auditor {
     }
 
     /// Like [`Self::tolerance`], but it also covers degraded writes and data in earlier profiles. `replicas` is the
-    /// configured number of voters.
+    /// configured number of voters, or zero.
     pub async fn assess(&self, map: &ClusterMap, replicas: usize) -> Result<Assessment> {
+        let replicas = if replicas == 0 { ashlar_placement::VOTERS_DEFAULT } else { replicas };
         let now = Liveness::observe(&self.client, map).await.context(NO_MEMBERSHIP)?;
         Ok(Assessment::of(&self.host, &self.client, &now, self.report().as_ref(), replicas).await?)
     }

@@ -2,7 +2,7 @@
 //!
 //! Slots then move one at a time and stay on their node, so that at most one move can run out of space.
 
-use ashlar_placement::{Devices, MoveLimits, Reach, schedule};
+use ashlar_placement::{Devices, MoveLimits, Reach, SlotSizes, schedule};
 use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, Margin, SlotMove, WorkKind};
 use std::collections::BTreeSet;
 
@@ -50,6 +50,10 @@ impl Reach for OnlyTo<'_> {
 
     fn is_replaced(&self, disk: DiskId) -> bool {
         self.0.is_replaced(disk)
+    }
+
+    fn sizes(&self) -> &SlotSizes {
+        self.0.sizes()
     }
 
     fn devices(&self) -> Devices {

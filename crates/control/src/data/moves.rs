@@ -2,7 +2,7 @@
 //! begin to move, the most urgent first. The copying is done by the nodes to which slots move
 //! (`ashlar_node`), and each of them tells the root when a slot has arrived.
 //!
-//! Nothing is kept here: what has begun stands in the map, and what is to begin is computed from it
+//! Nothing is stored here: what has begun stands in the map, and what is to begin is computed from it and the slots' sizes
 //! (`ashlar_placement::schedule`). Two nodes that both believe that they lead do no harm: the root judges each step by
 //! the epoch from which it was decided.
 //!
@@ -12,14 +12,15 @@
 
 use crate::data::audit::Auditor;
 use crate::data::last_space;
+use crate::data::plan_inputs::PlanInputs;
 use crate::data::suspicion::{Judged, Writes};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use crate::worker::work::{Beginnings, MOVES, Work};
 use ashlar_client::{Client, Failure, ROOM_FOR_MOVES_PER_MILLE};
 use ashlar_host::{Host, Monotonic};
 use ashlar_placement::{
-    Devices, MoveLimits, Outlook, Reach, Settings, extend_beside, is_one_domain, outlook,
-    scattered_failures,
+    Devices, MoveLimits, Outlook, Planner, Reach, Settings, SlotSizes, extend_beside,
+    is_one_domain, outlook, scattered_failures,
 };
 use ashlar_types::{
     ClusterMap, Disk, DiskId, DiskState, Job, Margin, PgId, PlacementGroup, Removal, RootOp, Slot,
@@ -49,8 +50,8 @@ const BATCH_FACTOR_MAX: u64 = 4;
 /// How long a round waits for a map that shows which slots have arrived.
 const MAP_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// What nodes have last said of their disks, what is paused, and the scheduled removals.
-struct Known<'a>(&'a Client, &'a Work, Vec<Removal>);
+/// What nodes have last said of their disks, what is paused, the scheduled removals, and the previous plan.
+struct Known<'a>(&'a Client, &'a Work, Vec<Removal>, &'a Planning);
 
 impl Reach for Known<'_> {
     fn is_there(&self, disk: DiskId) -> bool {
@@ -80,12 +81,21 @@ impl Reach for Known<'_> {
     fn devices(&self) -> Devices {
         self.0.devices()
     }
+
+    fn sizes(&self) -> &SlotSizes {
+        &self.3.inputs.sizes
+    }
+
+    fn is_filling(&self, disk: DiskId) -> bool {
+        self.3.filling.contains(&disk)
+    }
 }
 
 /// What could move if the disks that have been away for long never came back. What is paused is not held up by them.
 struct Left<'a> {
     client: &'a Client,
     away: &'a BTreeSet<DiskId>,
+    sizes: &'a SlotSizes,
 }
 
 impl Reach for Left<'_> {
@@ -103,6 +113,10 @@ impl Reach for Left<'_> {
 
     fn devices(&self) -> Devices {
         self.client.devices()
+    }
+
+    fn sizes(&self) -> &SlotSizes {
+        self.sizes
     }
 }
 
@@ -126,6 +140,19 @@ pub(crate) struct Observations {
     writes: Writes,
     beginnings: Beginnings,
     arrivals: Arrivals,
+    planning: Planning,
+}
+
+/// What one round of planning leaves for the next.
+#[derive(Default)]
+struct Planning {
+    inputs: PlanInputs,
+    /// The disks that the current rebalance fills.
+    filling: BTreeSet<DiskId>,
+    /// Slots were rebalanced by their bytes, and their numbers have not been evened out since.
+    has_rebalanced: bool,
+    /// Nothing is to be done until the inputs change.
+    is_at_rest: bool,
 }
 
 impl Worker for Mover {
@@ -141,9 +168,9 @@ impl Worker for Mover {
         // One clock reading serves the whole step, so a stall within it makes nothing look older.
         let Step { now, since, .. } = step;
         seen.arrivals.look(&self.client.map(), now);
-        self.judge_away(&seen.arrivals, since, now).await;
+        self.judge_away(&seen.arrivals, &seen.planning.inputs.sizes, since, now).await;
         self.judge_writes(&mut seen.writes, now).await;
-        Ok(Next::After(self.begin_moves(&mut seen.beginnings).await))
+        Ok(Next::After(self.begin_moves(&mut seen.beginnings, &mut seen.planning).await))
     }
 
     fn step_down(&mut self, seen: Observations) -> Next {
@@ -172,7 +199,13 @@ impl Mover {
     }
 
     /// Declares disks dead that have been away for long. Where that may not be, new disks are used without them.
-    async fn judge_away(&self, arrivals: &Arrivals, since: Monotonic, now: Monotonic) {
+    async fn judge_away(
+        &self,
+        arrivals: &Arrivals,
+        sizes: &SlotSizes,
+        since: Monotonic,
+        now: Monotonic,
+    ) {
         let map = self.client.map();
         let seen =
             |disk| self.client.disk_seen(disk).max(arrivals.since(disk)).unwrap_or(now).max(since);
@@ -188,7 +221,7 @@ impl Mover {
             false => losable(&map, &away, &|group| report.as_ref()?.left_in(group)),
         };
         if disks.is_empty() {
-            return self.place_beside(&map, &away).await;
+            return self.place_beside(&map, &away, sizes).await;
         }
         match self.client.root(RootOp::LoseDisks { base: map.epoch, disks: disks.clone() }).await {
             Ok(_) => {
@@ -205,8 +238,8 @@ impl Mover {
 
     /// New disks get slots of the groups that there are before they get others (`Duties::place`). Where all that is left of that waits
     /// for disks that may never come back, new extents need not: too few homes of the old groups may be left to take any (L1).
-    async fn place_beside(&self, map: &ClusterMap, away: &BTreeSet<DiskId>) {
-        let left = Left { client: &self.client, away };
+    async fn place_beside(&self, map: &ClusterMap, away: &BTreeSet<DiskId>, sizes: &SlotSizes) {
+        let left = Left { client: &self.client, away, sizes };
         let Some(diff) = extend_beside(map, &self.settings, &left) else { return };
         match self.client.place(diff).await {
             Ok(()) => {
@@ -221,19 +254,26 @@ impl Mover {
     }
 
     /// Begins what may begin; tells how long to rest then.
-    async fn begin_moves(&self, beginnings: &mut Beginnings) -> Duration {
+    async fn begin_moves(&self, beginnings: &mut Beginnings, planning: &mut Planning) -> Duration {
         let started = self.host.clock.now();
         let map = self.recent_map().await;
+        let has_changed = planning.inputs.refresh(&self.client, &map, started).await;
+        if planning.is_at_rest && !has_changed {
+            self.work.show(MOVES, Vec::new());
+            return ROUND_EVERY;
+        }
         let (slot_bytes, share) =
-            (self.average_slot_bytes(&map), self.client.least_move_per_mille());
+            (planning.inputs.sizes.typical_bytes(), self.client.least_move_per_mille());
         let mut homes = map.groups.values().flat_map(|group| &group.homes);
         let is_intact = homes.all(|home| map.is_read(*home));
         let limits = batch_limits(self.limits, slot_bytes, share.filter(|_| is_intact));
         let moving = map.groups.values().filter(|group| group.moving.is_some()).count();
         metrics::gauge!("ashlar_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
-        let known = Known(&self.client, &self.work, self.removals(&map).await);
-        let Outlook { mut steps, mut jobs } = outlook(&map, limits, &known);
+        let known = Known(&self.client, &self.work, self.removals(&map).await, planning);
+        let (plan, mut filling) = (outlook(&map, limits, &known), planning.filling.clone());
+        plan.track_filling(&map, &mut filling);
+        let Outlook { mut steps, mut jobs } = plan;
         if steps.is_empty()
             && let Some(step) = last_space::next_move(&map, &known, &self.nearly_full(&map))
         {
@@ -242,15 +282,15 @@ impl Mover {
             steps.push(step);
         }
         beginnings.fill(&mut jobs);
-        for job in &mut jobs {
-            job.done_bytes = job.done.saturating_mul(slot_bytes);
-            job.left_bytes = job.left.saturating_mul(slot_bytes);
-        }
+        let is_finished = jobs.is_empty() && steps.is_empty() && moving == 0;
         let is_paused = |job: &Job| known.is_paused(job.cause.kind, job.margin);
         let rest = rest_behind(&jobs, &is_paused, slot_bytes);
         let left = share.filter(|_| !steps.is_empty());
         let yielding = left.and_then(|per_mille| rest_for_clients(&jobs, &is_paused, per_mille));
         self.work.show(MOVES, jobs);
+        planning.filling = filling;
+        planning.has_rebalanced |= !planning.filling.is_empty();
+        planning.is_at_rest = is_finished && self.even_writes(&map, planning).await;
         steps.truncate(BEGUN_AT_ONCE);
         let has_begun = match yielding {
             Some(_) => self.begin_one(&steps).await,
@@ -262,6 +302,33 @@ impl Mover {
             let _late = self.host.clock.timeout(URGENT_ROUND_EVERY, self.client.tell_epoch()).await;
         }
         yielding.map_or(rest, |interval| interval.saturating_sub(self.host.clock.now() - started))
+    }
+
+    /// Appends groups if moves have left disks with unequal shares of new writes. Returns whether nothing is left to do.
+    async fn even_writes(&self, map: &Arc<ClusterMap>, planning: &mut Planning) -> bool {
+        if !planning.inputs.all_take_moves() {
+            return true;
+        }
+        let (map, devices) = (map.clone(), self.client.devices());
+        let (settings, has_rebalanced) = (self.settings, planning.has_rebalanced);
+        let plan = move || {
+            let planner = Planner::new(&map, &devices);
+            // A previous leader may have rebalanced. Without sizes, the planner compares the numbers of slots.
+            if has_rebalanced || planner.are_moves_left() {
+                planner.even_writes(&settings)
+            } else {
+                None
+            }
+        };
+        let Some(diff) = self.host.tasks.run_blocking(plan).await else {
+            planning.has_rebalanced = false;
+            return true;
+        };
+        if let Err(failure) = self.client.place(diff).await {
+            tracing::debug!(%failure, "placement change rejected");
+        }
+        self.client.want_map();
+        false
     }
 
     /// The disks that work but are too full for ordinary moves, emptiest first.
@@ -310,15 +377,6 @@ impl Mover {
             }
         }
         false
-    }
-
-    /// Slots are taken to be as large as they are on average: what is in each, nobody has counted.
-    fn average_slot_bytes(&self, map: &ClusterMap) -> u64 {
-        let homes = map.groups.values().flat_map(|group| &group.homes);
-        let slots = homes.filter(|home| map.is_read(**home)).count() as u64;
-        let read = map.disks.keys().filter(|disk| map.is_read(**disk));
-        let bytes: u64 = read.map(|disk| self.client.held_bytes(*disk)).sum();
-        bytes / slots.max(1)
     }
 
     async fn begin(&self, step: SlotMove) -> Result<(), Failure> {

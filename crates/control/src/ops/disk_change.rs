@@ -12,7 +12,7 @@ pub use carry_out::{OfNode, change_disks};
 use crate::data::audit::AuditReport;
 use crate::data::moves::{broken_groups, is_remains};
 use ashlar_client::ROOM_FOR_MOVES_PER_MILLE;
-use ashlar_placement::{Devices, DrainForecast, Survival, drain_forecast};
+use ashlar_placement::{Devices, DrainForecast, Planner, SlotSizes, Survival};
 use ashlar_types::{
     ClusterMap, DecodeError, Disk, DiskId, DiskState, PlacementGroup, Versioned, decode,
 };
@@ -102,6 +102,9 @@ struct Said {
     report: Option<AuditReport>,
     /// Disks that were there lately, where that matters, whether or not their nodes answer now.
     lately: BTreeSet<DiskId>,
+    /// The sizes of the slots, for a drain.
+    sizes: SlotSizes,
+    devices: Devices,
 }
 
 impl Said {
@@ -128,7 +131,7 @@ fn judge(map: &ClusterMap, said: &Said, change: &ChangeDisks) -> DisksChange {
     let statuses = Statuses::of(&said.answers);
     match change.step {
         DiskStep::Drain if judged.refusals.is_empty() => {
-            forecast(map, &statuses, &disks, &mut judged);
+            forecast(map, said, &statuses, &disks, &mut judged);
         }
         DiskStep::Lose => {
             judged.refusals.extend(served(&statuses, &disks));
@@ -305,6 +308,7 @@ impl Statuses {
 
 fn forecast(
     map: &ClusterMap,
+    said: &Said,
     statuses: &Statuses,
     disks: &BTreeSet<DiskId>,
     judged: &mut DisksChange,
@@ -314,11 +318,12 @@ fn forecast(
     let together: BTreeSet<DiskId> =
         draining.map(|disk| disk.id).chain(disks.iter().copied()).collect();
     let takes = |disk| statuses.takes(disk);
-    let found = drain_forecast(map, &together, &takes);
+    let found =
+        Planner::new(map, &said.devices).with_sizes(&said.sizes).drain_forecast(&together, &takes);
     judged.slots = disks.iter().map(|&disk| slots_on(map, disk) as u64).sum();
     judged.bytes = disks.iter().map(|&disk| statuses.shard_bytes(disk)).sum();
     judged.refusals.extend(dangers(&found));
-    let taken = taken(statuses, &together, &found);
+    let taken = taken(statuses, &said.sizes, &together, &found);
     judged.refusals.extend(narrow(map, statuses, &taken));
     judged.seconds =
         taken.iter().map(|(to, bytes)| statuses.seconds(*to, *bytes)).max().unwrap_or(0);
@@ -362,17 +367,19 @@ fn room(status: &DiskStatus) -> u64 {
     status.free_bytes.saturating_sub(kept)
 }
 
-/// The bytes that each disk would get, by the average of the slots that leave.
+/// The bytes that each disk would get. If their sizes are unknown, the slots that leave count as equal.
 fn taken(
     statuses: &Statuses,
+    sizes: &SlotSizes,
     leaving: &BTreeSet<DiskId>,
     found: &DrainForecast,
 ) -> BTreeMap<DiskId, u64> {
     let bytes: u64 = leaving.iter().map(|&disk| statuses.shard_bytes(disk)).sum();
     let a_slot = bytes / found.leaving.len().max(1) as u64;
     let mut taken: BTreeMap<DiskId, u64> = BTreeMap::new();
-    for (_, _, to) in &found.leaving {
-        *taken.entry(*to).or_default() += a_slot;
+    for (group, _, to) in &found.leaving {
+        *taken.entry(*to).or_default() +=
+            if sizes.is_unknown() { a_slot } else { sizes.of(*group) };
     }
     taken
 }

@@ -12,8 +12,8 @@ use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::{Client, Failure};
 use ashlar_host::Monotonic;
 use ashlar_placement::{
-    LeaderNode, ReplicaNode, ReplicaNodeState, ReplicaStep, plan_exchange, plan_leader_batch,
-    plan_replicas,
+    LeaderNode, ReplicaNode, ReplicaNodeState, ReplicaStep, VOTERS_DEFAULT, VoterCounts,
+    plan_exchange, plan_fewer_voters, plan_leader_batch, plan_replicas,
 };
 use ashlar_types::{
     ClusterMap, Node, NodeId, RangeId, RangeReplicas, ReplicaDirectory, ReplicaMove, Role, RootOp,
@@ -109,7 +109,7 @@ impl Worker for MoveFinisher {
 pub(crate) struct Replicator {
     pub(crate) client: Client,
     pub(crate) leading: Leading,
-    /// How many voters a range is to have.
+    /// How many voters a range is to have; zero selects the default of the cluster.
     pub(crate) count: usize,
     /// A node that has not answered for so long is lost.
     pub(crate) lost_after: Duration,
@@ -141,6 +141,15 @@ impl Replicator {
     ) -> Result<(), Failure> {
         let directory = self.client.replicas_now().await?;
         let map = self.client.map();
+        let counts = VoterCounts::of(&map, &directory.drained);
+        let follows_profile = self.count == 0
+            && (counts.wanted > VOTERS_DEFAULT || !directory.drained.is_empty())
+            && self.client.voters_follow_profile().await?;
+        let count = match self.count {
+            0 if follows_profile => counts.wanted,
+            0 => VOTERS_DEFAULT,
+            configured => configured,
+        };
         let mut leaders = self.client.leaders_now().await;
         for node in leaders.keys() {
             seen.answered.insert(*node, now);
@@ -158,7 +167,11 @@ impl Replicator {
         metrics::gauge!("ashlar_replica_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
         seen.writes.look(&directory.ranges, &leaders, self.busy_after, now);
-        let mut steps = plan_replicas(&nodes, &directory.ranges, self.count, seen.writes.now());
+        let mut steps = plan_replicas(&nodes, &directory.ranges, count, seen.writes.now());
+        if steps.is_empty() && follows_profile {
+            steps =
+                plan_fewer_voters(&nodes, &directory.ranges, counts.possible, &directory.drained);
+        }
         if steps.is_empty() {
             let is_calm = seen.are_leaders_calm(&leaders, now);
             let is_any_slow = leaders.values().any(|node| node.is_slow);

@@ -66,16 +66,18 @@ impl Work {
 
 /// How much of each job there was when it was seen first: what is left now is all that a map says.
 #[derive(Debug, Default)]
-pub(crate) struct Beginnings(BTreeMap<Cause, u64>);
+pub(crate) struct Beginnings(BTreeMap<Cause, (u64, u64)>);
 
 impl Beginnings {
     /// Fills in what is done. A job that has ended is forgotten.
     pub(crate) fn fill(&mut self, jobs: &mut [Job]) {
         self.0.retain(|cause, _| jobs.iter().any(|job| job.cause == *cause));
         for job in jobs {
-            let most = self.0.entry(job.cause).or_default();
+            let (most, most_bytes) = self.0.entry(job.cause).or_default();
             *most = job.left.max(*most);
             job.done = *most - job.left;
+            *most_bytes = job.left_bytes.max(*most_bytes);
+            job.done_bytes = *most_bytes - job.left_bytes;
         }
     }
 }

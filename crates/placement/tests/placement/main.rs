@@ -4,5 +4,6 @@ mod buckets;
 mod choice;
 mod clusters;
 mod devices;
+mod growth;
 mod moves;
 mod tables;

@@ -9,6 +9,7 @@ use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
 use crate::api::uncounted_losses::{self, QuickAudit};
+use crate::api::voters;
 use crate::api::{disk_health, history_space, holds, site_problems, target_problems, targets};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
@@ -169,6 +170,8 @@ pub(super) async fn gather(services: &Services) -> Report {
     status.problems.extend(notes);
     let notes = within(services, timeout / 2, holds::blocked_removals(client, &overview.map)).await;
     status.problems.extend(notes.unwrap_or_default());
+    let note = voters::note(services, &overview.map, replicas.as_ref());
+    status.problems.extend(within(services, timeout / 2, note).await.flatten());
     let needs_audit = match status.health {
         Health::Healthy => {
             unreachable_objects.is_none() && uncounted_losses::are_possible(&overview.map)

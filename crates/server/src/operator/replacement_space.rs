@@ -19,7 +19,10 @@ pub(super) fn shortage(overview: &Overview, old: &Disk, new: DiskUsage) -> Optio
     served.retain(|_, status| !status.out);
     // A failed disk does not report its contents, so its slots count as average ones.
     let slots: u64 = served.keys().map(|disk| slots_on(map, *disk) as u64).sum();
-    let slot_bytes = served.values().map(|status| status.shard_bytes).sum::<u64>() / slots.max(1);
+    let slot_bytes = match served.get(&old.id) {
+        Some(status) => status.shard_bytes / slots_on(map, old.id).max(1) as u64,
+        None => served.values().map(|status| status.shard_bytes).sum::<u64>() / slots.max(1),
+    };
     let spare = |disk: DiskId| {
         let is_target = disk != old.id && map.disks[&disk].state == DiskState::Healthy;
         served.get(&disk).filter(|status| is_target && status.writable).map_or(0, |status| {

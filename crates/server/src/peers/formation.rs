@@ -1,11 +1,11 @@
 //! Creates a cluster of peers, and gives out each initial node ID once.
 
 use super::protocol::{Enrol, InitialMember, NewNode};
-use crate::config::{Founder, Founding, RANGES_DEFAULT};
+use crate::config::{Founder, Founding, NodeConfig, RANGES_DEFAULT};
 use crate::identity::{Identity, NodeDir, RootKey};
 use anyhow::{Context, Result};
 use ashlar_host::Host;
-use ashlar_types::{ClusterId, NodeId, Role};
+use ashlar_types::{ClusterId, NodeId, Profile, Role};
 use ashlar_wire::{Authority, Credentials, KeyPem, certificate_time};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +60,15 @@ pub(super) fn create(
     dir.set_founding(&Founding { cluster: cluster.to_string(), nodes, ranges: RANGES_DEFAULT })?;
     dir.set_identity(&Identity::new(cluster, own))?;
     Ok(root_key)
+}
+
+/// The configured number of voters, or the one for the expected profile.
+pub(super) fn replicas(config: &NodeConfig, nodes: &BTreeMap<String, NewNode>) -> Result<usize> {
+    let data_nodes = nodes.values().filter(|node| node.roles.contains(&Role::Data)).count();
+    Ok(match config.meta.replicas {
+        0 => ashlar_placement::voters_for(config.profile()?.unwrap_or(Profile::RS_4_2), data_nodes),
+        configured => configured,
+    })
 }
 
 /// An odd number of metadata nodes, at most `replicas`, spread over the zones.

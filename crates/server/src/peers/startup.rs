@@ -145,13 +145,8 @@ impl Startup<'_> {
         match decision {
             Decision::Wait(why) => Ok(Continue(why)),
             Decision::Create(nodes) => {
-                let key = formation::create(
-                    host,
-                    &self.open_new()?,
-                    &address,
-                    nodes,
-                    config.meta.replicas,
-                )?;
+                let replicas = formation::replicas(config, &nodes)?;
+                let key = formation::create(host, &self.open_new()?, &address, nodes, replicas)?;
                 Ok(Break(Started { address, new_root_key: Some(key) }))
             }
             Decision::Join(cluster, members) => {

@@ -31,21 +31,27 @@ pub(crate) struct Machine {
 
 impl Cluster {
     pub(crate) async fn start(ranges: u64, proxy: Option<&Arc<Proxy>>) -> Self {
+        Self::with_nodes(4, ranges, proxy).await
+    }
+
+    /// One of the `nodes` is the gateway.
+    pub(crate) async fn with_nodes(nodes: u64, ranges: u64, proxy: Option<&Arc<Proxy>>) -> Self {
         let founder = |id: u64| Founder {
             id,
             name: format!("node-{id}"),
             zone: format!("zone-{id}"),
             address: format!("127.0.0.{id}:7400"),
-            roles: if id <= 3 { vec![Role::Meta, Role::Data] } else { vec![Role::Gateway] },
+            roles: if id == 4 { vec![Role::Gateway] } else { vec![Role::Meta, Role::Data] },
         };
         let founding = Founding {
             cluster: ClusterId(7).to_string(),
-            nodes: (1..=4).map(founder).collect(),
+            nodes: (1..=nodes).map(founder).collect(),
             ranges,
         };
         let fabric = Fabric::new(1, Weather::default());
-        let mut machines: Vec<_> =
-            (0..4).map(|index| Machine::new(&fabric, &founding, index, proxy.cloned())).collect();
+        let mut machines: Vec<_> = (0..founding.nodes.len())
+            .map(|index| Machine::new(&fabric, &founding, index, proxy.cloned()))
+            .collect();
         futures::future::join_all(machines.iter_mut().map(Machine::boot)).await;
         let (operator, _) = SimHost::new(&fabric, OPERATOR.into(), 9).boot();
         let cluster = Self { fabric, operator, machines };

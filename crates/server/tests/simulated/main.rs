@@ -20,3 +20,4 @@ mod rejoin;
 mod revocations;
 mod space;
 mod streams;
+mod voters;

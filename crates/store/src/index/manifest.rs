@@ -4,7 +4,7 @@ use super::cache::PageCache;
 use super::item::SortKey;
 use super::page::STRIPE_PAGES;
 use super::run::{Run, RunError, RunInfo};
-use super::sums::Sums;
+use super::sums::{Sums, shard_bytes};
 use super::{Index, Layers};
 use crate::ShardKey;
 use crate::format::{get_u64, size};
@@ -17,11 +17,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+/// Marks an entry of the segment list that holds the bytes of a slot. Older releases ignore it as an empty, deleted segment.
+const SLOT_BYTES: u64 = 1 << 63;
+/// The rows that are read, over all slots, to estimate their sizes.
+const SAMPLE_ROWS: usize = 256 * 1024;
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Manifest {
     /// Generation, live shards and live bytes.
     segments: Vec<[u64; 3]>,
     slots: BTreeMap<(PgId, Slot), u64>,
+    /// Empty if an older release wrote the manifest.
+    slot_bytes: BTreeMap<(PgId, Slot), u64>,
     runs: Vec<RunInfo>,
 }
 
@@ -32,11 +39,12 @@ impl Manifest {
         segments: &Mutex<BTreeMap<u64, Arc<Segment>>>,
     ) -> Self {
         let slots = sums.lock().slots.clone();
+        let slot_bytes = sums.lock().slot_bytes();
         let segments = segments.lock();
         let live = segments
             .iter()
             .map(|(&at, segment)| [at, segment.live_records(), segment.live_bytes()]);
-        Self { segments: live.collect(), slots, runs: Vec::new() }
+        Self { segments: live.collect(), slots, slot_bytes, runs: Vec::new() }
     }
 
     pub(crate) fn with_runs(self, runs: &[Arc<Run>]) -> Self {
@@ -48,9 +56,13 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let counts = [self.segments.len(), self.slots.len(), self.runs.len()];
+        let counts =
+            [self.segments.len() + self.slot_bytes.len(), self.slots.len(), self.runs.len()];
         let mut words = counts.map(|count| count as u64).to_vec();
         words.extend(self.segments.as_flattened());
+        for (&(pg, slot), &bytes) in &self.slot_bytes {
+            words.extend([SLOT_BYTES | (u64::from(pg.0) << 8) | u64::from(slot.0), 0, bytes]);
+        }
         for (&(pg, slot), &shards) in &self.slots {
             words.extend([pg.0.into(), slot.0.into(), shards]);
         }
@@ -66,7 +78,13 @@ impl Manifest {
         let [segments, slots, runs] = take(bytes)?;
         let mut manifest = Self::default();
         for _ in 0..segments {
-            manifest.segments.push(take(bytes)?);
+            let [id, shards, total] = take(bytes)?;
+            if let Some(id) = id.checked_sub(SLOT_BYTES) {
+                let slot = (PgId((id >> 8).try_into().ok()?), Slot(id.to_le_bytes()[0]));
+                manifest.slot_bytes.insert(slot, total);
+            } else {
+                manifest.segments.push([id, shards, total]);
+            }
         }
         for _ in 0..slots {
             let [pg, slot, shards] = take(bytes)?;
@@ -125,8 +143,13 @@ impl Manifest {
         recovered: &BTreeMap<ShardKey, Entry>,
         segments: &BTreeMap<u64, Arc<Segment>>,
     ) -> (Index, Sums) {
+        let slot_bytes = if self.slot_bytes.is_empty() {
+            self.estimate_slot_bytes(&layers)
+        } else {
+            self.slot_bytes.clone()
+        };
         let mut index = Index::new(layers, size(self.slots.values().sum()), segments);
-        let mut sums = Sums { slots: self.slots.clone(), bytes: 0 };
+        let mut sums = Sums { slots: self.slots.clone(), slot_bytes, bytes: 0 };
         for &[generation, shards, bytes] in &self.segments {
             if let Some(segment) = segments.get(&generation) {
                 segment.gain_many(shards, bytes);
@@ -149,10 +172,57 @@ impl Manifest {
         }
         (index, sums)
     }
+
+    /// Divides the live bytes among the slots by a sample of each, because a full scan would delay the start. Blocks.
+    fn estimate_slot_bytes(&self, layers: &Layers) -> BTreeMap<(PgId, Slot), u64> {
+        let live: u64 = self.segments.iter().map(|&[_, _, bytes]| bytes).sum();
+        let average = live / self.slots.values().sum::<u64>().max(1);
+        let mut sizes = BTreeMap::new();
+        for (&(pg, slot), &shards) in &self.slots {
+            let range = SortKey::slot_range(pg, slot, None);
+            let rows = layers
+                .items(range.start, Vec::new())
+                .rows(range.end, SAMPLE_ROWS / self.slots.len());
+            // Lookups and the scrub deal with unreadable pages.
+            let rows = rows.unwrap_or_default();
+            let sampled: u64 = rows.iter().map(|row| shard_bytes(&row.meta)).sum();
+            let each = sampled.checked_div(rows.len() as u64).unwrap_or(average);
+            sizes.insert((pg, slot), u128::from(each.saturating_mul(shards)));
+        }
+        let total = sizes.values().sum::<u128>().max(1);
+        let scaled = |bytes: u128| u64::try_from(bytes * u128::from(live) / total).unwrap_or(live);
+        sizes.into_iter().map(|(slot, bytes)| (slot, scaled(bytes))).collect()
+    }
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
     let (words, rest) = bytes.split_at_checked(8 * N)?;
     *bytes = rest;
     Some(std::array::from_fn(|at| get_u64(words, 8 * at)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bytes(words: &[u64]) -> Vec<u8> {
+        words.iter().flat_map(|word| word.to_le_bytes()).collect()
+    }
+
+    #[test]
+    fn slot_bytes_are_stored_as_empty_segments() {
+        let stored = bytes(&[2, 1, 0, 9, 4, 800, 0x8000_0000_0000_0702, 0, 768, 7, 2, 4]);
+        let manifest = Manifest::decode(&stored).unwrap();
+        assert_eq!(manifest.segments, [[9, 4, 800]]);
+        assert_eq!(manifest.slot_bytes, BTreeMap::from([((PgId(7), Slot(2)), 768)]));
+        assert_eq!(manifest.encode(), stored);
+    }
+
+    #[test]
+    fn slot_bytes_of_an_older_manifest_add_up_to_the_live_bytes() {
+        let manifest = Manifest::decode(&bytes(&[1, 2, 0, 9, 4, 800, 7, 2, 1, 8, 0, 3])).unwrap();
+        let (_, sums) =
+            manifest.restore(Layers::default(), &[], &BTreeMap::new(), &BTreeMap::new());
+        assert!(sums.slot_bytes().into_values().eq([200, 600]));
+    }
 }

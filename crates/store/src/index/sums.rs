@@ -1,5 +1,6 @@
 //! Totals of the index.
 
+use crate::format::small_span;
 use crate::segment::entry::Entry;
 use crate::{ShardKey, ShardMeta};
 use ashlar_types::{PgId, Slot};
@@ -10,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Sums {
     /// How many shards there are of each slot of a group.
     pub(super) slots: BTreeMap<(PgId, Slot), u64>,
-    /// Their room.
+    /// The sum of [`shard_bytes`] for each of these slots. It may be an estimate, so it serves only for balancing.
+    pub(super) slot_bytes: BTreeMap<(PgId, Slot), u64>,
+    /// The space that all shards take.
     pub(super) bytes: u64,
 }
 
@@ -22,7 +25,9 @@ impl Sums {
     }
 
     pub(crate) fn gain(&mut self, entry: &Entry) {
-        *self.slots.entry((entry.meta.pg, entry.meta.key.slot)).or_default() += 1;
+        let slot = (entry.meta.pg, entry.meta.key.slot);
+        *self.slots.entry(slot).or_default() += 1;
+        *self.slot_bytes.entry(slot).or_default() += shard_bytes(&entry.meta);
         self.bytes += entry.span();
     }
 
@@ -32,6 +37,9 @@ impl Sums {
         *left -= 1;
         if *left == 0 {
             self.slots.remove(&slot);
+            self.slot_bytes.remove(&slot);
+        } else if let Some(bytes) = self.slot_bytes.get_mut(&slot) {
+            *bytes = bytes.saturating_sub(shard_bytes(meta));
         }
         self.bytes -= span;
     }
@@ -44,4 +52,13 @@ impl Sums {
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
+
+    pub(crate) fn slot_bytes(&self) -> BTreeMap<(PgId, Slot), u64> {
+        self.slot_bytes.clone()
+    }
+}
+
+/// The size of a shard with its header. Unlike its span, this does not depend on the segment.
+pub(super) fn shard_bytes(meta: &ShardMeta) -> u64 {
+    small_span(meta.length)
 }

@@ -4,6 +4,7 @@ use crate::index::item::{Order, SortKey};
 use crate::segment::entry::Row;
 use crate::{ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{ExtentId, PgId, Slot};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long the index counts as unavailable after a failed read. Longer than a move waits between attempts.
@@ -18,6 +19,11 @@ impl Store {
         let failed_at = *self.core.index_failed_at.lock();
         failed_at.is_some_and(|at| self.core.host.clock.now() - at < UNAVAILABLE_FOR)
             || (self.is_silent() && self.core.index.read().is_on_disk())
+    }
+
+    /// The approximate bytes in each slot that has shards here. Reads nothing from the disk.
+    pub fn slot_bytes(&self) -> BTreeMap<(PgId, Slot), u64> {
+        self.core.sums().slot_bytes()
     }
 
     /// Looks up a shard. `None` is certain; an index that cannot be read is an error.

@@ -121,6 +121,8 @@ impl World {
                 next = page.1;
             }
             assert!(listed.iter().map(|(meta, _)| meta).eq(model.values().filter(|m| m.pg == pg)));
+            let slot_bytes = store.slot_bytes().remove(&(pg, Slot(1))).unwrap_or(0);
+            assert_eq!(slot_bytes, listed.len() as u64 * 192);
         }
         for counter in (0..200).map(|_| self.random.next_u64() % 8_000) {
             assert_eq!(store.lookup(key(counter)).await, Ok(model.get(&counter).copied()));

@@ -7,7 +7,7 @@
 use super::{ChangeDisks, DiskStep, DisksChange, GONE_AFTER, Said, judge, shared_device};
 use crate::data::audit::{AuditReport, Auditor};
 use ashlar_client::{Client, Failure};
-use ashlar_placement::Devices;
+use ashlar_placement::{Devices, SlotSizes};
 use ashlar_types::{ClusterMap, DiskId, DiskState, RootOp, RootRefusal};
 use ashlar_wire::proto::PingReply;
 
@@ -28,6 +28,10 @@ pub trait Cluster: Sync {
     /// The disks that share a device.
     fn devices(&self) -> Devices {
         Devices::default()
+    }
+    /// The sizes of the slots, as the disks report them now.
+    fn slot_sizes(&self, _map: &ClusterMap) -> impl Future<Output = SlotSizes> + Send {
+        std::future::ready(SlotSizes::default())
     }
     /// A command to the root.
     fn root(&self, op: RootOp) -> impl Future<Output = Result<(), Failure>> + Send;
@@ -60,6 +64,11 @@ impl Cluster for OfNode<'_> {
 
     fn devices(&self) -> Devices {
         self.client.devices()
+    }
+
+    async fn slot_sizes(&self, map: &ClusterMap) -> SlotSizes {
+        let reports = self.client.slot_reports(map).await;
+        SlotSizes::default().updated(map, &reports)
     }
 
     async fn root(&self, op: RootOp) -> Result<(), Failure> {
@@ -195,7 +204,15 @@ async fn ask(cluster: &impl Cluster, map: &ClusterMap, step: DiskStep) -> Said {
     // also where their nodes do not answer now: one may be slow for a moment
     let is_lately = |disk: &DiskId| step == DiskStep::LoseAnyway && cluster.has_seen_lately(*disk);
     let lately = map.disks.keys().copied().filter(is_lately).collect();
-    Said { answers: cluster.ping_nodes(map).await, report, lately }
+    let sizes =
+        if step == DiskStep::Drain { cluster.slot_sizes(map).await } else { SlotSizes::default() };
+    Said {
+        answers: cluster.ping_nodes(map).await,
+        report,
+        lately,
+        sizes,
+        devices: cluster.devices(),
+    }
 }
 
 async fn set_all(cluster: &impl Cluster, disks: &[DiskId], state: DiskState) -> Sent {

@@ -1,0 +1,266 @@
+//! The planner with a model of bytes: clusters are written to, grow and lose disks.
+
+#![expect(clippy::cast_precision_loss, reason = "ratios of byte counts")]
+
+use crate::clusters::{add_disk, add_node, apply, cluster, planned};
+use ashlar_placement::{
+    Devices, MoveLimits, Planner, Reach, Settings, SlotSizes, outlook, validate,
+};
+use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, NodeId, PgId, Profile, Slot};
+use std::collections::{BTreeMap, BTreeSet};
+use xxhash_rust::xxh3::xxh3_64;
+
+const EQUAL: &[u64] = &[8];
+const UNEQUAL: &[u64] = &[8, 12, 16];
+
+struct Model {
+    map: ClusterMap,
+    sizes: SlotSizes,
+    filling: BTreeSet<DiskId>,
+    slots_at_once: usize,
+}
+
+impl Reach for Model {
+    fn is_there(&self, disk: DiskId) -> bool {
+        self.map.is_read(disk)
+    }
+
+    fn takes(&self, disk: DiskId) -> bool {
+        self.map.is_read(disk)
+    }
+
+    fn sizes(&self) -> &SlotSizes {
+        &self.sizes
+    }
+
+    fn is_filling(&self, disk: DiskId) -> bool {
+        self.filling.contains(&disk)
+    }
+}
+
+/// The result of a rebalance.
+#[derive(Debug)]
+struct Figures {
+    /// The largest deviation of a disk from the mean fill.
+    deviation: f64,
+    /// Bytes moved, relative to what the disks below the mean lacked.
+    moved: f64,
+    /// Bytes that the first plan announced, relative to those moved.
+    announced: f64,
+}
+
+impl Figures {
+    #[track_caller]
+    fn check(&self) {
+        assert!(self.deviation <= 0.1 && self.moved <= 1.2, "{self:?}");
+        assert!((0.85..1.15).contains(&self.announced), "{self:?}");
+    }
+}
+
+impl Model {
+    /// A cluster that is half full.
+    fn new(nodes: usize, terabytes: &[u64]) -> Self {
+        let sizes = SlotSizes::default();
+        let mut model =
+            Self { map: cluster(&[]), sizes, filling: BTreeSet::new(), slots_at_once: 4 };
+        model.add(nodes, 1, terabytes);
+        model.map = planned(model.map);
+        model.write_up_to(50);
+        model
+    }
+
+    fn add(&mut self, disks: usize, per_node: usize, terabytes: &[u64]) {
+        for (at, &size) in terabytes.iter().cycle().take(disks).enumerate() {
+            let is_first = at.is_multiple_of(per_node);
+            let node = NodeId(self.map.nodes.len() as u64 + u64::from(is_first));
+            add_node(&mut self.map, node, "zone");
+            add_disk(&mut self.map, node, size);
+        }
+    }
+
+    fn disks(&self) -> impl Iterator<Item = &Disk> {
+        self.map.disks.values().filter(|disk| disk.state == DiskState::Healthy)
+    }
+
+    fn lose_oldest_disk(&mut self) {
+        let disk = self.disks().next().expect("there are disks").id;
+        self.map.disks.get_mut(&disk).expect("known").state = DiskState::Dead;
+    }
+
+    fn stored_and_capacity(&self) -> (u64, u64) {
+        let groups = self.map.groups.values();
+        let stored = groups.map(|group| self.sizes.of(group.id) * group.homes.len() as u64);
+        (stored.sum(), self.disks().map(|disk| disk.capacity_bytes).sum())
+    }
+
+    /// A group's part of the writes varies by about a quarter, like its part of the ring. Small extents get a few percent.
+    fn write_up_to(&mut self, percent: u64) {
+        let weight = |id: PgId| {
+            let factor = if self.map.groups[&id].profile == Profile::RS_1_2 { 1 } else { 20 };
+            factor * (57 + xxh3_64(&id.0.to_le_bytes()) % 87)
+        };
+        let groups = || self.map.groups.values();
+        let weights: u64 = groups().map(|group| weight(group.id) * group.homes.len() as u64).sum();
+        let (stored, capacity) = self.stored_and_capacity();
+        let unit = (capacity / 100 * percent - stored) / weights;
+        self.sizes = groups()
+            .map(|group| (group.id, self.sizes.of(group.id) + unit * weight(group.id)))
+            .collect();
+    }
+
+    /// The bytes on each disk, and what it would hold at the mean fill.
+    fn loads(&self) -> Vec<(f64, f64)> {
+        let (stored, capacity) = self.stored_and_capacity();
+        let share = |disk: &Disk| disk.capacity_bytes as f64 * stored as f64 / capacity as f64;
+        self.disks().map(|disk| (self.sizes.on(&self.map, disk.id) as f64, share(disk))).collect()
+    }
+
+    fn deviation(&self) -> f64 {
+        self.loads().iter().map(|(held, share)| (held / share - 1.0).abs()).fold(0.0, f64::max)
+    }
+
+    /// Plans and moves in rounds, as the root leader does, until nothing is left.
+    fn settle(&mut self) -> Figures {
+        let minimum: f64 = self.loads().iter().map(|(held, share)| (share - held).max(0.0)).sum();
+        let limits = MoveLimits { to_a_disk: self.slots_at_once, from_a_disk: self.slots_at_once };
+        let (mut moved, mut announced) = (0, None);
+        for round in 0.. {
+            assert!(round < 500, "moves do not end");
+            let plan = outlook(&self.map, limits, self);
+            announced.get_or_insert(plan.jobs.iter().map(|job| job.left_bytes).sum::<u64>());
+            plan.track_filling(&self.map, &mut self.filling);
+            if plan.jobs.is_empty() {
+                break;
+            }
+            for step in plan.steps {
+                let group = self.map.groups.get_mut(&step.group).expect("known");
+                group.homes[usize::from(step.slot.0)] = step.to;
+                moved += self.sizes.of(step.group);
+            }
+        }
+        assert_eq!(validate(&self.map), Ok(()));
+        let diff = Planner::new(&self.map, &Devices::default()).even_writes(&Settings::default());
+        if let Some(diff) = diff {
+            apply(&mut self.map, &diff);
+        }
+        let left = outlook(&self.map, limits, self).jobs;
+        assert!(left.iter().all(|job| job.left_bytes == 0), "data moves again: {left:?}");
+        let (moved, announced) = (moved as f64, announced.unwrap_or(0) as f64);
+        Figures {
+            deviation: self.deviation(),
+            moved: moved / minimum,
+            announced: announced / moved,
+        }
+    }
+}
+
+#[test]
+fn disks_are_even_after_each_doubling_with_or_without_writes_between() {
+    for (first, terabytes) in [(6, EQUAL), (9, UNEQUAL)] {
+        for writes in [false, true] {
+            let mut model = Model::new(first, terabytes);
+            for _ in 0..2 {
+                model.add(model.map.disks.len(), 1, terabytes);
+                model.settle().check();
+                if writes {
+                    model.write_up_to(50);
+                    assert!(model.deviation() <= 0.1, "later writes: {}", model.deviation());
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn disks_are_even_after_small_expansions_and_losses() {
+    let mut model = Model::new(12, UNEQUAL);
+    for terabytes in [20, 4, 16] {
+        model.add(1, 1, &[terabytes]);
+        model.settle().check();
+        model.lose_oldest_disk();
+        model.settle().check();
+    }
+}
+
+#[test]
+fn one_new_disk_causes_no_moves_between_the_old_ones() {
+    for disks in [10, 100] {
+        let mut model = Model::new(disks, EQUAL);
+        model.settle();
+        let before = model.map.clone();
+        model.add(1, 1, EQUAL);
+        model.settle().check();
+        for (old, new) in before.groups.values().zip(model.map.groups.values()) {
+            let mut homes = old.homes.iter().zip(&new.homes);
+            assert!(homes.all(|(old, new)| old == new || !before.disks.contains_key(new)));
+        }
+    }
+}
+
+#[test]
+fn a_cluster_that_was_balanced_by_slot_counts_levels_out() {
+    for writes in [false, true] {
+        let mut model = Model::new(6, EQUAL);
+        for disks in [6, 12] {
+            model.add(disks, 1, EQUAL);
+            let sizes = std::mem::take(&mut model.sizes);
+            model.settle();
+            model.sizes = sizes;
+            if writes {
+                model.write_up_to(40);
+            }
+        }
+        assert!(model.deviation() > 0.2, "{}", model.deviation());
+        model.settle().check();
+        model.write_up_to(70);
+        assert!(model.deviation() <= 0.1, "later writes: {}", model.deviation());
+    }
+}
+
+#[test]
+fn moves_end_when_slots_are_larger_than_the_share_of_a_disk() {
+    for groups in [1, 2, 3, 5, 9, 17] {
+        let mut model = Model::new(6, EQUAL);
+        model.sizes = (0..groups).map(|id| (PgId(id), u64::from(id * id + 1) << 30)).collect();
+        model.add(8, 2, UNEQUAL);
+        model.settle();
+    }
+}
+
+#[test]
+fn a_group_without_a_report_keeps_its_size_or_counts_as_average() {
+    let Model { map, sizes, .. } = Model::new(12, EQUAL);
+    let disk = map.groups[&PgId(0)].homes[0];
+    let reports = BTreeMap::from([(disk, BTreeMap::from([((PgId(0), Slot(0)), 6400)]))]);
+    let (with, without): (Vec<_>, Vec<_>) =
+        map.groups_of(Profile::RS_4_2).partition(|group| group.homes.contains(&disk));
+    let ids = [PgId(0), with[1].id, without[0].id];
+    let after = |before: &SlotSizes| ids.map(|id| before.updated(&map, &reports).of(id));
+    assert_eq!(after(&sizes), [6400, 0, sizes.of(ids[2])]);
+    assert_eq!(after(&SlotSizes::default()), [6400, 0, 6400 / with.len() as u64]);
+}
+
+/// Without writes, each doubling halves the slots with data per disk. Slots are indivisible, so the last two doublings of
+/// that series are only reported.
+#[test]
+#[expect(clippy::print_stdout, reason = "it reports its figures")]
+#[ignore = "a demonstration that takes minutes"]
+fn five_doublings_to_a_thousand_disks() {
+    for writes in [true, false] {
+        let mut model = Model { slots_at_once: 16, ..Model::new(32, UNEQUAL) };
+        for doubling in 1..=5 {
+            model.add(model.map.disks.len(), 4, UNEQUAL);
+            (0..2).for_each(|_| model.lose_oldest_disk());
+            let figures = model.settle();
+            let (disks, groups) = (model.disks().count(), model.map.groups.len());
+            println!("writes: {writes}, {disks} disks, {groups} groups: {figures:.3?}");
+            if writes || doubling <= 3 {
+                figures.check();
+            }
+            if writes {
+                model.write_up_to(50);
+                println!("  deviation after writes, without moves: {:.3}", model.deviation());
+            }
+        }
+    }
+}
