@@ -9,6 +9,7 @@ pub(crate) mod inline_limit;
 mod last_space;
 pub(crate) mod moves;
 mod per_disk;
+mod plan_inputs;
 pub(crate) mod recode;
 pub(crate) mod rejoin;
 pub(crate) mod repair;

@@ -48,6 +48,7 @@ mod topology;
 mod transforms;
 mod uncounted_losses;
 mod usage;
+mod voters;
 
 use services::Routes;
 

@@ -670,6 +670,8 @@ pub enum RootQuery {
     Transfer(RangeId),
     /// The limits for inline content of the cluster and of this node.
     InlineLimit(NodeId),
+    /// Whether the default number of voters follows the profile. Requires apply version 17.
+    VotersFollowProfile,
 }
 
 /// How the root answers.
@@ -755,6 +757,8 @@ pub enum RootAnswer {
         /// What the node has reported.
         node: u64,
     },
+    /// The answer to [`RootQuery::VotersFollowProfile`].
+    VotersFollowProfile(bool),
 }
 
 /// A session that is open.

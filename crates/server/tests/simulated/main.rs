@@ -22,3 +22,4 @@ mod rejoin;
 mod revocations;
 mod space;
 mod streams;
+mod voters;
