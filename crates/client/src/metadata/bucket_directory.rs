@@ -125,7 +125,7 @@ impl Inner {
     /// Renews an expired cache entry if the mirror shows that it is unchanged. One journal read serves all buckets for a
     /// second. It never loads the mirror, because a request is waiting.
     pub(super) async fn renew_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
-        let (clock, is_loaded) = (&self.host.clock, self.bucket_mirror.lock().revision.is_some());
+        let (clock, is_loaded) = (&self.host.clock, self.bucket_mirror.lock().position().is_some());
         let Some(cached) = self.buckets.recall_expired(name).filter(|_| is_loaded) else {
             return Ok(None);
         };
@@ -164,9 +164,13 @@ impl Inner {
 
     /// Returns `false` if the mirror has to be loaded.
     async fn update_buckets(&self) -> Result<bool, Failure> {
-        let (known, asked) = (self.bucket_mirror.lock().revision, self.host.clock.now());
+        let (known, asked) = (self.bucket_mirror.lock().position(), self.host.clock.now());
         let Some(after) = known else { return Ok(false) };
-        let Some((revision, changes)) = self.bucket_changes(after).await? else { return Ok(false) };
+        let Some((revision, changes)) = self.bucket_changes(after).await? else {
+            // Otherwise every request would repeat this read, one at a time.
+            self.bucket_mirror.lock().trimmed = known;
+            return Ok(false);
+        };
         let mut mirror = self.bucket_mirror.lock();
         if mirror.revision < known {
             return Ok(false);

@@ -10,6 +10,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 pub(crate) struct BucketMirror {
     /// The journal revision of the copy; `None` until it is loaded.
     pub(crate) revision: Option<u64>,
+    /// A revision that the root's journal was found to lack.
+    pub(crate) trimmed: Option<u64>,
     /// The copy has every change that was committed before this time.
     pub(crate) confirmed: Monotonic,
     /// Counts the updates that changed a bucket. It is positive once the copy is loaded.
@@ -20,6 +22,11 @@ pub(crate) struct BucketMirror {
 }
 
 impl BucketMirror {
+    /// The revision from which to read the journal; `None` if the copy has to be loaded.
+    pub(crate) fn position(&self) -> Option<u64> {
+        self.revision.filter(|_| self.revision != self.trimmed)
+    }
+
     /// Applies the changes up to `revision`. They must start at or before the copy's revision.
     pub(crate) fn update(&mut self, changes: BucketChanges, revision: u64, asked: Monotonic) {
         self.confirmed = self.confirmed.max(asked);
@@ -75,6 +82,18 @@ mod tests {
 
     fn ids(mirror: &BucketMirror, after: u64) -> Vec<u64> {
         mirror.changed_after(after).map(|entry| entry.bucket.row.bucket.0).collect()
+    }
+
+    #[test]
+    fn a_copy_that_fell_behind_the_journal_is_not_followed_until_it_is_reloaded() {
+        let (mut mirror, now) = (BucketMirror::default(), Monotonic::default());
+        mirror.replace(BucketChanges::new(), 5, now);
+        mirror.trimmed = Some(5);
+        assert_eq!(mirror.position(), None);
+        mirror.replace(BucketChanges::new(), 9000, now);
+        // A late answer about the earlier copy.
+        mirror.trimmed = Some(5);
+        assert_eq!(mirror.position(), Some(9000));
     }
 
     #[test]
