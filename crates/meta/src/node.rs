@@ -206,6 +206,7 @@ impl MetaNode {
     }
 
     /// The epoch of the local replica and the usage of its buckets, read as by [`Self::peek`].
+    /// Fails until the replica has applied an entry of its current term.
     pub async fn peek_usage(
         &self,
         range: RangeId,

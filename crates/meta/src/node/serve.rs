@@ -5,6 +5,7 @@ use super::inner::Inner;
 use super::room::{added_bucket, added_setting, adds_rows, may_add_rows, needs_space};
 use crate::group::submission::Submission;
 use crate::group::{Group, NotDone, no_quorum};
+use crate::raft::WatchReceiver;
 use crate::replica::ledger::{CommandResult, Proposal, Reader, Unanswered};
 use crate::replica::machine::State;
 use crate::replica::refill::Reason;
@@ -185,6 +186,9 @@ impl Inner {
         range: RangeId,
     ) -> Result<(Epoch, Vec<(BucketId, BucketShare)>), NotDone> {
         let group = self.group(range).ok_or_else(|| self.not_here(range))?;
+        if !has_applied_current_term(&group) {
+            return Err(opening());
+        }
         let (state, epoch) = (group.state.clone(), group.descriptor().epoch);
         let read = move || read_at(&state, 0, epoch, |range| Ok((epoch, range.bucket_shares()?)));
         self.host.tasks.run_blocking(read).await
@@ -342,6 +346,13 @@ fn read_at<T>(
             view_failed(&error)
         }
     })
+}
+
+/// Until then, a new leader may lack writes that its predecessor acknowledged.
+fn has_applied_current_term(group: &Group) -> bool {
+    let metrics = group.raft.metrics();
+    let now = metrics.borrow_watched();
+    now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term)
 }
 
 fn reader_of(state: &State) -> Result<Reader, NotDone> {
