@@ -63,7 +63,7 @@ impl Worker for FeedStarts {
                 }
                 // If the deletion is rolled back, that is another change.
                 Err(Failure::Root(RootRefusal::NoSuchBucket | RootRefusal::BucketBusy)) => {
-                    *left = 0
+                    *left = 0;
                 }
                 Err(failure) => {
                     tracing::warn!(bucket = %bucket.name, %failure, "cannot verify that all ranges record the bucket's changes; retrying in a minute");

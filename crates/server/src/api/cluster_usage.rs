@@ -8,7 +8,7 @@ use ashlar_control::ops::bucket_usage::{self, BucketUsage};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::journal::BucketEntry;
 use ashlar_types::{
-    BucketId, BucketShare, Interval, KeyPoint, Node, NodeId, RangeDescriptor, Role,
+    Bucket, BucketId, BucketShare, Interval, KeyPoint, Node, NodeId, RangeDescriptor, Role,
 };
 use futures::future::{join_all, try_join_all};
 use std::cmp::Reverse;
@@ -149,7 +149,7 @@ async fn complete(
 /// Like [`complete`], while some node runs an earlier release.
 async fn query_all(client: &Client) -> Result<Vec<(String, BucketUsage)>, Failure> {
     let mut buckets = client.buckets().await?;
-    buckets.retain(|bucket| bucket.is_open());
+    buckets.retain(Bucket::is_open);
     let owners: Vec<_> = buckets.iter().map(|bucket| bucket.owner.clone()).collect();
     let report = bucket_usage::count(client, buckets).await?;
     Ok(owners.into_iter().zip(report.buckets).collect())
