@@ -2,10 +2,13 @@
 
 use super::rows::{self, Loss, PendingRow, ProgressRow, QueueName, QueueRow, ScanStart};
 use crate::CatalogError;
+use crate::key::{self, family};
+use crate::split::bucket_of;
 use crate::step::Step;
-use ashlar_types::replication::{Lane, LinkId};
-use ashlar_types::{KeyPoint, RangeDescriptor, decode};
+use ashlar_types::replication::{Lane, Link, LinkId};
+use ashlar_types::{KeyPoint, RangeDescriptor, Transfer, decode};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 impl Step<'_, '_> {
     /// `moved` has the ended range's rows of the shared bucket, under this range's id. `revision` is that of its setting.
@@ -37,6 +40,30 @@ impl Step<'_, '_> {
                 let mut queues = self.queues(bucket, link.destination.id)?;
                 queues.progress.scan = Some(ScanStart::default());
                 queues.save();
+            }
+        }
+        Ok(())
+    }
+
+    /// The ended range's leader may have had requests in flight, which can overwrite later ones at a mirror (C15).
+    pub(crate) fn recheck_transferred_keys(
+        &mut self,
+        transfer: &Transfer,
+    ) -> Result<(), CatalogError> {
+        let mut is_mirror = BTreeMap::new();
+        for (row, value) in transfer.rows.iter().filter(|(row, _)| row[0] == family::QUEUE) {
+            let id = row.get(17..25).and_then(key::read_u64);
+            let id = id.ok_or(CatalogError::Inconsistent("malformed key in a queue row"))?;
+            let (bucket, link) = (bucket_of(row)?, LinkId(id));
+            if let Entry::Vacant(unknown) = is_mirror.entry((bucket, link)) {
+                unknown.insert(self.link(bucket, link)?.as_ref().is_some_and(Link::is_mirror));
+            }
+            let QueueRow { key, item } = decode(value)?;
+            let place = rows::pending_key(&KeyPoint::new(bucket, key), item, link);
+            if is_mirror[&(bucket, link)]
+                && let Some(pending) = self.txn.get::<PendingRow>(&place)?
+            {
+                self.txn.put(place, &PendingRow { needs_recheck: true, ..pending });
             }
         }
         Ok(())

@@ -478,6 +478,20 @@ fn c15_merged_ranges_send_the_queues_of_both() {
     assert_eq!((from.range.count(family::QUEUE), to.range.usage().0), (0, 4));
 }
 
+#[test]
+fn c15_a_mirror_rechecks_the_keys_that_a_merge_has_moved() {
+    let mut site = mirrored();
+    site.range.duty(RangeOp::RaiseApplyVersion { version: SCALE_VERSIONS.ranges });
+    split(&mut site.range, LEFT, RIGHT, "m");
+    site.put("a");
+    site.put("z");
+    super::transfer::merge_rows(&mut site.range, LEFT, RIGHT);
+    for sent in site.queue(Lane::Waiting) {
+        site.acknowledge(&sent, TransferResult::Done);
+    }
+    assert_eq!(keys(&site.queue(Lane::Recheck)), ["z"]);
+}
+
 /// A bucket with history in which a replica was removed and then received again. Both have the same position.
 fn with_readded_replica(first: u64, second: u64) -> (Site, Generation) {
     let (mut from, mut to) = (Site::linked(1, Versioning::Off), destination(Versioning::Off));

@@ -37,17 +37,18 @@ impl Range {
         step.head.sweeping.extend(&transfer.sweeping);
         let shared = super::shared_bucket(gone);
         let rows = step.copy_rows(transfer, shared)?;
-        let Some(bucket) = shared else { return Ok(Applied::Done) };
-
-        let other = rows.get(&key::bucket(step.range, bucket));
-        let other: Option<KnownBucket> = other.map(|value| decode(value)).transpose()?;
-        // These compare both bucket rows, so they must precede their combination.
-        step.absorb_feed(gone, other.as_ref().is_some_and(|it| it.has_feed), &rows)?;
-        step.absorb_replication(gone, other.as_ref().and_then(|it| it.replication), &rows)?;
-        step.combine_bucket(bucket, [&own, &gone.interval], other)?;
-        if step.bucket_row(bucket)?.is_some_and(|row| row.state == BucketState::Open) {
-            step.head.sweeping.retain(|&swept| swept != bucket);
+        if let Some(bucket) = shared {
+            let other = rows.get(&key::bucket(step.range, bucket));
+            let other: Option<KnownBucket> = other.map(|value| decode(value)).transpose()?;
+            // These compare both bucket rows, so they must precede their combination.
+            step.absorb_feed(gone, other.as_ref().is_some_and(|it| it.has_feed), &rows)?;
+            step.absorb_replication(gone, other.as_ref().and_then(|it| it.replication), &rows)?;
+            step.combine_bucket(bucket, [&own, &gone.interval], other)?;
+            if step.bucket_row(bucket)?.is_some_and(|row| row.state == BucketState::Open) {
+                step.head.sweeping.retain(|&swept| swept != bucket);
+            }
         }
+        step.recheck_transferred_keys(transfer)?;
         Ok(Applied::Done)
     }
 }
