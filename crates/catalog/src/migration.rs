@@ -97,7 +97,7 @@ impl Step<'_, '_> {
     }
 
     /// Removes some marks, and returns whether none is left.
-    fn remove_marks(&mut self, bucket: BucketId) -> Result<bool, CatalogError> {
+    pub(crate) fn remove_marks(&mut self, bucket: BucketId) -> Result<bool, CatalogError> {
         let (from, to) = self.rows_of(family::MARK, bucket);
         let rows = self.txn.rows(&from, to.as_deref(), MARKS_PER_COMMAND)?;
         let are_last = rows.len() < MARKS_PER_COMMAND;

@@ -88,6 +88,21 @@ fn c11_a_check_for_emptiness_does_not_cover_merged_objects() {
 }
 
 #[test]
+fn a_merge_does_not_resume_a_migration_that_has_ended_on_the_left() {
+    let set = |id, phase| {
+        let mode = migration::Mode { migration: MigrationId(id), phase };
+        RangeOp::SetMode(SetMode { bucket: bucket_row(EPOCH), mode })
+    };
+    let mut range = parted();
+    for side in [LEFT, RIGHT] {
+        assert_eq!(entry(&mut range, side, set(1, Phase::Closing)), DONE);
+    }
+    assert_eq!(entry(&mut range, LEFT, set(1, Phase::Ended)), DONE);
+    merge_rows(&mut range, LEFT, RIGHT);
+    assert_eq!(entry(&mut range, LEFT, set(2, Phase::Copy)), DONE);
+}
+
+#[test]
 fn d7_a_quota_counts_both_sides_once() {
     let recall = |key: &str, number| {
         RangeOp::ChangeSlice(SliceStep { at: at(key), number, change: SliceChange::Recall })

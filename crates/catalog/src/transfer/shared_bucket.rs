@@ -20,7 +20,7 @@ impl Step<'_, '_> {
         right: Option<KnownBucket>,
     ) -> Result<(), CatalogError> {
         let row = key::bucket(self.range, bucket);
-        let (left, right) = match (self.known_bucket(bucket)?, right) {
+        let (left, mut right) = match (self.known_bucket(bucket)?, right) {
             (Some(left), Some(right)) => (left, right),
             (None, Some(right)) => {
                 self.txn.put(row, &right);
@@ -28,6 +28,13 @@ impl Step<'_, '_> {
             }
             (_, None) => return Ok(()),
         };
+        // The fan-out has passed the left side, and would not return to it after a split. All marks come from the transfer.
+        if let Some(Mode { migration, phase: Phase::Ended }) = left.mode
+            && right.mode == Some(Mode { migration, phase: Phase::Closing })
+        {
+            while !self.remove_marks(bucket)? {}
+            right.mode = left.mode;
+        }
         let histories = left.history.into_iter().chain(right.history);
         let mut both = KnownBucket {
             row: max_by_key(&left.row, &right.row, |it| it.epoch).clone(),
