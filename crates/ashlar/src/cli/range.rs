@@ -44,7 +44,7 @@ enum RangeVerb {
     ///
     /// Waits for the merge to finish. Ranges created by a split are merged automatically if they stay small and idle.
     Merge {
-        /// ID of the empty range, from `range ls`.
+        /// ID of the range, from `range ls`.
         range: String,
     },
     /// Split a range in two.

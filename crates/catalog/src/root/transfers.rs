@@ -65,3 +65,23 @@ impl Root {
         self.transfers.insert(id, row);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::{Epoch, decode, encode};
+
+    /// Written by commit COMMIT17.
+    #[test]
+    fn the_format_is_stable() {
+        let pending = [1, 0, 2, 3, 7, 1, b'm', 0, 1, 1, 4, 5, 6, 0, 0, 1, 8, 1, 1, b'c', 1, 9];
+        let row: TransferRow = decode(&pending[..]).unwrap();
+        assert_eq!(encode(&row), pending);
+        let TransferRow::Pending(transfer) = row else { panic!("it is not pending") };
+        assert_eq!(transfer.rows, [(vec![b'c'], vec![9])]);
+
+        let merge = MergeDone { base: Epoch(1), whole: transfer.estate.range, gone: RangeId(5) };
+        let row = TransferRow::Done(Box::new(merge));
+        assert_eq!(encode(&row), [1, 1, 1, 2, 3, 7, 1, b'm', 0, 1, 1, 5]);
+    }
+}

@@ -230,3 +230,16 @@ fn as_failed_read(failure: Failure) -> Failure {
 fn bad_boundaries(_: BadCursor) -> Failure {
     Failure::protocol("the ranges of a change feed are out of order")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn c13_segments_join_only_within_a_range_and_at_the_same_position() {
+        let segments = [(b'a', 5), (b'b', 5), (b'c', 4), (b'd', 4), (b'e', 4)];
+        let mut positions = Positions::from(segments.map(|(key, at)| (vec![key], Generation(at))));
+        join_segments(&mut positions, &BTreeSet::from([vec![b'b'], vec![b'c'], vec![b'e']]));
+        assert_eq!(positions.into_keys().flatten().collect::<Vec<u8>>(), b"acd");
+    }
+}

@@ -376,6 +376,23 @@ async fn lose_during_changes(delay_ms: u64, machines: &[usize]) {
     assert!(store.try_put("z").await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_range_with_an_object_merges_automatically() {
+    let mut store = Store::start().await;
+    let right = store.split("m").await;
+    store.kill(&[0, 1, 2, GATEWAY]).await;
+    for machine in &mut store.cluster.machines {
+        machine.config.meta.merge_empty_after_seconds = 5;
+    }
+    store.boot(&[0, 1, 2, GATEWAY]).await;
+    let client = store.cluster.client();
+    until("the merge ends", async || {
+        client.ranges_now().await.unwrap().iter().all(|range| range.id != right)
+    })
+    .await;
+    store.check().await;
+}
+
 /// Loses all metadata disks `delay_ms` after a range with an object has ended.
 async fn lose_during_transfer(delay_ms: u64) {
     let mut store = Store::start().await;

@@ -98,6 +98,21 @@ fn c14_kept_events_outlast_the_feed_their_rule_and_a_split() {
 }
 
 #[test]
+fn c14_a_merge_moves_kept_events_and_their_consumer() {
+    let mut range = refusing(&["z", "a", "m", "z"]);
+    range.duty(RangeOp::RaiseApplyVersion { version: SCALE_VERSIONS.ranges });
+    deliver(&mut range, LEFT, "t");
+    range.duty(change(ConsumerOp::Close));
+    trim(&mut range, LEFT, &FeedOp::Shrink { bucket: BUCKET, bytes: 0 });
+    split(&mut range, LEFT, RIGHT, "m");
+    entry(&mut range, LEFT, change(ConsumerOp::Discard { target: "t".into() }));
+    assert_eq!(consumers(&range, LEFT), []);
+    crate::tests::transfer::merge_rows(&mut range, LEFT, RIGHT);
+    assert_eq!(marks(&range, LEFT), [3, 1, 4]);
+    assert!(consumers(&range, LEFT)[0].is_behind);
+}
+
+#[test]
 fn c14_the_left_side_of_a_split_hides_the_kept_events_of_a_later_bucket() {
     let mut range = refusing(&["k"; 8]);
     let at = SplitAt { at: KeyPoint::new(BucketId(BUCKET.0 - 1), "m"), child: RIGHT };
