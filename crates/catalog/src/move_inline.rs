@@ -48,6 +48,7 @@ impl Step<'_, '_> {
         let content = Content { extents, tail: Bytes::new() };
         self.set_content(owner, StoredContent::of(&content)?)?;
         self.store(owner, &content)?;
+        self.summarize_copy(at.bucket, copy)?;
         Ok(Applied::Done)
     }
 

@@ -23,7 +23,7 @@ impl Step<'_, '_> {
         self.rename(&op.owner, op.extent.id, copy, Edit::Recode)?;
         self.discard(&op.extent);
         self.note_missing(copy, &op.owner);
-        self.summarize_content(op.owner.at().bucket, &op.content)?;
+        self.summarize_copy(op.owner.at().bucket, &op.content)?;
         Ok(Applied::Done)
     }
 }

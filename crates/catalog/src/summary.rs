@@ -15,7 +15,9 @@ use crate::row::{ObjectRow, Version};
 use crate::step::{Step, Stop};
 use ashlar_types::lifecycle::Lifecycle;
 use ashlar_types::summary::{ScanStep, StorageSummary, SummaryOp};
-use ashlar_types::{Applied, BucketId, Content, RangeId, Refusal, SCALE_VERSIONS, Versioned};
+use ashlar_types::{
+    Applied, BucketId, Content, RangeId, Refusal, SCALE_VERSIONS, STORAGE_CLASSES, Versioned,
+};
 use serde::{Deserialize, Serialize};
 
 const STORAGE: u8 = 0;
@@ -128,6 +130,19 @@ impl Step<'_, '_> {
         self.widen_storage(bucket, |summary| summary.add(None, &content.extents, inline_bytes))
     }
 
+    /// A copy keeps the class of its owner. It counts for every class, because finding that of a part takes unbounded work.
+    pub(crate) fn summarize_copy(
+        &mut self,
+        bucket: BucketId,
+        copy: &Content,
+    ) -> Result<(), CatalogError> {
+        let classes = STORAGE_CLASSES.iter().copied().filter_map(BucketId::of_class);
+        self.widen_storage(bucket, |summary| {
+            summary.add(None, &copy.extents, 0);
+            summary.changed_classes.extend(classes);
+        })
+    }
+
     pub(crate) fn summarize_class(
         &mut self,
         bucket: BucketId,
@@ -140,7 +155,7 @@ impl Step<'_, '_> {
             return Ok(());
         }
         self.widen_storage(bucket, |summary| {
-            summary.changed_classes.extend(old.into_iter().chain(new))
+            summary.changed_classes.extend(old.into_iter().chain(new));
         })
     }
 

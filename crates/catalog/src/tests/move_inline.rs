@@ -1,14 +1,16 @@
 //! Inline content moves to extents, whoever owns it.
 
 use super::attributes::retag;
-use super::feed::attributed;
+use super::encryption::encrypted_writes;
+use super::feed::{attributed, enable};
 use super::history::configure;
 use super::root::{Roots, done};
-use super::summaries::ask;
+use super::summaries::{ask, step};
 use super::support::*;
 use crate::key::family;
 use ashlar_types::history::Mode;
-use ashlar_types::summary::{StoredItem, SummaryAnswer, SummaryQuery};
+use ashlar_types::lock::{LockMode, Retention};
+use ashlar_types::summary::{ScanStep, StoredItem, SummaryAnswer, SummaryQuery};
 use ashlar_types::*;
 
 const CHANGED: Outcome = Outcome::Refused(Refusal::ExtentChanged);
@@ -66,6 +68,54 @@ fn current_hidden_and_shared_content_and_parts_move_without_a_visible_change() {
         assert_eq!((new.extents.split_last().unwrap().1, new.inline_bytes), (&old.extents[..], 0));
     }
     assert!(range.garbage().is_empty());
+}
+
+#[test]
+fn encrypted_and_locked_objects_move_unchanged_and_without_events() {
+    let (mut range, text) = (Replicas::applying_by(SCALE_VERSIONS.ranges), "x".repeat(33));
+    range.duty(enable());
+    let retention = Retention { mode: LockMode::Compliance, until_ms: u64::MAX };
+    let locks =
+        Attributes::from_iter([Attribute::Retention(retention), Attribute::LegalHold(true)]);
+    let locked = RangeOp::put(put("locked", 1, inline(&text)), locks);
+    for op in encrypted_writes().into_iter().chain([locked]) {
+        let is_visible = !matches!(op, RangeOp::CreateUploadWith(..) | RangeOp::PutPart(_));
+        let outcome = range.send(if is_visible { attributed(1, op) } else { op });
+        assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
+    }
+    let visible = |range: &Replicas| {
+        ["e", "f", "locked"].map(|key| {
+            let mut object = range.object(key, Span::All).into_object().unwrap();
+            let pieces = std::mem::take(&mut object.pieces);
+            (object, Vec::from_iter(pieces.iter().map(|piece| (piece.offset(), piece.length()))))
+        })
+    };
+    let before = (visible(&range), range.usage());
+    assert_eq!((range.count(family::INLINE), range.count(family::EVENT)), (3, 3));
+    for (counter, item) in (100..).zip(items(&range)).filter(|(_, item)| item.inline_bytes > 0) {
+        range.send(move_to(&item.owner, counter, &text));
+    }
+    assert_eq!((range.count(family::INLINE), range.count(family::EVENT)), (0, 3));
+    assert_eq!((visible(&range), range.usage()), before);
+}
+
+#[test]
+fn the_summary_covers_the_class_of_moved_and_re_encoded_content() {
+    let mut range = Replicas::applying_by(SCALE_VERSIONS.ranges);
+    let class = Attributes::from_iter([Attribute::StorageClass("GLACIER".into())]);
+    let content = Content { tail: "text".into(), ..extents(1..2, 5) };
+    range.send(RangeOp::put(put("key", 1, content), class));
+    let item = items(&range).remove(0);
+    let (extent, mut content) = (item.extents[0].clone(), extents(2..3, 5));
+    content.extents[0].crc64 = extent.crc64;
+    let recode = RangeOp::Recode(Box::new(Recode { owner: item.owner.clone(), extent, content }));
+    for op in [recode, move_to(&item.owner, 3, "text")] {
+        range.duty(step(1, ScanStep::StartStorage));
+        assert_eq!(range.send(op), Outcome::Applied(Applied::Done));
+        let answer = ask(&range.rows, 1, SummaryQuery::Storage);
+        let SummaryAnswer::Storage(buckets) = answer else { panic!("no summaries") };
+        assert!(buckets[0].2.changed_classes.contains(&item.class.unwrap()));
+    }
 }
 
 #[test]

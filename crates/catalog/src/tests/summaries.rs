@@ -10,7 +10,7 @@ use ashlar_types::lifecycle::{Due, Lifecycle, Noncurrent, Rule, VersionPlace};
 use ashlar_types::summary::*;
 use ashlar_types::*;
 
-fn step(scan: u64, step: ScanStep) -> RangeOp {
+pub(super) fn step(scan: u64, step: ScanStep) -> RangeOp {
     RangeOp::Summary(Box::new(SummaryOp { bucket: BUCKET, scan, step }))
 }
 
