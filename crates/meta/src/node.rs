@@ -210,6 +210,11 @@ impl MetaNode {
         self.0.room.is_filling()
     }
 
+    /// Whether inline content may move now. A move takes space until the next snapshot, and must leave enough for deletes.
+    pub fn has_space_for_moves(&self) -> bool {
+        self.0.room.allows_moves()
+    }
+
     /// Sends a command to the root.
     pub async fn root_execute(&self, command: RootCommand) -> Result<RootOutcome, NotDone> {
         let bytes = encode(&command).len();

@@ -328,6 +328,8 @@ async fn recode(client: &Client, range: LedRange<'_>, outdated: Outdated) -> Res
             metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
             tracing::info!(extent = %id, %profile, "re-encoded an extent with the current profile");
         }
+    } else if !range.has_space_for_moves() {
+        bail!("the metadata disk is too full to move inline content: add space or delete objects");
     } else if let SummaryAnswer::Inline(Some(inline)) =
         range.summary(SummaryQuery::Inline(owner.clone())).await?
         && client.move_inline(owner, inline, profile).await?

@@ -69,6 +69,8 @@ pub(crate) struct Room {
     /// So many looks of the keeper are to pass without an early snapshot.
     looks_to_pass: AtomicU32,
     is_filling: AtomicBool,
+    /// Whether at least three quarters of the reserve are free.
+    allows_moves: AtomicBool,
 }
 
 impl Room {
@@ -83,6 +85,7 @@ impl Room {
             left_bytes,
             looks_to_pass,
             is_filling: AtomicBool::new(false),
+            allows_moves: AtomicBool::new(true),
         }
     }
 
@@ -111,6 +114,10 @@ impl Room {
         self.is_filling.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn allows_moves(&self) -> bool {
+        self.allows_moves.load(Ordering::Relaxed)
+    }
+
     /// What a look has found.
     pub(crate) fn note(&self, free_bytes: u64, stored_bytes: u64) {
         let rewrite_bytes = stored_bytes.saturating_mul(CONCURRENT_REWRITES);
@@ -125,6 +132,7 @@ impl Room {
             }
         };
         self.is_filling.store(is_filling, Ordering::Relaxed);
+        self.allows_moves.store(free_bytes >= reserve_bytes / 4 * 3, Ordering::Relaxed);
         let was_short = self.is_short();
         // files of the log come and go: an eighth more is wanted before there is room again
         let margin_bytes = if was_short { reserve_bytes / 8 } else { 0 };
@@ -373,6 +381,16 @@ mod tests {
             room.is_filling()
         });
         assert_eq!(filling, [false, false, true, true, false, false]);
+    }
+
+    #[test]
+    fn moves_of_inline_content_may_use_a_quarter_of_the_reserve() {
+        let room = Room::new(PathBuf::new(), 100, 1000);
+        let allowed = [(75, 1), (74, 1), (599, 160), (600, 160)].map(|(free, stored)| {
+            room.note(free, stored);
+            room.allows_moves()
+        });
+        assert_eq!(allowed, [true, false, false, true]);
     }
 
     #[test]
