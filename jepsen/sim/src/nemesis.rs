@@ -86,6 +86,7 @@ fn field(fault: Fault) -> Field {
         | Fault::LateLeader
         | Fault::TearTails
         | Fault::GiveUpMove
+        | Fault::MoveInline
         | Fault::Revoke
         | Fault::PartialPartitions
         | Fault::RootOutage
@@ -110,7 +111,6 @@ fn field(fault: Fault) -> Field {
         | Fault::LoneDisk
         | Fault::CutTwice
         | Fault::RotKept
-        | Fault::MoveInline
         | Fault::WaitingGarbage
         | Fault::SplitMoving
         | Fault::AddDisk
@@ -275,7 +275,7 @@ impl Nemesis {
             }
             Fault::CutTwice => aimed::cut_twice(&self.world, &self.recorder, &self.options).await,
             Fault::MoveInline => {
-                aimed::move_inline(&self.world, &self.recorder, &self.dice, &self.options)
+                aimed::move_inline(&self.world, &self.recorder, &self.dice, &self.options).await;
             }
             Fault::RotKept => {
                 aimed::rot_kept(&self.world, &self.recorder, &self.dice, &self.options).await;
