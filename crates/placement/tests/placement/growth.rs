@@ -8,6 +8,7 @@ use ashlar_placement::{
 };
 use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, NodeId, PgId, Profile, Slot};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 const EQUAL: &[u64] = &[8];
@@ -119,6 +120,27 @@ impl Model {
         self.loads().iter().map(|(held, share)| (held / share - 1.0).abs()).fold(0.0, f64::max)
     }
 
+    /// Slots are indivisible, so a disk with few of them may be one slot away from its share.
+    #[track_caller]
+    fn check_within_one_slot(&self) {
+        let slot = self.map.groups.keys().map(|&id| self.sizes.of(id)).max().unwrap_or(0) as f64;
+        for (held, share) in self.loads() {
+            assert!((held - share).abs() <= slot.max(0.1 * share), "{held} instead of {share}");
+        }
+    }
+
+    /// Replaces the contents with `extents` of 4+2 in random groups.
+    fn scatter(&mut self, extents: Range<u64>, shard_bytes: u64) {
+        let ids: Vec<PgId> = self.map.groups_of(Profile::RS_4_2).map(|group| group.id).collect();
+        let mut sizes = BTreeMap::new();
+        for extent in extents {
+            let score = |id: &&PgId| xxh3_64(&((extent << 32) | u64::from(id.0)).to_le_bytes());
+            let id = *ids.iter().max_by_key(score).expect("there are groups");
+            *sizes.entry(id).or_default() += shard_bytes;
+        }
+        self.sizes = sizes.into_iter().collect();
+    }
+
     /// Plans and moves in rounds, as the root leader does, until nothing is left.
     fn settle(&mut self) -> Figures {
         let minimum: f64 = self.loads().iter().map(|(held, share)| (share - held).max(0.0)).sum();
@@ -224,6 +246,57 @@ fn moves_end_when_slots_are_larger_than_the_share_of_a_disk() {
         model.sizes = (0..groups).map(|id| (PgId(id), u64::from(id * id + 1) << 30)).collect();
         model.add(8, 2, UNEQUAL);
         model.settle();
+        model.check_within_one_slot();
+    }
+}
+
+#[test]
+fn sixteenfold_growth_without_writes_leaves_disks_within_one_slot() {
+    let mut model = Model { slots_at_once: 16, ..Model::new(6, EQUAL) };
+    for _ in 0..4 {
+        model.add(model.map.disks.len(), 1, EQUAL);
+        let figures = model.settle();
+        assert!(figures.moved <= 1.2, "{figures:?}");
+        model.check_within_one_slot();
+    }
+}
+
+#[test]
+fn new_disks_get_slots_and_data_when_little_is_stored() {
+    for extents in [0, 10, 30, 100, 300] {
+        let mut model = Model::new(12, EQUAL);
+        model.scatter(0..extents, 64 << 10);
+        let before = model.map.clone();
+        model.add(2, 2, EQUAL);
+        model.settle();
+        assert!(!Planner::new(&model.map, &Devices::default()).are_moves_left(), "{extents}");
+        for disk in model.disks().filter(|disk| !before.disks.contains_key(&disk.id)) {
+            let taken = before.groups.keys().filter(|id| model.map.groups[id].names(disk.id));
+            assert!(taken.count() > 40, "{extents}");
+            assert_eq!(model.sizes.on(&model.map, disk.id) > 0, extents > 0);
+        }
+    }
+}
+
+#[test]
+fn writes_and_deletions_cause_few_moves() {
+    const SHARD_BYTES: u64 = 4 << 20;
+    for (extents, percent_max) in [(200, 10), (2000, 1)] {
+        let (mut model, mut moved) = (Model::new(12, EQUAL), 0);
+        let groups = model.map.groups.len();
+        // Each round replaces a quarter of the data.
+        for first in (0..20).map(|round| round * extents / 4) {
+            model.scatter(first..first + extents, SHARD_BYTES);
+            let before = model.map.clone();
+            model.settle();
+            for (old, new) in before.groups.values().zip(model.map.groups.values()) {
+                let slots = old.homes.iter().zip(&new.homes).filter(|(old, new)| old != new);
+                moved += slots.count() as u64 * model.sizes.of(old.id);
+            }
+        }
+        let written = 5 * extents * 6 * SHARD_BYTES;
+        assert!(moved * 100 <= written * percent_max, "{moved} bytes moved, {written} written");
+        assert!(model.map.groups.len() <= 2 * groups, "{} groups", model.map.groups.len());
     }
 }
 
@@ -240,8 +313,8 @@ fn a_group_without_a_report_keeps_its_size_or_counts_as_average() {
     assert_eq!(after(&SlotSizes::default()), [6400, 0, 6400 / with.len() as u64]);
 }
 
-/// Without writes, each doubling halves the slots with data per disk. Slots are indivisible, so the last two doublings of
-/// that series are only reported.
+/// Without writes, each doubling halves the slots with data per disk. After the last two doublings of that series, one slot
+/// is more than 10% of a disk's share.
 #[test]
 #[expect(clippy::print_stdout, reason = "it reports its figures")]
 #[ignore = "a demonstration that takes minutes"]
@@ -254,6 +327,8 @@ fn five_doublings_to_a_thousand_disks() {
             let figures = model.settle();
             let (disks, groups) = (model.disks().count(), model.map.groups.len());
             println!("writes: {writes}, {disks} disks, {groups} groups: {figures:.3?}");
+            model.check_within_one_slot();
+            assert!(figures.moved <= 1.2, "{figures:?}");
             if writes || doubling <= 3 {
                 figures.check();
             }
