@@ -965,6 +965,8 @@ fn voters_follow_the_profile_in_new_clusters_only() {
             assert_eq!(roots.send(RootOp::RaiseApplyVersions { base, to }), done());
         }
         roots.restore();
+        let stored = roots.rows.0.get([b'z', 67].as_slice()).cloned();
+        assert_eq!(stored, follows.then(|| vec![1, 1]), "the format of apply version 17");
         let answer = roots.root.query(&RootQuery::VotersFollowProfile);
         assert_eq!(answer, RootAnswer::VotersFollowProfile(follows));
     }
