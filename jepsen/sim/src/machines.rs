@@ -211,8 +211,7 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
             snapshot_log_bytes: options.snapshot_log_bytes,
             reserve_bytes: RESERVE_BYTES,
             feed_bytes_max: if options.trims_feeds() { 2 << 10 } else { 128 << 20 },
-            // The checkers expect the number of voters to stay the same when nodes join.
-            replicas: 3,
+            replicas: if options.voters_follow_profile() { 0 } else { 3 },
             node_lost_after_seconds: options.node_lost_after_seconds,
             ..MetaSection::default()
         },

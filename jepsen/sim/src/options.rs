@@ -532,6 +532,17 @@ impl Options {
         self.seed % 4 == 3
     }
 
+    /// Whether ranges grow from three to five voters once enough nodes have joined. Some faults need exactly three.
+    pub(crate) fn voters_follow_profile(&self) -> bool {
+        let adds_nodes = |fault: &Fault| fault.needs_spares() || *fault == Fault::AddNode;
+        let needs_three = |fault: &Fault| {
+            matches!(fault, Fault::SplitMoving | Fault::GiveUpMove | Fault::RootOutage)
+        };
+        self.voters == 3
+            && self.faults.iter().any(adds_nodes)
+            && !self.faults.iter().any(needs_three)
+    }
+
     /// Whether gateways stop serving as soon as their identity lease ends.
     pub(crate) fn has_strict_revocation(&self) -> bool {
         self.seed.is_multiple_of(2) && !self.faults.contains(&Fault::RootOutage)

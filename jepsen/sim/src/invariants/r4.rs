@@ -2,7 +2,7 @@
 //!
 //! The nodes compare themselves, too, and mend what differs: that one of them had to is found while they run.
 
-use super::standings;
+use super::{Standing, standings};
 use crate::options::Options;
 use crate::record::Recorder;
 use crate::world::World;
@@ -40,13 +40,20 @@ pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options)
         for (range, replicas) in &ranges {
             compare(recorder, *range, replicas);
         }
-        match behind(&ranges, options.voters.into()) {
+        let all = standings(world);
+        match behind(&ranges, |range| expected_replicas(options, &all, range)) {
             None => return recorder.note(&format!("replicas agree: {ranges:?}")),
             Some(who) => lag = who,
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
     recorder.find("R4", format!("not at one index {LAG_MAX:?} after the last write: {lag}"));
+}
+
+/// The initial number of voters, or five for a range that has grown to match the profile.
+pub(super) fn expected_replicas(options: &Options, all: &[Standing], range: RangeId) -> usize {
+    let has_five = all.iter().any(|(_, group)| group.range == range && group.voters.len() == 5);
+    if has_five && options.voters_follow_profile() { 5 } else { options.voters.into() }
 }
 
 fn said(world: &World) -> BTreeMap<RangeId, Vec<Said>> {
@@ -70,15 +77,18 @@ fn compare(recorder: &Recorder, range: RangeId, replicas: &[Said]) {
 }
 
 /// Who is not where the others are, or not there.
-fn behind(ranges: &BTreeMap<RangeId, Vec<Said>>, voters: usize) -> Option<String> {
-    let differ = |replicas: &[Said]| {
-        if replicas.len() != voters {
+fn behind(
+    ranges: &BTreeMap<RangeId, Vec<Said>>,
+    voters: impl Fn(RangeId) -> usize,
+) -> Option<String> {
+    let differ = |range: RangeId, replicas: &[Said]| {
+        if replicas.len() != voters(range) {
             return true;
         }
         let mut applied = replicas.iter().map(|(_, said)| said.map(|(applied, _)| applied));
         let first = applied.next().flatten();
         first.is_none() || applied.any(|other| other != first)
     };
-    let (range, replicas) = ranges.iter().find(|(_, replicas)| differ(replicas))?;
+    let (range, replicas) = ranges.iter().find(|(range, replicas)| differ(**range, replicas))?;
     Some(format!("{range}: {replicas:?}"))
 }

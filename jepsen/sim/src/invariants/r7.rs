@@ -47,7 +47,7 @@ impl Peaks {
                 replicas += 1;
             }
             let is_back = now.applied < before.applied || now.term < before.term;
-            if is_back && replicas == options.voters {
+            if is_back && replicas == super::r4::expected_replicas(options, standings, *range) {
                 recorder.find("R7", format!("{range} had come to {before:?}, and is at {now:?}"));
             }
         }
