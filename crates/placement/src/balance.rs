@@ -1,8 +1,9 @@
 //! Balances the replicas of a healthy cluster, first across zones and then by count.
 //!
 //! A node gains or loses one replica at a time, and different nodes do so in parallel. Targets are indexed by zone, so in a
-//! balanced cluster the work per replica does not depend on the number of nodes.
+//! balanced cluster the work per replica does not depend on the number of nodes. Large clusters leave the counts to `copysets`.
 
+use crate::copysets;
 use crate::exchange::held_by_each;
 use crate::replicas::{Plan, ReplicaStep, Way};
 use crate::writes::Writes;
@@ -27,6 +28,9 @@ pub(crate) fn balance(
     zones.sort_by_key(|zone| load(&zone[0]));
     let mut balancer = Balancer { plan, zones, steps: BTreeMap::new() };
     if !balancer.spread_zones(ranges) {
+        if balancer.plan.peers.are_limited() {
+            return copysets::balance(balancer.plan, ranges, writes);
+        }
         balancer.even_counts(ranges, writes);
     }
     balancer.steps.into_values().collect()
@@ -69,7 +73,10 @@ impl Balancer<'_> {
         let zones =
             self.zones.iter().filter(|zone| self.neighbours(one, from, zone[0]) < neighbours);
         let targets = zones.flatten().copied().filter(|to| !one.range.voters.contains(to));
-        let cost = |&to: &NodeId| (self.neighbours(one, from, to), self.plan.held(to), to);
+        let cost = |&to: &NodeId| {
+            let is_allowed = self.plan.peers.allow(&Way { one, from, to }.voters());
+            (self.neighbours(one, from, to), !is_allowed, self.plan.held(to), to)
+        };
         Some(Way { one, from, to: targets.min_by_key(cost)? })
     }
 

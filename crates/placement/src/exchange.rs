@@ -9,9 +9,10 @@
 //! A replica that moves is a copy of its range. So this comes behind everything else, and only for what has been so for long,
 //! part by part: one average over hours would take load that comes and goes for load that lasts.
 
+use crate::copysets::without;
 use crate::replicas::{Plan, ReplicaNode, ReplicaStep, Way};
 use crate::writes::Writes;
-use ashlar_types::{NodeId, RangeId, RangeReplicas};
+use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove};
 use std::collections::BTreeMap;
 
 /// So many commands a second are a twentieth of what one leader takes, and in twenty minutes as many as a range has objects. Less
@@ -36,10 +37,15 @@ pub fn plan_exchange(
         let is_busy = |part: &Writes<'_>| part.of_range(one.range.id) >= WRITES_MIN;
         one.range.id != RangeId::ROOT && parts.iter().all(is_busy)
     };
+    if plan.peers.are_limited() {
+        return swap_voters(&plan, ranges, ranges.iter().filter(is_busy), &parts);
+    }
     let held = held_by_each(ranges);
     let mut best: Option<(i128, Exchange<'_>)> = None;
     for there in ranges.iter().filter(is_busy).flat_map(|one| plan.ways(one)) {
-        if !parts.iter().all(|part| is_busier(part, there)) || !plan.keeps_zones(there) {
+        if !parts.iter().all(|part| gap(part, &[there.from], &[there.to]).is_some())
+            || !plan.keeps_zones(there)
+        {
             continue;
         }
         for back in returns(&plan, &held, there) {
@@ -54,6 +60,54 @@ pub fn plan_exchange(
         }
     }
     best.map(|(_, exchange)| exchange.steps()).unwrap_or_default()
+}
+
+/// In a large cluster, a busy range and a quieter one swap all their voters, so that no node gains a peer.
+fn swap_voters<'r>(
+    plan: &Plan<'_>,
+    ranges: &'r [RangeReplicas],
+    busy: impl Iterator<Item = &'r RangeReplicas>,
+    parts: &[Writes<'_>],
+) -> Vec<ReplicaStep> {
+    let mut sets = BTreeMap::<&[NodeId], Vec<&RangeReplicas>>::new();
+    for one in ranges.iter().filter(|one| one.range.id != RangeId::ROOT) {
+        sets.entry(one.range.voters.as_slice()).or_default().push(one);
+    }
+    let (mut most, mut steps) = (0, Vec::new());
+    for one in busy {
+        for (&voters, others) in &sets {
+            let (from, to) =
+                (without(&one.range.voters, voters), without(voters, &one.range.voters));
+            if from.len() != to.len() || !from.iter().chain(&to).all(|&node| plan.is_well(node)) {
+                continue;
+            }
+            let gaps: Option<Vec<u64>> = parts.iter().map(|part| gap(part, &from, &to)).collect();
+            let Some(gaps) = gaps else { continue };
+            for &other in others {
+                let gains = parts.iter().zip(&gaps).map(|(part, &gap)| {
+                    let less =
+                        part.of_range(one.range.id).saturating_sub(part.of_range(other.range.id));
+                    if is_worth_it(less, gap) { less.saturating_mul(gap - less) } else { 0 }
+                });
+                let gain: u64 = gains.min().unwrap_or(0);
+                if gain > most {
+                    most = gain;
+                    steps = vec![replacement(one, &from, &to), replacement(other, &to, &from)];
+                }
+            }
+        }
+    }
+    steps
+}
+
+fn replacement(one: &RangeReplicas, from: &[NodeId], to: &[NodeId]) -> ReplicaStep {
+    let step = ReplicaMove { range: one.range.id, from: from.to_vec(), to: to.to_vec() };
+    ReplicaStep::Begin(one.range.voters.clone(), step)
+}
+
+/// Whether to shift `less` commands per second across `gap`. The margin keeps the two sides from merely changing places.
+fn is_worth_it(less: u64, gap: u64) -> bool {
+    less >= WRITES_MIN && gap * 3 >= less * 4
 }
 
 /// A busy range goes to another node, and mostly one with less to do comes back.
@@ -74,9 +128,7 @@ impl Exchange<'_> {
         let back = self.back.map_or(0, |back| writes.of_range(back.one.range.id));
         let less = writes.of_range(one.range.id).saturating_sub(back);
         let busier = writes.of_node(from).saturating_sub(writes.of_node(to));
-        // by so much more than what goes that the two do not just change places
-        let is_worth_it = less >= WRITES_MIN && busier * 3 >= less * 4;
-        is_worth_it.then(|| writes.evened(less, from, to))
+        is_worth_it(less, busier).then(|| writes.evened(less, from, to))
     }
 
     fn steps(self) -> Vec<ReplicaStep> {
@@ -84,12 +136,16 @@ impl Exchange<'_> {
     }
 }
 
-/// Whether one node has more to write than the other, by a quarter of all that it has, and by so much that any exchange could be
-/// worth it: most nodes are told apart by that, before all that they hold is compared.
-fn is_busier(writes: &Writes<'_>, Way { from, to, .. }: Way<'_>) -> bool {
-    let busy = writes.of_node(from);
-    let busier = busy.saturating_sub(writes.of_node(to));
-    busier * 4 >= busy && busier * 3 >= WRITES_MIN * 4
+/// How much more the mean node of `from` writes than that of `to`, if that is a quarter of its load and could justify an exchange.
+/// This rules out most nodes before their ranges are compared.
+fn gap(writes: &Writes<'_>, from: &[NodeId], to: &[NodeId]) -> Option<u64> {
+    let mean = |nodes: &[NodeId]| {
+        let sum: u64 = nodes.iter().map(|&node| writes.of_node(node)).sum();
+        sum.checked_div(nodes.len() as u64)
+    };
+    let busy = mean(from)?;
+    let gap = busy.saturating_sub(mean(to)?);
+    (gap * 4 >= busy && is_worth_it(WRITES_MIN, gap)).then_some(gap)
 }
 
 /// What may come back for a range; nothing has to where the other node holds fewer.
@@ -124,7 +180,6 @@ mod tests {
     use crate::plan_replicas;
     use crate::replicas::ReplicaNodeState::{ShortOfRoom, Silent};
     use crate::replicas::tests::{begun, drawn, ids, nodes, range};
-    use ashlar_types::ReplicaMove;
     use proptest::prelude::*;
     use std::cmp::Reverse;
     use std::collections::BTreeSet;

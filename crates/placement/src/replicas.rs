@@ -9,6 +9,7 @@
 //! with idle ones (`exchange`).
 
 use crate::balance::balance;
+use crate::peers::Peers;
 use crate::writes::Writes;
 use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove, VOTERS_MAX};
 use std::cmp::Reverse;
@@ -33,7 +34,7 @@ pub enum ReplicaNodeState {
 }
 
 impl ReplicaNodeState {
-    fn is_left(self) -> bool {
+    pub(crate) fn is_left(self) -> bool {
         matches!(self, Self::Lost | Self::Drained)
     }
 }
@@ -102,6 +103,11 @@ impl Way<'_> {
         ReplicaStep::Begin(self.one.range.voters.clone(), self.change())
     }
 
+    /// The voters after the move.
+    pub(crate) fn voters(self) -> Vec<NodeId> {
+        self.change().done_to(&self.one.range.voters)
+    }
+
     pub(crate) fn change(self) -> ReplicaMove {
         ReplicaMove { range: self.one.range.id, from: vec![self.from], to: vec![self.to] }
     }
@@ -116,6 +122,7 @@ pub(crate) struct Plan<'a> {
     moves: BTreeMap<NodeId, usize>,
     /// The nodes that are gaining or losing a replica.
     pub(crate) changing: BTreeSet<NodeId>,
+    pub(crate) peers: Peers,
 }
 
 impl<'a> Plan<'a> {
@@ -125,6 +132,7 @@ impl<'a> Plan<'a> {
             held: BTreeMap::new(),
             moves: BTreeMap::new(),
             changing: BTreeSet::new(),
+            peers: Peers::of(nodes, ranges),
         };
         ranges.iter().flat_map(RangeReplicas::wanted).for_each(|node| plan.add(node));
         for one in ranges {
@@ -145,6 +153,9 @@ impl<'a> Plan<'a> {
     pub(crate) fn begin(&mut self, voters: &[NodeId], step: ReplicaMove) -> ReplicaStep {
         self.count_move(voters, &step);
         step.to.iter().for_each(|&to| self.add(to));
+        if step.range != RangeId::ROOT {
+            self.peers.connect(&step.done_to(voters));
+        }
         ReplicaStep::Begin(voters.to_vec(), step)
     }
 
@@ -156,6 +167,10 @@ impl<'a> Plan<'a> {
 
     fn add(&mut self, node: NodeId) {
         *self.held.entry(node).or_default() += 1;
+    }
+
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.held.entry(node).and_modify(|held| *held -= 1);
     }
 
     pub(crate) fn held(&self, node: NodeId) -> usize {
@@ -187,7 +202,7 @@ impl<'a> Plan<'a> {
 
     /// How much voters share their zones. Of three it says in how many they are; of five also whether most are in one, with
     /// which the range would be lost.
-    fn crowding(&self, voters: &[NodeId]) -> usize {
+    pub(crate) fn crowding(&self, voters: &[NodeId]) -> usize {
         let mut of_zones = BTreeMap::<&str, usize>::new();
         for node in voters.iter().filter_map(|voter| self.nodes.get(voter)) {
             *of_zones.entry(node.zone.as_str()).or_default() += 1;
@@ -213,12 +228,12 @@ impl<'a> Plan<'a> {
         self.crowding(&then.collect::<Vec<_>>()) <= self.crowding(now)
     }
 
-    /// Who comes best beside these: in a zone of its own, or one that has few of them, and with little to hold.
+    /// Who comes best beside these: in a zone of its own, or one that has few of them, within the limits on peers, and with little to hold.
     fn best_beside(&self, stay: &[NodeId], voters: &[NodeId]) -> Option<NodeId> {
         let free = self.nodes.keys().filter(|node| self.is_well(**node) && !voters.contains(node));
         let price = |node: &&NodeId| {
             let beside: Vec<NodeId> = stay.iter().copied().chain([**node]).collect();
-            (self.crowding(&beside), self.held(**node), **node)
+            (self.crowding(&beside), !self.peers.allow(&beside), self.held(**node), **node)
         };
         free.min_by_key(price).copied()
     }
@@ -475,7 +490,6 @@ pub(crate) mod tests {
     #[test]
     fn the_replicas_of_a_lost_node_are_replaced_in_parallel_within_each_nodes_limit() {
         let (mut nodes, mut ranges) = large_cluster(10);
-        assert_eq!(plan(&nodes, &ranges, 3), []);
         nodes.get_mut(&NodeId(1)).unwrap().state = Lost;
         let steps = plan(&nodes, &ranges, 3);
         assert_eq!((steps.len(), busiest(&nodes, &steps)), (9 * MOVES_PER_NODE, MOVES_PER_NODE));
@@ -486,12 +500,17 @@ pub(crate) mod tests {
     #[test]
     fn new_nodes_fill_in_parallel_and_a_slow_move_delays_no_other_node() {
         let (nodes, mut ranges) = large_cluster(12);
+        // Ten disjoint copysets, each of which gives one range per round.
+        for one in &mut ranges {
+            let first = one.range.voters[0].0;
+            one.range.voters = ids(&[first, first + 1, first + 2]);
+        }
         let mut steps = plan(&nodes, &ranges, 3);
         let targets: BTreeSet<NodeId> = begun(&steps).iter().map(|(.., to)| to[0]).collect();
-        assert_eq!((steps.len(), targets), (6, (31..=36).map(NodeId).collect()));
+        assert_eq!((steps.len(), targets), (10, (31..=36).map(NodeId).collect()));
         steps.truncate(1);
         start(&mut ranges, steps);
-        assert_eq!(plan(&nodes, &ranges, 3).len(), 5);
+        assert_eq!(plan(&nodes, &ranges, 3).len(), 10);
     }
 
     proptest! {
