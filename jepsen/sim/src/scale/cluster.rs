@@ -3,16 +3,17 @@
 //! Three initial members hold the metadata, and the other nodes join with all roles. A fourth initial member starts last. The
 //! first placement waits for it, so it covers every disk and no slot has to move.
 
-use crate::machines::{Machine, Machines, ZONES};
+use super::planning;
+use crate::machines::{Machine, Machines};
 use crate::options::Options;
 use crate::record::Recorder;
 use crate::world::World;
 use anyhow::{Context, Result, ensure};
 use ashlar_client::Client;
 use ashlar_host::{Traffic, Weather};
-use ashlar_types::{Epoch, NodeId, RangeId, ReplicaMove, Role, RootOp, RootOutcome};
+use ashlar_types::{Epoch, RangeId, ReplicaMove, RootOp, RootOutcome};
 use futures::future::{join_all, try_join_all};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -81,18 +82,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Moves all replicas at once, round-robin within each zone. The balancer would take minutes.
+    /// Moves all replicas at once to where the balancer would put them in many rounds.
     async fn spread_replicas(&self) -> Result<()> {
-        let map = self.client.map();
-        let mut zones: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-        for node in map.nodes.values().filter(|node| node.roles.contains(&Role::Meta)) {
-            zones.entry(&node.zone).or_default().push(node.id);
-        }
-        ensure!(zones.len() == ZONES, "a zone has no metadata node");
         let ranges = self.client.replicas_now().await?.ranges;
-        let moves = ranges.into_iter().enumerate().map(|(index, held)| {
-            let voters = held.range.voters;
-            let wanted: Vec<_> = zones.values().map(|nodes| nodes[index % nodes.len()]).collect();
+        let balanced = planning::balanced(&self.client.map(), ranges.clone(), VOTERS.into())?;
+        let moves = ranges.into_iter().zip(balanced).map(|(held, balanced)| {
+            let (voters, wanted) = (held.range.voters, balanced.range.voters);
             let from = voters.iter().copied().filter(|node| !wanted.contains(node)).collect();
             let to = wanted.into_iter().filter(|node| !voters.contains(node)).collect();
             self.client.begin_replica_move(voters, ReplicaMove { range: held.range.id, from, to })

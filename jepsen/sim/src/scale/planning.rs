@@ -1,10 +1,44 @@
-//! Measures the CPU time of the placement planners on the map of a simulated cluster.
+//! Runs the placement planners on the map of a simulated cluster, for their results or their CPU time.
 
-use anyhow::{Result, ensure};
-use ashlar_placement::{MoveLimits, Reach, Settings, extend, schedule};
-use ashlar_types::{ClusterMap, Disk, DiskId, Node, NodeId};
+use anyhow::{Context, Result, bail, ensure};
+use ashlar_placement::{
+    MoveLimits, Reach, ReplicaNode, ReplicaNodeState, ReplicaStep, Settings, extend, plan_replicas,
+    schedule,
+};
+use ashlar_types::{ClusterMap, Disk, DiskId, Node, NodeId, RangeReplicas, Role};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The ranges, in the same order, once the replica planner has nothing left to move.
+pub(super) fn balanced(
+    map: &ClusterMap,
+    mut ranges: Vec<RangeReplicas>,
+    count: usize,
+) -> Result<Vec<RangeReplicas>> {
+    let mut nodes = BTreeMap::new();
+    for node in map.nodes.values().filter(|node| node.roles.contains(&Role::Meta)) {
+        nodes.insert(
+            node.id,
+            ReplicaNode { zone: node.zone.clone(), state: ReplicaNodeState::Well },
+        );
+    }
+    for held in &mut ranges {
+        held.range.voters = held.wanted();
+        held.moving = None;
+    }
+    for _ in 0..10 * count * ranges.len() {
+        let steps = plan_replicas(&nodes, &ranges, count, &BTreeMap::new());
+        if steps.is_empty() {
+            return Ok(ranges);
+        }
+        for step in steps {
+            let ReplicaStep::Begin(voters, step) = step else { bail!("a move was cancelled") };
+            let held = ranges.iter_mut().find(|held| held.range.id == step.range);
+            held.context("an unknown range was moved")?.range.voters = step.done_to(&voters);
+        }
+    }
+    bail!("the replica planner does not converge")
+}
 
 /// Milliseconds to compute all placement groups.
 pub(super) fn first(map: &ClusterMap) -> Result<f64> {
