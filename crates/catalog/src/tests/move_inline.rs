@@ -34,6 +34,12 @@ fn move_to(owner: &ExtentOwner, counter: u64, text: &str) -> RangeOp {
     RangeOp::MoveInline(Box::new(owner.clone()), copy)
 }
 
+/// A move and one that comes too late, for the recorded log.
+pub(super) fn recorded_commands() -> Vec<RangeOp> {
+    let owner = ExtentOwner::Object { at: at("a"), object: ObjectId(1) };
+    vec![put_op("a", 1, inline("text")), move_to(&owner, 1, "text"), move_to(&owner, 2, "text")]
+}
+
 #[test]
 fn current_hidden_and_shared_content_and_parts_move_without_a_visible_change() {
     let mut range = Replicas::applying_by(SCALE_VERSIONS.ranges);

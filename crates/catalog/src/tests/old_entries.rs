@@ -154,7 +154,28 @@ fn of_ranges(version: u32) -> Vec<String> {
     if version >= DELIVERY_VERSIONS.ranges {
         feed(&mut log, super::consumers::refused::recorded_commands());
     }
+    if version >= SCALE_VERSIONS.ranges {
+        feed(&mut log, super::summaries::recorded_commands());
+        feed(&mut log, super::move_inline::recorded_commands());
+        transfer(&mut log, RangeId(2));
+    }
     log.lines
+}
+
+/// A range with an object, an upload and garbage merges into its neighbour.
+fn transfer(log: &mut Log, child: RangeId) {
+    super::merge::split(&mut log.range, LEFT, child, "m");
+    log.client(put_op("x", 2, extents(10..12, 5)));
+    log.client(put_op("x", 3, inline("right")));
+    log.client(create_upload("y", 4));
+    log.duty(child, RangeOp::EndWithRows(child));
+    let answer = log.range.query_of(child, &RangeQuery::Transfer);
+    let RangeAnswer::Transfer(state) = answer else { panic!("no transfer state") };
+    let TransferState::Ended(rows) = *state else { panic!("the range has not ended") };
+    let join = RangeOp::JoinWithRows(log.range.range.descriptor().epoch, rows);
+    log.duty(LEFT, join.clone());
+    log.duty(LEFT, join);
+    log.duty(LEFT, RangeOp::JoinTold { gone: child });
 }
 
 fn history(log: &mut Log, commands: Vec<RangeOp>) {
@@ -400,7 +421,7 @@ fn of_root(version: u32) -> Vec<String> {
     members(&mut log);
     placement(&mut log);
     buckets(&mut log);
-    directory(&mut log);
+    directory(&mut log, |estate| RootOp::EndRange(Box::new(estate)));
     log.entry(RootOp::KeepGarbage(vec![KeptFrom { at: at("a"), generation: Generation(3) }]));
     log.entry(RootOp::EndSparing);
     let (kind, for_ms, all) = (WorkKind::Scrub, Some(1_000), false);
@@ -438,7 +459,22 @@ fn of_root(version: u32) -> Vec<String> {
     if version >= UNDO_VERSIONS.root {
         pinned_time(&mut log);
     }
+    if version >= SCALE_VERSIONS.root {
+        transfer_and_inline_limit(&mut log);
+    }
     log.lines
+}
+
+fn transfer_and_inline_limit(log: &mut RootLog) {
+    log.roots = Roots::bootstrapped();
+    log.entry(RootOp::RaiseApplyVersions { base: log.map_epoch(), to: SCALE_VERSIONS });
+    directory(log, |estate| {
+        let rows = vec![(b"c".to_vec(), vec![9])];
+        RootOp::EndRangeWithRows(Box::new(Transfer::new(estate, vec![BUCKET], rows)))
+    });
+    for bytes in [1024, u64::MAX] {
+        log.entry(RootOp::SetInlineLimit { node: NodeId(1), bytes });
+    }
 }
 
 fn pinned_time(log: &mut RootLog) {
@@ -598,7 +634,7 @@ fn buckets(log: &mut RootLog) {
     }
 }
 
-fn directory(log: &mut RootLog) {
+fn directory(log: &mut RootLog, end: fn(Estate) -> RootOp) {
     let at = |epoch, range| RangeDescriptor { epoch: Epoch(epoch), ..range };
     let right = at(2, range(9, 50, Some(100)));
     log.entry(RootOp::ReserveRange);
@@ -612,7 +648,7 @@ fn directory(log: &mut RootLog) {
         living: Vec::new(),
         buckets: Vec::new(),
     };
-    log.entry(RootOp::EndRange(Box::new(estate)));
+    log.entry(end(estate));
     let whole = at(4, range(1, 0, Some(100)));
     log.entry(RootOp::Merge(MergeDone { base: Epoch(2), whole, gone: RangeId(9) }));
 }

@@ -22,6 +22,18 @@ fn rules(rule: Rule) -> Lifecycle {
     Lifecycle { day_ms: 1, minimum_size: None, rules: vec![Rule { enabled: true, ..rule }] }
 }
 
+/// Both kinds of scan, for the recorded log.
+pub(super) fn recorded_commands() -> Vec<RangeOp> {
+    vec![
+        step(1, ScanStep::StartStorage),
+        start_lifecycle(None),
+        put_op("a", 1, Content { tail: "abc".into(), ..extents(1..2, 5) }),
+        step(1, ScanStep::EndStorage(StorageSummary::default())),
+        step(1, ScanStep::EndLifecycle(8)),
+        put_op("b", 2, inline("longer")),
+    ]
+}
+
 pub(super) fn ask(rows: &Rows, range: u64, query: SummaryQuery) -> SummaryAnswer {
     let reader = RangeReader::open(rows, RangeId(range)).unwrap().unwrap();
     match reader.query(&RangeQuery::Summary(Box::new(query))).unwrap() {
