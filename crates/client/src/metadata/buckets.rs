@@ -373,9 +373,9 @@ impl Client {
         let used = self.0.apply_versions().await;
         if used.is_ok_and(|used| used.ranges >= REFUSED_BUCKETS_APPLY_VERSION) {
             let refuse = RangeOp::RefuseBucket { bucket, epoch };
-            self.for_every_range_of(bucket, &refuse).await?;
+            self.0.execute_in_empty_bucket(bucket, &refuse).await?;
         }
-        self.for_every_range_of(bucket, &RangeOp::FenceBucket { bucket, epoch }).await
+        self.0.execute_in_empty_bucket(bucket, &RangeOp::FenceBucket { bucket, epoch }).await
     }
 
     async fn roll_back_deletion(

@@ -3,9 +3,11 @@
 use crate::Failure;
 use crate::cluster::inner::Inner;
 use ashlar_types::{
-    Applied, BucketId, Interval, KeyPoint, RangeAnswer, RangeDescriptor, RangeOp, RangeQuery,
+    Applied, BucketId, Interval, KeyPoint, RangeAnswer, RangeDescriptor, RangeId, RangeOp,
+    RangeQuery,
 };
 use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The most ranges that are visited at once.
@@ -24,20 +26,35 @@ impl Inner {
         keys: &Interval,
         op: impl Fn(&KeyPoint) -> RangeOp + Sync,
     ) -> Result<(), Failure> {
-        let op = &op;
-        let execute = |at: KeyPoint| async move {
-            let (applied, mut range) = loop {
-                let done = self.execute_duty(&at, op(&at)).await?;
-                if done.0 != Applied::MarksLeft {
-                    break done;
-                }
-            };
-            if let Some(fenced) = applied.into_fenced() {
-                Arc::make_mut(&mut range).interval = fenced;
-            }
-            Ok(((), range))
-        };
+        let execute = |at: KeyPoint| self.execute_in_range(op(&at), at);
         cover(keys, |at| self.directory.find(at), execute).await.map(drop)
+    }
+
+    /// Like [`Self::execute_everywhere`], for a command that requires an empty bucket. A range loses its effect by absorbing objects.
+    pub(crate) async fn execute_in_empty_bucket(
+        &self,
+        bucket: BucketId,
+        op: &RangeOp,
+    ) -> Result<(), Failure> {
+        let execute = |at: KeyPoint| self.execute_in_range(op.clone(), at);
+        cover_without_splits(&keys_of(bucket), |at| self.directory.find(at), execute).await
+    }
+
+    async fn execute_in_range(
+        &self,
+        op: RangeOp,
+        at: KeyPoint,
+    ) -> Result<(RangeId, Arc<RangeDescriptor>), Failure> {
+        let (applied, mut range) = loop {
+            let done = self.execute_duty(&at, op.clone()).await?;
+            if done.0 != Applied::MarksLeft {
+                break done;
+            }
+        };
+        if let Some(fenced) = applied.into_fenced() {
+            Arc::make_mut(&mut range).interval = fenced;
+        }
+        Ok((range.id, range))
     }
 
     /// Queries every range of a bucket, and returns what `read` makes of the responses, in key order. An error ends it early.
@@ -97,6 +114,30 @@ where
     Ok(results)
 }
 
+/// Repeats [`cover`] until every range that responds is older than the pass. Only a new range can hide that the one before it has
+/// absorbed unvisited keys since its own visit (C11).
+async fn cover_without_splits<F>(
+    keys: &Interval,
+    cached: impl Fn(&KeyPoint) -> Option<Arc<RangeDescriptor>> + Copy,
+    visit: impl Fn(KeyPoint) -> F + Copy,
+) -> Result<(), Failure>
+where
+    F: Future<Output = Result<(RangeId, Arc<RangeDescriptor>), Failure>>,
+{
+    let (mut older, mut next) = (BTreeSet::new(), Some(keys.start.clone()));
+    while let Some(range) = next.as_ref().and_then(cached) {
+        older.insert(range.id);
+        next = range.interval.end.clone().filter(|end| keys.contains(end));
+    }
+    loop {
+        let visited = cover(keys, cached, visit).await?;
+        if visited.iter().all(|id| older.contains(id)) {
+            return Ok(());
+        }
+        older.extend(visited);
+    }
+}
+
 fn is_unchanged(before: &RangeDescriptor, now: &RangeDescriptor) -> bool {
     (before.id, before.epoch, &before.interval) == (now.id, now.epoch, &now.interval)
 }
@@ -105,7 +146,7 @@ fn is_unchanged(before: &RangeDescriptor, now: &RangeDescriptor) -> bool {
 mod tests {
     use super::*;
     use ashlar_host::{Host, Random, SeededRandom};
-    use ashlar_types::{Epoch, RangeId};
+    use ashlar_types::Epoch;
     use std::cell::RefCell;
     use std::collections::BTreeMap;
     use std::time::Duration;
@@ -172,6 +213,40 @@ mod tests {
                 }
             };
             Ranges::new(4).fence(|| random.next_u64() % 10, change).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn c11_a_fence_that_a_merge_drops_is_set_again() {
+        // Without the split, the second visit reaches the merged range.
+        for (splits_again, expected) in [(false, vec![0, 0]), (true, vec![0, 9, 0, 9])] {
+            let (ranges, visited) = (RefCell::new(Ranges::new(2)), RefCell::new(Vec::new()));
+            let find = |at: &KeyPoint| {
+                let mut range = ranges.borrow().find(at);
+                // A split never reuses an id.
+                if range.id == RangeId(1) && range.epoch != Epoch(0) {
+                    Arc::make_mut(&mut range).id = RangeId(9);
+                }
+                range
+            };
+            let visit = |at: KeyPoint| {
+                if visited.borrow().len() == 1 {
+                    let mut ranges = ranges.borrow_mut();
+                    ranges.toggle(1);
+                    ranges.0.get_mut(&0).unwrap().1 = false;
+                    if splits_again {
+                        ranges.toggle(1);
+                    }
+                }
+                let range = find(&at);
+                ranges.borrow_mut().0.get_mut(&range.interval.start.bucket.0).unwrap().1 = true;
+                visited.borrow_mut().push(range.id.0);
+                std::future::ready(Ok((range.id, range)))
+            };
+            let all = Interval { start: KeyPoint::least(), end: None };
+            cover_without_splits(&all, |at| Some(find(at)), visit).await.unwrap();
+            assert!(ranges.borrow().0.values().all(|range| range.1), "a range is not fenced");
+            assert_eq!(visited.into_inner(), expected);
         }
     }
 

@@ -24,6 +24,9 @@ impl Client {
         let set = |phase| {
             RangeOp::SetMode(SetMode { bucket: bucket.row.clone(), mode: Mode { phase, ..mode } })
         };
+        if mode.phase == Phase::Copy {
+            return self.0.execute_in_empty_bucket(bucket.row.bucket, &set(Phase::Copy)).await;
+        }
         if mode.phase == Phase::Ended {
             self.0.execute_everywhere(&keys, |_| set(Phase::Closing)).await?;
         }
