@@ -7,6 +7,7 @@ pub(crate) mod raise;
 pub(crate) mod replicas;
 pub(crate) mod splits;
 pub(crate) mod splitter;
+mod staged_moves;
 
 pub use raise::await_root_version;
 pub use splitter::RangeLimits;

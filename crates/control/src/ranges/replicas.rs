@@ -7,6 +7,7 @@
 //! kept. Two that both believe that they lead do no harm: the root judges each step by the voters that it was decided from.
 
 use crate::ranges::past_writes::PastWrites;
+use crate::ranges::staged_moves::StagedMoves;
 use crate::worker::leading::Leading;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::{Client, Failure};
@@ -176,7 +177,9 @@ impl Replicator {
             return Ok(());
         }
         seen.balanced = None;
-        let mut steps = plan_replicas(&nodes, &directory.ranges, count, seen.writes.now());
+        let (planned, mut steps) = seen.staged.resume(&directory.ranges, &nodes);
+        steps.extend(plan_replicas(&nodes, &planned, count, seen.writes.now()));
+        drop(planned);
         if steps.is_empty() && follows_profile {
             steps =
                 plan_fewer_voters(&nodes, &directory.ranges, counts.possible, &directory.drained);
@@ -196,6 +199,9 @@ impl Replicator {
             }
         }
         steps.retain(|step| self.count == 1 || !balances_sole_replica(step, &nodes));
+        for step in &mut steps {
+            seen.staged.stage(step, &nodes);
+        }
         join_all(steps.into_iter().map(|step| self.take(step))).await;
         Ok(())
     }
@@ -264,6 +270,7 @@ pub(crate) struct Seen {
     /// What ranges have to write.
     writes: PastWrites,
     balanced: Option<Balanced>,
+    staged: StagedMoves,
 }
 
 /// The inputs of the last plan, if it had no step.
