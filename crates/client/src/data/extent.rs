@@ -568,11 +568,17 @@ impl ExtentWriter {
         self.check_busy(suspects);
         // The percentiles are costly, and matter only once a slot has waited for the minimum.
         let minimum = self.inner.config.stall_after_min;
-        let may_stall = suspects.iter().any(|&index| self.idle(index) > minimum);
-        let timeout = |percent| if may_stall { self.stall_timeout(percent) } else { minimum };
+        let waiting: Vec<usize> =
+            suspects.iter().copied().filter(|&index| self.idle(index) > minimum).collect();
+        let timeout =
+            |percent| if waiting.is_empty() { minimum } else { self.stall_timeout(percent) };
         let verb = self.inner.config.patience;
         // one that had its bad moments, and then acknowledges nothing, is never seen to be faster
-        let (stall_after, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
+        let (mut stall_after, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
+        if stall_after > minimum && self.are_silent(&waiting, 2 * minimum) {
+            // Slow disks do not explain unanswered pings.
+            stall_after = minimum;
+        }
         let is_stalled = |&index: &usize| {
             self.slots[index].state == SlotState::Open && self.idle(index) > stall_after
         };
@@ -649,16 +655,13 @@ impl ExtentWriter {
     fn avoidable(&self, stalled: &[usize]) -> Option<BTreeSet<DiskId>> {
         let (map, now) = (self.inner.map.load(), self.inner.host.clock.now());
         let silent = self.inner.health.silent_nodes(now, self.inner.config.stall_after_min);
-        let is_silent = |&index: &usize| {
-            let disk = self.slots[index].disk.and_then(|disk| map.disks.get(&disk));
-            disk.is_some_and(|disk| silent.contains(&disk.node))
-        };
         let stays_readable = self.hopeful() - stalled.len() >= self.readable();
         let may_move = match self.rerouting {
             Rerouting::Never => false,
             Rerouting::StalledDisks if stays_readable => true,
             Rerouting::StalledDisks | Rerouting::SilentNodes => {
-                (stays_readable || !self.is_only_copy) && stalled.iter().all(is_silent)
+                (stays_readable || !self.is_only_copy)
+                    && self.are_silent(stalled, self.inner.config.stall_after_min)
             }
         };
         if stalled.is_empty() || !may_move {
@@ -687,6 +690,16 @@ impl ExtentWriter {
         choices
             .into_iter()
             .find(|avoid| self.inner.group_without(self.id, extent, &tried, avoid).is_some())
+    }
+
+    /// Whether the nodes of all `slots` have left a ping unanswered for longer than `timeout`.
+    fn are_silent(&self, slots: &[usize], timeout: Duration) -> bool {
+        let map = self.inner.map.load();
+        let silent = self.inner.health.silent_nodes(self.inner.host.clock.now(), timeout);
+        slots.iter().all(|&index| {
+            let disk = self.slots[index].disk.and_then(|disk| map.disks.get(&disk));
+            disk.is_some_and(|disk| silent.contains(&disk.node))
+        })
     }
 
     fn idle(&self, index: usize) -> Duration {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 const FILE: &str = "jepsen/known-failures.txt";
 /// The only names that the list may have. Remove a name together with its entry, and add none.
-const BASELINE: &[&str] = &["leader-that-cannot-send"];
+const BASELINE: &[&str] = &[];
 
 struct Entry<'a> {
     name: &'a str,
