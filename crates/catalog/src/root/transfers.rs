@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use ashlar_types::{Epoch, decode, encode};
 
-    /// Written by commit COMMIT17.
+    /// Written by commit 388ad1b7.
     #[test]
     fn the_format_is_stable() {
         let pending = [1, 0, 2, 3, 7, 1, b'm', 0, 1, 1, 4, 5, 6, 0, 0, 1, 8, 1, 1, b'c', 1, 9];

@@ -958,9 +958,9 @@ fn a_range_that_has_ended_is_held_by_nobody_for_ever_and_its_keys_go_to_its_neig
 
 #[test]
 fn voters_follow_the_profile_in_new_clusters_only() {
-    for (first, follows) in [(ashlar_types::QUOTAS, false), (ashlar_types::SCALE_VERSIONS, true)] {
+    for (first, follows) in [(QUOTAS, false), (SCALE_VERSIONS, true)] {
         let mut roots = Roots::bootstrapped();
-        for to in [first, ashlar_types::SCALE_VERSIONS] {
+        for to in [first, SCALE_VERSIONS] {
             let base = roots.root.map().epoch;
             assert_eq!(roots.send(RootOp::RaiseApplyVersions { base, to }), done());
         }

@@ -182,7 +182,7 @@ fn c13_cursors_of_both_sides_stay_valid_unless_they_missed_an_event() {
     }
 }
 
-/// Written by commit COMMIT17.
+/// Written by commit 388ad1b7.
 #[test]
 fn the_formats_of_a_merge_are_stable() {
     let interval = Interval { start: KeyPoint::new(BucketId(7), "m"), end: None };

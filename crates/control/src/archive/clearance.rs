@@ -39,7 +39,7 @@ impl Clearance {
                 peers.host.clock.tick(RETRY).await;
             } else {
                 led.progress.send_modify(|progress| {
-                    (progress.cleared, progress.root_fault) = (index, None)
+                    (progress.cleared, progress.root_fault) = (index, None);
                 });
             }
         }

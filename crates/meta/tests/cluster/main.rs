@@ -173,7 +173,6 @@ impl Cluster {
             reserve_bytes: self.reserve_bytes,
             compare_every: Duration::from_millis(100),
             versions: self.versions,
-            ..MetaConfig::default()
         };
         let dialer = Dialer::new(host.clone(), &Security::Plain);
         let formation = self.formation();

@@ -149,7 +149,8 @@ impl Model {
         for round in 0.. {
             assert!(round < 500, "moves do not end");
             let plan = outlook(&self.map, limits, self);
-            announced.get_or_insert(plan.jobs.iter().map(|job| job.left_bytes).sum::<u64>());
+            announced
+                .get_or_insert_with(|| plan.jobs.iter().map(|job| job.left_bytes).sum::<u64>());
             plan.track_filling(&self.map, &mut self.filling);
             if plan.jobs.is_empty() {
                 break;
@@ -316,7 +317,6 @@ fn a_group_without_a_report_keeps_its_size_or_counts_as_average() {
 /// Without writes, each doubling halves the slots with data per disk. After the last two doublings of that series, one slot
 /// is more than 10% of a disk's share.
 #[test]
-#[expect(clippy::print_stdout, reason = "it reports its figures")]
 #[ignore = "a demonstration that takes minutes"]
 fn five_doublings_to_a_thousand_disks() {
     for writes in [true, false] {

@@ -91,7 +91,6 @@ fn metadata_disks(Parts { setup, storage, services, .. }: &Parts) -> Option<Meta
         data: storage.data.clone()?,
         host: setup.host.clone(),
         config: setup.config.clone(),
-        node: setup.node(),
         client: storage.client.clone(),
         meta: storage.meta.clone(),
         readiness: services.readiness.clone(),

@@ -12,7 +12,7 @@ use ashlar_control::worker::runner::Runner;
 use ashlar_host::Host;
 use ashlar_meta::MetaNode;
 use ashlar_node::{DataNode, DiskCondition, DiskReport};
-use ashlar_types::{ClusterMap, DiskState, NodeId, Role};
+use ashlar_types::{ClusterMap, DiskState, Role};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,7 +163,6 @@ fn demand(config: &NodeConfig, map: &ClusterMap, data: &DataNode, is_redundant: 
 pub(super) struct MetadataDisks {
     pub(super) host: Host,
     pub(super) config: NodeConfig,
-    pub(super) node: NodeId,
     pub(super) copies: Arc<Copies>,
     pub(super) client: Client,
     pub(super) data: Arc<DataNode>,

@@ -104,7 +104,7 @@ impl Parts {
             traffic: Traffic::default(),
             hold_copies: HoldCopies::new(host, client, &setup.dir, data.clone()),
             recent: Arc::default(),
-            led_usage: tokio::sync::Mutex::default(),
+            led_usage: Mutex::default(),
             last_count: parking_lot::Mutex::default(),
             incarnation: enrolled.identity.incarnation,
             host: host.clone(),
