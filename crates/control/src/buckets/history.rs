@@ -1,13 +1,17 @@
 //! Frees the removed versions that no window or snapshot needs, in the ranges that this node leads.
 
 use crate::worker::expiry::current_date_ms;
+use crate::worker::leading::Leading;
 use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
 use crate::worker::runner::{Next, Schedule};
 use crate::worker::work::Work;
 use anyhow::{Result, bail, ensure};
 use ashlar_auth::Auth;
 use ashlar_host::Monotonic;
-use ashlar_types::history::{HiddenId, History, HistoryAnswer, HistoryQuery, Mode, RangeHistory};
+use ashlar_meta::RangeChanges;
+use ashlar_types::history::{
+    Erasure, HiddenId, History, HistoryAnswer, HistoryQuery, Mode, RangeHistory, Retention,
+};
 use ashlar_types::{
     Bucket, BucketId, BucketSetting, KeyPoint, RangeAnswer, RangeId, RangeQuery, SettingKind,
     WorkKind,
@@ -18,6 +22,8 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SCANS_PER_WINDOW: u32 = 24;
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// The time to the next scan if only a change can free a version.
+const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 /// A range rests for at least this many times the duration of its last scan.
 const REST_FACTOR: u32 = 10;
 /// A recovery can lose the root's last 10 s. A snapshot that it brings back must still be complete.
@@ -30,6 +36,7 @@ pub(crate) struct Pruner {
     buckets: BTreeMap<BucketId, Bucket>,
     seen: BTreeMap<RangeId, BTreeMap<BucketId, Seen>>,
     bucket_revision: Option<u64>,
+    changes: Option<RangeChanges>,
 }
 
 /// What earlier rounds have found for a bucket in a range.
@@ -42,6 +49,8 @@ struct Seen {
     delayed: Option<(History, Monotonic)>,
     /// The latest revision of the setting, and when it was first seen.
     revision: Option<(u64, Monotonic)>,
+    /// A revision of the setting, and until when a scan under it would free nothing. A change of the range clears it.
+    idle: Option<(u64, Monotonic)>,
 }
 
 /// What can make a version unnecessary, apart from time.
@@ -65,9 +74,16 @@ impl Seen {
         history.mode() == Mode::Off && now - since >= REMOVAL_DELAY
     }
 
+    /// When to scan again, if the last scan applied the same rules.
+    fn next_scan(&self, history: &History) -> Option<Monotonic> {
+        let (_, due) = self.scan.filter(|(scanned, _)| *scanned == rules(history))?;
+        let idle = self.idle.filter(|(revision, _)| *revision == history.revision);
+        Some(idle.map_or(due, |(_, until)| due.max(until)))
+    }
+
     /// The setting whose snapshots a scan must keep, if one is due.
     fn due(&mut self, history: &History, now: Monotonic) -> Option<History> {
-        if self.scan.is_some_and(|(scanned, due)| scanned == rules(history) && now < due) {
+        if self.next_scan(history).is_some_and(|due| now < due) {
             return None;
         }
         if history.removals == self.scan.map_or(0, |(scanned, _)| scanned.removals) {
@@ -90,6 +106,10 @@ impl RangeWorker for Pruner {
         Schedule::every(CHECK_INTERVAL)
     }
 
+    async fn begin(&mut self, leading: &Leading) {
+        self.changes.get_or_insert_with(|| leading.meta.changes());
+    }
+
     fn inputs_changed(&mut self) -> bool {
         let revision = self.auth.bucket_revision();
         self.bucket_revision.replace(revision) != Some(revision)
@@ -107,6 +127,12 @@ impl RangeWorker for Pruner {
     }
 
     async fn plan(&mut self, ranges: PerRange<Self::Backlog>) -> Result<PerRange<Self::Task>> {
+        // Taken after the round has selected its ranges, so it includes every change that led to a survey.
+        for range in self.changes.as_ref().map(RangeChanges::take).unwrap_or_default() {
+            for seen in self.seen.get_mut(&range).into_iter().flat_map(BTreeMap::values_mut) {
+                seen.idle = None;
+            }
+        }
         let mut is_known = true;
         for (range, states) in &ranges {
             let (mut earlier, mut seen) =
@@ -163,20 +189,15 @@ impl RangeWorker for Pruner {
         {
             let is_current = earlier == *history;
             let ended = (has_ended && is_current).then_some(history.revision);
-            let (scanned, due, has_expiring) =
+            let (scanned, due, idle_until) =
                 self.scan(range, &bucket, start.key, earlier, ended).await?;
             let seen = self.seen_mut(id);
             (seen.scan, seen.delayed) = (Some((scanned, due)), None);
-            if is_current && scanned == rules(history) && !has_expiring {
-                // Only a change of the range or of the setting can free what is left.
-                return Ok(());
-            }
+            seen.idle = is_current.then_some((history.revision, idle_until));
         }
         if state.versions > 0 {
-            let scan = self.seen_mut(id).scan.filter(|(scanned, _)| *scanned == rules(history));
-            range.revisit_after(
-                scan.map_or(Duration::ZERO, |(_, due)| due - client.monotonic_now()),
-            );
+            let due = self.seen_mut(id).next_scan(history);
+            range.revisit_after(due.map_or(Duration::ZERO, |due| due - client.monotonic_now()));
         }
         Ok(())
     }
@@ -188,7 +209,14 @@ impl RangeWorker for Pruner {
 
 impl Pruner {
     pub(crate) fn new(auth: Auth, work: Work) -> Self {
-        Self { auth, work, buckets: BTreeMap::new(), seen: BTreeMap::new(), bucket_revision: None }
+        Self {
+            auth,
+            work,
+            buckets: BTreeMap::new(),
+            seen: BTreeMap::new(),
+            bucket_revision: None,
+            changes: None,
+        }
     }
 
     fn seen_mut(&mut self, (range, bucket): (RangeId, BucketId)) -> &mut Seen {
@@ -196,7 +224,7 @@ impl Pruner {
     }
 
     /// Keeps the present window and the snapshots of `earlier`. Returns the rules that it has applied, when to scan again,
-    /// and whether time alone will free a version.
+    /// and until when time alone frees no version.
     ///
     /// If the history has `ended` at a revision, it also frees versions that a wrong clock has dated in the future. Pruning those
     /// by a retention would make the range refuse every time before their dates, also in a later window.
@@ -207,7 +235,7 @@ impl Pruner {
         start: Vec<u8>,
         earlier: History,
         ended: Option<u64>,
-    ) -> Result<(Rules, Monotonic, bool)> {
+    ) -> Result<(Rules, Monotonic, Monotonic)> {
         let (client, clock, id) = (self.auth.client(), &self.auth.host().clock, bucket.row.bucket);
         ensure!(!client.is_paused_after_restore().await?, "paused after a restore");
         let (started, mut has_expiring) = (clock.now(), false);
@@ -218,7 +246,8 @@ impl Pruner {
         let retention = history.retention(now_ms, cluster_ms);
         let is_inside =
             |from: &HiddenId| range.descriptor.interval.contains(&KeyPoint::new(id, &from.key[..]));
-        let mut next = Some(HiddenId::start_of(start));
+        let first = HiddenId::start_of(start);
+        let (mut next, mut has_freed) = (Some(first.clone()), false);
         while let Some(from) = next.filter(is_inside) {
             range.check_key(&KeyPoint::new(id, &from.key[..]))?;
             ensure!(!self.work.is_paused(WorkKind::Lifecycle, None), "paused");
@@ -233,6 +262,7 @@ impl Pruner {
             let mut page = client.prune_history(id, &retention, from.clone()).await?;
             pruned.increment(page.versions.len() as u64);
             has_expiring |= page.has_expiring;
+            has_freed |= !page.versions.is_empty();
             if let Some(revision) = ended.filter(|_| page.has_expiring) {
                 page = Box::pin(client.discard_history(bucket, revision, from)).await?;
                 pruned.increment(page.versions.len() as u64);
@@ -243,11 +273,68 @@ impl Pruner {
             true => Duration::from_millis(history.keep_ms) / SCANS_PER_WINDOW,
             false => SCAN_INTERVAL_MAX,
         };
+        let idle = if has_freed {
+            Duration::ZERO
+        } else if has_expiring {
+            let after = |ms: u64| {
+                history.retention(now_ms.saturating_add(ms), cluster_ms.saturating_add(ms))
+            };
+            Box::pin(time_to_expiry(range, id, first, history.keep_ms, after)).await?
+        } else {
+            NEVER
+        };
         let now = clock.now();
         Ok((
             rules(&history),
             now + interval.max((now - started) * REST_FACTOR).min(SCAN_INTERVAL_MAX),
-            has_expiring,
+            started + idle.min(NEVER),
         ))
+    }
+}
+
+/// A lower bound on the time until a version leaves the window, from one pass over the local replica.
+/// `retention_after` returns the retention that applies so many milliseconds from now.
+async fn time_to_expiry(
+    range: LedRange<'_>,
+    bucket: BucketId,
+    mut from: HiddenId,
+    keep_ms: u64,
+    retention_after: impl Fn(u64) -> Retention,
+) -> Result<Duration> {
+    let mut ahead_ms = keep_ms - keep_ms / u64::from(SCANS_PER_WINDOW);
+    while ahead_ms > 0 && range.descriptor.interval.contains(&KeyPoint::new(bucket, &from.key[..]))
+    {
+        let retention = retention_after(ahead_ms);
+        let pinned = retention.pinned.clone();
+        let erasure = Box::new(Erasure::Unneeded(retention, pinned));
+        let query = RangeQuery::History(HistoryQuery::Erasable(bucket, erasure, from.clone()));
+        let RangeAnswer::History(HistoryAnswer::Prunable(page)) = range.peek(query).await? else {
+            bail!("unexpected answer to a history query");
+        };
+        if !page.versions.is_empty() {
+            ahead_ms /= 2;
+        } else if let Some(next) = page.next {
+            from = next;
+        } else {
+            break;
+        }
+    }
+    Ok(Duration::from_millis(ahead_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_bucket_is_scanned_when_a_version_expires_or_the_setting_changes() {
+        let at = |seconds| Monotonic(Duration::from_secs(seconds));
+        let mut history = History::default();
+        let (scan, idle) = (Some((rules(&history), at(10))), Some((history.revision, at(100))));
+        let mut seen = Seen { scan, idle, ..Seen::default() };
+        assert!(seen.due(&history, at(99)).is_none());
+        assert!(seen.due(&history, at(100)).is_some());
+        history.revision += 1;
+        assert!(seen.due(&history, at(10)).is_some());
     }
 }
