@@ -5,7 +5,7 @@
 //! named is abandoned under that very seq when it is given up: whichever the log orders first wins, so that neither an
 //! acknowledged object loses its extents nor a lost race leaves them for ever.
 
-use super::snapshots::FREEZE_MAX;
+use super::freeze::hold::Hold;
 use crate::cluster::call::{Answered, Attempt, Target, Unanswered, Verb};
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
@@ -437,14 +437,13 @@ impl Client {
                         let requester = requester.take().unwrap_or_else(|| self.own_requester());
                         op = RangeOp::Attributed(requester, Box::new(op));
                     }
-                    Refusal::Frozen(number)
-                        if sent - *frozen_since.get_or_insert(sent) >= FREEZE_MAX =>
-                    {
-                        let interrupted = Box::pin(self.interrupt_snapshot(at, number)).await;
-                        interrupted.map_err(|failure| attempt.give_up(failure.to_string()))?;
-                    }
-                    Refusal::Frozen(_) => {
-                        if !attempt.pause(inner, Duration::ZERO).await {
+                    Refusal::Frozen(number) => {
+                        let since = *frozen_since.get_or_insert(sent);
+                        let hold = Hold { since, deadline: attempt.deadline };
+                        if hold.has_expired(inner, at.bucket, sent).await {
+                            let interrupted = Box::pin(self.interrupt_snapshot(at, number)).await;
+                            interrupted.map_err(|failure| attempt.give_up(failure.to_string()))?;
+                        } else if !attempt.pause(inner, Duration::ZERO).await {
                             return Err(attempt.give_up(refusal.to_string()));
                         }
                     }

@@ -3,20 +3,25 @@
 //! Unlike the ordinary fan-out, it addresses all leaders at once, and a slow or changed range does not delay the others.
 //! The order of the visits does not matter, because a range that has missed the freeze refuses the release.
 
+pub(super) mod hold;
 #[cfg(test)]
 mod tests;
 
 use super::fan_out::keys_of;
 use crate::Failure;
 use crate::cluster::inner::Inner;
+use ashlar_host::Monotonic;
 use ashlar_types::history::HistoryOp;
 use ashlar_types::{BucketId, Interval, KeyPoint, NodeId, RangeOp};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Leaves a quarter of the metadata stream to each node for other requests.
 const COMMANDS_PER_LEADER: usize = 384;
+/// For all leaders together. With longer queues, a slow cluster's commands would time out and be sent again.
+const COMMANDS_IN_FLIGHT: usize = 512;
 
 /// Where a range ends; `None` for the last one.
 type End = Option<KeyPoint>;
@@ -27,6 +32,10 @@ pub(super) trait Ranges: Sync {
     fn cached(&self, at: &KeyPoint) -> Option<(End, Option<NodeId>)>;
     /// Returns the end that it had when it applied `op`.
     fn apply(&self, at: KeyPoint, op: RangeOp) -> BoxFuture<'_, Result<End, Failure>>;
+    /// The number of cached ranges of the bucket.
+    fn count(&self, bucket: BucketId) -> usize;
+    /// Tries to update the cache, unless that was done after `seen`.
+    fn refresh(&self, seen: Monotonic, timeout: Duration) -> BoxFuture<'_, ()>;
 }
 
 impl Ranges for Inner {
@@ -40,6 +49,14 @@ impl Ranges for Inner {
             let (_, range) = self.execute_duty(&at, op).await?;
             Ok(range.interval.end.clone())
         })
+    }
+
+    fn count(&self, bucket: BucketId) -> usize {
+        self.directory.count(bucket)
+    }
+
+    fn refresh(&self, seen: Monotonic, timeout: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.refresh_directory(seen, self.host.clock.now() + timeout).map(drop))
     }
 }
 
@@ -70,8 +87,10 @@ pub(super) async fn broadcast(
         by_leader.entry(leader).or_default().push(visit(ranges, part, op).boxed());
     }
     let mut results = stream::SelectAll::new();
+    let total: usize = by_leader.values().map(Vec::len).sum();
     for visits in by_leader.into_values() {
-        results.push(stream::iter(visits).buffer_unordered(COMMANDS_PER_LEADER).boxed());
+        let share = (COMMANDS_IN_FLIGHT * visits.len()).div_ceil(total).min(COMMANDS_PER_LEADER);
+        results.push(stream::iter(visits).buffer_unordered(share).boxed());
     }
     let mut outcome = Ok(());
     while let Some(result) = results.next().await {

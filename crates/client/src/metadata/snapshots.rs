@@ -10,8 +10,6 @@ use ashlar_types::history::{History, HistoryOp, HistoryRefusal, Origin, Snapshot
 use ashlar_types::{Bucket, KeyPoint, RangeOp, Refusal, UNDO_VERSIONS};
 use std::time::Duration;
 
-/// How long a write waits for a snapshot.
-pub(super) const FREEZE_MAX: Duration = Duration::from_millis(600);
 const ATTEMPTS_MAX: u32 = 8;
 
 impl Client {
@@ -37,6 +35,8 @@ impl Client {
                 };
             let is_interrupted =
                 matches!(failure, Failure::Refused(Refusal::History(HistoryRefusal::Interrupted)));
+            // With many ranges, one attempt can outlast the timeout of a single call.
+            backoff.deadline = self.0.host.clock.now() + self.0.config.patience;
             if !is_interrupted
                 || attempts == ATTEMPTS_MAX
                 || !backoff.pause(&self.0, Duration::ZERO).await

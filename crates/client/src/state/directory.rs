@@ -4,7 +4,7 @@
 //! again from the root. Leaders are hints, nothing more.
 
 use ashlar_host::Monotonic;
-use ashlar_types::{KeyPoint, NodeId, RangeDescriptor, RangeId};
+use ashlar_types::{BucketId, KeyPoint, NodeId, RangeDescriptor, RangeId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +41,12 @@ impl Directory {
         let ranges = self.ranges.lock();
         let (_, range) = ranges.range(..=point).next_back()?;
         range.interval.contains(point).then(|| range.clone())
+    }
+
+    /// The number of known ranges that hold keys of the bucket, and at least one.
+    pub(crate) fn count(&self, bucket: BucketId) -> usize {
+        let (ranges, second_key) = (self.ranges.lock(), KeyPoint::new(bucket, [0_u8]));
+        1 + ranges.range(second_key..).take_while(|(start, _)| start.bucket == bucket).count()
     }
 
     pub(crate) fn leader(&self, range: RangeId) -> Option<NodeId> {
@@ -100,7 +106,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::{BucketId, Epoch, Interval};
+    use ashlar_types::{Epoch, Interval};
 
     fn range(id: u64, start: u64, end: Option<u64>) -> RangeDescriptor {
         let point = |bucket| KeyPoint::new(BucketId(bucket), []);
@@ -117,6 +123,14 @@ mod tests {
             [find(0), find(9), find(15), find(20), find(u64::MAX)],
             [Some(1), Some(1), None, Some(2), Some(2)]
         );
+    }
+
+    #[test]
+    fn counts_only_the_ranges_of_the_bucket() {
+        let (directory, mut split) = (Directory::default(), range(3, 10, None));
+        split.interval.start = KeyPoint::new(BucketId(10), *b"k");
+        directory.install(vec![range(1, 0, Some(10)), range(2, 10, None), split]);
+        assert_eq!([9, 10, 11].map(|bucket| directory.count(BucketId(bucket))), [1, 2, 1]);
     }
 
     #[test]

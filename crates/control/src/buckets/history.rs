@@ -22,6 +22,8 @@ const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const REST_FACTOR: u32 = 10;
 /// A recovery can lose the root's last 10 s. A snapshot that it brings back must still be complete.
 const REMOVAL_DELAY: Duration = Duration::from_secs(10);
+/// A freeze that lasts this long is abandoned. Writes wait up to 7 s for a snapshot of many ranges.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
 const SURVEY: RangeQuery = RangeQuery::History(HistoryQuery::Buckets(None));
 
 pub(crate) struct Pruner {
@@ -35,7 +37,8 @@ pub(crate) struct Pruner {
 /// What earlier rounds have found for a bucket in a range.
 #[derive(Default)]
 struct Seen {
-    frozen: Option<u64>,
+    /// The snapshot for which the range is frozen, and when that was first seen.
+    frozen: Option<(u64, Monotonic)>,
     /// [`rules`] at the last complete scan, and when the next one is due under the same.
     scan: Option<(Rules, Monotonic)>,
     /// A setting that lacks snapshots which the last scan kept, and when it was seen.
@@ -58,6 +61,13 @@ fn rules(history: &History) -> Rules {
 }
 
 impl Seen {
+    /// The snapshot that has kept the range frozen for too long.
+    fn abandoned(&mut self, frozen: Option<u64>, now: Monotonic) -> Option<u64> {
+        self.frozen.take_if(|(number, _)| Some(*number) != frozen);
+        let (number, since) = *self.frozen.get_or_insert((frozen?, now));
+        (now - since >= FREEZE_TIMEOUT).then_some(number)
+    }
+
     /// Whether the history has been off for so long that no recovery turns it on again.
     fn has_ended(&mut self, history: &History, now: Monotonic) -> bool {
         self.revision.take_if(|(revision, _)| *revision != history.revision);
@@ -139,9 +149,9 @@ impl RangeWorker for Pruner {
         let Some(bucket) = bucket else { return Ok(()) };
         let (client, id) = (self.auth.client().clone(), (range.descriptor.id, state.bucket));
         let start = KeyPoint::new(state.bucket, []).max(range.start().clone());
-        let frozen = std::mem::replace(&mut self.seen_mut(id).frozen, state.frozen);
+        let abandoned = self.seen_mut(id).abandoned(state.frozen, client.monotonic_now());
         // A frozen range skips lifecycle actions, and only a client's write would interrupt an abandoned snapshot.
-        if let Some(number) = state.frozen.filter(|_| state.frozen == frozen) {
+        if let Some(number) = abandoned {
             client.interrupt_snapshot(&start, number).await?;
         }
         let (settings, none) = (self.auth.bucket_settings(&bucket).await?, History::default());

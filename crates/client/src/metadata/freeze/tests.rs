@@ -1,8 +1,8 @@
 //! The snapshot protocol over real catalogs, with modelled latency in virtual time.
 
+use super::hold::Hold;
 use super::{End, Ranges, freeze_and_release};
 use crate::Failure;
-use crate::metadata::snapshots::FREEZE_MAX;
 use ashlar_catalog::{OrderedMap as _, Range, RangeReader};
 use ashlar_host::{Clock, Host, Monotonic};
 use ashlar_map::MemMap;
@@ -15,19 +15,23 @@ use std::time::Duration;
 
 const BUCKET: BucketId = BucketId(7);
 const SNAPSHOT: u64 = 1;
-const NODES: usize = 4;
-/// A leader processes one command at a time, and then waits for its commit.
-const PROCESSING: Duration = Duration::from_micros(100);
+const NODES: usize = 10;
+/// The whole cluster processes one command at a time. Commits overlap.
+const PROCESSING: Duration = Duration::from_millis(1);
 const COMMIT: Duration = Duration::from_millis(20);
 /// Every hundredth range sleeps, and needs an election when it wakes.
 const WAKING: Duration = Duration::from_millis(700);
-const WRITES: u32 = 1000;
-const WRITE_INTERVAL: Duration = Duration::from_millis(2);
+const WRITES: u32 = 100;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Cluster {
     clock: Arc<dyn Clock>,
     replicas: Vec<Mutex<Replica>>,
-    busy_until: Mutex<[Monotonic; NODES]>,
+    busy_until: Mutex<Monotonic>,
+    /// The writers know of no split until they refresh their directory.
+    known_ranges: Mutex<usize>,
 }
 
 struct Replica {
@@ -83,31 +87,44 @@ impl Replica {
 impl Cluster {
     fn new(count: usize) -> Self {
         let replicas = (0..count).map(|index| Mutex::new(Replica::new(index, count))).collect();
-        Self { clock: Host::real().clock, replicas, busy_until: Mutex::default() }
+        Self {
+            clock: Host::real().clock,
+            replicas,
+            busy_until: Mutex::default(),
+            known_ranges: Mutex::new(1),
+        }
     }
 
     async fn send(&self, index: usize, command: Command) -> Result<End, Failure> {
         let now = self.clock.now();
         let awake_at = *self.replicas[index].lock().awake_at.get_or_insert(now + WAKING);
-        let processed = self.busy_until.lock()[index % NODES].max(now) + PROCESSING;
-        self.busy_until.lock()[index % NODES] = processed;
+        let processed = (*self.busy_until.lock()).max(now) + PROCESSING;
+        *self.busy_until.lock() = processed;
+        assert!(processed - now < SEND_TIMEOUT, "too many commands are in flight");
         self.clock.sleep(processed.max(awake_at) - now + COMMIT).await;
         self.replicas[index].lock().apply(command)
     }
 
     /// Like a gateway, it interrupts a snapshot that holds it for too long.
     async fn write(&self, number: u32) -> Write {
-        self.clock.sleep(WRITE_INTERVAL * number).await;
+        // The writes continue beyond the three rounds of a snapshot.
+        let round = PROCESSING * u32::try_from(self.replicas.len()).unwrap();
+        self.clock.sleep((WAKING + round * 4) * number / WRITES).await;
         let index = number as usize * 1237 % self.replicas.len();
         let at = KeyPoint::new(BUCKET, format!("{index:05}/{number}"));
         let (began, mut held_since) = (self.clock.now(), None);
         while let Err(failure) = self.send(index, put(&at, number)).await {
             assert!(matches!(failure, Failure::Refused(Refusal::Frozen(SNAPSHOT))), "{failure}");
             let now = self.clock.now();
-            if now - *held_since.get_or_insert(now) >= FREEZE_MAX {
+            let hold =
+                Hold { since: *held_since.get_or_insert(now), deadline: began + WRITE_TIMEOUT };
+            if hold.has_expired(self, BUCKET, now).await {
                 self.send(index, interrupt()).await.unwrap();
+            } else {
+                self.clock.sleep(RETRY_DELAY).await;
             }
         }
+        assert!(self.clock.now() - began < WRITE_TIMEOUT, "a write timed out");
         Write { at, began, ended: self.clock.now(), was_held: held_since.is_some() }
     }
 
@@ -139,6 +156,15 @@ impl Ranges for Cluster {
 
     fn apply(&self, at: KeyPoint, op: RangeOp) -> BoxFuture<'_, Result<End, Failure>> {
         Box::pin(self.send(index_of(&at), Command { caller: None, op }))
+    }
+
+    fn count(&self, _: BucketId) -> usize {
+        *self.known_ranges.lock()
+    }
+
+    fn refresh(&self, _: Monotonic, _: Duration) -> BoxFuture<'_, ()> {
+        *self.known_ranges.lock() = self.replicas.len();
+        Box::pin(async {})
     }
 }
 
@@ -179,6 +205,23 @@ async fn c17_the_first_attempt_at_a_snapshot_of_5000_ranges_succeeds_under_write
         let last_included = included.iter().map(|write| write.began).max().unwrap();
         let first_excluded = excluded.iter().map(|write| write.ended).min().unwrap();
         assert!(last_included < first_excluded, "the snapshot is not the state at one instant");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_longer_for_more_ranges_but_not_until_its_deadline() {
+    let (cluster, at) = (Cluster::new(1), |ms| Monotonic(Duration::from_millis(ms)));
+    for (count, deadline, limit) in [
+        (1, 10_000, 600),
+        (400, 10_000, 600),
+        (4000, 10_000, 6000),
+        (40_000, 60_000, 7000),
+        (4000, 2000, 1400),
+    ] {
+        *cluster.known_ranges.lock() = count;
+        let hold = Hold { since: at(0), deadline: at(deadline) };
+        assert!(!hold.has_expired(&cluster, BUCKET, at(limit - 1)).await, "{count} ranges");
+        assert!(hold.has_expired(&cluster, BUCKET, at(limit)).await, "{count} ranges");
     }
 }
 
