@@ -4,9 +4,12 @@ import argparse
 import itertools
 import json
 import random
+import subprocess
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException
 from pathlib import Path
 
 import harness
@@ -81,6 +84,48 @@ def sample(server: Ashlar, seconds: int, rate: int) -> dict[str, float]:
     return {f"{'Writing' if rate else 'Idle'}: {title}": total / elapsed / server.nodes for title, total in totals.items()}
 
 
+def snapshots(server: Ashlar, count: int) -> dict[str, str]:
+    """Take snapshots while one client per node writes to random ranges without a pause."""
+    stopped = threading.Event()
+    # The duration of each operation, and whether it succeeded.
+    puts: list[tuple[float, bool]] = []
+    commands: list[tuple[float, bool]] = []
+
+    def client(port: int) -> None:
+        with writer.connect(port) as connection:
+            while not stopped.is_set():
+                began = time.monotonic()
+                try:
+                    writer.put(connection, f"{random.randrange(KEYS):06}", body=random.choice(BODIES))
+                    puts.append((time.monotonic() - began, True))
+                except (OSError, HTTPException) as error:
+                    puts.append((time.monotonic() - began, False))
+                    log(f"a PUT failed: {error}")
+                    connection.close()
+                    stopped.wait(0.1)
+
+    with ThreadPoolExecutor(server.nodes) as pool:
+        try:
+            clients = pool.map(client, server.s3_ports)
+            for number in range(count):
+                began = time.monotonic()
+                try:
+                    server.command("bucket", "snapshot", "create", writer.BUCKET, f"snapshot-{number}")
+                    commands.append((time.monotonic() - began, True))
+                except subprocess.CalledProcessError as error:
+                    commands.append((time.monotonic() - began, False))
+                    log(f"a snapshot failed: {error}")
+        finally:
+            stopped.set()
+        list(clients)
+    return {
+        "Snapshots: command, s": harness.spread([seconds for seconds, _ in commands]),
+        "Snapshots: failed commands": f"{sum(not ok for _, ok in commands)} of {count}",
+        "Snapshots: longest PUT, s": figure(max(seconds for seconds, _ in puts)),
+        "Snapshots: failed PUTs": f"{sum(not ok for _, ok in puts)} of {len(puts)}",
+    }
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
@@ -90,9 +135,10 @@ def main() -> None:
     add("--writes", type=int, default=1, help="PUTs per second and node (default: %(default)s)")
     add("--seconds", type=int, default=20, help="length of a sample (default: %(default)s)")
     add("--rounds", type=int, default=3)
+    add("--snapshots", type=int, default=0, metavar="N", help="also time N bucket snapshots under continuous writes")
     harness.add_options(parser, "ashlar")
     arguments = parser.parse_args()
-    if min(*arguments.nodes, *arguments.buckets, arguments.seconds, arguments.rounds, arguments.writes + 1) <= 0:
+    if min(*arguments.nodes, *arguments.buckets, arguments.seconds, arguments.rounds, arguments.writes + 1, arguments.snapshots + 1) <= 0:
         parser.error("the counts must be positive")
     if max(arguments.nodes) > 100 or min(arguments.ranges) < FIRST_RANGES:
         parser.error(f"use at most 100 nodes and at least {FIRST_RANGES} ranges")
@@ -111,6 +157,9 @@ def main() -> None:
                     log("; ".join(f"{title}: {figure(value)}" for title, value in rounds[-1].items()))
                     for title in rounds[0]:
                         rows.setdefault(title, []).append(harness.spread([figures[title] for figures in rounds]))
+                if arguments.snapshots:
+                    for title, cell in snapshots(server, arguments.snapshots).items():
+                        rows.setdefault(title, []).append(cell)
                 server.check_running()
             finally:
                 server.stop()
