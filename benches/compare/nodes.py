@@ -40,7 +40,14 @@ def prepare(server: Ashlar, ranges: int, buckets: int) -> None:
     parts = ranges - FIRST_RANGES + 1
 
     def split(part: int) -> str:
-        return server.command("range", "split", f"--bucket={writer.BUCKET}", f"--key={part * KEYS // parts:06}")
+        words = "range", "split", f"--bucket={writer.BUCKET}", f"--key={part * KEYS // parts:06}"
+        # A range refuses a split until its previous one has finished.
+        for _ in range(SETTLE_ATTEMPTS):
+            try:
+                return server.command(*words)
+            except subprocess.CalledProcessError:
+                time.sleep(0.5)
+        return server.command(*words)
 
     # Each level splits different ranges.
     with ThreadPoolExecutor(8) as pool:
@@ -48,7 +55,7 @@ def prepare(server: Ashlar, ranges: int, buckets: int) -> None:
             list(pool.map(split, range(2**level, parts, 2 ** (level + 1))))
     before = None
     for _ in range(SETTLE_ATTEMPTS):
-        now = [(each["voters"], each["leader"]) for each in json.loads(server.command("range", "ls", "--json"))["ranges"]]
+        now = [(each["voters"], each["leader"]) for each in json.loads(server.command("range", "ls", "--json"))]
         time.sleep(QUIET_SECONDS)
         if now == before:
             return
