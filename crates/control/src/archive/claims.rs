@@ -1,7 +1,6 @@
 //! Which copies on a disk the leaders rely on. One request of a session renews all its claims.
 
-use super::link::RENEW_AFTER_MAX;
-use super::protocol::Batch;
+use super::protocol::{Batch, RENEW_AFTER_MAX};
 use ashlar_host::Monotonic;
 use ashlar_meta::archive::Stream;
 use std::collections::{BTreeMap, BTreeSet};

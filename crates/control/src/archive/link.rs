@@ -3,7 +3,7 @@
 //! An idle link sends an empty batch. That renews its claims on the disk's copies, and the reply says if they must be probed.
 
 use super::peers::{Peers, STORE_TIMEOUT};
-use super::protocol::{Batch, Fault, Stored};
+use super::protocol::{Batch, Fault, RENEW_AFTER_MAX, Stored};
 use ashlar_meta::archive::Stream;
 use ashlar_types::DiskId;
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use tokio::sync::{Notify, oneshot, watch};
 
 /// A probe finds lost files, and tells the disk's node that the copies are in use.
 pub(super) const PROBE_EVERY: Duration = Duration::from_secs(10);
-pub(super) const RENEW_AFTER_MAX: Duration = Duration::from_secs(120);
 /// Lets the other ranges of a round join the batch.
 const GATHER_FOR: Duration = Duration::from_millis(20);
 /// A batch is closed at either limit.

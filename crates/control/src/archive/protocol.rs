@@ -10,6 +10,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+/// The longest interval at which a leader renews its claims.
+pub(super) const RENEW_AFTER_MAX: Duration = Duration::from_secs(120);
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Message<T>(pub(super) T);
 
