@@ -85,8 +85,7 @@ fn encrypted_and_locked_objects_move_unchanged_and_without_events() {
         Attributes::from_iter([Attribute::Retention(retention), Attribute::LegalHold(true)]);
     let locked = RangeOp::put(put("locked", 1, inline(&text)), locks);
     for op in encrypted_writes().into_iter().chain([locked]) {
-        let is_visible = !matches!(op, RangeOp::CreateUploadWith(..) | RangeOp::PutPart(_));
-        let outcome = range.send(if is_visible { attributed(1, op) } else { op });
+        let outcome = range.send(attributed(1, op));
         assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
     }
     let visible = |range: &Replicas| {

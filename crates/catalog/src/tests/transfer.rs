@@ -64,12 +64,12 @@ fn d2_objects_uploads_garbage_and_repairs_move() {
 
 #[test]
 fn a_large_range_does_not_end() {
-    let (mut range, text) = (parted(), "x".repeat(Transfer::BYTES_MAX / 32));
-    for mark in 0..32 {
+    let (mut range, text) = (parted(), "x".repeat(Transfer::BYTES_MAX / 128));
+    for mark in 0..128 {
         range.send(put_op(&format!("z{mark}"), mark, inline(&text)));
     }
     let outcome = entry(&mut range, RIGHT, RangeOp::EndWithRows(RIGHT));
-    assert_eq!((outcome, range.usage().0), (Outcome::Refused(Refusal::TooLargeToMerge), 32));
+    assert_eq!((outcome, range.usage().0), (Outcome::Refused(Refusal::TooLargeToMerge), 128));
 }
 
 #[test]
