@@ -145,6 +145,7 @@ impl Peers {
             range: self.range,
             target,
             beats: false,
+            repeats: Arc::default(),
             read_quorum: self.read_quorum.clone(),
             appends: count("raft append"),
             votes: count("raft vote"),
@@ -160,6 +161,7 @@ pub(crate) struct Peer {
     target: u64,
     /// It is sent nothing but heartbeats.
     beats: bool,
+    repeats: Arc<commit_notices::Repeats>,
     read_quorum: Arc<ReadQuorum>,
     appends: Counter,
     votes: Counter,
@@ -300,7 +302,12 @@ impl Peer {
     {
         // the library sleeps its back-off inside the request stream: connecting before the first request would retry
         // a dead peer without a pause
-        let Some(first) = input.next().await else { return Ok(AppendAnswers::none(self)) };
+        let mut first = input.next().await;
+        if first.as_ref().is_some_and(|first| self.repeats.take(first)) {
+            first = input.next().await;
+        }
+        let Some(first) = first else { return Ok(AppendAnswers::none(self)) };
+        let repeats = self.repeats.clone();
         let (stop, stopped) = oneshot::channel::<()>();
         let waiting = Arc::new(Waiting::new(self.sender.host.clock.clone()));
         let (asked, envelope, range, sent) =
@@ -311,6 +318,7 @@ impl Peer {
             commit_notices::coalesce(appends, clock).take_until(stopped).map(move |request| {
                 read_quorum.use_all(asked.clock.now());
                 asked.asked();
+                repeats.note_sent(&request);
                 sent.increment(1);
                 Frame {
                     range,
@@ -328,6 +336,7 @@ impl Peer {
             Ok(Ok(response)) => Ok(AppendAnswers {
                 inbound: Some(response.into_inner()),
                 _stop: stop,
+                repeats: self.repeats.clone(),
                 waiting,
                 patience: span,
                 late: self.late(RPCTypes::AppendEntries, span),
@@ -475,6 +484,7 @@ impl Waiting {
 struct AppendAnswers {
     inbound: Option<tonic::Streaming<Frame>>,
     _stop: oneshot::Sender<()>,
+    repeats: Arc<commit_notices::Repeats>,
     waiting: Arc<Waiting>,
     patience: Duration,
     late: Timeout<Types>,
@@ -488,6 +498,7 @@ impl AppendAnswers {
         Self {
             inbound: None,
             _stop: oneshot::channel().0,
+            repeats: peer.repeats.clone(),
             waiting: Arc::new(Waiting::new(peer.sender.host.clock.clone())),
             patience: span,
             late: peer.late(RPCTypes::AppendEntries, span),
@@ -508,6 +519,7 @@ impl AppendAnswers {
                     }
                     // an entry that comes at this very moment is not answered: the library sends it again
                     if self.waiting.is_idle(STREAM_IDLE) {
+                        self.repeats.note_idle();
                         self.inbound = None;
                         return None;
                     }

@@ -3,9 +3,10 @@
 //! openraft announces each commit with an empty append, just before a busy range proposes its next entry. Holding that notice briefly
 //! halves the messages to followers. No client waits for it: the leader answers after its own apply.
 
-use crate::raft::{AppendEntriesRequest, EntryPayload, Types};
+use crate::raft::{AppendEntriesRequest, EntryPayload, LogId, Types, Vote};
 use ashlar_host::Clock;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,37 @@ pub(super) fn coalesce(
         let has_commands = has_only_commands(&append);
         Some((append, (appends, clock, has_commands)))
     })
+}
+
+/// The vote, the last entry and the commit that a follower knows after an append.
+type Position = (Vote, Option<LogId>, Option<LogId>);
+
+fn position(append: &Append) -> Position {
+    let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
+    (append.vote, last, append.leader_commit)
+}
+
+/// Recognizes the commit notice that openraft repeats at the start of a stream. Sending it would reopen every idle stream.
+#[derive(Default)]
+pub(super) struct Repeats {
+    sent: Mutex<Option<Position>>,
+    delivered: Mutex<Option<Position>>,
+}
+
+impl Repeats {
+    pub(super) fn note_sent(&self, append: &Append) {
+        *self.sent.lock() = Some(position(append));
+    }
+
+    /// The stream ends, and the follower has accepted all its appends.
+    pub(super) fn note_idle(&self) {
+        *self.delivered.lock() = self.sent.lock().take();
+    }
+
+    /// Whether the `first` append of a stream can be omitted. True at most once per idle stream, so a retry is always sent.
+    pub(super) fn take(&self, first: &Append) -> bool {
+        self.delivered.lock().take() == Some(position(first)) && first.entries.is_empty()
+    }
 }
 
 fn has_only_commands(append: &Append) -> bool {

@@ -55,6 +55,8 @@ impl Cluster {
 
 async fn idle_bytes(ranges: u64) -> u64 {
     asleep(ranges, false, |cluster, fabric| async move {
+        // The append streams of the first elections close once, after two idle seconds.
+        cluster.host.clock.sleep(Duration::from_secs(3)).await;
         fabric.take_traffic();
         cluster.host.clock.sleep(Duration::from_secs(10)).await;
         fabric.take_traffic().values().map(|traffic| traffic.bytes).sum::<u64>()
