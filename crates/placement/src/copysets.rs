@@ -327,27 +327,42 @@ mod tests {
         }
     }
 
-    #[test]
-    fn peers_stay_bounded_through_growth_a_loss_and_an_expansion() {
-        for voters in [vec![1, 2, 3], vec![1, 2, 3, 4, 5]] {
-            let mut cluster = Cluster::new(ZONES, voters.len(), &[voters]);
+    /// Grows a cluster through `sizes`, and checks it at each.
+    fn grown(voters: Vec<u64>, sizes: &[usize]) -> Cluster {
+        let mut cluster = Cluster::new(ZONES, voters.len(), &[voters]);
+        cluster.split();
+        for &size in sizes {
+            cluster.grow_to(size);
+            cluster.settle();
             cluster.split();
-            for size in [6, 9, 12, 18, 30, 45, 66, 100] {
-                cluster.grow_to(size);
-                cluster.settle();
-                cluster.split();
-                cluster.settle();
+            cluster.settle();
+            cluster.check();
+        }
+        cluster
+    }
+
+    #[test]
+    fn peers_stay_bounded_through_growth() {
+        grown(vec![1, 2, 3], &[6, 9, 12, 18]);
+    }
+
+    mod deep {
+        use super::*;
+
+        #[test]
+        fn peers_stay_bounded_through_growth_a_loss_and_an_expansion() {
+            for voters in [vec![1, 2, 3], vec![1, 2, 3, 4, 5]] {
+                let mut cluster = grown(voters, &[6, 9, 12, 18, 30, 45, 66, 100]);
+                let share = 30 * cluster.voters;
+                cluster.nodes.get_mut(&NodeId(49)).unwrap().state = ReplicaNodeState::Lost;
+                let copied = cluster.settle();
+                assert!(copied <= 5 * share, "{copied} copies after the loss");
+                cluster.check();
+                cluster.grow_to(110);
+                let copied = cluster.settle();
+                assert!(copied <= 2 * 10 * share, "{copied} copies after the expansion");
                 cluster.check();
             }
-            let share = 30 * cluster.voters;
-            cluster.nodes.get_mut(&NodeId(49)).unwrap().state = ReplicaNodeState::Lost;
-            let copied = cluster.settle();
-            assert!(copied <= 5 * share, "{copied} copies after the loss");
-            cluster.check();
-            cluster.grow_to(110);
-            let copied = cluster.settle();
-            assert!(copied <= 2 * 10 * share, "{copied} copies after the expansion");
-            cluster.check();
         }
     }
 
