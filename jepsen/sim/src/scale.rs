@@ -114,6 +114,7 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
     let added = if args.replace { nodes.div_ceil(10) } else { 0 };
     let cluster = Box::pin(Cluster::start(nodes, added, args.disks.into(), ranges)).await?;
     let buckets = Box::pin(writes::create_buckets(&cluster, args.buckets.unwrap_or(0))).await?;
+    tokio::time::sleep(preload_time(args.buckets)).await;
     let map = cluster.client.map();
     let mut figures = vec![
         Figure::new("Nodes", map.nodes.len() as f64),
@@ -151,6 +152,13 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
     figures.push(Figure::new("Planning the first placement, CPU ms", planning::first(&map)?));
     figures.push(Figure::new("Planning 10% more nodes, CPU ms", planning::expansion(&map)?));
     Ok(figures)
+}
+
+/// The time in which every gateway reads the settings of all new buckets from the root, which it does once.
+fn preload_time(buckets: Option<u16>) -> Duration {
+    // A gateway preloads up to ten pages of 1,000 buckets. It pauses 10 s after each, and gets as long again for the reads.
+    const PAGE_TIME: Duration = Duration::from_secs(20);
+    buckets.map_or(Duration::ZERO, |count| PAGE_TIME * u32::from(count / 1000 + 1).min(10))
 }
 
 async fn partitions(cluster: &Cluster) -> Result<Vec<Figure>> {
