@@ -67,7 +67,8 @@ struct Args {
     /// Prefix of all keys; by default a new one.
     #[arg(long)]
     prefix: Option<String>,
-    /// Use the objects of an earlier run with the same prefix, size and seed.
+    /// Use the objects of an earlier run with the same prefix, size and seed. That run must be one that prepares objects,
+    /// which `put` does only with `--random-keys`.
     #[arg(long, requires = "prefix")]
     prepared: bool,
     /// Use keys in random order. put then adds to the --objects that exist.

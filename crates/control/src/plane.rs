@@ -39,7 +39,7 @@ use std::time::Duration;
 pub struct ControlConfig {
     /// When a range is split.
     pub range_limits: RangeLimits,
-    /// How long a range stays empty before it is merged; zero disables merges.
+    /// How long a range stays small and idle before it is merged; zero disables merges.
     pub merge_empty_after: Duration,
     /// Voters per range; zero selects the default of the cluster.
     pub replicas: usize,

@@ -159,8 +159,8 @@ fn redundancy(status: &Status, found: &Assessment) -> Vec<Problem> {
     if found.has_weaker_profile {
         problems.push(problem(
             Degraded,
-            "some objects are still stored with an earlier, weaker profile",
-            "keep all disks attached until the objects are re-encoded; when `ashlar job ls` shows no such job, run `ashlar cluster audit`",
+            "some objects may still be stored with an earlier, weaker profile",
+            "bring offline disks back, and keep all disks attached until any such objects are re-encoded; when `ashlar job ls` shows no such job, run `ashlar cluster audit`",
         ));
     }
     problems

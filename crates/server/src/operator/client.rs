@@ -377,7 +377,7 @@ impl Member {
         }
     }
 
-    /// Ends an empty range, whose keys its left neighbour takes. An error says whether it may have been done (C7).
+    /// Ends a small range, whose keys its left neighbour takes. An error says whether it may have been done (C7).
     pub async fn merge_range(&self, range: RangeId) -> Result<()> {
         match self.call(CHANGE, &MERGE_RANGE, &SelectRange { range: range.to_string() }).await? {
             Some(Empty {}) => Ok(()),

@@ -22,8 +22,8 @@ use ashlar_control::overview::Overview;
 use ashlar_control::worker::work::Work;
 use ashlar_host::DiskUsage;
 use ashlar_types::{
-    Disk, DiskId, KeptFrom, KeyPoint, ObjectKey, RangeId, RootAnswer, RootQuery,
-    SPLIT_APPLY_VERSION, SplitState,
+    Disk, DiskId, KeptFrom, KeyPoint, ObjectKey, RangeId, Refusal, RootAnswer, RootQuery,
+    RootRefusal, SPLIT_APPLY_VERSION, SplitState,
 };
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -134,13 +134,8 @@ impl OperatorService {
     }
 
     pub(crate) async fn merge_range(&self, range: RangeId) -> Result<(), Status> {
-        match self.client.begin_merge_with_rows(range).await {
-            Ok(()) => {}
-            Err(Failure::Refused(refusal)) => {
-                return Err(Status::failed_precondition(refusal.to_string()));
-            }
-            Err(failure) => return Err(not_answered(&failure)),
-        }
+        let started = self.client.begin_merge_with_rows(range).await;
+        started.map_err(|failure| merge_error(range, &failure))?;
         tracing::info!(%range, "operator started a range merge");
         Ok(())
     }
@@ -237,6 +232,25 @@ fn can_split(state: &SplitState) -> Result<(), Status> {
     Err(Status::failed_precondition(format!(
         "the range uses apply version {found}, splits need {SPLIT_APPLY_VERSION}: upgrade all nodes first"
     )))
+}
+
+fn merge_error(range: RangeId, failure: &Failure) -> Status {
+    Status::failed_precondition(match failure {
+        Failure::Root(RootRefusal::NoSuchRange) if range == RangeId::ROOT => {
+            "the root range cannot be merged: choose another from `ashlar range ls`".to_owned()
+        }
+        Failure::Root(RootRefusal::NoSuchRange) => {
+            format!("{range} does not exist or has already been merged: see `ashlar range ls`")
+        }
+        Failure::Refused(Refusal::NotNeighbours) => format!(
+            "{range} has no preceding range to merge into: if it is the first range, merge the next one instead; otherwise retry when the current split or merge has finished"
+        ),
+        Failure::Refused(refusal @ Refusal::HasEvents) => format!(
+            "{refusal}: retry once it has had no writes for the feed's retention period, which `ashlar bucket feed BUCKET --keep DURATION` sets"
+        ),
+        Failure::Refused(refusal) => refusal.to_string(),
+        _ => return not_answered(failure),
+    })
 }
 
 #[cfg(test)]
