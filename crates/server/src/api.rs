@@ -48,6 +48,7 @@ mod topology;
 mod transforms;
 mod uncounted_losses;
 mod usage;
+mod usage_totals;
 mod voters;
 
 use services::Routes;
@@ -61,7 +62,7 @@ pub(crate) fn routes() -> Routes {
     losses::add(&mut routes);
     migration::add(&mut routes);
     usage::add(&mut routes);
-    range_usage::add(&mut routes);
+    cluster_usage::add_route(&mut routes);
     quotas::add(&mut routes);
     jobs::add(&mut routes);
     buckets::add(&mut routes);

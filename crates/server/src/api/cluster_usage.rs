@@ -1,48 +1,31 @@
 //! Sums the usage that range leaders report, by bucket and by account. See `docs/internals/buckets.md`.
 
 use crate::api::all_nodes::ask;
-use crate::api::range_usage::{RANGE_USAGE, RangeUsage, UsageCursor};
-use crate::api::services::Services;
+use crate::api::range_usage::{RANGE_USAGE, RangeUsage, UsageChanges, UsageCursor};
+use crate::api::services::{Routes, Services};
+use crate::api::usage_totals::{LastCount, NodeReport, Reports, Totals, add};
+use ashlar_api::ApiError;
 use ashlar_client::{Client, Failure};
 use ashlar_control::ops::bucket_usage::{self, BucketUsage};
-use ashlar_types::identity::account_of_owner;
 use ashlar_types::journal::BucketEntry;
 use ashlar_types::{
     Bucket, BucketId, BucketShare, Interval, KeyPoint, Node, NodeId, RangeDescriptor, Role,
 };
 use futures::future::{join_all, try_join_all};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CONCURRENT_BUCKETS: usize = 16;
 
-/// The usage of all open buckets. Each range was read at a different moment.
-#[derive(Default)]
-pub(super) struct Totals {
-    /// Ordered by name.
-    pub(super) buckets: Vec<BucketUsage>,
-    /// The buckets that get metrics.
-    pub(super) largest: Vec<BucketUsage>,
-    pub(super) accounts: BTreeMap<String, BucketShare>,
-    pub(super) all: BucketShare,
+pub(super) fn add_route(routes: &mut Routes) {
+    routes.add(&RANGE_USAGE, |services, _, known| async move {
+        Ok::<_, ApiError>(report(&services, known).await)
+    });
 }
 
-/// The inputs and the result of the last count.
-#[derive(Clone, Default)]
-pub(crate) struct LastCount {
-    reports: Reports,
-    bucket_revision: u64,
-    /// `None` unless the reports covered all keys.
-    totals: Option<Arc<Totals>>,
-}
-
-type Reports = BTreeMap<NodeId, Arc<NodeReport>>;
-
-#[derive(Clone, Default)]
-struct NodeReport {
-    cursor: UsageCursor,
-    ranges: BTreeMap<u64, Arc<RangeUsage>>,
+async fn report(services: &Services, known: UsageCursor) -> UsageChanges {
+    let Some(leading) = &services.leading else { return UsageChanges::default() };
+    services.led_usage.lock().await.report(&services.host, &leading.meta, known).await
 }
 
 /// Counts all buckets. Those with keys in a range that none of `nodes` reports are queried directly.
@@ -153,28 +136,6 @@ async fn query_all(client: &Client) -> Result<Vec<(String, BucketUsage)>, Failur
     let owners: Vec<_> = buckets.iter().map(|bucket| bucket.owner.clone()).collect();
     let report = bucket_usage::count(client, buckets).await?;
     Ok(owners.into_iter().zip(report.buckets).collect())
-}
-
-impl Totals {
-    fn of(counted: Vec<(String, BucketUsage)>, largest_max: usize) -> Self {
-        let mut totals = Self::default();
-        for (owner, usage) in counted {
-            let account = account_of_owner(&owner).to_owned();
-            add(totals.accounts.entry(account).or_default(), &usage.held);
-            add(&mut totals.all, &usage.held);
-            totals.buckets.push(usage);
-        }
-        let mut by_size = Vec::from_iter(&totals.buckets);
-        by_size.sort_by_key(|bucket| Reverse(bucket.held.bytes));
-        totals.largest = by_size.into_iter().take(largest_max).cloned().collect();
-        totals
-    }
-}
-
-fn add(total: &mut BucketShare, share: &BucketShare) {
-    total.objects = total.objects.saturating_add(share.objects);
-    total.bytes = total.bytes.saturating_add(share.bytes);
-    total.uploading = total.uploading.saturating_add(share.uploading);
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Account quotas: shows and changes them, and finds the accounts that are above them.
 
-use crate::api::cluster_usage::Totals;
 use crate::api::iam::actor::{Reply, rejected};
 use crate::api::services::{Routes, Services, failed};
 use crate::api::usage::selected_account;
+use crate::api::usage_totals::Totals;
 use ashlar_admin::Call;
 use ashlar_api::iam::InAccount;
 use ashlar_api::status::{Health, Problem};

@@ -1,7 +1,7 @@
 //! Reports the usage of the ranges that this node leads. Only changed replicas are read, and no range is woken.
 
-use crate::api::services::{Routes, Services};
-use ashlar_api::{ApiError, Operation, Scope, action};
+use ashlar_api::{Operation, Scope, action};
+use ashlar_host::Host;
 use ashlar_meta::{MetaNode, RangeChanges};
 use ashlar_types::RangeId;
 use schemars::JsonSchema;
@@ -47,23 +47,6 @@ pub(super) struct RangeUsage {
     pub(super) buckets: Vec<[u64; 4]>,
 }
 
-pub(super) fn add(routes: &mut Routes) {
-    routes.add(&RANGE_USAGE, |services, _, known| async move {
-        Ok::<_, ApiError>(report(&services, known).await)
-    });
-}
-
-async fn report(services: &Services, known: UsageCursor) -> UsageChanges {
-    let Some(leading) = &services.leading else { return UsageChanges::default() };
-    let mut led = services.led_usage.lock().await;
-    if led.changes.is_none() {
-        led.cursor.process = services.host.random.next_u64();
-        led.changes = Some(leading.meta.changes());
-    }
-    led.refresh(&leading.meta).await;
-    led.after(known)
-}
-
 #[derive(Default)]
 pub(crate) struct LedUsage {
     changes: Option<RangeChanges>,
@@ -77,6 +60,20 @@ pub(crate) struct LedUsage {
 }
 
 impl LedUsage {
+    pub(super) async fn report(
+        &mut self,
+        host: &Host,
+        meta: &MetaNode,
+        known: UsageCursor,
+    ) -> UsageChanges {
+        if self.changes.is_none() {
+            self.cursor.process = host.random.next_u64();
+            self.changes = Some(meta.changes());
+        }
+        self.refresh(meta).await;
+        self.after(known)
+    }
+
     async fn refresh(&mut self, meta: &MetaNode) {
         self.unread.extend(self.changes.iter().flat_map(RangeChanges::take));
         for range in self.unread.clone() {

@@ -31,7 +31,7 @@ pub(crate) struct Services {
     pub(crate) readiness: Readiness,
     pub(crate) usage: crate::usage::UsageReporter,
     pub(crate) led_usage: tokio::sync::Mutex<super::range_usage::LedUsage>,
-    pub(crate) last_count: parking_lot::Mutex<super::cluster_usage::LastCount>,
+    pub(crate) last_count: parking_lot::Mutex<super::usage_totals::LastCount>,
     pub(crate) copies: Option<Arc<Copies>>,
     /// `None` without TLS on the internal port.
     pub(crate) certificates: Option<crate::member::certificates::Certificates>,

@@ -2,7 +2,7 @@
 //! an outage.
 
 use crate::api::all_nodes::ask_all;
-use crate::api::cluster_usage::{self, Totals};
+use crate::api::cluster_usage;
 use crate::api::key_protection;
 use crate::api::metadata_space;
 use crate::api::policy_review::PolicyReview;
@@ -10,6 +10,7 @@ use crate::api::problems;
 use crate::api::quotas;
 use crate::api::services::{Routes, Services};
 use crate::api::uncounted_losses::{self, QuickAudit};
+use crate::api::usage_totals::Totals;
 use crate::api::voters;
 use crate::api::{disk_health, history_space, holds, site_problems, target_problems, targets};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
