@@ -83,14 +83,20 @@ fn encrypted_and_locked_objects_move_unchanged_and_without_events() {
     let retention = Retention { mode: LockMode::Compliance, until_ms: u64::MAX };
     let locks =
         Attributes::from_iter([Attribute::Retention(retention), Attribute::LegalHold(true)]);
-    let locked = RangeOp::put(put("locked", 1, inline(&text)), locks);
-    for op in encrypted_writes().into_iter().chain([locked]) {
+    let write = |range: &mut Replicas, op| {
         let outcome = range.send(attributed(1, op));
         assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
+    };
+    for op in encrypted_writes() {
+        write(&mut range, op);
     }
+    let (bucket_epoch, versioning) = (EPOCH.next(), Versioning::On);
+    range.duty(RangeOp::SetBucket(BucketRow { versioning, ..bucket_row(bucket_epoch) }));
+    write(&mut range, RangeOp::put(Put { bucket_epoch, ..put("locked", 1, inline(&text)) }, locks));
     let visible = |range: &Replicas| {
         ["e", "f", "locked"].map(|key| {
-            let mut object = range.object(key, Span::All).into_object().unwrap();
+            let query = RangeQuery::Object { at: at(key), bucket_epoch, span: Span::All };
+            let mut object = range.query_of(descriptor().id, &query).into_object().unwrap();
             let pieces = std::mem::take(&mut object.pieces);
             (object, Vec::from_iter(pieces.iter().map(|piece| (piece.offset(), piece.length()))))
         })
