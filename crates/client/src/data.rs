@@ -4,7 +4,7 @@ mod cell;
 mod choose;
 pub(crate) mod column;
 mod extent;
-pub(crate) mod inline;
+mod inline;
 pub(crate) mod reader;
 mod rebuild;
 mod recode;

@@ -6,6 +6,7 @@ mod demand;
 pub(crate) mod directory;
 pub(crate) mod feeds;
 pub(crate) mod health;
+pub(crate) mod inline_limits;
 pub(crate) mod open_reads;
 pub(crate) mod pool;
 pub(crate) mod query_limit;

@@ -67,7 +67,7 @@ pub(crate) struct Inner {
     pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
     /// See [`crate::Client::set_replication_limit`].
     pub(crate) replication_limit: AtomicU64,
-    pub(crate) inline_limits: crate::data::inline::InlineLimits,
+    pub(crate) inline_limits: crate::state::inline_limits::InlineLimits,
     pub(crate) topology: TopologyCache,
     pub(crate) directory: Directory,
     /// When the directory was last read: held while it is being read, so that one reads for all.

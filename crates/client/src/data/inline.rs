@@ -6,19 +6,7 @@ use ashlar_types::{
     RootOp, RootQuery, SCALE_VERSIONS,
 };
 use bytes::Bytes;
-use std::sync::atomic::{AtomicU64, Ordering};
-
-pub(crate) struct InlineLimits {
-    configured: AtomicU64,
-    cluster: AtomicU64,
-}
-
-impl Default for InlineLimits {
-    fn default() -> Self {
-        let bytes = INLINE_BYTES_MAX as u64;
-        Self { configured: bytes.into(), cluster: bytes.into() }
-    }
-}
+use std::sync::atomic::Ordering;
 
 impl Client {
     /// Sets this node's limit for inline content. The default and maximum is [`INLINE_BYTES_MAX`].
