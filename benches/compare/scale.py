@@ -84,7 +84,8 @@ def costs(bench: Bench, mode: str, *options: str) -> Round:
 
 
 def measure_round(bench: Bench, dataset: list[str]) -> Round:
-    server, figures = bench.server, {}
+    server = bench.server
+    figures: Round = {}
     for mode, clients in [("get", 32), ("list", 1)]:
         figures |= costs(bench, mode, *dataset, "--prepared", f"--concurrency={clients}", f"--seconds={bench.seconds}")
     before = machine.cpu_seconds(server.pids)
