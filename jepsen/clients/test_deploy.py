@@ -142,6 +142,8 @@ def preallocation_is_small_at_first(new):
     node = new(16).start()
     node.ready()
     Objects(node.s3).add(node.s3, [1 << 20, 20_000] * 50)
+    # du fails if a file is renamed while it counts.
+    node.kill()
     used = int(run("du", "-sB1", node.dir).split()[0])
     print(f"50 MiB of objects on 16 disks take {used} bytes")
     assert used < 10**9
