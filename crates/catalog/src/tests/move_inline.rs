@@ -1,4 +1,4 @@
-//! Inline content moves to extents, whoever owns it.
+//! Inline content moves to extents, for every kind of owner.
 
 use super::attributes::retag;
 use super::encryption::encrypted_writes;
