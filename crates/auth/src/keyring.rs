@@ -269,6 +269,18 @@ pub(crate) fn split_version(bytes: &[u8]) -> Option<(usize, &[u8])> {
     Some((u32::from_le_bytes(*version) as usize, sealed))
 }
 
+/// Whether `new` has all cluster keys of `old`. False if `masters` lacks a key that is needed to tell.
+pub fn extends_keyring(masters: &[Key], old: &Keyring, new: &Keyring) -> bool {
+    // Versions are random and are only appended, so the last one identifies all.
+    let Some(version) = old.versions.len().checked_sub(1) else { return true };
+    let fingerprint = |keyring: &Keyring| {
+        let wrapped = keyring.versions.get(version)?;
+        let master = masters.iter().find(|key| key.fingerprint() == wrapped.master)?;
+        Some(open_cluster_key(master, version, wrapped).ok()?.fingerprint())
+    };
+    fingerprint(old).is_some_and(|old| Some(old) == fingerprint(new))
+}
+
 fn open_cluster_key(master: &Key, version: usize, wrapped: &ClusterKey) -> Result<Key, Failure> {
     master.open_key(&binding(version), &wrapped.sealed).ok_or_else(|| Failure::Unavailable {
         reason: format!("version {version} of the cluster key is damaged"),
@@ -277,4 +289,31 @@ fn open_cluster_key(master: &Key, version: usize, wrapped: &ClusterKey) -> Resul
 
 fn binding(version: usize) -> String {
     format!("cluster key {version}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(byte: u8) -> Key {
+        Key::generate(|bytes| bytes.fill(byte))
+    }
+
+    fn keyring(master: u8, keys: &[u8]) -> Keyring {
+        let wrap = |(version, &byte)| ClusterKey {
+            master: key(master).fingerprint(),
+            sealed: key(master).seal(Salt::default(), &binding(version), key(byte).expose()),
+        };
+        Keyring { versions: keys.iter().enumerate().map(wrap).collect(), ..Keyring::default() }
+    }
+
+    #[test]
+    fn o4_only_a_rotation_of_the_same_keys_extends_a_keyring() {
+        let (masters, old) = ([key(1), key(2)], keyring(1, &[10, 11]));
+        assert!(extends_keyring(&masters, &old, &keyring(2, &[10, 11, 12])));
+        for other in [keyring(2, &[10, 13, 12]), keyring(2, &[10]), keyring(3, &[10, 11, 12])] {
+            assert!(!extends_keyring(&masters, &old, &other));
+        }
+        assert!(!extends_keyring(&[], &old, &old));
+    }
 }

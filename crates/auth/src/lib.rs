@@ -25,7 +25,7 @@ mod update;
 
 pub use ashlar_types::journal::{ClusterDemand, Demand};
 pub use directory::Directory;
-pub use keyring::{KeyError, MasterKeyStore, missing_master_key};
+pub use keyring::{KeyError, MasterKeyStore, extends_keyring, missing_master_key};
 pub use lease::Freshness;
 pub use operator::RotationError;
 pub use session::{Session, SessionCredentials, Subject};

@@ -17,6 +17,7 @@ use crate::copies::{self, returned};
 use crate::member::{hold_copies, kept_map};
 use crate::operator::node_named;
 use anyhow::{Context, Result, bail, ensure};
+use ashlar_auth::extends_keyring;
 use ashlar_gateway::GatewayConfig;
 use ashlar_host::Host;
 use ashlar_meta::RestoreTo;
@@ -395,7 +396,11 @@ impl Plan {
             reached: self.reached(),
         };
         let (renamed, _) = Nodes::survey(host, &self.request.nodes).await?;
-        let sources = Sources::open(host, cluster, &self.locations(&renamed)?)?;
+        let mut sources = Sources::open(host, cluster, &self.locations(&renamed)?)?;
+        if self.request.from_generation.is_some() {
+            let masters = renamed.master_keys(host).await;
+            sources.set_keyring_check(move |old, new| extends_keyring(&masters, old, new));
+        }
         let installed = sources.install(host, salvage, &to, &GatewayConfig::default().owner).await;
         let installed = installed
             .context("the recovery is unfinished; correct the cause and run the command again")?;

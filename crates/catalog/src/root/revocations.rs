@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 impl Root {
     /// Completes a recovery. `source` is this root as it was before, and `discarded` has the roots
     /// of later generations, oldest first. The root key of a backup may have been replaced since.
+    /// `extends` may prove that its second keyring has all keys of the first.
     ///
     /// Also returns the names of the things that have conflicting changes, for the operator to review.
     pub fn keep_revocations(
@@ -26,6 +27,7 @@ impl Root {
         source: &Self,
         is_backup: bool,
         discarded: &[Self],
+        extends: &dyn Fn(&Keyring, &Keyring) -> bool,
     ) -> Result<(Writes, BTreeSet<String>), CatalogError> {
         let Some(mut access) = self.identities.get::<ClusterAccess>("").cloned() else {
             return Ok(Default::default());
@@ -39,6 +41,7 @@ impl Root {
             names: self.identities.entities.values().filter_map(unique_name).collect(),
             conflicts: BTreeSet::new(),
             access,
+            extends,
             root: self,
         };
         discarded.iter().for_each(|later| merge.generation(later));
@@ -81,6 +84,7 @@ struct Merge<'a, 'v> {
     root: &'a mut Root,
     txn: Txn<'v>,
     access: ClusterAccess,
+    extends: &'a dyn Fn(&Keyring, &Keyring) -> bool,
     unseen: BTreeSet<Changed>,
     /// The [`unique_name`] of each entity.
     names: BTreeSet<String>,
@@ -127,6 +131,8 @@ impl Merge<'_, '_> {
         let is_extended = self.root.identities.get::<Keyring>("").is_none_or(|old| {
             old.versions == new.versions
                 || (old.versions.len() <= new.versions.len() && !self.is_unseen(&keyring_key()))
+                // After the restore of a backup, the journals no longer tell.
+                || (self.extends)(old, new)
         });
         if is_extended {
             self.root.identities.put(&mut self.txn, new.clone().into());

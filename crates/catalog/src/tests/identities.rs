@@ -310,8 +310,11 @@ fn redo(
     send(&mut discarded, later);
     let source = roots.root.clone();
     roots.restore();
-    let (writes, conflicts) =
-        roots.root.keep_revocations(&roots.rows, &source, false, &[discarded.root]).unwrap();
+    let extends = |_: &keyring::Keyring, new: &keyring::Keyring| new.master() == Some("proven");
+    let (writes, conflicts) = roots
+        .root
+        .keep_revocations(&roots.rows, &source, false, &[discarded.root], &extends)
+        .unwrap();
     roots.rows.write(&writes);
     assert_eq!(crate::Root::load(&roots.rows).unwrap().unwrap(), roots.root);
     let kept = entities(&roots, None).into_iter().filter(|one| ClusterAccess::of(one).is_none());
@@ -346,6 +349,8 @@ fn a_repeated_recovery_keeps_names_unique_and_loses_no_encryption_key() {
     assert_eq!(redo(&keyring("a", 1), &[], &keyring("b", 2)), (keyring("b", 2), Vec::new()));
     let conflict = (keyring("c", 2), vec!["the master key".to_owned()]);
     assert_eq!(redo(&keyring("a", 1), &keyring("c", 2), &keyring("b", 2)), conflict);
+    let proven = keyring("proven", 3);
+    assert_eq!(redo(&keyring("a", 1), &keyring("c", 2), &proven), (proven, Vec::new()));
 }
 
 #[test]
@@ -377,8 +382,10 @@ fn o4_a_repeated_recovery_reports_the_permissions_of_a_deleted_bucket() {
     discarded.send(RootOp::DeleteBucketDone { name: name(), bucket, epoch: Epoch(LOST + 2) });
     let source = roots.root.clone();
     roots.restore();
-    let (_, conflicts) =
-        roots.root.keep_revocations(&roots.rows, &source, false, &[discarded.root]).unwrap();
+    let (_, conflicts) = roots
+        .root
+        .keep_revocations(&roots.rows, &source, false, &[discarded.root], &|_, _| false)
+        .unwrap();
     assert_eq!(Vec::from_iter(conflicts), ["the permissions of bucket abc"]);
 }
 

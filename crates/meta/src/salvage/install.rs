@@ -67,6 +67,7 @@ impl Sources {
             &source_root,
             is_backup,
             &self.discarded_roots,
+            &*self.extends_keyring,
         )?;
         root_rows.write(writes).map_err(CatalogError::from)?;
         drop(source_root);

@@ -9,6 +9,7 @@ use crate::replica::birth::Created;
 use crate::storage::snapshot::{SnapshotError, SnapshotFile};
 use ashlar_catalog::Root;
 use ashlar_host::{Host, ReadOnlyDisk};
+use ashlar_types::keyring::Keyring;
 use ashlar_types::{ClusterId, LOST, NodeId, RangeId};
 use ashlar_wal::{Wal, WalConfig, WalError};
 use parking_lot::Mutex;
@@ -53,6 +54,8 @@ impl fmt::Display for Source {
     }
 }
 
+type KeyringCheck = dyn Fn(&Keyring, &Keyring) -> bool + Send + Sync;
+
 /// The surviving metadata of one cluster, opened read-only.
 pub struct Sources {
     pub(super) host: Host,
@@ -63,6 +66,7 @@ pub struct Sources {
     pub(super) generation: u64,
     /// The last root of each ignored generation, oldest first.
     pub(super) discarded_roots: Vec<Root>,
+    pub(super) extends_keyring: Box<KeyringCheck>,
     problems: Mutex<BTreeSet<String>>,
 }
 
@@ -96,6 +100,7 @@ impl Sources {
             bases: BTreeMap::new(),
             generation: 0,
             discarded_roots: Vec::new(),
+            extends_keyring: Box::new(|_, _| false),
             problems,
         };
         for (dir, &current_on) in &at.replicas {
@@ -114,6 +119,14 @@ impl Sources {
         }
         sources.discarded_roots.reverse();
         Ok(sources)
+    }
+
+    /// Supplies a check that the second keyring has all keys of the first, which takes the master keys.
+    pub fn set_keyring_check(
+        &mut self,
+        extends: impl Fn(&Keyring, &Keyring) -> bool + Send + Sync + 'static,
+    ) {
+        self.extends_keyring = Box::new(extends);
     }
 
     /// The files that have been skipped so far, with reasons.

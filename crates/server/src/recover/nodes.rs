@@ -5,7 +5,9 @@ use crate::copies::{self, Survey};
 use crate::external_key::open_files;
 use crate::member::address_book::addresses_of;
 use crate::operator::Member;
+use crate::sealed::MASTER_KEY_PREFIX;
 use anyhow::{Context, Result, ensure};
+use ashlar_crypto::Key;
 use ashlar_host::Host;
 use ashlar_meta::salvage::Locations;
 use ashlar_node::held_disk;
@@ -87,6 +89,24 @@ impl Nodes {
         locations
     }
 
+    /// The master keys that can be read in any directory of these nodes.
+    pub(super) async fn master_keys(&self, host: &Host) -> Vec<Key> {
+        let mut keys = BTreeMap::new();
+        for node in self.by_id.values() {
+            let paths = node.directories().into_iter().flat_map(|dir| host.disk.list(&dir));
+            for path in paths.flatten() {
+                let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                if name.starts_with(MASTER_KEY_PREFIX)
+                    && !keys.contains_key(&name)
+                    && let Some(key) = node.master_key(host, &name, &path).await
+                {
+                    keys.insert(name, key);
+                }
+            }
+        }
+        keys.into_values().collect()
+    }
+
     /// The last known address of every member.
     pub(super) fn addresses(&self, map: Option<&ClusterMap>) -> BTreeMap<NodeId, String> {
         let mut addresses = map.map(addresses_of).unwrap_or_default();
@@ -136,6 +156,13 @@ impl Node {
     /// The `meta` directory that the node would start from.
     pub(super) fn current(&self) -> Option<&PathBuf> {
         self.survey.current.as_ref().filter(|_| self.survey.refusal.is_none())
+    }
+
+    async fn master_key(&self, host: &Host, name: &str, path: &Path) -> Option<Key> {
+        let stored =
+            [(name.to_owned(), String::from_utf8(host.disk.read(path).ok()?).ok()?)].into();
+        let opened = open_files(host, &self.config.meta.master_key, &stored).await.ok()?;
+        Key::from_text(opened.get(name)?.as_bytes()).ok()
     }
 
     /// Its data directories and node directories.
