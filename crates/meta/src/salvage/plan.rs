@@ -119,7 +119,7 @@ impl Sources {
     fn replay_all(&self, salvage: &mut Salvage, root: &Root) -> Result<Vec<Claim>, BackupError> {
         let mut pending: BTreeSet<_> =
             self.bases.keys().copied().filter(|&id| id != RangeId::ROOT).collect();
-        let mut claims = BTreeMap::new();
+        let (mut claims, mut merged) = (BTreeMap::new(), Vec::new());
         while let Some(id) = pending.pop_first() {
             let Some(state) = self.replay(id, &salvage.splits, u64::MAX)? else { continue };
             let Ledger::Range(range) = &state.ledger else { continue };
@@ -132,9 +132,8 @@ impl Sources {
             if !root.has_ended(id) || epoch.0 / LOST > root.map().epoch.0 / LOST {
                 claims.insert(id, Claim { range: id, epoch, interval });
                 self.record(salvage, &state);
-            } else if root.completed_transfers().any(|merge| merge.gone == id) {
-                // It is used only if the neighbour's state lacks the merge, and so any later writes.
-                claims.insert(id, Claim { range: id, epoch, interval });
+            } else if let Some(merge) = root.completed_transfers().find(|merge| merge.gone == id) {
+                merged.push((Claim { range: id, epoch, interval }, merge));
                 self.record(salvage, &state);
                 salvage
                     .ranges
@@ -142,6 +141,7 @@ impl Sources {
                     .and_modify(|it| (it.is_complete, it.has_quorum) = (false, false));
             }
         }
+        super::transfers::add_merged(&mut claims, merged);
         Ok(claims.into_values().collect())
     }
 
