@@ -3,6 +3,7 @@
 //! Appends go through a bidirectional stream, so that several are under way. Every exchange has a deadline; an append
 //! stream has one for each answer. Heartbeats of all groups go together (`heartbeats`).
 
+mod call_limits;
 mod commit_notices;
 pub(crate) mod heartbeat_stream;
 pub(crate) mod heartbeats;
@@ -28,6 +29,7 @@ use ashlar_wire::proto::Frame;
 use ashlar_wire::proto::raft_client::RaftClient;
 use ashlar_wire::{Class, Dialer};
 use bytes::{BufMut, Bytes, BytesMut};
+use call_limits::{Call, CallLimits};
 use futures::{Stream, StreamExt};
 use heartbeats::{Heard, Heartbeats};
 use metrics::Counter;
@@ -36,7 +38,7 @@ use read_quorum::ReadQuorum;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -62,6 +64,7 @@ pub(crate) struct Sender {
     pub(crate) node: NodeId,
     pub(crate) boots: Arc<Boots>,
     pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) call_limits: Arc<CallLimits>,
     /// How long an append may wait for its answer.
     pub(crate) patience: Duration,
 }
@@ -215,8 +218,9 @@ impl Peer {
         action: RPCTypes,
         span: Duration,
     ) -> Result<Bytes, RPCError<Types>> {
-        self.votes.increment(1);
         let asked = async {
+            let _permit = self.admit(message, span).await?;
+            self.votes.increment(1);
             match self.send(message).await? {
                 Err(status) if self.learn(&status).await => self.send(message).await,
                 answered => Ok(answered),
@@ -228,6 +232,21 @@ impl Peer {
             Ok(Err(unreachable)) => Err(unreachable.into()),
             Err(_) => Err(self.late(action, span).into()),
         }
+    }
+
+    /// Votes are not limited: each follows a successful pre-vote.
+    async fn admit(
+        &self,
+        message: &Message,
+        timeout: Duration,
+    ) -> Result<Option<OwnedSemaphorePermit>, Unreachable<Types>> {
+        let call = match message {
+            Message::Vote { pre: true, .. } => Call::PreVote,
+            Message::Refill { .. } => Call::Membership,
+            _ => return Ok(None),
+        };
+        let admitted = self.sender.call_limits.admit(self.clock(), (self.target, call), timeout);
+        admitted.await.map(Some).ok_or_else(|| unreachable(&"too many calls are in progress"))
     }
 
     async fn send(&self, message: &Message) -> Result<Result<Bytes, Status>, Unreachable<Types>> {
@@ -656,6 +675,7 @@ pub(crate) mod tests {
             node: NodeId(1),
             boots: Arc::new(Boots::load(wal, 1, Boot { incarnation: 1, nonce: 1 })),
             heartbeats: Arc::default(),
+            call_limits: Arc::default(),
             patience: PATIENCE,
             host,
         }

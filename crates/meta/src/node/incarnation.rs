@@ -67,6 +67,7 @@ impl Herald {
             node,
             boots: Arc::new(Boots::forgetful(node.0, own)),
             heartbeats: Arc::default(),
+            call_limits: Arc::default(),
             patience: Timing::default().election_min,
         };
         Self { sender, metadata: None }

@@ -194,6 +194,7 @@ impl Opening {
             node: config.node,
             boots: boots.clone(),
             heartbeats: Arc::default(),
+            call_limits: Arc::default(),
             patience: config.timing.election_min,
         };
         // One listing serves all ranges.
