@@ -13,6 +13,7 @@ mod keeper;
 mod leaders;
 mod leases;
 mod merging;
+mod move_space;
 mod open;
 mod partition;
 mod point_reads;
@@ -223,9 +224,10 @@ impl MetaNode {
         self.0.room.is_filling()
     }
 
-    /// Whether inline content may move now. A move takes space until the next snapshot, and must leave enough for deletes.
-    pub fn has_space_for_moves(&self) -> bool {
-        self.0.room.allows_moves()
+    /// Whether the inline content of a range may move now. A move takes space on every voter until the next snapshot, and
+    /// must leave enough for deletes.
+    pub fn has_space_for_moves(&self, range: RangeId) -> BoxFuture<'_, bool> {
+        Box::pin(self.0.has_space_for_moves(range))
     }
 
     /// Sends a command to the root.
@@ -303,8 +305,11 @@ impl MetaNode {
     pub fn fewest_voters(&self) -> Option<usize> {
         let count = |group: Arc<Group>| {
             let members = group.raft.metrics().borrow_watched().membership_config.clone();
-            let voters: Vec<u64> = members.voter_ids().collect();
-            voters.contains(&self.0.node.0).then_some(voters.len())
+            let count = match &members.membership().get_joint_config()[..] {
+                [voters] => voters.len(),
+                _ => members.voter_ids().count(),
+            };
+            members::is_voter(&members, self.0.node).then_some(count)
         };
         self.0.groups().into_iter().filter_map(count).min()
     }

@@ -124,7 +124,7 @@ impl RangeWorker for Recoder {
         let (candidates, is_confirmed) = self.candidates(range).await?;
         let (mut job, mut buckets) = (no_work(), Vec::new());
         if candidates.is_empty() {
-            self.rests.lock().remove(&range.descriptor.id);
+            self.end_rest(range);
             return Ok(Some((job, buckets)));
         }
         if self.is_resting(range, is_confirmed) {
@@ -210,6 +210,15 @@ impl Recoder {
         now < until
     }
 
+    /// A rest outlasts the work, so that single writes cannot cause one scan after another.
+    fn end_rest(&self, range: LedRange<'_>) {
+        let (mut rests, now) = (self.rests.lock(), self.host.clock.now());
+        match rests.get(&range.descriptor.id) {
+            Some(rest) if now < rest.until => range.revisit_after(rest.until - now),
+            _ => drop(rests.remove(&range.descriptor.id)),
+        }
+    }
+
     fn rest(&self, range: LedRange<'_>, has_failed: bool) {
         let mut rests = self.rests.lock();
         let rest = rests.entry(range.descriptor.id).or_default();
@@ -259,11 +268,13 @@ impl Recoder {
 
     async fn recode_all(&mut self, range: LedRange<'_>, outdated: Vec<Outdated>, at_once: usize) {
         let client = self.client.clone();
+        let has_space =
+            outdated.iter().all(|one| one.extent.is_some()) || range.has_space_for_moves().await;
         let (mut waiting, mut running) = (outdated.into_iter(), FuturesUnordered::new());
         loop {
             if self.may_continue(range) {
                 let started = waiting.by_ref().take(at_once - running.len());
-                running.extend(started.map(|one| recode(&client, range, one)));
+                running.extend(started.map(|one| recode(&client, range, one, has_space)));
             }
             let Some(result) = running.next().await else { return };
             let job = self.jobs.entry(range.descriptor.id).or_insert_with(no_work);
@@ -316,7 +327,12 @@ async fn page(
 }
 
 /// Returns the length of the content.
-async fn recode(client: &Client, range: LedRange<'_>, outdated: Outdated) -> Result<u64> {
+async fn recode(
+    client: &Client,
+    range: LedRange<'_>,
+    outdated: Outdated,
+    has_space: bool,
+) -> Result<u64> {
     let bytes = outdated.length;
     // The settings may have changed since the page was read.
     let Some(profile) = outdated.new_profile(client) else { return Ok(bytes) };
@@ -328,8 +344,8 @@ async fn recode(client: &Client, range: LedRange<'_>, outdated: Outdated) -> Res
             metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
             tracing::info!(extent = %id, %profile, "re-encoded an extent with the current profile");
         }
-    } else if !range.has_space_for_moves() {
-        bail!("the metadata disk is too full to move inline content: add space or delete objects");
+    } else if !has_space {
+        bail!("a metadata disk is too full to move inline content: add space or delete objects");
     } else if let SummaryAnswer::Inline(Some(inline)) =
         range.summary(SummaryQuery::Inline(owner.clone())).await?
         && client.move_inline(owner, inline, profile).await?

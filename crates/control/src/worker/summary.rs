@@ -27,8 +27,8 @@ impl LedRange<'_> {
     }
 
     /// See [`ashlar_meta::MetaNode::has_space_for_moves`].
-    pub(crate) fn has_space_for_moves(self) -> bool {
-        self.leading.meta.has_space_for_moves()
+    pub(crate) async fn has_space_for_moves(self) -> bool {
+        self.leading.meta.has_space_for_moves(self.descriptor.id).await
     }
 
     /// Call it before the first read. `None` if the result of the scan cannot be stored.

@@ -36,6 +36,11 @@ pub(crate) fn members(raft: &Raft) -> StoredMembership {
     (*raft.metrics().borrow_watched().membership_config).clone()
 }
 
+/// Unlike `voter_ids`, this does not allocate, which matters in a pass over all replicas.
+pub(crate) fn is_voter(members: &StoredMembership, node: NodeId) -> bool {
+    members.membership().get_joint_config().iter().any(|voters| voters.contains(&node.0))
+}
+
 /// Whether a node is the only voter, so that nobody could mend what it lacks.
 pub(crate) fn is_alone(group: &Group, node: NodeId) -> bool {
     let members = members(&group.raft);

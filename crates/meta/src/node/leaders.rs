@@ -29,8 +29,7 @@ impl Inner {
         }
         let is_fit = |group: &Group| {
             let metrics = group.raft.metrics();
-            let votes =
-                metrics.borrow_watched().membership_config.voter_ids().any(|id| id == self.node.0);
+            let votes = members::is_voter(&metrics.borrow_watched().membership_config, self.node);
             let is_trusted = !group.state.is_spoilt() && group.disputed().is_none();
             votes && group.may_vote() && is_trusted && group.stopped().is_none()
         };

@@ -1,6 +1,7 @@
 //! What other nodes and gateways ask of this one: Raft of all groups, commands and reads.
 
 use super::inner::Inner;
+use super::move_space::NO_SPACE_FOR_MOVES;
 use super::partition::Call;
 use crate::backup::capture::BackupService;
 use crate::backup::cut;
@@ -771,6 +772,9 @@ impl metadata_server::Metadata for MetadataService {
         let short_of_room = self.0.room.is_short();
         let reply = LeadersReply { node, leads, may_lead, holds, short_of_room, paces, writes };
         let mut response = Response::new(reply);
+        if !self.0.room.allows_moves() {
+            response.metadata_mut().insert(NO_SPACE_FOR_MOVES, MetadataValue::from_static("1"));
+        }
         if self.0.is_store_slow() {
             response.metadata_mut().insert(SLOW_STORE, MetadataValue::from_static("1"));
         } else if ashlar_wire::settled::is_requested(request.metadata()) {

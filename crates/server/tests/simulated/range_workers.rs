@@ -261,6 +261,23 @@ async fn g1_writes_and_a_failover_cause_no_scan_until_something_is_due() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn g1_writes_that_leave_no_work_cause_one_scan_per_cycle() {
+    let scanned = ScannedItems::default();
+    let _guard = metrics::set_default_local_recorder(&scanned);
+    let cluster =
+        Cluster::start_configured(1, None, |config| config.meta.inline_up_to_bytes = 512).await;
+    let objects = Objects::create(&cluster, 100, 1).await;
+    for _ in 0..5 {
+        // The summary remembers the long content after it is overwritten.
+        let content = Content { extents: Vec::new(), tail: vec![7_u8; 4000].into() };
+        put(&objects.client, &objects.key(0), content, None).await.unwrap();
+        objects.put(0, 1).await;
+        sleep_ms(40_000).await;
+    }
+    assert!((1..=100).contains(&scanned.count()), "{}", scanned.count());
+}
+
 /// Sums `ashlar_scanned_items_total` over all nodes, which run on the test's thread.
 #[derive(Default)]
 struct ScannedItems(Arc<AtomicU64>);

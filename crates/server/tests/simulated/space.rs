@@ -1,6 +1,6 @@
 //! An idle cluster frees the log and snapshot space of deleted or moved inline objects.
 
-use crate::cluster::{Cluster, Machine, put, until};
+use crate::cluster::{Cluster, Machine, put, sleep_ms, until};
 use ashlar_host::OpenMode;
 use ashlar_types::*;
 
@@ -79,4 +79,24 @@ async fn a_filling_disk_lowers_the_inline_limit_and_a_lower_limit_frees_the_spac
         voters.iter().all(|voter| metadata_bytes(voter) < 1_200_000)
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn inline_content_stays_while_a_follower_lacks_the_space_for_moves() {
+    const RANGE: RangeId = RangeId(1);
+    let mut cluster =
+        Cluster::start_configured(1, None, |config| config.meta.reserve_bytes = 64 << 20).await;
+    let leads = |machine: &Machine| machine.node().meta().unwrap().leads(RANGE);
+    let leader = cluster.machines[..3].iter().position(leads).unwrap();
+    let meta = cluster.machines[leader].node().meta().unwrap().clone();
+    let follower = &mut cluster.machines[(leader + 1) % 3];
+    let usage = follower.host().disk.usage(&follower.config.dir).unwrap();
+    for (free_mib, may_move) in [(40, false), (56, true), (40, false)] {
+        let capacity = usage.total_bytes - usage.free_bytes + (free_mib << 20);
+        follower.hardware.disk().set_capacity(Some(capacity));
+        sleep_ms(2000).await;
+        assert_eq!(meta.has_space_for_moves(RANGE).await, may_move, "{free_mib} MiB");
+    }
+    follower.kill().await;
+    assert!(meta.has_space_for_moves(RANGE).await);
 }
