@@ -15,6 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const RETRY_MAX: Duration = Duration::from_secs(600);
+/// Checking the copy of a merged range flushes every range. Such checks are this far apart for each range.
+const MERGE_CHECK_DELAY_PER_RANGE: Duration = Duration::from_secs(1);
 
 pub(super) struct Pruner {
     pub(super) peers: Arc<Peers>,
@@ -28,6 +30,7 @@ pub(super) struct Backoff {
     inputs: Option<(Epoch, CopyIds)>,
     since: Monotonic,
     due: Monotonic,
+    merges_due: Monotonic,
 }
 
 type CopyIds = Vec<(DiskId, Stream)>;
@@ -42,6 +45,15 @@ impl Backoff {
         }
         self.due = now + RETRY_MAX.min((now - self.since) / 8);
         true
+    }
+
+    fn permits_merged(&mut self, ranges: usize, now: Monotonic) -> bool {
+        let is_due = now >= self.merges_due;
+        if is_due {
+            let ranges = u32::try_from(ranges).unwrap_or(u32::MAX);
+            self.merges_due = now + MERGE_CHECK_DELAY_PER_RANGE * ranges;
+        }
+        is_due
     }
 }
 
@@ -59,12 +71,20 @@ impl Worker for Pruner {
         for copy in self.storage.abandoned_uploads(step.now) {
             log(&copy, self.storage.discard_uploads(&copy).await);
         }
-        let copies = self.storage.unused(&map, step.now).await;
+        let mut copies = self.storage.unused(&map, step.now).await;
         let ids: CopyIds = copies.iter().map(|copy| (copy.disk, copy.stream)).collect();
         if !self.backoff.permits(map.epoch, ids, step.now) || copies.is_empty() {
             return Ok(Next::Regular);
         }
         let redundancy = Redundancy::new(&self.peers).await?;
+        let directory = &redundancy.directory;
+        let is_merged = |copy: &Arc<StoredCopy>| {
+            find(directory, copy.stream.range).is_ok_and(|range| range.voters.is_empty())
+        };
+        let ranges = directory.ranges.iter().filter(|one| !one.has_ended()).count();
+        if copies.iter().any(is_merged) && !self.backoff.permits_merged(ranges, step.now) {
+            copies.retain(|copy| !is_merged(copy));
+        }
         for copy in &copies {
             match Box::pin(self.is_obsolete(&redundancy, copy)).await {
                 Ok(true) => log(copy, self.storage.remove_unused(copy, step.now).await),
@@ -124,6 +144,16 @@ fn log(copy: &StoredCopy, result: Result<(), Fault>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flushes_for_merged_ranges_do_not_grow_with_the_number_of_ranges() {
+        let flushes = [300, 3000].map(|ranges| {
+            let mut backoff = Backoff::default();
+            let rounds = (0..2000).map(|round| Monotonic(UNUSED_AFTER * round));
+            rounds.filter(|&now| backoff.permits_merged(ranges, now)).count() * ranges
+        });
+        assert_eq!(flushes, [30_000; 2]);
+    }
 
     #[test]
     fn checks_become_rare_until_the_map_changes() {

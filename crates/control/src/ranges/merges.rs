@@ -104,18 +104,30 @@ impl Splitter {
         }
         // Neighbours that end together are joined one after the other, while their requests wait.
         let turn = self.ends.turn.try_lock().ok();
-        let Some(_turn) = turn.filter(|_| meta.pending_merges() < PENDING_MERGES_MAX) else {
-            return Err(NotNow("other merges are in progress".to_owned()));
+        let Some(_turn) = turn.filter(|_| self.may_begin_merge()) else {
+            self.ends.wait_for_turn(range);
+            return Ok(());
         };
         self.ends.back_off(range, now);
         if !self.can_move_rows(range, state).await? {
             // Only a change of the range can help.
             self.ends.revisit(range, None);
-        } else if self.neighbour_has_room(range, state.objects).await? {
+        } else if self.neighbour_has_room(range, state.objects).await?
+            && (state.objects == 0 || self.all_nodes_have_space().await)
+        {
             Box::pin(self.client.begin_merge_with_rows(range)).await?;
             tracing::info!(%range, objects = state.objects, "started merging a small range");
         }
         Ok(())
+    }
+
+    pub(crate) fn may_begin_merge(&self) -> bool {
+        self.leading.meta.pending_merges() < PENDING_MERGES_MAX
+    }
+
+    /// A merge writes the rows to the root and to the neighbour, which must not use up their reserves.
+    async fn all_nodes_have_space(&self) -> bool {
+        self.client.leaders_now().await.values().all(|node| !node.is_short_of_room)
     }
 
     /// A split leaves about half the limit on each side, so a quarter does not undo it.

@@ -91,6 +91,9 @@ impl Worker for Arc<Splitter> {
         due.append(again);
         due.extend(meta.take_read_ranges());
         due.extend(self.ends.take_visits(self.host.clock.now()));
+        if self.may_begin_merge() {
+            due.extend(self.ends.next_waiting());
+        }
         due.extend(expiries.take_due(|_, range| meta.has_expired(range)));
         if meta.pending_merges() > 0 {
             due.extend(

@@ -116,6 +116,8 @@ pub(crate) struct Ends {
     /// The time of the next attempt, and the pause after it.
     attempts: Mutex<BTreeMap<RangeId, (Monotonic, Duration)>>,
     visits: Mutex<Deadlines<Monotonic>>,
+    /// Ranges that are due, but have found another attempt running. One is visited per round.
+    waiting: Mutex<BTreeSet<RangeId>>,
     /// Held during an attempt.
     pub(crate) turn: tokio::sync::Mutex<()>,
 }
@@ -139,7 +141,17 @@ impl Ends {
     /// Restarts the wait of a range that is in use, or that another node leads.
     pub(crate) fn forget(&self, range: RangeId) {
         self.attempts.lock().remove(&range);
+        self.waiting.lock().remove(&range);
         self.revisit(range, None);
+    }
+
+    pub(crate) fn wait_for_turn(&self, range: RangeId) {
+        self.waiting.lock().insert(range);
+        self.revisit(range, None);
+    }
+
+    pub(crate) fn next_waiting(&self) -> Option<RangeId> {
+        self.waiting.lock().pop_first()
     }
 
     /// Sets when the range is visited even if it has not changed.
@@ -171,6 +183,19 @@ mod tests {
         ends.forget(RANGE);
         assert!(ends.take_visits(at(60)).is_empty());
         assert!(!is_due(60) && !is_due(119) && is_due(120));
+    }
+
+    #[test]
+    fn ranges_that_wait_for_their_turn_are_visited_one_at_a_time() {
+        let ends = Ends::default();
+        for range in [1, 2, 3].map(RangeId) {
+            assert!(ends.is_due(range, at(0), Duration::ZERO));
+            ends.wait_for_turn(range);
+        }
+        ends.forget(RangeId(2));
+        assert!(ends.take_visits(at(1000)).is_empty());
+        let turns = [(); 3].map(|()| ends.next_waiting());
+        assert_eq!(turns, [Some(RangeId(1)), Some(RangeId(3)), None]);
     }
 
     #[test]
