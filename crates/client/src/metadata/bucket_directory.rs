@@ -13,6 +13,7 @@ use ashlar_types::{
     ApplyVersions, Bucket, BucketId, BucketName, RootAnswer, RootQuery, SCALE_VERSIONS, SettingKind,
 };
 use futures::future::BoxFuture;
+use std::collections::BTreeSet;
 
 pub(super) const MIRROR_VERSIONS: ApplyVersions =
     ApplyVersions { root: SCALE_VERSIONS.root, ..ApplyVersions::FIRST };
@@ -107,6 +108,16 @@ impl Client {
         let selected =
             changed.filter(|entry| kinds.iter().any(|kind| entry.settings.contains(kind)));
         Ok(selected.map(|entry| entry.bucket.clone()).collect())
+    }
+
+    /// The buckets whose row and settings have not changed since the last call with this `cursor`, which starts at 0.
+    /// Without [`Self::has_bucket_mirror`], none.
+    pub async fn unchanged_buckets(&self, cursor: &mut u64) -> Result<BTreeSet<BucketId>, Failure> {
+        if !self.0.sync_buckets().await? {
+            return Ok(BTreeSet::new());
+        }
+        let mirror = self.0.bucket_mirror.lock();
+        Ok(mirror.unchanged_after(std::mem::replace(cursor, mirror.generation)).collect())
     }
 }
 

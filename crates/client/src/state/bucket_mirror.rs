@@ -61,6 +61,11 @@ impl BucketMirror {
         all.into_iter().flatten().filter(move |(_, at)| *at > generation).map(|(entry, _)| entry)
     }
 
+    pub(crate) fn unchanged_after(&self, generation: u64) -> impl Iterator<Item = BucketId> {
+        let unchanged = self.entries.values().filter(move |(_, at)| *at <= generation);
+        unchanged.map(|(entry, _)| entry.bucket.row.bucket)
+    }
+
     pub(crate) fn page(&self, after: Option<&str>, limit: usize) -> Vec<Bucket> {
         let rest = self.entries.range::<str, _>((after.map_or(Unbounded, Excluded), Unbounded));
         rest.take(limit).map(|(_, (entry, _))| entry.bucket.clone()).collect()
@@ -104,6 +109,7 @@ mod tests {
         mirror.update([created(1, "abc"), (BucketId(2), None)].into(), 9, now);
         mirror.update([created(2, "abc")].into(), 5, now);
         assert_eq!((ids(&mirror, 0), ids(&mirror, loaded)), (vec![1, 3], vec![1]));
+        assert_eq!(Vec::from_iter(mirror.unchanged_after(loaded)), [BucketId(3)]);
 
         let updated = mirror.generation;
         mirror.update(BucketChanges::new(), 10, now);

@@ -1,6 +1,7 @@
 //! Keeps the change feeds of the ranges that this node leads within their retention and size, and disables unused ones.
 
 use crate::worker::cluster_time::{STEP_MAX, TimeNow};
+use crate::worker::leading::Leading;
 use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
 use crate::worker::runner::{Next, Schedule};
 use anyhow::{Result, anyhow, bail};
@@ -40,6 +41,9 @@ pub(crate) struct FeedTrimmer {
     auth: Auth,
     /// The last [`Auth::bucket_revision`] that caused a survey of all ranges, and when.
     bucket_revision: Option<(u64, Monotonic)>,
+    /// For [`Client::unchanged_buckets`].
+    cursor: u64,
+    inputs_changed: bool,
     seen: BTreeMap<RangeId, RangeFeeds>,
 }
 
@@ -81,15 +85,19 @@ impl RangeWorker for FeedTrimmer {
         Schedule::every(INTERVAL)
     }
 
-    fn inputs_changed(&mut self) -> bool {
+    async fn begin(&mut self, _: &Leading) {
         let (revision, now) = (self.auth.bucket_revision(), self.host.clock.now());
         let is_due = self
             .bucket_revision
             .is_none_or(|(known, at)| known != revision && now - at >= SETTING_VALID);
         if is_due {
-            self.bucket_revision = Some((revision, now));
+            self.renew_settings(now).await;
+            (self.bucket_revision, self.inputs_changed) = (Some((revision, now)), true);
         }
-        is_due
+    }
+
+    fn inputs_changed(&mut self) -> bool {
+        std::mem::take(&mut self.inputs_changed)
     }
 
     fn forget(&mut self, range: RangeId) {
@@ -167,7 +175,26 @@ impl RangeWorker for FeedTrimmer {
 impl FeedTrimmer {
     pub(crate) fn new(auth: Auth, bytes_max: u64) -> Self {
         let (host, client) = (auth.host().clone(), auth.client().clone());
-        Self { host, client, bytes_max, auth, bucket_revision: None, seen: BTreeMap::new() }
+        let (bucket_revision, cursor, inputs_changed, seen) = Default::default();
+        Self { host, client, bytes_max, auth, bucket_revision, cursor, inputs_changed, seen }
+    }
+
+    /// Keeps the settings of unchanged buckets valid, so that a change of one bucket causes no read for the others.
+    async fn renew_settings(&mut self, now: Monotonic) {
+        if self.seen.is_empty() {
+            return;
+        }
+        let unchanged = self.client.unchanged_buckets(&mut self.cursor).await.unwrap_or_default();
+        let previous = self.bucket_revision.map_or(now, |(_, at)| at);
+        for (bucket, seen) in self.seen.values_mut().flat_map(|known| &mut known.feeds) {
+            // An older read may predate a change that the previous call has reported.
+            if let Some((read, _)) = &mut seen.setting
+                && *read >= previous
+                && unchanged.contains(bucket)
+            {
+                *read = now;
+            }
+        }
     }
 
     /// Notes the revision and size of each feed, and returns whether any has events or consumers.

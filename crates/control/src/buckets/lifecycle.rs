@@ -49,6 +49,8 @@ pub(crate) struct LifecycleJob {
     /// A reading of `clock`, from which the time is estimated.
     reading: (Monotonic, u64),
     inputs_changed: bool,
+    /// The job is paused, or another site applies the rules.
+    is_suspended: bool,
 }
 
 /// The scan of one bucket in one range.
@@ -97,6 +99,11 @@ impl RangeWorker for LifecycleJob {
             Ok(has_changed) => self.inputs_changed |= has_changed,
             Err(failure) => tracing::debug!(%failure, "cannot check for new lifecycle rules"),
         }
+        let is_suspended = !self.cache.is_empty()
+            && (self.work.is_paused(WorkKind::Lifecycle, None)
+                || self.is_responsible().await.is_ok_and(|is_responsible| !is_responsible));
+        self.inputs_changed |= self.is_suspended && !is_suspended;
+        self.is_suspended = is_suspended;
     }
 
     fn inputs_changed(&mut self) -> bool {
@@ -106,7 +113,7 @@ impl RangeWorker for LifecycleJob {
     async fn survey(&self, range: LedRange<'_>) -> Result<Vec<Task>> {
         let (mut tasks, planned) = (Vec::new(), self.host.clock.now());
         let buckets = self.cache.buckets_in(&range.descriptor.interval);
-        if buckets.is_empty() {
+        if buckets.is_empty() || self.is_suspended {
             return Ok(tasks);
         }
         let cursor = range.cursor().await.map(|Position(key)| key);
@@ -185,6 +192,7 @@ impl LifecycleJob {
             next_reading,
             reading,
             inputs_changed: false,
+            is_suspended: false,
         }
     }
 

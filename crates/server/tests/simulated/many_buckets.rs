@@ -4,7 +4,12 @@ use crate::cluster::{Cluster, GATEWAY, put, sleep_ms, until};
 use ashlar_api::Empty;
 use ashlar_api::status::STATUS;
 use ashlar_server::operator::Member;
-use ashlar_types::{BucketId, BucketName, Content, KeyPoint, SCALE_VERSIONS, Versioning};
+use ashlar_types::feed::FeedSetting;
+use ashlar_types::lifecycle::{Due, Lifecycle, Rule};
+use ashlar_types::{
+    BucketId, BucketName, BucketSetting, Content, KeyPoint, SCALE_VERSIONS, SettingChange,
+    Versioning,
+};
 use ashlar_wire::Security;
 use futures::future::join_all;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
@@ -105,6 +110,45 @@ async fn g1_root_reads_and_their_bytes_do_not_grow_with_the_buckets() {
     for (small, large) in few.into_iter().zip(many) {
         assert!(small > 0 && large * 5 <= small * 6, "{few:?} and {many:?}");
     }
+}
+
+/// Root reads in two minutes, while the buckets have a lifecycle rule and a feed, and other buckets are created.
+async fn reads_beside_changes(reads: &RootReads, count: usize) -> u64 {
+    let mut cluster = upgraded().await;
+    let client = cluster.client();
+    let rule = Rule { enabled: true, expiration: Some(Due::Date(u64::MAX)), ..Rule::default() };
+    let rules = Lifecycle { day_ms: 86_400_000, minimum_size: None, rules: vec![rule] };
+    let settings =
+        [BucketSetting::Lifecycle(rules), BucketSetting::ChangeFeed(FeedSetting::DEFAULT)];
+    let create = async |number| {
+        let bucket =
+            client.create_bucket(&name(&format!("bucket-{number}")), TENANT).await.unwrap();
+        for setting in settings.clone() {
+            client.change_bucket_setting(&bucket, SettingChange::Put(setting)).await.unwrap();
+        }
+    };
+    join_all((0..count).map(create)).await;
+    for step in 0..14 {
+        if step == 8 {
+            reads.take();
+        }
+        cluster.create_bucket(&format!("other-{step}")).await;
+        sleep_ms(20_000).await;
+    }
+    let [count, _] = reads.take();
+    for machine in &mut cluster.machines {
+        machine.kill().await;
+    }
+    count
+}
+
+#[tokio::test(start_paused = true)]
+async fn g1_a_change_of_one_bucket_causes_no_read_for_the_others() {
+    let reads = RootReads::default();
+    let _recording = metrics::set_default_local_recorder(&reads);
+    let few = Box::pin(reads_beside_changes(&reads, 10)).await;
+    let many = Box::pin(reads_beside_changes(&reads, 100)).await;
+    assert!(few > 0 && many < few + 90, "{few} and {many}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Caches the lifecycle rules of buckets until any bucket setting changes.
+//! Caches the lifecycle rules of buckets until they change.
 
 use ashlar_client::{Client, Failure};
 use ashlar_types::lifecycle::{Filter, Lifecycle, Rule};
@@ -43,6 +43,8 @@ impl BucketRules {
 #[derive(Default)]
 pub(super) struct RuleCache {
     revision: Option<u64>,
+    /// For [`Client::unchanged_buckets`].
+    cursor: u64,
     /// The buckets that may have rules.
     buckets: BTreeMap<BucketId, Bucket>,
     /// Only for buckets in which this node has led a range.
@@ -58,8 +60,18 @@ impl RuleCache {
         }
         let buckets = client.buckets_with(SettingKind::Lifecycle).await?;
         let buckets = buckets.into_iter().map(|bucket| (bucket.row.bucket, bucket)).collect();
-        *self = Self { revision, buckets, rules: Mutex::default() };
-        Ok(!self.buckets.is_empty())
+        let unchanged = client.unchanged_buckets(&mut self.cursor).await?;
+        let known = std::mem::replace(&mut self.buckets, buckets);
+        // The list is older than `unchanged`, so a change can show in it one refresh later.
+        let is_same =
+            |id: &BucketId| unchanged.contains(id) && known.get(id) == self.buckets.get(id);
+        self.rules.get_mut().retain(|id, _| is_same(id));
+        self.revision = revision;
+        Ok(!self.buckets.keys().all(is_same))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.buckets.is_empty()
     }
 
     pub(super) fn buckets_in(&self, keys: &Interval) -> Vec<&Bucket> {
