@@ -271,7 +271,8 @@ impl Mover {
         metrics::gauge!("ashlar_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
         let known = Known(&self.client, &self.work, self.removals(&map).await, planning);
-        let (plan, mut filling) = (outlook(&map, limits, &known), planning.filling.clone());
+        let (mut plan, mut filling) = (outlook(&map, limits, &known), planning.filling.clone());
+        planning.inputs.hold_unmeasured(&self.client, &map, &mut plan);
         plan.track_filling(&map, &mut filling);
         let Outlook { mut steps, mut jobs } = plan;
         if steps.is_empty()

@@ -2,8 +2,8 @@
 
 use ashlar_client::Client;
 use ashlar_host::Monotonic;
-use ashlar_placement::{Devices, SlotSizes};
-use ashlar_types::{ClusterMap, DiskId, DiskState, Epoch};
+use ashlar_placement::{Devices, Outlook, SlotSizes};
+use ashlar_types::{ClusterMap, DiskId, DiskState, Epoch, PlacementGroup, WorkKind};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -51,6 +51,26 @@ impl PlanInputs {
         }
         (self.disks, self.devices, self.epoch) = (disks, devices, map.epoch);
         has_changed
+    }
+
+    /// Holds back rebalancing while no working disk of some group has reported its size, which earlier releases cannot.
+    /// Balancing by guessed sizes would move data that has to move again later.
+    pub(super) fn hold_unmeasured(&self, client: &Client, map: &ClusterMap, plan: &mut Outlook) {
+        let is_unmeasured = |group: &PlacementGroup| {
+            group.homes.iter().all(|disk| !self.held.contains_key(disk))
+                && group.homes.iter().any(|&disk| client.is_readable(disk))
+        };
+        if !map.groups.values().any(is_unmeasured) {
+            return;
+        }
+        plan.steps.retain(|step| {
+            let group = &map.groups[&step.group];
+            group.moving.is_some()
+                || map.cause_of_move(group, step.slot).0.kind != WorkKind::Rebalance
+        });
+        for job in plan.jobs.iter_mut().filter(|job| job.cause.kind == WorkKind::Rebalance) {
+            job.held_up = Some("waiting for all nodes to report their slot sizes".to_owned());
+        }
     }
 
     pub(super) fn all_take_moves(&self) -> bool {
