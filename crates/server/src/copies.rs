@@ -118,7 +118,12 @@ impl Copies {
 
     /// Drops lost copies. Returns a file that the last copy has lost.
     pub(crate) fn probe(&self) -> io::Result<Option<PathBuf>> {
-        scrub::probe(&self.set)
+        scrub::probe(&self.set, None)
+    }
+
+    /// Like [`Self::probe`], at a cost that does not grow with the number of files. Consecutive rounds cover all of them.
+    pub(crate) fn probe_some(&self, round: usize) -> io::Result<Option<PathBuf>> {
+        scrub::probe(&self.set, Some(round))
     }
 
     pub(crate) fn verifiable_files(&self) -> Vec<PathBuf> {

@@ -7,6 +7,10 @@ use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// On average, no more files are opened in five seconds.
+const FILES_PER_MEASUREMENT: usize = 64;
 
 pub(super) struct Candidate {
     pub(super) location: Arc<Location>,
@@ -93,12 +97,16 @@ fn space(host: &Host, location: &Location, reserve_bytes: u64) -> (u64, u64) {
     })
 }
 
+/// Measuring opens every file, so the result stays valid for longer if there are many.
 fn copy_bytes(set: &CopySet) -> u64 {
+    let (now, known) = (set.host.clock.now(), *set.measured_size.lock());
+    if let Some((bytes, _)) = known.filter(|(_, until)| now < *until) {
+        return bytes;
+    }
     let names: Vec<PathBuf> = set.files.lock().keys().cloned().collect();
-    names
-        .iter()
-        .filter_map(|name| {
-            set.host.disk.open(&set.root.join(name), OpenMode::Read).ok()?.len().ok()
-        })
-        .sum()
+    let length = |name| set.host.disk.open(&set.root.join(name), OpenMode::Read).ok()?.len().ok();
+    let bytes = names.iter().filter_map(length).sum();
+    let validity = Duration::from_secs((names.len() / FILES_PER_MEASUREMENT * 5) as u64);
+    *set.measured_size.lock() = Some((bytes, now + validity));
+    bytes
 }

@@ -15,9 +15,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
+/// A periodic probe looks for this many files in turn, and for as many of the newest log files.
+const SAMPLE_FILES: usize = 16;
 
 /// Checks that every location still has its record, and every copy its files. Returns a file that the last copy has lost.
-pub(super) fn probe(set: &CopySet) -> io::Result<Option<PathBuf>> {
+/// With a `round`, a copy is listed only if it lacks one of that round's files.
+pub(super) fn probe(set: &CopySet, round: Option<usize>) -> io::Result<Option<PathBuf>> {
     let mut locations = set.locations();
     locations.retain(|location| location.is_healthy());
     let read = |location: &Arc<Location>| {
@@ -40,8 +43,11 @@ pub(super) fn probe(set: &CopySet) -> io::Result<Option<PathBuf>> {
             Ok(_) | Err(_) => {}
         }
     }
-    let mut lost = None;
+    let (mut lost, sample) = (None, round.map(|round| sample(set, round)));
     for copy in healthy_copies(set).iter().rev() {
+        if sample.as_ref().is_some_and(|names| has_all(set, copy, names)) {
+            continue;
+        }
         let Some(name) = missing_file(set, copy) else { continue };
         if is_replicated || healthy_copies(set).len() > 1 {
             copy.fail(format!("{} is missing", name.display()));
@@ -59,6 +65,21 @@ fn is_failure(set: &CopySet, location: &Location, error: &io::Error) -> bool {
 
 fn healthy_copies(set: &CopySet) -> Vec<Arc<Location>> {
     set.members().copies.into_iter().filter(|copy| copy.is_healthy()).collect()
+}
+
+fn sample(set: &CopySet, round: usize) -> Vec<PathBuf> {
+    let files = set.files.lock();
+    let first = round % files.len().div_ceil(SAMPLE_FILES).max(1) * SAMPLE_FILES;
+    let in_turn = files.keys().skip(first).take(SAMPLE_FILES);
+    // Log files sort last.
+    let newest = files.keys().skip(first + SAMPLE_FILES).rev().take(SAMPLE_FILES);
+    in_turn.chain(newest).filter(|name| is_log_or_snapshot(name)).cloned().collect()
+}
+
+fn has_all(set: &CopySet, copy: &Location, names: &[PathBuf]) -> bool {
+    let (disk, dir) = (set.host.disk.clone(), copy.node_dir());
+    let paths: Vec<_> = names.iter().map(|name| dir.join(name)).collect();
+    copy.run(&set.host, move || Ok(paths.iter().all(|path| disk.exists(path)))).unwrap_or(true)
 }
 
 fn missing_file(set: &CopySet, copy: &Location) -> Option<PathBuf> {

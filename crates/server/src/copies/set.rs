@@ -7,7 +7,7 @@ use super::files;
 use super::location::{Job, LAG_TIMEOUT, Location, in_parallel};
 use super::record::{LocationId, State};
 use super::register::Register;
-use ashlar_host::{File, Host, Shutdown};
+use ashlar_host::{File, Host, Monotonic, Shutdown};
 use ashlar_types::bug;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -30,6 +30,8 @@ pub(super) struct CopySet {
     pub(super) register: Mutex<Register>,
     /// The copied files, by relative path.
     pub(super) files: Mutex<BTreeMap<PathBuf, Tracked>>,
+    /// The total size of `files`, and until when that may be used.
+    pub(super) measured_size: Mutex<Option<(u64, Monotonic)>>,
     /// The other copies, and one that is being added.
     pub(super) secondaries: Mutex<Vec<Arc<Location>>>,
     committed: Mutex<Members>,
@@ -74,6 +76,7 @@ impl CopySet {
             root,
             gate: RwLock::default(),
             names: Mutex::default(),
+            measured_size: Mutex::default(),
             register: register.into(),
             files: Mutex::new(names.into_iter().map(|name| (name, Tracked::default())).collect()),
             secondaries: Mutex::default(),

@@ -283,3 +283,25 @@ async fn c1_a_copy_that_is_added_under_load_is_complete_and_a_hung_one_is_droppe
     let copy = open_log(&host, &mount(2).join("disk/node-copy")).unwrap();
     assert_eq!(last_index(&copy), machine.exposed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn consecutive_partial_probes_find_any_lost_file() {
+    for lost in [0, 17, 49] {
+        let mut machine = Machine::used(2, 2).await;
+        let node = machine.start().await.unwrap();
+        let (set, name) =
+            (&node.copies.set, |number| format!("meta/snapshots/{number:02}.snapshot"));
+        node.host.disk.create_dir_all(&set.root.join(files::SNAPSHOTS)).unwrap();
+        for number in 0..50 {
+            node.host.disk.replace(&set.root.join(name(number)), b"rows").unwrap();
+        }
+        let count_after_probes = || {
+            (0..4).for_each(|round| assert_eq!(node.copies.probe_some(round).unwrap(), None));
+            node.copies.count()
+        };
+        assert_eq!(count_after_probes(), 2);
+        let secondary = set.secondaries.lock()[0].node_dir();
+        machine.files().remove_file(&secondary.join(name(lost))).unwrap();
+        assert_eq!(count_after_probes(), 1, "{lost}");
+    }
+}

@@ -23,7 +23,7 @@ use std::time::Duration;
 const COPIES_MAX: usize = 5;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Every so many checks, the log position is recorded, and the copies are balanced even if nothing has changed.
-const SLOW_CHECKS: u64 = 5;
+const SLOW_CHECKS: usize = 5;
 const SCRUB_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -186,9 +186,15 @@ impl MetadataDisks {
     }
 
     async fn probe(self: Arc<Self>) {
-        for check in 0_u64.. {
+        let mut lost = None;
+        for check in 0_usize.. {
             let is_running = self.wait().await;
-            let lost = self.blocking(Copies::probe).await.flatten();
+            // A lost file must be found again in every round, and none may be overlooked at a stop.
+            let probe = match is_running && lost.is_none() {
+                true => self.blocking(move |copies| copies.probe_some(check)).await,
+                false => self.blocking(Copies::probe).await,
+            };
+            lost = probe.flatten();
             if let Some(is_replicated) = self.is_replicated().filter(|_| is_running)
                 && self.copies.try_is_replicated() != Some(is_replicated)
             {
@@ -204,14 +210,14 @@ impl MetadataDisks {
             if self.meta.as_ref().is_some_and(|meta| !meta.damaged().is_empty()) {
                 self.copies.restart_if_repaired();
             }
-            let lost = lost.map(|file| {
+            let loss = lost.as_ref().map(|file| {
                 format!(
                     "{} is missing from the only copy: stop the node and run `ashlar recover`",
                     file.display()
                 )
             });
             let demand = self.demand().await;
-            self.readiness.remark("metadata copies", lost.or_else(|| self.problem(&demand?)));
+            self.readiness.remark("metadata copies", loss.or_else(|| self.problem(&demand?)));
             metrics::gauge!("ashlar_metadata_copies").set(self.copies.count() as f64);
         }
     }
@@ -238,7 +244,7 @@ impl MetadataDisks {
     }
 
     async fn balance(self: Arc<Self>) {
-        let (mut last, mut check) = (None, 0_u64);
+        let (mut last, mut check) = (None, 0_usize);
         while self.wait().await {
             check += 1;
             let Some(demand) = self.demand().await else { continue };
