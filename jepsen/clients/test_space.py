@@ -39,9 +39,9 @@ class Node(Server):
             run("mount", *mount, disk)
             self.stack.callback(run, "umount", disk)
 
-    def start(self):
+    def start(self, *arguments):
         self.stack.callback(self.kill)
-        self.spawn(*self.disks, env=ENV | {"ASHLAR_LOG": "error"}).ready()
+        self.spawn(*(arguments or self.disks), env=ENV | {"ASHLAR_LOG": "error"}).ready()
 
     def used_mib(self):
         # Files may vanish during the count.
@@ -143,6 +143,30 @@ def deleted_inline_objects_free_their_space(node):
 def a_small_disk_full_of_inline_objects_recovers(node):
     node.add_disk("-t", "tmpfs", "-o", "size=256M", "tmpfs")
     node.refills(8000, slice(50, None))
+
+
+@check
+def small_objects_fill_the_data_disk_beside_a_smaller_metadata_disk(node):
+    for size in ["256M", "512M"]:
+        node.add_disk("-t", "tmpfs", "-o", f"size={size}", "tmpfs")
+    metadata, data = node.disks
+    config = node.root / "node.toml"
+    config.write_text(f'dir = "{metadata}/node"\ndata.disks = ["{data}"]')
+    node.start("--config", config)
+    node.s3.create_bucket(Bucket=BUCKET)
+    body, keys = os.urandom(8000), set()
+
+    def is_full():
+        """Writes can be refused for a while, until the inline content has moved out."""
+        keys.update(node.fill([key for key in map(str, range(100_000)) if key not in keys], body))
+        # The reserve is 160 MiB.
+        return shutil.disk_usage(data).free < 170 << 20
+
+    wait("a full data disk", is_full)
+    assert len(keys) * len(body) > shutil.disk_usage(metadata).total
+    print(f"{len(keys)} objects fit; used MiB: {[shutil.disk_usage(disk).used >> 20 for disk in node.disks]}")
+    for key in sorted(keys)[::50]:
+        assert node.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body
 
 
 @check
