@@ -85,10 +85,6 @@ def disk_read_mib(pids: list[int]) -> float:
     return sum(int(proc_field(f"{pid}/io", "read_bytes")) for pid in pids) / 2**20
 
 
-def disk_written_mib(pids: list[int]) -> float:
-    return sum(int(proc_field(f"{pid}/io", "write_bytes")) for pid in pids) / 2**20
-
-
 def loopback_bytes() -> int:
     return int(proc_field("self/net/dev", "lo").split()[0])
 

@@ -17,6 +17,7 @@ import harness
 import machine
 import pages
 from compare import log
+from counts import Meter
 from measure import Bench
 from results import figure
 from servers import START_SECONDS, Ashlar, Server
@@ -72,11 +73,12 @@ def restart(server: Server, stop_signal: signal.Signals) -> float:
 def costs(bench: Bench, mode: str, *options: str) -> Round:
     """What the server spends on one request."""
     pids, name = bench.server.pids, mode.upper()
-    read, written = machine.disk_read_mib(pids), machine.disk_written_mib(pids)
+    # Writes are counted at the device, because the kernel charges a process for the whole of each large page that it dirties.
+    read, meter = machine.disk_read_mib(pids), Meter([], bench.server.disks(0))
     report = bench.load([mode, "--random-keys", "--prefix=scale", *options])
     if report["errors"]:
         raise bench.server.failure(0, f"{report['errors']} requests failed")
-    device_mib = machine.disk_read_mib(pids) - read + machine.disk_written_mib(pids) - written
+    device_mib = machine.disk_read_mib(pids) - read + meter.counts().get("written_kib", 0) / 1024
     return {
         f"CPU per {name}, µs": report["server_cpu_us_per_operation"],
         f"Device bytes per {name}": device_mib * 2**20 / report["operations"],
