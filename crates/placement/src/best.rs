@@ -1,4 +1,4 @@
-//! The best default profile for a set of disks.
+//! Suggests a default profile for a set of disks, and computes the usable capacity under a profile.
 
 use crate::devices::Planner;
 use crate::domains::Domains;
@@ -13,7 +13,7 @@ impl Planner<'_> {
     pub fn better_profile(self) -> Option<Profile> {
         let map = self.map;
         let (domains, basic) = (Domains::of(self), *profiles(map, &Settings::default()).first()?);
-        // 2+2 takes the place of 1+1, which a third node outgrows.
+        // 2+2 is used instead of 1+1, so a third node makes it due for a change too.
         let outgrows = |now: Profile| {
             basic.width() > now.width() || (now == RS_2_2 && basic == Profile::RS_2_1)
         };

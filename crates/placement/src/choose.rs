@@ -1,31 +1,35 @@
-//! Which group takes a new extent.
+//! Chooses the placement group for a new extent.
 //!
-//! The ring orders the open groups of a profile by the extent's id; the first that may take it, takes it. Free space
-//! bounds the load: a group is passed by the more often the fuller its fullest disk is. Slow disks are gone around where that
-//! does not lead too far. Built once an epoch of the map; a ring only when groups open or close.
+//! A hash ring orders the open groups of a profile by the extent's id, and the first group that
+//! accepts the extent is chosen. A group accepts a smaller fraction of extents as its fullest disk
+//! fills, which bounds the load. Slow disks are avoided if a group without them is near the front
+//! of the order. The chooser is rebuilt for each map epoch, but a ring only when groups open or
+//! close.
 
 use crate::ring::{Fixed, Ring, score};
 use ashlar_types::{ClusterMap, DiskId, ExtentId, PlacementGroup, Profile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How much of a disk is free: 1000 is all of it, 0 takes no new extents.
+/// The free fraction of a disk in thousandths. A disk at 0 accepts no new extents.
 pub type PerMille = u16;
 
-/// Free space from which a disk counts as empty: what is free beyond it makes no difference to who is chosen.
+/// A group whose disks all have at least this much free space accepts every extent.
 const ROOMY: PerMille = 500;
-/// So many groups are looked at for one without slow disks. Of groups of six on seven nodes one in seven is without a given node:
-/// it is missed once in 20,000 times. Where there are far fewer, they would get the load of all.
+/// How many groups are searched for one without slow disks. With groups of six on seven nodes, one
+/// group in seven avoids a given node, and the search misses it once in 20,000 times. Searching
+/// further would concentrate all load on a few groups when such groups are much rarer.
 const AROUND_MAX: usize = 64;
 
-/// The open groups of a map on rings, one a profile.
+/// The open groups of a cluster map, with one hash ring per profile.
 pub struct Chooser(BTreeMap<Profile, OpenGroups>);
 
-/// Those of one profile.
+/// The open groups of one profile.
 struct OpenGroups {
-    /// In the order of their ids.
+    /// Sorted by id.
     groups: Vec<PlacementGroup>,
-    /// Which of them. Where a group is on a ring depends on its id alone, so it stays there wherever its slots move.
+    /// Indices into `groups`. A group's position depends only on its id, so slot moves do not
+    /// change the ring.
     ring: Arc<Ring<usize>>,
 }
 
@@ -50,12 +54,13 @@ fn key_of(group: &PlacementGroup) -> Fixed {
 }
 
 impl Chooser {
-    /// The rings of a map.
+    /// Builds the rings for `map`.
     pub fn new(map: &ClusterMap) -> Self {
         Self(BTreeMap::new()).follow(map)
     }
 
-    /// The rings of another map: cheap where the same groups are open. While data moves there are several maps a second.
+    /// Returns the chooser for a newer map, reusing each ring whose open groups are unchanged. The
+    /// map changes several times a second while data moves.
     #[must_use]
     pub fn follow(&self, map: &ClusterMap) -> Self {
         let mut open: BTreeMap<Profile, Vec<PlacementGroup>> = BTreeMap::new();
@@ -73,7 +78,7 @@ impl Chooser {
         self.0.keys().copied()
     }
 
-    /// The open groups of a profile in the order in which they are preferred for an extent.
+    /// The open groups of a profile, in order of preference for `extent`.
     pub fn preference(
         &self,
         extent: ExtentId,
@@ -86,8 +91,8 @@ impl Chooser {
         })
     }
 
-    /// The group for a new extent: one whose homes all live, else one with enough live homes that a write may succeed.
-    /// `None`: there is no such group of this profile.
+    /// Chooses the group for a new extent, preferring groups with the most live disks. Returns
+    /// `None` if no group of the profile has free space and `acks_min` live disks.
     pub fn choose(
         &self,
         extent: ExtentId,
@@ -115,11 +120,13 @@ impl Chooser {
                 continue;
             }
             let is_its_turn = takes(extent, group, room);
-            // none has more, and thousands would have to be put in order for each extent to find that out here
+            // No group has more live disks. Knowing that in advance avoids walking the whole ring
+            // for each extent.
             if count == most && is_its_turn {
                 return Some(group);
             }
-            // while a home of each is away they share the extents as whole ones do: else the roomiest got all
+            // If every group has an offline disk, the groups must still share the load. Otherwise
+            // the group with the most free space would get every extent.
             let room = if is_its_turn { PerMille::MAX } else { room };
             if second.is_none_or(|(most, roomiest, _)| (count, room) > (most, roomiest)) {
                 second = Some((count, room, group));
@@ -128,9 +135,10 @@ impl Chooser {
         second.map(|(_, _, group)| group)
     }
 
-    /// The group for a new extent that goes around slow disks: all of its homes live, and none of them is `slow`. Where all such
-    /// groups are too full for their turn, it is the one with the most room: one with a slow disk would have to be waited for.
-    /// `None`: none is among those that are preferred, or has room.
+    /// Chooses a group whose disks are all live and not `slow`. If every such group declines the
+    /// extent because it is filling up, the one with the most free space is used, since the
+    /// alternative is to wait for a slow disk. Returns `None` if the search finds no such group
+    /// with free space.
     pub fn choose_around(
         &self,
         slow: &BTreeSet<DiskId>,
@@ -156,12 +164,13 @@ impl Chooser {
     }
 }
 
-/// The disks to which new shards of a group go.
+/// The disks that receive new shards of a group.
 fn written(group: &PlacementGroup) -> impl Iterator<Item = DiskId> {
     group.profile.slots().filter_map(move |slot| group.written(slot))
 }
 
-/// Whether a group with so much room takes this extent: always where there is plenty, else in proportion.
+/// Whether a group accepts this extent: always if it has ample free space, and otherwise with a
+/// probability proportional to its free space.
 fn takes(extent: ExtentId, group: &PlacementGroup, room: PerMille) -> bool {
     score(Fixed(extent.to_bytes()), key_of(group)) % u64::from(ROOMY) < u64::from(room)
 }

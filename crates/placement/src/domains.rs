@@ -1,15 +1,19 @@
-//! Zones, nodes and disks as a solver needs them: how many slots of a group each may have, and which share is its own.
+//! The failure-domain tree of zones, nodes and disks: limits on the slots of a group per domain,
+//! and each disk's share of all slots.
 //!
-//! A group keeps to two bounds: `in_zone` slots a zone, `in_node` slots a node. They are the smallest that the cluster
-//! allows, preferring those under which the loss of any zone costs at most m slots. Shares follow capacity, capped by
-//! what the bounds leave: 4+2 on three zones gives each zone a third, whatever it weighs.
-//! Within those two, `in_device` is the smallest possible bound for the disks of a node that share a device.
+//! A group has at most `in_zone` slots per zone and `in_node` slots per node. These bounds are the
+//! smallest that the cluster allows, preferring bounds under which the loss of a zone costs at most
+//! m slots. Within them, `in_device` is the smallest possible bound for the disks of a node that
+//! share a device.
+//!
+//! Shares follow capacity, capped by the bounds. For example, 4+2 on three zones gives each zone a
+//! third, whatever its capacity.
 
 use crate::devices::Planner;
 use ashlar_types::{DiskId, DiskState, NodeId, Profile};
 use std::collections::BTreeMap;
 
-/// A disk that takes shards.
+/// A healthy disk to which slots can be assigned.
 #[derive(Debug, Clone)]
 pub(crate) struct Home {
     pub(crate) disk: DiskId,
@@ -22,7 +26,7 @@ pub(crate) struct Home {
     pub(crate) weight: f64,
 }
 
-/// The disks that take shards, with their nodes and zones.
+/// The healthy disks, grouped by node and zone. Disks are identified by their index in `homes`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Domains {
     pub(crate) homes: Vec<Home>,
@@ -34,7 +38,7 @@ pub(crate) struct Domains {
     pub(crate) zones: Vec<Vec<usize>>,
 }
 
-/// How many slots of one group a zone and a node may have.
+/// The maximum number of slots of one group per zone, node and device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) in_zone: usize,
@@ -63,14 +67,14 @@ impl Domains {
             domains.nodes[at].push(domains.homes.len());
             let device = devices.of(disk.id);
             domains.devices[at].entry(device).or_default().push(domains.homes.len());
-            // a capacity of 0 is a disk that could not say: it weighs next to nothing, but not nothing
+            // A capacity of 0 means unknown. Such a disk gets a tiny but nonzero weight.
             let weight = to_f64(disk.capacity_bytes.max(1));
             domains.homes.push(Home { disk: disk.id, node: at, zone, device, weight });
         }
         domains
     }
 
-    /// How many slots a zone has room for when each node takes `in_node`.
+    /// How many slots of a group the nodes of a zone can hold, ignoring `in_zone`.
     fn zone_room(&self, zone: usize, bounds: Bounds) -> usize {
         self.zones[zone].iter().map(|&node| self.node_room(node, bounds)).sum()
     }
@@ -84,7 +88,7 @@ impl Domains {
         (0..self.zones.len()).map(|zone| self.zone_room(zone, bounds).min(bounds.in_zone)).sum()
     }
 
-    /// The tightest bounds under which a group finds its homes. `None`: there are too few disks.
+    /// The tightest bounds under which a group can be placed. `None` if there are too few disks.
     pub(crate) fn bounds(&self, profile: Profile) -> Option<Bounds> {
         let width = usize::from(profile.width());
         let even = width.div_ceil(self.zones.len().max(1));
@@ -96,14 +100,14 @@ impl Domains {
         };
         let all: Vec<Bounds> = (1..=width).filter_map(tightest).collect();
         let survives = |bounds: &&Bounds| bounds.in_zone <= usize::from(profile.parity);
-        // one node a slot comes first, unless only sharing nodes lets a zone be lost
+        // Prefer the fewest slots per node, unless more are needed to tolerate the loss of a zone.
         let best = *all.iter().find(survives).or_else(|| all.first())?;
         (1..=width)
             .map(|in_device| Bounds { in_device, ..best })
             .find(|&bounds| self.room(bounds) >= width)
     }
 
-    /// Slots of an average group that each disk takes: they sum up to the width.
+    /// The average number of slots per group on each disk. The shares sum to the profile's width.
     pub(crate) fn shares(&self, profile: Profile, bounds: Bounds) -> Vec<f64> {
         let weight_of_node =
             |&node: &usize| self.nodes[node].iter().map(|&at| self.homes[at].weight).sum::<f64>();
@@ -143,7 +147,8 @@ impl Domains {
     }
 }
 
-/// Splits `total` by weight, none above its cap: what a capped one cannot take goes to the others.
+/// Splits `total` among `(weight, cap)` members by weight. The excess over a member's cap goes to
+/// the others.
 fn capped_shares(total: f64, members: &[(f64, f64)]) -> Vec<f64> {
     let mut shares = vec![None; members.len()];
     loop {
@@ -164,7 +169,7 @@ fn capped_shares(total: f64, members: &[(f64, f64)]) -> Vec<f64> {
     }
 }
 
-/// A count of slots or groups as a share is computed: far below 2^52, so it is exact.
+/// Converts a count of slots or groups. Counts are far below 2^52, so the result is exact.
 pub(crate) fn count(slots: usize) -> f64 {
     to_f64(u64::try_from(slots).unwrap_or(u64::MAX))
 }

@@ -1,5 +1,5 @@
-//! What it would mean that disks are emptied: which slots go where, what cannot go anywhere, and how many more nodes and
-//! zones each group survives before and after. Pure: whoever asks says so to an operator before anything is changed.
+//! Forecasts the effect of draining disks, so that an operator can review it first: where slots
+//! would go, which slots could not move, and each group's fault tolerance before and after.
 
 use crate::devices::Planner;
 use crate::plan::{Balance, moves};
@@ -9,28 +9,29 @@ use crate::survival::{node_of, survives, zone_of};
 use ashlar_types::{DiskId, DiskState, PgId, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many groups survive the loss of how many domains, whichever they are.
+/// A histogram: maps a number of tolerated domain failures to the number of groups that tolerate
+/// that many.
 pub type Survival = BTreeMap<usize, usize>;
 
-/// What emptying disks would mean.
+/// The predicted result of draining a set of disks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DrainForecast {
-    /// Slots that leave, and the disks to which they go.
+    /// The slots that would leave, with their target disks.
     pub leaving: Vec<(PgId, Slot, DiskId)>,
-    /// Slots for which no disk is left that keeps to the rules of placement.
+    /// The slots for which no remaining disk satisfies the placement rules.
     pub stuck: Vec<(PgId, Slot)>,
-    /// Groups by the nodes whose loss they survive, before and after.
+    /// Tolerated node failures, before and after.
     pub nodes: [Survival; 2],
-    /// Groups by the zones whose loss they survive, before and after.
+    /// Tolerated zone failures, before and after.
     pub zones: [Survival; 2],
-    /// Groups that survive the loss of any node now, and would not.
+    /// The number of groups that would no longer tolerate the loss of one node.
     pub node_risks: usize,
-    /// Groups that survive the loss of any zone now, and would not.
+    /// The number of groups that would no longer tolerate the loss of one zone.
     pub zone_risks: usize,
 }
 
 impl Planner<'_> {
-    /// Computes it for disks that are to be emptied together, to those that take slots.
+    /// Forecasts draining all `disks` together. Only disks for which `takes` is true receive slots.
     pub fn drain_forecast(
         self,
         disks: &BTreeSet<DiskId>,
@@ -45,7 +46,7 @@ impl Planner<'_> {
             }
         }
         let mut forecast = DrainForecast::default();
-        // only what must leave: nothing is evened out
+        // Plan only the required moves, without rebalancing.
         let mut leaving = moves(Planner { map: &after, ..self }, Balance::Never, takes);
         leaving.extend(to_replacements(&after, &|disk| disks.contains(&disk), takes));
         for (id, slot, to) in leaving {

@@ -1,13 +1,14 @@
-//! Which replicas change places because of what their ranges have to write: pure, from who holds what, and how many commands a
-//! second each range takes.
+//! Balances metadata write load by exchanging replicas between nodes.
 //!
-//! Each replica applies all commands of its range, whoever leads it. So of two nodes that hold as many ranges one may have much
-//! more to write. It gives the other a busy range, and gets one that has less to do in return; or none, if it holds more ranges
-//! than the other. So the numbers stay as even as they are, and `plan_replicas` takes nothing back. And each exchange makes the
-//! sum of the squares of what nodes have to write smaller: exchanges end, too.
+//! Every replica applies all commands of its range, so two nodes with equally many replicas can
+//! have very different write loads. The busier node gives the other a busy range and receives a
+//! quieter one, or nothing if it holds more replicas. Replica counts therefore stay as even as they
+//! were, and `plan_replicas` does not undo the exchange. Each exchange lowers the sum of the
+//! squared node loads, so exchanges terminate.
 //!
-//! A replica that moves is a copy of its range. So this comes behind everything else, and only for what has been so for long,
-//! part by part: one average over hours would take load that comes and goes for load that lasts.
+//! Moving a replica copies its range. Exchanges therefore have the lowest priority, and the
+//! imbalance must be present in every interval of a long observation period. A single average over
+//! that period would mistake intermittent load for lasting load.
 
 use crate::copysets::without;
 use crate::replicas::{Plan, ReplicaNode, ReplicaStep, Way};
@@ -15,14 +16,16 @@ use crate::writes::Writes;
 use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove};
 use std::collections::BTreeMap;
 
-/// So many commands a second are a twentieth of what one leader takes, and in twenty minutes as many as a range has objects. Less
-/// is not worth copies of ranges.
+/// The smallest shift, in commands per second, that justifies copying ranges. This is a twentieth
+/// of a leader's capacity, and in twenty minutes adds up to the number of objects in a range.
 const WRITES_MIN: u64 = 450;
 
-/// The exchange that evens out most, if one is worth it: one step, or two that belong together. `lasting`: how many commands a
-/// second each range takes, now and in each part of the time for which it has to be worth it; nothing while that is not known.
+/// Returns the most beneficial exchange as one or two steps, or no steps if none is worthwhile.
+/// `lasting` holds the commands per second of each range, for the present and for each interval of
+/// the observation period. It is empty while that history is unknown.
 ///
-/// To be asked when [`plan_replicas`](crate::plan_replicas) has nothing to say. The root stays where it is.
+/// Call this only when [`plan_replicas`](crate::plan_replicas) returns no steps. The root range is
+/// never moved.
 pub fn plan_exchange(
     nodes: &BTreeMap<NodeId, ReplicaNode>,
     ranges: &[RangeReplicas],
@@ -51,7 +54,7 @@ pub fn plan_exchange(
         for back in returns(&plan, &held, there) {
             let exchange = Exchange { there, back };
             let Some(gain) = exchange.gain(&parts) else { continue };
-            // zones last: they cost the most to compare
+            // Check zones last, because that is the most expensive test.
             if best.is_none_or(|(most, _)| gain > most)
                 && back.is_none_or(|back| plan.keeps_zones(back))
             {
@@ -110,7 +113,7 @@ fn is_worth_it(less: u64, gap: u64) -> bool {
     less >= WRITES_MIN && gap * 3 >= less * 4
 }
 
-/// A busy range goes to another node, and mostly one with less to do comes back.
+/// Moves a busy range to another node, and usually a quieter range in the opposite direction.
 #[derive(Clone, Copy)]
 struct Exchange<'a> {
     there: Way<'a>,
@@ -118,7 +121,8 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// How much it evens out at least, of what has lasted; `None`: at some time it was not worth it.
+    /// The smallest gain in any interval. `None` if the exchange is not worthwhile in some
+    /// interval.
     fn gain(&self, parts: &[Writes<'_>]) -> Option<i128> {
         parts.iter().try_fold(i128::MAX, |least, part| Some(least.min(self.gain_of(part)?)))
     }
@@ -148,7 +152,8 @@ fn gap(writes: &Writes<'_>, from: &[NodeId], to: &[NodeId]) -> Option<u64> {
     (gap * 4 >= busy && is_worth_it(WRITES_MIN, gap)).then_some(gap)
 }
 
-/// What may come back for a range; nothing has to where the other node holds fewer.
+/// The candidates for the opposite move. None is needed if the target holds fewer replicas than the
+/// source.
 fn returns<'r>(
     plan: &Plan<'_>,
     held: &BTreeMap<NodeId, Vec<&'r RangeReplicas>>,
@@ -163,7 +168,7 @@ fn returns<'r>(
     theirs.filter(may_come).map(|one| Some(Way { one, from: to, to: from })).collect()
 }
 
-/// What each node holds but for the root.
+/// The ranges of which each node is a voter, excluding the root.
 pub(crate) fn held_by_each(ranges: &[RangeReplicas]) -> BTreeMap<NodeId, Vec<&RangeReplicas>> {
     let mut held = BTreeMap::<NodeId, Vec<&RangeReplicas>>::new();
     for one in ranges.iter().filter(|one| one.range.id != RangeId::ROOT) {
@@ -186,12 +191,13 @@ mod tests {
 
     type Nodes = BTreeMap<NodeId, ReplicaNode>;
 
-    /// Of ranges that are called 1, 2, 3 and so on.
+    /// Write rates for ranges 1, 2, 3 and so on.
     fn writes(of_each: &[u32]) -> BTreeMap<RangeId, u32> {
         (1..).map(RangeId).zip(of_each.iter().copied()).collect()
     }
 
-    /// Two nodes of a zone with two ranges each. Two more hold all, and have none to give away: it would be in fewer zones.
+    /// Two nodes in one zone hold two ranges each. Two other nodes hold every range, and cannot
+    /// give one away without reducing its zones.
     fn halves() -> (Nodes, Vec<RangeReplicas>) {
         let ranges = [(1, [1, 3, 4]), (2, [1, 3, 4]), (3, [2, 3, 4]), (4, [2, 3, 4])];
         (nodes(&["a", "a", "b", "c"]), ranges.map(|(id, voters)| range(id, &voters)).into())
@@ -253,7 +259,7 @@ mod tests {
         }
     }
 
-    /// What steps are for, the most important first: zones, then numbers, then what there is to write.
+    /// The balancing criteria by priority: zones, replica counts, write load.
     fn order(
         nodes: &Nodes,
         ranges: &[RangeReplicas],
@@ -268,7 +274,7 @@ mod tests {
         (ranges.iter().map(zones).sum::<usize>(), Reverse(held), Reverse(written))
     }
 
-    /// Whether one of these steps takes back one of those.
+    /// Whether one of `steps` reverses one of `before`.
     fn takes_back(steps: &[ReplicaStep], before: &[ReplicaStep]) -> bool {
         let before = begun(before);
         begun(steps).into_iter().any(|(range, from, to)| before.contains(&(range, to, from)))
@@ -277,8 +283,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-        /// Steps for zones, for numbers and for what there is to write do not fight: each is for the better, so that no state
-        /// comes twice; none takes back the one before; and they end soon. Nor does a small change take back an exchange.
+        /// The three kinds of steps do not conflict. Each is an improvement, so no state repeats;
+        /// none reverses its predecessor; and they terminate quickly. A small change in load does
+        /// not reverse an exchange.
         #[test]
         fn steps_of_all_kinds_end_and_take_each_other_nothing_back(
             zones in prop::collection::vec(0_u8..4, 3..9),

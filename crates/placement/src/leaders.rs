@@ -1,82 +1,92 @@
-//! Which node is to let another one lead a range: pure, from who leads what and who could.
+//! Plans transfers of range leadership between nodes.
 //!
-//! A leader does more than its followers: it answers reads, and sends what is written to all. After a restart, or behind
-//! splits, one node may lead everything. So the node that leads most gives one range to a voter of it that leads at
-//! least two fewer.
+//! A leader does more work than its followers, because it serves reads and replicates writes. After
+//! a restart or a series of splits, one node may lead every range. There are three reasons for a
+//! transfer, by priority:
 //!
-//! Ranges that have much to do count by that first: a node that is clearly busier than a voter of such a range gives it that one.
-//! Numbers are evened out behind that, and never by a range that would make its heir the busier of the two. So each step makes the
-//! sum of the squares smaller, that of the loads or else that of the numbers: steps end, and none is taken back. Where nobody has
-//! much to do, or a node does not say what it has, there are only the numbers.
+//! 1. The leader is slow, or its metadata disk is short of space. Such a node should lead nothing:
+//!    every request to a range waits for its leader, and a log on a full disk may fail next.
+//! 2. The leader has clearly more load than another voter of one of its busy ranges.
+//! 3. The leader leads at least two ranges more than another voter, and the range's load does not
+//!    exceed the difference between the two nodes' loads.
 //!
-//! Who is slow leads too much, whatever it is: all that is asked of a range waits for its leader. So does who is short of room for
-//! the metadata: its log may be the next to fail.
+//! A transfer of the last two kinds lowers the sum of the squared loads, or else that of the
+//! squared counts, so transfers terminate and are never reversed. If no range is busy, or a node
+//! does not report its load, only the counts matter.
 
 use ashlar_types::{NodeId, RangeId, RangeReplicas};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
-/// So many reads of an object a second are a twentieth of what one leader answers. So much of what a range has to do counts for
-/// nothing; and where it has less than that beyond it, the range is not worth the moment without writes that another leader costs.
+/// In object reads per second; a twentieth of a leader's capacity. This much of a range's load is
+/// ignored. A range whose remaining load is smaller than this does not justify the pause in writes
+/// that a transfer causes.
 const PACE_MIN: u32 = 3_000;
 /// The most transfers of one batch in which a node takes part. Each is an election.
 const TRANSFERS_PER_NODE: usize = 16;
 
-/// A node of the metadata plane that answers now.
+/// The report of a metadata node that currently responds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaderNode {
-    /// The ranges that it leads, as it says itself.
+    /// The ranges that the node reports as leading.
     pub leads: BTreeSet<RangeId>,
-    /// How much each of them has to do a second, counted in reads of an object. Nothing where it does not say.
+    /// The load of each of those ranges, in equivalent object reads per second. Empty if not
+    /// reported.
     pub paces: BTreeMap<RangeId, u32>,
-    /// How many commands each of them takes a second: what all its replicas have to write. Nothing where it does not say.
+    /// The commands per second of each of those ranges, which every replica has to write. Empty if
+    /// not reported.
     pub writes: BTreeMap<RangeId, u32>,
-    /// Those that it may lead: its replica votes, and nothing is known against it. None of a node that is being emptied.
+    /// The ranges that the node may lead: its replica is a voter and has no known problem. Empty
+    /// while the node is being drained.
     pub may_lead: BTreeSet<RangeId>,
-    /// Those of which it has a replica at all.
+    /// The ranges of which the node has a replica.
     pub holds: BTreeSet<RangeId>,
-    /// How long it took to say so.
+    /// The response time of this report.
     pub took: Duration,
-    /// Whether it has answered much later than others for a while: it is to lead nothing. One answer does not tell.
+    /// Whether the node has responded much more slowly than others for some time; one slow response
+    /// is not enough. A slow node should lead nothing.
     pub is_slow: bool,
-    /// Whether the disk of its metadata has less than its reserve left: it is to lead nothing either.
+    /// Whether the metadata disk has less free space than its reserve. Such a node should lead
+    /// nothing.
     pub is_short_of_room: bool,
 }
 
 impl LeaderNode {
-    /// Whether others are to lead what it leads.
+    /// Whether the node should give up all its leaderships.
     pub fn is_to_rest(&self) -> bool {
         self.is_slow || self.is_short_of_room
     }
 }
 
-/// Another node is to lead a range.
+/// A transfer of leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderStep {
     /// The range.
     pub range: RangeId,
-    /// Who leads it.
+    /// The current leader.
     pub from: NodeId,
-    /// Who is to lead it.
+    /// The new leader.
     pub to: NodeId,
 }
 
-/// What speaks for a step; the greatest goes first.
+/// The benefit of a transfer. The greatest is planned first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Gain {
-    /// The leader leads so many ranges more than the heir, and this one has so little to do.
+    /// The difference between the nodes' leadership counts, and the range's load.
     Ranges(usize, Reverse<u64>),
-    /// The leader is so much busier than the heir, and the busier of the two will have so much less to do.
+    /// The difference between the nodes' loads, and the reduction of the higher load.
     Pace(u64, u64),
-    /// The leader is to lead nothing; the heir leads so many.
+    /// The leader should lead nothing. Holds the successor's leadership count.
     Rest(Reverse<usize>),
 }
 
-/// The step that evens out most; `None`: nobody leads clearly more than another one who could.
+/// The most beneficial transfer. `None` if leadership is balanced.
 ///
-/// The root stays where it is, and counts: whoever leads it decides this, and other things that would begin anew. Also where he is
-/// the slow one: he finds all others alike, and each of them knows only its own way to him (`docs/adr/0021`).
+/// The root range counts but is never transferred: its leader runs this planner and other tasks,
+/// which would have to restart. This holds even if the root leader is slow, which it cannot detect:
+/// all other nodes look alike to it, and each of them sees only its own link to the root leader
+/// (`docs/adr/0021`).
 pub fn plan_leaders(
     nodes: &BTreeMap<NodeId, LeaderNode>,
     ranges: &[RangeReplicas],
@@ -166,11 +176,12 @@ impl Totals {
     }
 }
 
-/// How much each range has to do beyond what counts for nothing.
+/// The load of each range in excess of [`PACE_MIN`].
 struct Loads(BTreeMap<RangeId, u64>);
 
 impl Loads {
-    /// None where one does not say what it has to do: it might be the busiest.
+    /// Empty if any node omits the load of a range that it leads, because that node might be the
+    /// busiest.
     fn of(nodes: &BTreeMap<NodeId, LeaderNode>) -> Self {
         let says_all = |node: &LeaderNode| node.leads.iter().all(|id| node.paces.contains_key(id));
         if !nodes.values().all(says_all) {
@@ -199,7 +210,8 @@ impl Loads {
         }
         let (load, busy) = (self.of_range(step.range), leader.load);
         let busier = busy.saturating_sub(heir.load);
-        // by a quarter, and by so much more than the range that the two do not just change places
+        // The gap must be a quarter of the leader's load, and large enough that the two nodes do
+        // not merely swap loads.
         if load >= u64::from(PACE_MIN) && busier * 4 >= busy && busier * 3 >= load * 4 {
             return Some(Gain::Pace(busier, load.min(busier - load)));
         }
@@ -214,7 +226,7 @@ mod tests {
     use ashlar_types::{RangeDescriptor, ReplicaMove};
     use proptest::prelude::*;
 
-    /// Range by range: its voters, of which the first leads. All may lead what they hold.
+    /// Takes the voters of each range, leader first. Every voter may lead.
     fn cluster(held: &[&[u64]]) -> (BTreeMap<NodeId, LeaderNode>, Vec<RangeReplicas>) {
         let mut nodes = BTreeMap::<NodeId, LeaderNode>::new();
         let mut ranges = Vec::new();
@@ -230,7 +242,7 @@ mod tests {
         (nodes, ranges)
     }
 
-    /// What the ranges have to do, one after the other, as their leaders say.
+    /// Sets the load that the leaders report for each range, in order.
     fn tell(nodes: &mut BTreeMap<NodeId, LeaderNode>, paces: &[u32]) {
         for (id, &pace) in (0..).map(RangeId).zip(paces) {
             let leader = nodes.values_mut().find(|node| node.leads.contains(&id));
@@ -287,7 +299,7 @@ mod tests {
         ranges[2].moving = None;
         nodes.entry(NodeId(3)).or_default().leads.insert(RangeId(2));
         assert_eq!(plan_leaders(&nodes, &ranges), None);
-        // a node that does not answer is not here
+        // An unresponsive node is absent from the input.
         let (mut nodes, ranges) = cluster(&[&[1, 2], &[1, 2], &[1, 2]]);
         nodes.remove(&NodeId(2));
         assert_eq!(plan_leaders(&nodes, &ranges), None);
@@ -306,7 +318,7 @@ mod tests {
                 carry_out(&mut nodes, step);
             }
             assert_eq!(plan_leaders(&nodes, &ranges), None);
-            // where all are, nobody is better
+            // If all nodes are affected, a transfer gains nothing.
             nodes.values_mut().for_each(reason);
             assert_eq!(plan_leaders(&nodes, &ranges), None);
         }
@@ -358,7 +370,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-        /// No ping-pong: each step evens out, whatever the cluster looks like, and in the end no voter leads clearly less.
+        /// In any cluster, each step improves the balance, and in the end no voter leads clearly
+        /// fewer ranges than the leader.
         #[test]
         fn steps_end_and_leave_no_leader_with_clearly_more_than_another_voter(
             held in prop::collection::vec(prop::sample::subsequence((1_u64..8).collect::<Vec<_>>(), 3), 1..30),
@@ -392,7 +405,8 @@ mod tests {
             }
         }
 
-        /// The same where ranges differ in what they have to do: each step evens out that, or the numbers at no cost to it.
+        /// With uneven loads, each step evens out the load, or evens out the counts without
+        /// worsening the load.
         #[test]
         fn steps_end_also_where_ranges_have_more_or_less_to_do(
             held in prop::collection::vec(prop::sample::subsequence((1_u64..8).collect::<Vec<_>>(), 3), 1..30),

@@ -1,17 +1,25 @@
-//! Where shards live: groups of homes, made by weights, zones and the ring, and the group of each new extent.
+//! Decides where shards and range replicas are placed.
 //!
-//! - [`extend`] and [`rebalance`] compute a difference of the tables; the root commits it, nobody recomputes it.
-//! - [`outlook`] says what has to move, and [`schedule`] which slots may begin to now, the most urgent first.
-//! - [`extend_beside`] extends the tables where nothing of that can go on.
-//! - [`elsewhere`] says where a slot goes when the disk to which it moves takes nothing more.
-//! - [`plan_replicas`] says which replicas of ranges are to move, [`plan_leaders`] who is to lead one instead of another, and
-//!   [`plan_exchange`] which change places behind that, because of what they have to write.
-//! - [`Planner::drain_forecast`] says what it would mean to empty disks.
-//! - [`groups_for`] makes groups of a bucket's own profile, [`survived`] says what those of a profile survive.
-//! - [`validate`] is what the root's apply asks of a table.
-//! - [`Chooser`] is what a gateway asks for each extent.
+//! An extent is stored in a *placement group*, which has one *slot* for each shard of its
+//! erasure-coding *profile* (k data and m parity shards). Each slot is assigned to a disk, called
+//! its *home*. Only *open* groups receive new extents. The groups of one profile form a *table*.
 //!
-//! The only crate that names `consistent_hash`. No I/O, no clock, no randomness: the same map gives the same plan.
+//! - [`extend`] and [`rebalance`] compute a change to the tables. One node computes it and the root
+//!   range commits it.
+//! - [`outlook`] lists the pending slot moves, and [`schedule`] selects those that may start now,
+//!   most urgent first.
+//! - [`extend_beside`] adds groups while all pending moves are blocked.
+//! - [`elsewhere`] finds a new target for a move whose target disk accepts no more shards.
+//! - [`plan_replicas`] moves range replicas, [`plan_leaders`] transfers leadership, and
+//!   [`plan_exchange`] balances write load.
+//! - [`Planner::drain_forecast`] predicts the effect of draining disks.
+//! - [`groups_for`] creates groups for a bucket's own profile, and [`survived`] reports a profile's
+//!   fault tolerance.
+//! - [`validate`] is the check that the root's state machine applies to every table.
+//! - [`Chooser`] selects the group for each new extent on a gateway.
+//!
+//! The crate uses no I/O, clock or randomness, so the same map gives the same plan. No other crate
+//! depends on `consistent_hash`.
 
 mod balance;
 mod best;

@@ -3,11 +3,13 @@
 use ashlar_types::{ClusterMap, Disk, DiskId, DiskState};
 use std::collections::BTreeSet;
 
-/// Whether all that is hurt lies in one zone, or node where all is one zone, and something else of it is well.
+/// Whether all failed disks are in one zone that still has a working disk. In a cluster with a
+/// single zone: whether they are all on one node, and any other disk works. `away` holds the
+/// offline disks.
 pub fn is_one_domain(map: &ClusterMap, away: &BTreeSet<DiskId>) -> bool {
     let is_named = |disk: &Disk| map.groups.values().any(|group| group.names(disk.id));
-    // One that is not used any more, and that nothing is left on, is as good as removed: it fails with nobody. As long as it is well
-    // it shows that its zone is there.
+    // A retired disk that no group references is treated as removed, so its failure is ignored.
+    // While it is online, it still proves that its zone is reachable.
     let is_well = |disk: &Disk| disk.state.is_read() && !away.contains(&disk.id);
     let is_counted =
         |disk: &&Disk| disk.state == DiskState::Healthy || is_named(disk) || is_well(disk);

@@ -1,8 +1,9 @@
-//! What to change in the tables of placement groups.
+//! Computes changes to the tables of placement groups.
 //!
-//! [`Planner::extend`] appends groups for disks that have too few and moves nothing: what runs whenever disks join.
-//! [`rebalance`] also moves slots, from disks that are gone or over-full to those that are behind: as few bytes as the
-//! balance needs. Both are computed by one node and committed as a difference; nobody recomputes them.
+//! [`Planner::extend`] runs whenever disks join. It appends groups for disks that have too few
+//! slots, and moves nothing. [`rebalance`] also moves slots from removed or over-full disks to
+//! disks below their share, copying as few bytes as possible. One node computes a change and
+//! commits it as a diff; other nodes never recompute it.
 
 use crate::devices::Planner;
 use crate::domains::{Domains, count};
@@ -12,39 +13,42 @@ use crate::solver::Solver;
 use ashlar_types::{ClusterMap, DiskId, Epoch, PgId, PlacementDiff, PlacementGroup, Profile, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an operator may ask of placement.
+/// The operator's placement settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// The profile for extents that are not small. `None`: by the size of the cluster. As long as it does not fit, the
-    /// choice by size holds.
+    /// The profile for extents that are not small. If it is `None` or needs more disks than there
+    /// are, the profile is chosen by cluster size.
     pub wide: Option<Profile>,
     /// Slots of one profile on an average disk.
     pub groups_per_disk: u32,
 }
 
 impl Default for Settings {
-    /// 64 slots a disk: a slot is 1.6 % of it, so weights are met within 5 %, and the table stays small.
+    /// With 64 slots per disk, a slot is 1.6% of a disk. Weights are then met within 5%, and the
+    /// table stays small.
     fn default() -> Self {
         Self { wide: None, groups_per_disk: 64 }
     }
 }
 
-/// A table grows by appending at most to this many times its first size; beyond that, slots must move.
+/// Appending grows a table to at most this multiple of its base size. Beyond that, slots must move.
 const GROWTH_MAX: usize = 4;
-/// Slots over or under its share at which a disk gives or takes: less is the rounding of whole slots.
+/// A disk receives empty slots while it lacks at least this many. A smaller deficit is rounding.
 const MOVE_FROM_SLOTS: f64 = 1.0;
 /// A disk that lacks this many slots starts a rebalance, however little is stored. New tables can be off by a few.
 const UNEVEN_SLOTS: f64 = 6.0;
 
-/// When slots move that could stay where they are.
+/// Whether to plan optional moves, which only improve the balance.
 #[derive(Clone, Copy)]
 pub(crate) enum Balance<'a> {
     Never,
-    /// For disks that are far from their share, and for the given ones, which are being filled already.
+    /// Rebalance disks that are far from their share, and the given disks, which are already being
+    /// filled.
     Filling(&'a dyn Fn(DiskId) -> bool),
 }
 
-/// The profiles that this cluster should have groups of, the wide one first. Empty: there is no healthy disk.
+/// The profiles for which this cluster should have groups, the wide one first. Empty if there is no
+/// healthy disk.
 pub fn profiles(map: &ClusterMap, settings: &Settings) -> Vec<Profile> {
     let domains = Domains::of(Planner::separate(map));
     let fits = |profile: &Profile| domains.bounds(*profile).is_some();
@@ -55,7 +59,8 @@ pub fn profiles(map: &ClusterMap, settings: &Settings) -> Vec<Profile> {
     both
 }
 
-/// The widest profile whose full width survives the loss of a node: six nodes are enough for 4+2, however few zones.
+/// The default wide profile. It depends on the number of nodes and not of zones: six nodes are
+/// enough for 4+2.
 fn wide_by_size(domains: &Domains) -> Option<Profile> {
     match (domains.nodes.len(), domains.homes.len()) {
         (6.., _) => Some(Profile::RS_4_2),
@@ -67,7 +72,7 @@ fn wide_by_size(domains: &Domains) -> Option<Profile> {
 }
 
 impl Planner<'_> {
-    /// Appends groups for disks that have fewer slots than they should. `None`: nothing is to be done.
+    /// Appends groups for disks that have too few slots. `None` if no change is needed.
     pub fn extend(self, settings: &Settings) -> Option<PlacementDiff> {
         self.extend_tables(settings, false)
     }
@@ -112,8 +117,9 @@ pub fn in_steps(mut diff: PlacementDiff, groups_max: usize) -> Vec<PlacementDiff
     steps
 }
 
-/// The groups that a profile lacks before a bucket may have it: appended as by [`Planner::extend`], beside those that are left from
-/// before, closed ones too. `None`: there are too few disks.
+/// The groups that must be added before a bucket can use `profile`. They are appended as by
+/// [`Planner::extend`], counting the profile's existing groups, open or closed. `None` if there are
+/// too few disks.
 pub fn groups_for(
     map: &ClusterMap,
     profile: Profile,
@@ -134,12 +140,12 @@ fn open_groups(map: &ClusterMap, profile: Profile) -> impl Iterator<Item = &Plac
     map.groups_of(profile).filter(|group| group.open)
 }
 
-/// The profiles of which there shall be open groups. Chosen by size they only ever grow wider: disks that are away for
-/// a moment are no reason to weaken new extents.
+/// The profiles that should have open groups. A profile chosen by cluster size only ever widens,
+/// because a temporary loss of disks must not weaken new extents.
 struct Tables {
     wide: Option<Profile>,
     small: Option<Profile>,
-    /// Those that buckets have. They stay, whatever becomes of the cluster.
+    /// The profiles assigned to buckets. They stay open however the cluster changes.
     of_buckets: BTreeSet<Profile>,
 }
 
@@ -172,7 +178,8 @@ impl Tables {
     }
 }
 
-/// Appends groups until the average disk has its slots, and each disk at least those of the first table.
+/// Appends groups until the table has its base size (`groups_per_disk` slots on the average disk),
+/// and every disk has at least its share of a table of that size.
 fn append(
     solver: &mut Solver<'_>,
     profile: Profile,
@@ -213,15 +220,16 @@ fn are_writes_uneven(solver: &Solver<'_>) -> bool {
     (0..solver.disks()).any(|at| solver.behind(at).abs() > tolerance(at))
 }
 
-/// Whether a disk has less than the first table would have given it, by more than the rounding.
+/// Whether any disk is more than two slots below its share of a table of `base` groups.
 fn someone_is_behind(solver: &Solver<'_>, disks: usize, base: usize) -> bool {
     (0..disks).any(|at| count(solver.slots(at)) + 2.0 < solver.share(at) * count(base))
 }
 
-/// The difference that balances the tables: [`Planner::extend`], and the slots that must move. `None`: nothing is to be done.
+/// The slot moves that balance the tables or, if there are none, the result of [`Planner::extend`].
+/// `None` if no change is needed.
 ///
-/// Slots that move are data that is copied, which is the migration's work; and a group moves one slot at a time, so a
-/// large difference is worked off in several rounds.
+/// Moving a slot copies its data. A group moves one slot at a time, so a large diff takes several
+/// rounds.
 pub fn rebalance(map: &ClusterMap, settings: &Settings) -> Option<PlacementDiff> {
     let moved = moves(Planner::separate(map), Balance::Filling(&|_| true), &|_| true);
     let idle = moved.is_empty();
@@ -229,8 +237,8 @@ pub fn rebalance(map: &ClusterMap, settings: &Settings) -> Option<PlacementDiff>
     if idle { Planner::separate(map).extend(settings) } else { Some(diff) }
 }
 
-/// The slots that must move, because their disk is no home any more, because they lie together and need not, or for
-/// the balance. Only disks that take slots get some.
+/// Plans moves for slots whose disk is no longer healthy, for slots that needlessly share a failure
+/// domain, and for balance. Only disks for which `takes` is true receive slots.
 pub(crate) fn moves(
     planner: Planner<'_>,
     balance: Balance<'_>,
@@ -267,13 +275,16 @@ pub(crate) fn moves(
     moved
 }
 
-/// Where slots go, by group and slot: a slot goes once, wherever it was first meant to go.
+/// The target disk by group and slot. A later decision replaces an earlier one, so each slot moves
+/// once.
 type Moves = BTreeMap<(PgId, usize), usize>;
 
-/// The homes of the groups of a profile, by the solver's indices. `None`: that disk is gone.
+/// The planned disks of each group of a profile, as solver indices. `None` is a disk that is no
+/// longer healthy.
 ///
-/// A group moves one slot at a time, in any order. So no slot is sent to a disk that another one of its group has yet to
-/// leave: it might be first, and the root refuses that.
+/// A group moves one slot at a time, in any order. A slot is therefore never sent to a disk that
+/// another slot of its group has yet to leave: that move might run first, and the root would reject
+/// it.
 struct Table(BTreeMap<PgId, Vec<Option<usize>>>);
 
 impl Table {
@@ -284,9 +295,10 @@ impl Table {
         Self(map.groups_of(profile).map(|group| (group.id, homes(group))).collect())
     }
 
-    /// Slots of disks that are gone get a new home. So do some of those that lie together on a node or in a zone, where there
-    /// is room to part them by now (D6): the cluster was smaller when their group was made, or a part of it was away when they
-    /// moved. Of these the ones on the most over-full disks go. What a closed group has is written again elsewhere anyway.
+    /// Reassigns the slots of unhealthy disks, and slots that exceed the current bounds for a
+    /// device, node or zone (D6). The latter arise if the cluster was smaller when the group was
+    /// created, or partly offline when its slots moved. Slots on the most over-full disks leave
+    /// first. Closed groups are not spread out, because their data will be rewritten anyway.
     fn leave(
         &mut self,
         map: &ClusterMap,
@@ -306,7 +318,7 @@ impl Table {
             slots.sort_by(|&a, &b| behind(a).total_cmp(&behind(b)));
             let mut left: Vec<usize> = Vec::new();
             for slot in slots {
-                // enough of the others may have left
+                // Earlier moves may have resolved the crowding.
                 if !must_leave(solver, homes, slot) {
                     continue;
                 }
@@ -331,9 +343,11 @@ impl Table {
         }
     }
 
-    /// Slots with data move to even out bytes, and then empty ones to even out the number of slots. Where no group of the profile is
-    /// open, what they have is written again under another one: copied before, it would be written twice. Only disks without
-    /// room give slots then, because what is written again needs some there.
+    /// Moves slots with data to even out bytes, then empty slots to even out slot counts.
+    ///
+    /// If the profile has no open group, its data will be re-encoded under another profile, and
+    /// moving it first would write it twice. Only full disks give up slots in that case, because
+    /// re-encoding needs free space on them.
     fn even_out(
         &mut self,
         map: &ClusterMap,

@@ -1,12 +1,15 @@
-//! Which replicas of ranges are to move: pure, from who is there and who holds what.
+//! Plans the moves of range replicas from node states and the current voters.
 //!
-//! In this order: a range that was founded with more voters than the root allows gives some up; what is on a lost or drained
-//! node moves to another one; a range with fewer voters than there are to be gets them; voters that share a zone part where
-//! another one has fewer; a node that holds many ranges gives to one that holds few. The last two (`balance`) run only
-//! while all voters answer, so that they hold up and endanger nothing.
+//! The steps, by priority:
 //!
-//! What ranges have to write counts here only where one range is as good as another. Behind all that, busy ones change places
-//! with idle ones (`exchange`).
+//! 1. A range that was bootstrapped with more voters than the root allows drops some.
+//! 2. Replicas on lost or drained nodes are replaced.
+//! 3. A range with too few voters gains more.
+//! 4. Voters that share a zone are separated, if another zone has fewer.
+//! 5. Nodes with many replicas give some to nodes with few.
+//!
+//! The last two (`balance`) run only while all voters respond, so that they neither delay a repair
+//! nor endanger a quorum. Write load only breaks ties here; `exchange` balances it afterwards.
 
 use crate::balance::balance;
 use crate::peers::Peers;
@@ -18,18 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Concurrent moves in which a node takes part, as a target or as a voter: any voter may lead, and so send the snapshot.
 const MOVES_PER_NODE: usize = 4;
 
-/// How a node stands that may hold replicas.
+/// The state of a node that may hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaNodeState {
-    /// It answers, and may get replicas.
+    /// The node responds and may receive replicas.
     Well,
-    /// It does not answer now: what it has stays.
+    /// The node does not respond at present. It keeps its replicas.
     Silent,
-    /// It answers, and its disk is short of room for the metadata: it gets none, and may give what it has.
+    /// The node responds, but its metadata disk is short of space. It may give up replicas and
+    /// receives none.
     ShortOfRoom,
-    /// It has not answered for so long that others are to hold what it had.
+    /// The node has been unresponsive for so long that its replicas are to be replaced.
     Lost,
-    /// It is to hold none.
+    /// The node is to hold no replicas.
     Drained,
 }
 
@@ -42,23 +46,24 @@ impl ReplicaNodeState {
 /// A node that may hold replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaNode {
-    /// Where it stands: what fails together.
+    /// The node's zone, which is its failure domain.
     pub zone: String,
-    /// How it stands.
+    /// The node's current state.
     pub state: ReplicaNodeState,
 }
 
-/// What is to be asked of the root.
+/// A change to propose to the root range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaStep {
-    /// Begins, decided from these voters.
+    /// Starts a move that was planned for the given set of voters.
     Begin(Vec<NodeId>, ReplicaMove),
-    /// Is given up: a node that was to come is lost or drained.
+    /// Cancels a move because one of its targets is lost or drained.
     Cancel(ReplicaMove),
 }
 
-/// The steps that are due. `count`: how many voters a range is to have, where there are nodes enough; those that have more
-/// keep them. `writes`: how many commands a second each range takes, as far as that is known.
+/// Returns the steps that are due. `count` is the desired number of voters per range, if there are
+/// enough nodes; a range with more keeps them. `writes` holds the commands per second of each
+/// range, where known.
 pub fn plan_replicas(
     nodes: &BTreeMap<NodeId, ReplicaNode>,
     ranges: &[RangeReplicas],
@@ -112,7 +117,7 @@ pub fn plan_fewer_voters(
     steps
 }
 
-/// A voter of a range gives its place to another node.
+/// A candidate move that replaces one voter of a range.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Way<'a> {
     pub(crate) one: &'a RangeReplicas,
@@ -135,12 +140,12 @@ impl Way<'_> {
     }
 }
 
-/// Who is there, and who holds how much.
+/// The nodes and their replica counts, including running moves and those planned so far.
 pub(crate) struct Plan<'a> {
     pub(crate) nodes: &'a BTreeMap<NodeId, ReplicaNode>,
-    /// How many ranges each is to hold.
+    /// The number of replicas on each node once its moves have finished.
     held: BTreeMap<NodeId, usize>,
-    /// In how many moves each takes part.
+    /// The number of moves in which each node takes part.
     moves: BTreeMap<NodeId, usize>,
     /// The nodes that are gaining or losing a replica.
     pub(crate) changing: BTreeSet<NodeId>,
@@ -199,7 +204,7 @@ impl<'a> Plan<'a> {
         self.held.get(&node).copied().unwrap_or(0)
     }
 
-    /// Whether nothing moves, and all voters answer: else nothing is moved that could as well stay.
+    /// Whether no move is running and all voters respond. Exchanges require this.
     pub(crate) fn is_at_rest(&self, ranges: &[RangeReplicas]) -> bool {
         ranges.iter().all(|one| one.moving.is_none()) && self.all_answer(ranges)
     }
@@ -209,7 +214,7 @@ impl<'a> Plan<'a> {
     }
 
     fn is_left(&self, node: NodeId) -> bool {
-        // one that is no member any more
+        // An unknown node has been removed from the cluster.
         self.nodes.get(&node).is_none_or(|node| node.state.is_left())
     }
 
@@ -222,8 +227,8 @@ impl<'a> Plan<'a> {
         matches!(state, Some(ReplicaNodeState::Well | ReplicaNodeState::ShortOfRoom))
     }
 
-    /// How much voters share their zones. Of three it says in how many they are; of five also whether most are in one, with
-    /// which the range would be lost.
+    /// The sum of the squared voter counts per zone; lower is better. Unlike a count of zones, this
+    /// also penalises a majority of five voters in one zone, whose failure would stop the range.
     pub(crate) fn crowding(&self, voters: &[NodeId]) -> usize {
         let mut of_zones = BTreeMap::<&str, usize>::new();
         for node in voters.iter().filter_map(|voter| self.nodes.get(voter)) {
@@ -232,8 +237,8 @@ impl<'a> Plan<'a> {
         of_zones.values().map(|count| count * count).sum()
     }
 
-    /// All ways in which another node may get the place of a voter. Zones are not asked for yet ([`Self::keeps_zones`]): that
-    /// costs more than what rules most of them out.
+    /// Every possible replacement of one voter. Callers check [`Self::keeps_zones`] later, because
+    /// cheaper tests rule out most candidates.
     pub(crate) fn ways<'r>(&self, one: &'r RangeReplicas) -> impl Iterator<Item = Way<'r>> {
         let voters = &one.range.voters;
         let from = voters.iter().copied().filter(move |&from| self.answers(from));
@@ -243,14 +248,15 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Whether the voters share their zones no more than before.
+    /// Whether the move leaves the voters at least as well spread over zones.
     pub(crate) fn keeps_zones(&self, way: Way<'_>) -> bool {
         let now = &way.one.range.voters;
         let then = now.iter().map(|&voter| if voter == way.from { way.to } else { voter });
         self.crowding(&then.collect::<Vec<_>>()) <= self.crowding(now)
     }
 
-    /// Who comes best beside these: in a zone of its own, or one that has few of them, within the limits on peers, and with little to hold.
+    /// The best node to join `stay`, excluding `voters`. Prefers the least used zone, then a node
+    /// within the peer limits, then the fewest replicas.
     fn best_beside(&self, stay: &[NodeId], voters: &[NodeId]) -> Option<NodeId> {
         let free = self.nodes.keys().filter(|node| self.is_well(**node) && !voters.contains(node));
         let price = |node: &&NodeId| {
@@ -264,14 +270,15 @@ impl<'a> Plan<'a> {
         self.nodes.get(&node).is_none_or(|node| node.state == ReplicaNodeState::Lost)
     }
 
-    /// Where a majority is away nothing can be changed.
+    /// A membership change needs a majority of voters that are not lost.
     fn can_change(&self, voters: &[NodeId]) -> bool {
         let there = voters.iter().filter(|voter| !self.is_lost(**voter)).count();
         there * 2 > voters.len()
     }
 
-    /// A cluster may be founded with any number of voters, and a range with more than the root allows would keep them, lost and
-    /// drained ones too: no other step is taken of it. Those go first, and then voters that share a zone.
+    /// Reduces a range to `most` voters. A cluster can be bootstrapped with more voters than the
+    /// root allows, and no other step is possible for such a range, so it would keep even lost and
+    /// drained voters. Those are removed first, then voters that share a zone.
     fn shrink(&self, range: RangeId, voters: &[NodeId], most: usize) -> Option<ReplicaMove> {
         if voters.len() <= most || !self.can_change(voters) {
             return None;
@@ -291,7 +298,8 @@ impl<'a> Plan<'a> {
         Some(ReplicaMove { range, from, to: Vec::new() })
     }
 
-    /// Another node for one that is lost or to be emptied. Those that are lost go first: they are missing already.
+    /// Replaces one lost or drained voter. Lost voters go first, because they are already
+    /// unavailable.
     fn replace(&self, range: RangeId, voters: &[NodeId]) -> Option<ReplicaMove> {
         let left = voters.iter().filter(|voter| self.is_left(**voter));
         let from = *left.max_by_key(|voter| self.is_lost(**voter))?;
@@ -303,7 +311,7 @@ impl<'a> Plan<'a> {
         Some(ReplicaMove { range, from: vec![from], to: vec![to] })
     }
 
-    /// All at once, so that there is never an even number.
+    /// Adds all new voters in one move, so that the count is never even.
     fn grow(&self, range: RangeId, voters: &[NodeId], count: usize) -> Option<ReplicaMove> {
         let (mut to, mut beside) = (Vec::new(), voters.to_vec());
         while beside.len() < count {
@@ -339,7 +347,7 @@ pub(crate) mod tests {
         RangeReplicas { range, moving: None }
     }
 
-    /// Ranges with three voters each, drawn from so many nodes.
+    /// Ranges with three voters each, drawn from `count` nodes.
     pub(crate) fn drawn(held: &[(u64, u64, u64)], count: u64) -> Vec<RangeReplicas> {
         let of_each = (0..).zip(held).map(|(id, &(one, two, three))| {
             let mut voters = vec![one % count + 1];
@@ -352,7 +360,7 @@ pub(crate) mod tests {
         of_each.collect()
     }
 
-    /// The steps where nobody knows what ranges have to write.
+    /// Plans without any known write rates.
     fn plan(
         nodes: &BTreeMap<NodeId, ReplicaNode>,
         ranges: &[RangeReplicas],
@@ -410,7 +418,8 @@ pub(crate) mod tests {
         assert_eq!(plan(&four, &[range(0, &[1, 2, 3, 4])], 3), [], "what is there stays");
     }
 
-    /// L1: all nine nodes held the metadata from the first minute on. The root refused whatever was to move, also from a lost one.
+    /// L1: a cluster bootstrapped with nine voters must shrink, because the root rejects every
+    /// other move, even off a lost node.
     #[test]
     fn l1_a_range_with_more_voters_than_the_root_allows_gives_up_the_lost_ones_first() {
         let mut nodes = nodes(&["a", "b", "c", "a", "b", "c", "a", "b", "c"]);
@@ -538,8 +547,8 @@ pub(crate) mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-        /// Steps that are carried out lead to rest: nothing on a lost or drained node, all as spread as may be, and about even.
-        /// Who is short of room gets nothing on the way.
+        /// The steps converge: no replica remains on a lost or drained node, and voters are spread
+        /// over zones. A node that is short of space never receives a replica.
         #[test]
         fn steps_end_and_leave_ranges_spread_over_zones_and_nodes(
             zones in prop::collection::vec(0_u8..4, 3..9),
@@ -549,7 +558,7 @@ pub(crate) mod tests {
             let names: Vec<String> = zones.iter().map(|zone| format!("zone-{zone}")).collect();
             let mut nodes = nodes(&names.iter().map(String::as_str).collect::<Vec<_>>());
             let mut ranges = drawn(&held, nodes.len() as u64);
-            // at most one is lost, so that every range has its majority
+            // At most one node is lost, so that every range keeps its majority.
             for (node, state) in nodes.values_mut().zip(&states) {
                 node.state = match *state {
                     0 => Drained,

@@ -1,16 +1,18 @@
-//! The hash ring: consistent_hash over fixed bytes, hashed by XXH3.
+//! The hash ring: `consistent_hash` over fixed bytes, hashed with XXH3.
 //!
-//! Never over std `Hash` of a type: what it feeds the hasher may change with the compiler, and differs between machines.
-//! The ring gives an order of preference; who is full is judged by the caller (bounded loads).
+//! Keys are byte arrays because the standard `Hash` of other types may vary between compilers and
+//! machines. The ring only gives an order of preference. The caller skips full members (bounded
+//! loads).
 
 use consistent_hash::{Node, RingHash, StaticHashRing};
 use std::hash::{Hash, Hasher};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Points of each member on the ring: with 16 the order of preference is even enough, as loads are bounded anyway.
+/// Ring points per member. Sixteen give an even enough order, because callers bound the loads
+/// anyway.
 const POINTS: usize = 16;
 
-/// What is hashed: its bytes, and nothing else.
+/// A key that hashes as exactly its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Fixed(pub(crate) [u8; 16]);
 
@@ -46,7 +48,7 @@ impl<V> Ring<V> {
         Self(StaticHashRing::new(FixedHash, members.map(node)))
     }
 
-    /// The members in the order of preference of an item, each once.
+    /// Each member once, in the item's order of preference.
     pub(crate) fn preference(&self, item: Fixed) -> impl Iterator<Item = &V> {
         self.0.calc_candidates(&item).map(|node| &node.value)
     }
@@ -88,7 +90,7 @@ impl Ranking {
     }
 }
 
-/// A number that an item gives a member: the same everywhere and for ever.
+/// A hash of an item and a member that is stable across machines and releases.
 pub(crate) fn score(item: Fixed, member: Fixed) -> u64 {
     let mut hasher = Xxh3::new();
     hasher.write(&item.0);

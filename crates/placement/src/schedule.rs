@@ -1,8 +1,8 @@
-//! Which slots may begin to move now, of all that must: the most urgent first, one of a group at a time, and few on one
-//! disk.
+//! Selects the slot moves that may start now: the most urgent first, one per group, and a limited
+//! number per disk.
 //!
-//! It is computed anew from each map, as if all moves that have begun had ended. So it needs no stored state: who takes over
-//! in the middle goes on where another one stopped.
+//! The schedule is recomputed from each cluster map, as if all running moves had finished. It needs
+//! no stored state, so a new root leader continues where the previous one stopped.
 
 use crate::devices::{Devices, Planner};
 use crate::plan::{Balance, Settings, moves};
@@ -14,12 +14,12 @@ use ashlar_types::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many slots one disk gives and takes at once.
+/// Limits on the concurrent slot moves of one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MoveLimits {
-    /// Slots that move to a disk.
+    /// The maximum number of moves to a disk.
     pub to_a_disk: usize,
-    /// Slots that move from a disk.
+    /// The maximum number of moves from a disk.
     pub from_a_disk: usize,
 }
 
@@ -29,21 +29,22 @@ impl Default for MoveLimits {
     }
 }
 
-/// So many slots that have to wait are in nobody's way on a disk: else two that cannot move would keep all others there.
-/// Further ones take places, because each is tried again and again, and all that it has is listed for that.
+/// This many stalled moves per disk do not count against [`MoveLimits`]; otherwise two stalled
+/// moves would block all others. Further ones do count, because each is retried repeatedly and
+/// every retry lists its shards.
 const ASIDE: MoveLimits = MoveLimits { to_a_disk: 8, from_a_disk: 8 };
 
-/// What is known of disks now, beside the map.
+/// The live state of disks and jobs, which the cluster map does not store.
 pub trait Reach {
-    /// Whether shards of a disk can be asked for.
+    /// Whether the disk is online, so that its shards can be read.
     fn is_there(&self, disk: DiskId) -> bool;
-    /// Whether a disk takes new shards and has room for more than a few.
+    /// Whether the disk accepts new shards and has free space for more than a few.
     fn takes(&self, disk: DiskId) -> bool;
-    /// Whether an operator wants such work to stand still.
+    /// Whether an operator has paused this kind of work at this fault tolerance.
     fn is_paused(&self, _kind: WorkKind, _margin: Margin) -> bool {
         false
     }
-    /// Whether the slot of a group that moves to a disk has waited there for long.
+    /// Whether the group's move to this disk has been stalled for a long time.
     fn has_to_wait(&self, _group: PgId, _to: DiskId) -> bool {
         false
     }
@@ -69,12 +70,14 @@ pub trait Reach {
     }
 }
 
-/// What has to move.
+/// The pending slot moves.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outlook {
-    /// What may begin now, behind what is taken back: such a step names the home as its target.
+    /// The moves that may start now, preceded by cancellations. A cancellation has the slot's
+    /// current disk as its target.
     pub steps: Vec<SlotMove>,
-    /// All of it, in slots and bytes: a job for each disk that is to be left, and one for the balance.
+    /// All remaining work in slots and bytes: one job for each disk to be emptied, and one for
+    /// rebalancing.
     pub jobs: Vec<Job>,
 }
 
@@ -98,8 +101,8 @@ const NO_PLACE: &str = "no eligible target disk has free space; add a disk";
 const AWAY: &str = "a required disk is offline";
 const AT_ONCE: &str = "the limit on concurrent slot moves is reached";
 
-/// The map as it will be when all moves that have begun have ended. A move to a lost disk ends where it began, unless
-/// the slot has to leave its home.
+/// The map as it will be once all running moves have finished. A move to a lost disk is treated as
+/// cancelled, unless the slot has to leave its current disk.
 pub fn settled(map: &ClusterMap) -> ClusterMap {
     let mut settled = map.clone();
     for group in settled.groups.values_mut() {
@@ -112,7 +115,7 @@ pub fn settled(map: &ClusterMap) -> ClusterMap {
     settled
 }
 
-/// Moves that are taken back: their target is lost, and the slot may stay where it is.
+/// Cancellations for moves whose target is lost and whose slot may stay on its current disk.
 fn taken_back(map: &ClusterMap) -> impl Iterator<Item = SlotMove> {
     map.groups.values().filter_map(|group| {
         let (slot, to) = group.moving?;
@@ -122,7 +125,8 @@ fn taken_back(map: &ClusterMap) -> impl Iterator<Item = SlotMove> {
     })
 }
 
-/// Where a slot can go whose target takes nothing more: to another disk, or else back to its home, if that takes shards.
+/// A new target for a move whose target accepts no more shards: another disk, or else the slot's
+/// current disk if that accepts shards.
 pub fn elsewhere(
     map: &ClusterMap,
     id: PgId,
@@ -135,7 +139,7 @@ pub fn elsewhere(
     if let Some(disk) = after.disks.get_mut(&target) {
         disk.state = DiskState::Draining;
     }
-    // only what must leave: nothing is evened out
+    // Plan only the required moves, without rebalancing.
     let mut leaving = moves(Planner::separate(&after), Balance::Never, takes).into_iter();
     let other = leaving.find_map(|(of, at, to)| ((of, at) == (id, slot)).then_some(to));
     let home = group.homes.get(usize::from(slot.0)).copied();
@@ -143,7 +147,7 @@ pub fn elsewhere(
 }
 
 impl Planner<'_> {
-    /// Whether slots move, or have to.
+    /// Whether any slot move is running or needed.
     pub fn are_moves_left(self) -> bool {
         let map = self.map;
         let is_one_moving = map.groups.values().any(|group| group.moving.is_some());
@@ -151,8 +155,9 @@ impl Planner<'_> {
     }
 }
 
-/// What [`Planner::extend`] adds for new disks. Slots should move to them first, but all that are left wait for disks that are not there.
-/// `None`: something goes on, nothing is to be added, or no added group would be whole without those disks.
+/// The result of [`Planner::extend`], for use while every remaining move is blocked. Normally slots
+/// move to new disks before groups are added. Returns `None` if no move is left, if a move can
+/// progress, or if no added group would have all its disks online.
 pub fn extend_beside(
     map: &ClusterMap,
     settings: &Settings,
@@ -166,7 +171,7 @@ pub fn extend_beside(
     (is_of_use && planner.are_moves_left() && !do_moves_go_on(map, reach)).then_some(diff)
 }
 
-/// Whether a slot moves that need not wait, or may begin to.
+/// Whether any running move can progress, or any new move could start.
 fn do_moves_go_on(map: &ClusterMap, reach: &dyn Reach) -> bool {
     let is_there = |disk| reach.is_there(disk);
     let goes_on = |group: &PlacementGroup| {
@@ -186,7 +191,7 @@ pub fn schedule(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Vec<
     outlook(map, limits, reach).steps
 }
 
-/// What has to move, and what of it may begin now.
+/// Computes the pending moves and selects those that may start now.
 pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlook {
     let (is_there, takes) = (|disk| reach.is_there(disk), |disk| reach.takes(disk));
     let mut wanted = wanted(
@@ -234,7 +239,7 @@ fn wanted(
     is_replaced: &dyn Fn(DiskId) -> bool,
 ) -> Vec<(PgId, Slot, DiskId)> {
     let map = planner.map;
-    // what has begun to even out goes on until it is even
+    // A disk that has started to receive slots is filled up to its share.
     let target = |group: &PlacementGroup| {
         let (slot, to) = group.moving?;
         is_home(map, *group.homes.get(usize::from(slot.0))?).then_some(to)
@@ -257,7 +262,8 @@ fn is_home(map: &ClusterMap, disk: DiskId) -> bool {
     map.disks.get(&disk).is_some_and(|disk| disk.state == Healthy)
 }
 
-/// Lost slots come first, those of groups that survive least before others; then those that leave a disk, then the rest.
+/// The sort key of a move. Lost slots come first, starting with the groups of lowest fault
+/// tolerance; then slots that must leave a disk; then the rest.
 fn place_in_line(map: &ClusterMap, id: PgId, slot: Slot) -> ((u8, WorkKind), PgId) {
     let Some(group) = map.groups.get(&id) else {
         return (urgency(WorkKind::Rebalance, None), id);
@@ -266,14 +272,17 @@ fn place_in_line(map: &ClusterMap, id: PgId, slot: Slot) -> ((u8, WorkKind), PgI
     (urgency(cause.kind, margin), id)
 }
 
-/// A group moves one slot at a time; where the target is lost, that slot goes elsewhere.
+/// A group moves one slot at a time. A running move may be redirected if its target is lost.
 fn may_begin(map: &ClusterMap, group: &PlacementGroup, slot: Slot) -> bool {
     group.moving.is_none_or(|(moving, to)| moving == slot && !map.is_read(to))
 }
 
-/// Whether all that a copy needs can be reached: the home's list, those of m others, or of all that are left if they are
-/// fewer; and k others where the home is lost. Where not even so many are left, nobody can compute anything, and an operator has
-/// accepted that: the slot gets another home without what it had, once all that are left can be asked what that was.
+/// Whether every disk that the move needs is online: the slot's own disk and m others for their
+/// shard lists, or, if the slot's disk is lost, at least k others to rebuild from.
+///
+/// Both counts are capped at the number of disks that remain. With fewer than k, nothing can be
+/// rebuilt and an operator has accepted the loss. The slot is then reassigned without its data,
+/// once all remaining disks can list what was lost.
 fn can_be_copied(map: &ClusterMap, group: &PlacementGroup, slot: Slot, reach: &dyn Reach) -> bool {
     let others = group.profile.slots().zip(&group.homes).filter(|(other, _)| *other != slot);
     let left: Vec<DiskId> =
@@ -289,7 +298,7 @@ fn can_be_copied(map: &ClusterMap, group: &PlacementGroup, slot: Slot, reach: &d
     }
 }
 
-/// What each disk gives and takes.
+/// The number of running moves to and from each disk.
 #[derive(Default)]
 struct Books {
     to: BTreeMap<DiskId, usize>,
@@ -297,7 +306,7 @@ struct Books {
 }
 
 impl Books {
-    /// What is paused takes nobody's place, nor do some that have to wait.
+    /// Counts the running moves, except paused ones and a limited number of stalled ones.
     fn of(map: &ClusterMap, reach: &dyn Reach) -> Self {
         let (mut books, mut aside) = (Self::default(), Self::default());
         for group in map.groups.values() {
@@ -329,24 +338,25 @@ impl Books {
     }
 }
 
-/// A job whose slots are still being looked at.
+/// A job whose slots are still being counted.
 struct Counted {
     job: Job,
     is_moving: bool,
 }
 
 impl Counted {
-    /// Some of it cannot begin now. The first reason is that of the most urgent slot.
+    /// Records why a slot cannot move now. The first reason is kept, because it belongs to the most
+    /// urgent slot.
     fn waits(&mut self, why: &str) {
         self.job.held_up.get_or_insert_with(|| why.to_owned());
     }
 }
 
-/// What has to move, by its cause.
+/// The pending moves, grouped by cause.
 struct Jobs<'a>(BTreeMap<Cause, Counted>, &'a SlotSizes);
 
 impl<'a> Jobs<'a> {
-    /// The slots that move, and those that have to leave their disks.
+    /// Counts the slots that are moving or must leave their disks.
     fn of(map: &ClusterMap, sizes: &'a SlotSizes) -> Self {
         let mut jobs = Self(BTreeMap::new(), sizes);
         for group in map.groups.values() {
@@ -373,14 +383,16 @@ impl<'a> Jobs<'a> {
         self.0.entry(cause).or_insert_with(new)
     }
 
-    /// The job of a slot that is to move. One that need not leave its disk was not counted before.
+    /// Returns the job of a planned move. An optional move is counted here, because `of` skipped
+    /// it.
     fn wants(&mut self, map: &ClusterMap, group: &PlacementGroup, slot: Slot) -> &mut Counted {
         let home = group.homes.get(usize::from(slot.0));
         let is_new = home.is_some_and(|home| is_home(map, *home)) && group.target(slot).is_none();
         if is_new { self.add(map, group, slot) } else { self.at(map.cause_of_move(group, slot).0) }
     }
 
-    /// What neither moves nor was found a place has none.
+    /// Returns the unfinished jobs. A job that is not moving, paused or otherwise blocked has no
+    /// eligible target disk.
     fn end(self, reach: &dyn Reach) -> Vec<Job> {
         let end = |mut counted: Counted| {
             let is_paused = reach.is_paused(counted.job.cause.kind, counted.job.margin);

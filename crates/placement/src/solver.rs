@@ -1,15 +1,18 @@
-//! Fills groups with homes: by the order of the ring among those that are not over their share.
+//! Assigns disks to the slots of a group by consistent hashing with bounded loads.
 //!
-//! Zone, then node, then disk; at each level the bounds of a group hold, whoever is far behind its share comes first,
-//! and otherwise the ring decides among those that are not ahead. So loads stay within a few slots of the share, and
-//! groups mix disks as a random choice would: a dead disk is rebuilt from many.
+//! The solver picks a zone, then a node, then a disk, always within the group's bounds. At each
+//! level a member far below its share wins; otherwise the ring decides among the members below
+//! their share. Loads therefore stay within a few slots of the shares, while groups mix disks as a
+//! random choice would, so that a dead disk is rebuilt from many others.
+//!
+//! Disks are identified by their index (`at`) in `Domains::homes`.
 
 use crate::domains::{Bounds, Domains, count};
 use crate::ring::{Fixed, Ranking};
 use ashlar_types::{DiskId, PgId, PlacementGroup, Profile};
 use std::collections::BTreeMap;
 
-/// Slots behind its share at which a member no longer waits for the ring.
+/// A member that lacks this many slots is chosen regardless of the ring's order.
 const HUNGRY_SLOTS: f64 = 1.5;
 
 /// The state of a plan for one profile.
@@ -18,16 +21,16 @@ pub(crate) struct Solver<'a> {
     profile: Profile,
     bounds: Bounds,
     shares: Vec<f64>,
-    /// Slots that each disk has.
+    /// The number of slots on each disk.
     slots: Vec<usize>,
     groups: usize,
     ranking: Ranking,
     at: BTreeMap<DiskId, usize>,
-    /// Whether a disk takes slots now: one without room keeps what it has, and gets nothing more.
+    /// Whether each disk accepts new slots. A full disk keeps its slots but receives no more.
     takes: Vec<bool>,
 }
 
-/// One member of a level: what it has room for is judged before.
+/// A zone, node or disk that the bounds allow for the next slot.
 struct Candidate {
     member: usize,
     share: f64,
@@ -36,7 +39,7 @@ struct Candidate {
 }
 
 impl<'a> Solver<'a> {
-    /// A solver that knows of the groups that exist. `None`: there are too few disks.
+    /// Creates a solver that accounts for the existing groups. `None` if there are too few disks.
     pub(crate) fn new<'g>(
         domains: &'a Domains,
         profile: Profile,
@@ -68,17 +71,18 @@ impl<'a> Solver<'a> {
         Some(solver)
     }
 
-    /// Only these disks take slots from now on.
+    /// Restricts new slots to the disks for which `takes` is true.
     pub(crate) fn only_to(&mut self, takes: &dyn Fn(DiskId) -> bool) {
         self.takes = self.domains.homes.iter().map(|home| takes(home.disk)).collect();
     }
 
-    /// Whether a disk takes slots.
+    /// Whether a disk accepts new slots.
     pub(crate) fn takes(&self, at: usize) -> bool {
         self.takes[at]
     }
 
-    /// Slots that a disk lacks of its share of all groups so far; negative: it has more.
+    /// How many slots a disk lacks of its share of the groups so far. Negative if it has more than
+    /// its share.
     pub(crate) fn behind(&self, at: usize) -> f64 {
         self.shares[at] * count(self.groups) - count(self.slots[at])
     }
@@ -117,7 +121,7 @@ impl<'a> Solver<'a> {
         self.at.get(&disk).copied()
     }
 
-    /// Makes the homes of a new group.
+    /// Chooses the disks of a new group.
     pub(crate) fn fill(&mut self, id: PgId) -> Vec<DiskId> {
         self.groups += 1;
         let ranks = self.ranks(id);
@@ -127,12 +131,14 @@ impl<'a> Solver<'a> {
             self.slots[at] += 1;
             chosen.push(at);
         }
-        // picked in the order of need: the ring's order keeps data slots from favouring the hungry
+        // The disks were picked by deficit. Sort them by ring order, so that data slots do not
+        // favour the emptiest disks.
         chosen.sort_by_key(|&at| ranks[at]);
         chosen.into_iter().map(|at| self.domains.homes[at].disk).collect()
     }
 
-    /// A new home for one slot of a group whose other homes stay, and its books are kept.
+    /// Chooses a new disk for one slot of a group that keeps the disks `others`, and counts the
+    /// slot there.
     pub(crate) fn replace(&mut self, id: PgId, others: &[usize]) -> Option<usize> {
         let at = self.pick(others, &self.ranks(id))?;
         self.slots[at] += 1;
@@ -147,17 +153,17 @@ impl<'a> Solver<'a> {
         at
     }
 
-    /// Takes a slot from a disk's books.
+    /// Decrements a disk's slot count.
     pub(crate) fn give_up(&mut self, at: usize) {
         self.slots[at] -= 1;
     }
 
-    /// Writes a slot into a disk's books.
+    /// Increments a disk's slot count.
     pub(crate) fn take(&mut self, at: usize) {
         self.slots[at] += 1;
     }
 
-    /// Whether a group of `others` may take this disk too.
+    /// Whether this disk may join a group that already uses the disks `others`.
     pub(crate) fn may_join(&self, at: usize, others: &[usize]) -> bool {
         let home = &self.domains.homes[at];
         self.takes[at]
@@ -207,7 +213,7 @@ impl<'a> Solver<'a> {
         self.domains.zones[zone].iter().flat_map(|&node| self.disks_of(node))
     }
 
-    /// The disks of a node that take slots.
+    /// The disks of a node that accept new slots.
     fn disks_of(&self, node: usize) -> impl Iterator<Item = usize> {
         self.domains.nodes[node].iter().copied().filter(|&at| self.takes[at])
     }
@@ -241,8 +247,9 @@ impl<'a> Solver<'a> {
     }
 }
 
-/// The hungriest, if one is hungry; else the first of the ring that is not ahead of its share; else the one that is least
-/// ahead for its share: what others have no room for is spread by weight too.
+/// Picks the candidate with the largest deficit, if that is at least [`URGENT_DEFICIT_SLOTS`].
+/// Otherwise picks the first in ring order that is below its share. Failing that, picks the
+/// smallest surplus relative to the share, so that overflow is also spread by weight.
 fn prefer(candidates: impl Iterator<Item = Candidate>) -> Option<usize> {
     let key = |one: &Candidate| {
         let (class, need) = match one.behind {

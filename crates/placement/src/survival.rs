@@ -1,23 +1,23 @@
-//! How many failures a group survives, by what fails as one: a disk, a node with all of its disks, a zone with all of its
-//! nodes.
+//! Computes the fault tolerance of placement groups: how many disks, nodes or zones may fail
+//! without losing data.
 
 use crate::devices::Planner;
 use ashlar_types::{ClusterMap, DiskId, NodeId, PlacementGroup, Profile};
 use std::collections::BTreeMap;
 
-/// How many may be lost, whichever they are, and all can still be read.
+/// The number of failures of each kind that leave all data readable, in the worst case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Survived {
-    /// Disks.
+    /// Disk failures. Disks that share a device count as one.
     pub disks: usize,
-    /// Nodes.
+    /// Node failures.
     pub nodes: usize,
-    /// Zones.
+    /// Zone failures.
     pub zones: usize,
 }
 
 impl Planner<'_> {
-    /// What every open group of a profile survives. `None`: there is none.
+    /// The lowest fault tolerance among the open groups of a profile. `None` if no group is open.
     pub fn survived(self, profile: Profile) -> Option<Survived> {
         let map = self.map;
         let of_group = |group: &PlacementGroup| Survived {
@@ -42,7 +42,8 @@ pub(crate) fn zone_of(map: &ClusterMap, disk: DiskId) -> Option<&str> {
     map.nodes.get(&node_of(map, disk)?).map(|node| node.zone.as_str())
 }
 
-/// How many domains may be lost, those first that have most slots. What lies on dead disks is lost already.
+/// How many domains may fail, assuming that those with the most slots fail first. Slots on dead
+/// disks count as already lost.
 pub(crate) fn survives<'a, D: Ord>(
     map: &'a ClusterMap,
     group: &PlacementGroup,

@@ -1,12 +1,13 @@
-//! What holds for every table of placement groups, whenever and by whatever release it was made.
+//! The invariants of every placement table, whichever release created it.
 //!
-//! The root's apply judges by this, so it is frozen: a stricter rule would make replicas of two releases differ. How
-//! well a group is spread over nodes and zones is the plan's business, and its tests'.
+//! The root's state machine validates commands with these rules, so they are frozen: a stricter
+//! rule would make replicas of different releases diverge. Spreading groups over nodes and zones is
+//! left to the planner and its tests.
 
 use ashlar_types::{ClusterMap, DiskId, PgId, PlacementGroup, Profile};
 use std::collections::BTreeSet;
 
-/// A table that breaks an invariant. The same on every replica.
+/// A violated invariant. The result is the same on every replica.
 ///
 /// The root stores and hashes these messages: rewording one needs a new apply version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,17 +15,17 @@ pub enum BadPlacement {
     /// k is 0, or there are more than 32 slots.
     #[error("{0} has a profile that cannot be: at least one data slot and at most 32 in all")]
     Profile(PgId),
-    /// The number of homes is not k+m.
+    /// The number of assigned disks is not k+m.
     #[error("{group} needs {expected} homes and has {found}")]
     Width {
         /// The group.
         group: PgId,
         /// k+m.
         expected: usize,
-        /// How many it has.
+        /// The number of assigned disks.
         found: usize,
     },
-    /// Two slots lie on one disk.
+    /// Two slots are assigned to one disk.
     #[error("{group} has two slots on disk {disk}")]
     SameDisk {
         /// The group.
@@ -32,7 +33,7 @@ pub enum BadPlacement {
         /// The disk.
         disk: DiskId,
     },
-    /// A home is no disk of the cluster.
+    /// A slot is assigned to a disk that is not in the cluster.
     #[error("{group} has a slot on disk {disk}, which is not known")]
     UnknownDisk {
         /// The group.
@@ -40,25 +41,26 @@ pub enum BadPlacement {
         /// The disk.
         disk: DiskId,
     },
-    /// A slot moves that the group has not.
+    /// The moving slot does not exist in the group.
     #[error("{0} moves a slot that it has not")]
     NoSuchSlot(PgId),
-    /// New extents would be of a profile of which no group is open.
+    /// The wide profile has no open group for new extents.
     #[error("no group of the wide profile is open")]
     NoWideGroup,
-    /// New extents of a bucket would be of a profile of which no group is open.
+    /// A bucket's profile has no open group for new extents.
     #[error("no group of {0} is open, and a bucket has that profile")]
     NoGroupOf(Profile),
 }
 
-/// Judges the map as it would be after a change.
+/// Validates the map that would result from a change.
 pub fn validate(map: &ClusterMap) -> Result<(), BadPlacement> {
     map.groups.values().try_for_each(|group| validate_group(map, group))?;
     let is_open = |profile: Profile| map.groups_of(profile).any(|group| group.open);
     if map.wide.is_some_and(|wide| !is_open(wide)) {
         return Err(BadPlacement::NoWideGroup);
     }
-    // no map had any before version 5 of the root's apply, which is as frozen as the rest
+    // Bucket profiles exist only from apply version 5 of the root, so this rule cannot reject an
+    // older map. It is frozen like the others.
     let of_buckets: BTreeSet<Profile> = map.profiles.values().copied().collect();
     match of_buckets.into_iter().find(|&profile| !is_open(profile)) {
         Some(profile) => Err(BadPlacement::NoGroupOf(profile)),
@@ -66,7 +68,7 @@ pub fn validate(map: &ClusterMap) -> Result<(), BadPlacement> {
     }
 }
 
-/// Judges one group.
+/// Validates one group.
 pub fn validate_group(map: &ClusterMap, group: &PlacementGroup) -> Result<(), BadPlacement> {
     let id = group.id;
     let expected = usize::from(group.profile.data) + usize::from(group.profile.parity);

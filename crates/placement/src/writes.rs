@@ -1,9 +1,10 @@
-//! How much nodes have to write of the metadata: each replica of a range applies all its commands, whoever leads it.
+//! The metadata write load of each node. Every replica applies all commands of its range, so a
+//! node's load is the sum over its replicas.
 
 use ashlar_types::{NodeId, RangeId, RangeReplicas};
 use std::collections::BTreeMap;
 
-/// Commands a second: of ranges, as their leaders count them, and of the nodes that hold these.
+/// Commands per second for each range, as reported by its leader, and the totals for each node.
 pub(crate) struct Writes<'a> {
     of_ranges: &'a BTreeMap<RangeId, u32>,
     of_nodes: BTreeMap<NodeId, u64>,
@@ -29,8 +30,8 @@ impl<'a> Writes<'a> {
         self.of_nodes.get(&node).copied().unwrap_or(0)
     }
 
-    /// How much more even two nodes are when one has so much less and the other so much more: half of what the sum of their squares
-    /// falls by. Below zero: they are less even.
+    /// The gain from shifting `less` commands per second from one node to another: half the
+    /// decrease in the sum of their squared loads. Negative if the shift worsens the balance.
     pub(crate) fn evened(&self, less: u64, from: NodeId, to: NodeId) -> i128 {
         let [less, from, to] = [less, self.of_node(from), self.of_node(to)].map(i128::from);
         less * (from - to - less)
