@@ -1,8 +1,11 @@
-//! One group on this node: what proposes to its log, what confirms reads, and who may vote.
+//! A running Raft group: batches proposals, confirms reads, and restricts voting.
 //!
-//! The proposal batcher collects while the proposal before is in flight; no timer. Confirmations of reads are batched
-//! the same way: a round that begins after a read arrived serves it. A proposal ends in one of four ways, and they are
-//! never folded into each other (C7): done, surely not made (busy, leader, epoch, no room), unknown.
+//! Commands that arrive while a proposal is in flight form the next batch; there is no timer. Reads
+//! are batched likewise: each is served by a confirmation round that starts after it arrives (R11).
+//!
+//! A command is applied, definitely not applied, or has an unknown outcome. [`NotDone`] keeps these
+//! apart (C7). A replica that may have forgotten a vote or a lease neither votes nor campaigns
+//! until that is safe (R1).
 
 pub(crate) mod gate;
 pub(crate) mod load;
@@ -41,52 +44,53 @@ use submission::Submission;
 use tokio::sync::{mpsc, oneshot};
 use weight::Weighed;
 
-/// The most commands of one entry.
+/// The maximum number of commands in one entry.
 const BATCH_COMMANDS_MAX: usize = 256;
-/// A batch takes no more commands once it has so many bytes.
+/// The size limit of a batch. A single command may exceed it.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// Commands that may wait for the batcher: sixteen batches, some tens of milliseconds of work.
+/// The capacity of the write queue: sixteen batches, or tens of milliseconds of work.
 const QUEUE_COMMANDS_MAX: usize = 4096;
-/// Once so many bytes of commands wait, no other may: as many as if each of those brought an object of 4 KiB. What completes
-/// an upload of 10,000 parts has about a megabyte, so that the bound of commands alone would allow gigabytes.
+/// The byte limit of the write queue, equal to a full queue of 4 KiB objects. Completing a
+/// 10,000-part upload takes about 1 MB, so a limit on the count alone would allow gigabytes.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Reads that may wait for a confirmation.
 const QUEUE_READS_MAX: usize = 8192;
-/// How long a command may take before its end is called unknown: longer than an election.
+/// After this long, a command's outcome is reported as unknown. Longer than an election.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a read may wait: nothing is lost when it is asked again.
+/// The timeout for confirming a read. Reads are safe to retry.
 const READ_PATIENCE: Duration = Duration::from_secs(5);
-/// A fresh leader is not sure of itself for some milliseconds.
+/// A new leader needs a few milliseconds to confirm its quorum.
 const RETRY_SOON_MS: u32 = 5;
 const RETRY_LATER_MS: u32 = 50;
 /// Replicas are compared every few seconds.
 const RETRY_DISPUTED_MS: u32 = 1000;
-/// How long a part of a snapshot is kept whose sender was cut off: he may never come back.
+/// How long a partly received snapshot is kept for its sender to resume.
 const ARRIVING_KEPT: Duration = Duration::from_secs(600);
 
-/// Why there is no result.
+/// Why a command or read returned no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
-    /// Surely not done: ask the leader.
+    /// Not applied: retry at the leader, if one is known.
     #[error("not applied: the range's leader is {}", .0.map_or_else(|| "unknown".to_owned(), |node| node.to_string()))]
     Leader(Option<NodeId>),
-    /// Surely not done: the range is at this epoch (`None`: it is not here).
+    /// Not applied: the range has this other epoch, or (`None`) is not on this node.
     #[error("not applied: the range is {} on this node", .0.map_or_else(|| "not".to_owned(), |epoch| format!("at {epoch}")))]
     Epoch(Option<Epoch>),
-    /// Surely not done: try again after so many milliseconds.
+    /// Not applied: retry after a delay.
     #[error("not applied: {reason}; try again in {retry_after_ms} ms")]
     Busy {
-        /// When.
+        /// The suggested delay.
         retry_after_ms: u32,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Surely not done: it would add rows, and no majority of the range's voters has room for them on its disks. Deletes are taken.
+    /// Not applied: the command would add rows, and no majority of the voters has enough free
+    /// space. Deletes are still accepted.
     #[error(
         "not applied: the metadata disks of most voters are full; add space, or delete objects in buckets without a history"
     )]
     NoRoom,
-    /// Proposed, and its end is not known. Never to be taken for success or failure.
+    /// Proposed, but the outcome is unknown. Must not be treated as either success or failure.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }
@@ -95,13 +99,13 @@ fn busy(retry_after_ms: u32, reason: impl Into<String>) -> NotDone {
     NotDone::Busy { retry_after_ms, reason: reason.into() }
 }
 
-/// What a read is told by a leader that too few have answered.
+/// The error for a read whose leader cannot reach a quorum.
 pub(crate) fn no_quorum() -> NotDone {
     busy(RETRY_LATER_MS, "cannot reach a quorum of the range's voters")
 }
 
 struct Queued {
-    /// The epoch of the range that its caller knows.
+    /// The range epoch that the caller expects.
     epoch: Epoch,
     proposal: Proposal,
     room: Room,
@@ -109,16 +113,16 @@ struct Queued {
     done: oneshot::Sender<Result<Done, NotDone>>,
 }
 
-/// A command's part of the bytes that wait for the batcher. It is given back when the command is dropped or proposed, so on
-/// every way out of the queue.
+/// A command's share of the queue's byte limit. Released on drop, however the command leaves the
+/// queue.
 struct Room {
     bytes: usize,
     waiting_bytes: Arc<AtomicUsize>,
 }
 
 impl Room {
-    /// `None`: enough waits. What is there counts, and not what comes: so the largest command has the same chance as a small
-    /// one, and passes when nothing else waits, however large it is.
+    /// Returns `None` if the queue is at its limit. The check ignores the new command's size, so a
+    /// large command is admitted as readily as a small one.
     fn take(waiting_bytes: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
         let add = |waiting: usize| (waiting < QUEUE_BYTES_MAX).then_some(waiting + bytes);
         waiting_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
@@ -135,59 +139,60 @@ impl Drop for Room {
 /// The index at which a command was applied, and its own result.
 pub(crate) type Done = (u64, CommandResult);
 
-/// The index that a read has to see.
+/// Delivers the index that a read must observe.
 type ReadDone = oneshot::Sender<Result<u64, NotDone>>;
 
-/// A group.
+/// The local, running member of a range's Raft group.
 pub(crate) struct Group {
     pub(crate) range: RangeId,
     pub(crate) raft: Raft,
     pub(crate) state: Arc<State>,
     pub(crate) health: GroupHealth,
-    /// It has begun at nothing, where the range had begun before: the others had committed up to here without it. What it had
-    /// voted and acknowledged until then it does not know.
+    /// For a replica that was reinitialised empty: an index committed while it was not a member. It
+    /// has forgotten its votes and acknowledgements up to there.
     anew_at: Option<u64>,
-    /// False after a tail was cut, until a leader has caught this node up: the tail may have held a vote. And while a replica
-    /// that has begun anew lacks what was committed without it, or a leader may count on having been heard.
+    /// False while voting is unsafe: after a torn tail, which may have held a vote; while a
+    /// reinitialised replica has not reached `anew_at`; and before `lease_end`.
     may_vote: AtomicBool,
-    /// Until then a leader may answer reads without asking, because a former life of this replica had heard it.
+    /// The end of any read lease that this replica may have granted before it restarted.
     lease_end: Monotonic,
     /// When a leader's append last arrived; before the first one, when the group was opened.
     heard: Mutex<Monotonic>,
-    /// When one was last taken: whoever sent that one leads, as far as this node knows.
+    /// When an append was last accepted, which shows that its sender leads.
     followed: Mutex<Option<Monotonic>>,
     sleep: Mutex<SleepState>,
     has_lease_reads: bool,
     /// The entry at which all replicas last had the same state hash.
     pub(crate) agreed: Mutex<Option<u64>>,
-    /// In which term others were told to lead, and how often each.
+    /// A term, and the number of leadership transfers ordered to each voter in it.
     told_to_lead: Mutex<(u64, BTreeMap<u64, u32>)>,
-    /// Why no write is taken: replicas differ, and it is not known which are right (R4).
+    /// Set while replicas disagree and no state has a majority (R4). Writes are rejected with this
+    /// reason.
     disputed: Mutex<Option<String>>,
-    /// How many looks in a row have found that most voters have no room for more rows.
+    /// The number of consecutive checks that found no majority of voters with enough free space.
     full_looks: AtomicU8,
     commands: mpsc::Sender<Queued>,
-    /// Of the commands that wait for the batcher.
+    /// The total size of the queued commands.
     waiting_bytes: Arc<AtomicUsize>,
     reads: mpsc::Sender<ReadDone>,
     host: Host,
-    /// It was ended: no stream holds it any longer.
+    /// Signals that the group is closed, so that streams release it.
     pub(crate) closed: Shutdown,
-    /// One snapshot is received at a time. While none is, this is what has come of one that was cut off.
+    /// Locked while a snapshot is being received. Between transfers, holds an interrupted one.
     pub(crate) receiving: tokio::sync::Mutex<Option<Arriving>>,
-    /// The members are changed one change at a time.
+    /// Serialises membership changes.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
-    /// Every answer goes through it: a cut over all ranges holds them back for a moment.
+    /// Delays replies while a backup takes its consistent snapshot.
     pub(crate) gate: Gate,
-    /// What it is busy with while it is led here.
+    /// The load measured while this node leads.
     pub(crate) load: Arc<Load>,
-    /// What its rows took when they were visited last.
+    /// The size of the rows at the last scan.
     pub(crate) weighed: Weighed,
 }
 
 impl Group {
-    /// A group, with the tasks that batch its proposals and its reads. `lease`: for how long leaders answer reads once a quorum
-    /// has heard them; `None`: they ask each time.
+    /// Creates the group and spawns its proposal and read batchers. `lease` is the duration of read
+    /// leases; with `None`, every read is confirmed by a quorum.
     pub(crate) fn start(
         host: &Host,
         raft: Raft,
@@ -238,7 +243,7 @@ impl Group {
         group.set_may_stand(may_vote);
         let batcher = Batcher::new(&group).run(Waiting { queue: queued, next: None });
         let policy = if lease.is_some() { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
-        // both end when the group is dropped, which closes their queues
+        // Both tasks end when the group is dropped, which closes their queues.
         let _batcher = host.tasks.spawn(TaskKind::Background("propose"), Box::pin(batcher));
         let _confirmer = host.tasks.spawn(
             TaskKind::Background("confirm reads"),
@@ -247,12 +252,12 @@ impl Group {
         group
     }
 
-    /// The range as far as it is applied here: its epoch and its interval are the ledger's.
+    /// The range's applied epoch and interval.
     pub(crate) fn descriptor(&self) -> Arc<RangeDescriptor> {
         self.state.descriptor()
     }
 
-    /// Proposes a command that is meant for `epoch` of the range, and waits for its result.
+    /// Proposes a command for `epoch` and waits for its result.
     pub(crate) async fn propose(
         &self,
         epoch: Epoch,
@@ -273,7 +278,8 @@ impl Group {
         self.commands
             .try_send(queued)
             .map_err(|_| busy(RETRY_LATER_MS, "the range's write queue is full"))?;
-        // callers are sent elsewhere within a second: a wrong answer that comes later misleads nobody
+        // Callers fail over within a second, so these seeded bugs need a short timeout to be
+        // visible.
         let is_hasty = bug!("late-is-not-proposed") || bug!("acknowledged-before-commit");
         let patience = if is_hasty { Duration::from_millis(500) } else { COMMAND_PATIENCE };
         match self.host.clock.timeout(patience, end).await {
@@ -288,8 +294,8 @@ impl Group {
         }
     }
 
-    /// Waits until everything that was acknowledged before the call is applied here (R11): up to the index it gives
-    /// back, which the reader's view has to hold.
+    /// Waits until every write acknowledged before the call is applied locally (R11). Returns the
+    /// index that the reader's view must include.
     pub(crate) async fn confirm_read(&self) -> Result<u64, NotDone> {
         if self.has_lease_reads && check_leadership(&self.raft).is_ok() {
             self.wake_with_lease().await;
@@ -317,8 +323,9 @@ impl Group {
         self.may_vote.load(Ordering::Relaxed)
     }
 
-    /// Stands for election, if this node may vote. The library asks for that only where it stands by itself: so a node whose
-    /// torn tail held a vote for another one would give a second one in the same term (R1). `false`: the group has stopped.
+    /// Starts an election if this node may vote. openraft does not check that for triggered
+    /// elections, and a node that has lost a vote could vote twice in one term (R1). Returns
+    /// `false` if the group has stopped.
     pub(crate) async fn stand(&self, asks_first: bool) -> bool {
         if self.may_vote() {
             self.wake();
@@ -327,8 +334,8 @@ impl Group {
         self.stopped().is_none()
     }
 
-    /// Takes the order of a leader that lets another node lead; an error says why not. The one that is to lead stands at once,
-    /// and the library does not ask whether it may: if it had forgotten a vote, it would give a second one in the same term (R1).
+    /// Handles a leadership transfer request. The target campaigns at once, without a check by
+    /// openraft, so a target that may have forgotten a vote must decline (R1).
     pub(crate) async fn take_order(
         &self,
         order: TransferLeaderRequest<Types>,
@@ -343,7 +350,7 @@ impl Group {
         taken.map_err(|fatal| fatal.to_string())?.map_err(|refused| refused.to_string())
     }
 
-    /// Tells another voter to lead. From now on the range takes no commands until somebody is elected.
+    /// Transfers leadership to `heir`. The range accepts no commands until a leader is elected.
     pub(crate) async fn tell_to_lead(&self, heir: u64) -> Result<(), String> {
         let term = self.raft.metrics().borrow_watched().current_term;
         self.note_told(term, heir);
@@ -360,23 +367,26 @@ impl Group {
         *told.1.entry(heir).or_default() += 1;
     }
 
-    /// Whether any voter was told to lead in the current term.
+    /// Whether a leadership transfer was ordered in the current term.
     pub(crate) fn has_ordered_transfer(&self) -> bool {
         let term = self.raft.metrics().borrow_watched().current_term;
         let told = self.told_to_lead.lock();
         told.0 == term && !told.1.is_empty()
     }
 
-    /// How often a voter was told to lead in a term.
+    /// The number of transfers to `heir` ordered in `term`.
     pub(crate) fn times_told(&self, term: u64, heir: u64) -> u32 {
         let told = self.told_to_lead.lock();
         let times = told.1.get(&heir).filter(|_| told.0 == term);
         times.copied().unwrap_or_default()
     }
 
-    /// A leader's entries were taken up to what it had committed, or nobody leads for so long that all tails must have
-    /// been torn together: then nobody has a tail that was synced, and waiting would wait for ever. One that has begun anew
-    /// waits all the same: nobody needs its vote before it has what was committed without it (`members`).
+    /// Enables voting, unless a lease may still be running or a reinitialised replica has not
+    /// reached `anew_at`. That replica's vote is not needed earlier (see `members`).
+    ///
+    /// After a torn tail, call this only once the replica has caught up with a leader's commit
+    /// index, or no leader has appeared for so long that all replicas must have lost power
+    /// together. In that case no torn tail was synced, and waiting would block the range forever.
     pub(crate) fn allow_votes(&self) {
         let is_torn = self.health == GroupHealth::TornTail;
         let is_lame = || is_torn && bug!("torn-and-never-votes-again");
@@ -395,44 +405,45 @@ impl Group {
         }
     }
 
-    /// The WAL shall not tell of the torn tail again.
+    /// Records in the WAL that the torn tail is repaired, so that later starts do not report it.
     fn note_mended(&self) {
         if let Err(error) = self.state.wal.submit(self.range, Record::CaughtUp, Box::new(drop)) {
             tracing::debug!(%error, "cannot record that the log has caught up");
         }
     }
 
-    /// Whether this replica has nothing yet, and may not begin with the first entries of the log: what the range was before
-    /// them, its epoch and its interval, is not what this node was told of it, and what they write may be a child's here.
+    /// Whether this empty replica must start from a snapshot instead of the first log entry. Its
+    /// descriptor may be newer than those entries, whose writes could land in a local child range.
     pub(crate) fn begins_with_snapshot(&self) -> bool {
         let has_nothing =
             || self.state.newest().is_none() && matches!(self.state.applied(), Ok(None) | Err(_));
         self.anew_at.is_some() && has_nothing() && !bug!("anew-from-the-first-entry")
     }
 
-    /// Whether an entry that a leader counts on may have been acknowledged by a former life of this replica. Leaders forget how far
-    /// that had come with the entry that takes it out, so that they name none of behind that.
+    /// Whether this replica may have acknowledged `index` before it was reinitialised. Leaders
+    /// discard its progress when they remove it, so later indexes cannot be affected.
     pub(crate) fn is_of_former_life(&self, index: u64) -> bool {
         self.anew_at.is_some_and(|anew_at| index <= anew_at)
     }
 
-    /// Why this replica, while it leads, takes no writes.
+    /// Why this replica rejects writes as leader.
     pub(crate) fn disputed(&self) -> Option<String> {
         self.disputed.lock().clone()
     }
 
-    /// Whether it is disputed which replicas are right.
+    /// Sets or clears the dispute over which replicas are correct.
     pub(crate) fn note_disputed(&self, why: Option<String>) {
         *self.disputed.lock() = why;
     }
 
-    /// Whether this node, which leads, takes nothing that adds rows. One look does not tell: a new leader has heard nobody yet.
+    /// Whether this node leads and must reject commands that add rows. Requires two checks, because
+    /// a new leader has not heard from its followers at the first.
     pub(crate) fn is_full(&self) -> bool {
         let is_full = self.full_looks.load(Ordering::Relaxed) > 1;
         is_full && self.leader() == Some(NodeId(*self.raft.node_id()))
     }
 
-    /// What a look has found: whether most voters have no room for more rows.
+    /// Records whether a check found no majority of voters with enough free space.
     pub(crate) fn note_full(&self, is_full: bool) {
         let looks = self.full_looks.load(Ordering::Relaxed);
         let looks = if is_full { looks.saturating_add(1) } else { 0 };
@@ -444,7 +455,7 @@ impl Group {
         *self.heard.lock() = self.host.clock.now();
     }
 
-    /// An append was taken. One that was refused says nothing: who has been deposed, and cannot hear it, goes on to send.
+    /// Records an accepted append. Rejected ones do not count: a deposed leader may keep sending.
     pub(crate) fn note_followed(&self) {
         *self.followed.lock() = Some(self.host.clock.now());
         self.resume_election_timer(None);
@@ -457,7 +468,7 @@ impl Group {
             || self.contact_age(Role::Follower).is_some_and(|age| age <= span)
     }
 
-    /// Gives back the room of a snapshot that was cut off long ago.
+    /// Deletes a partly received snapshot that has not been resumed in time.
     pub(crate) fn forget_arriving(&self) {
         let now = self.host.clock.now();
         if let Ok(mut receiving) = self.receiving.try_lock() {
@@ -465,15 +476,14 @@ impl Group {
         }
     }
 
-    /// For how long no leader has been heard in this boot.
+    /// The time since a leader was last heard from, or since the group opened.
     pub(crate) fn silence(&self) -> Duration {
         let silence = self.host.clock.now() - *self.heard.lock();
         silence.min(self.contact_age(Role::Follower).unwrap_or(Duration::MAX))
     }
 
-    /// Who leads, as far as this node knows: a hint. It names whoever led when this node stopped, too, until there is
-    /// another vote: it says nothing about anybody being there. Nobody, where the group itself has stopped: its last word
-    /// may be that this node leads.
+    /// The last known leader. This is only a hint: it may date from before a restart, and the node
+    /// may be offline. `None` for a stopped group, whose last metrics may still name this node.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         if self.stopped().is_some() {
             return None;
@@ -481,8 +491,8 @@ impl Group {
         self.raft.server_metrics().borrow_watched().current_leader.map(NodeId)
     }
 
-    /// Why the group does nothing any more; `None`: it runs. The library stops it for good where an entry cannot be applied,
-    /// or a snapshot cannot be installed.
+    /// Why the group has stopped, or `None` if it runs. openraft stops a group permanently when it
+    /// cannot apply an entry or install a snapshot.
     pub(crate) fn stopped(&self) -> Option<String> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
@@ -490,9 +500,9 @@ impl Group {
     }
 }
 
-/// Whether a replica that has begun anew lacks what the others had committed until then, among it that it is no member. With
-/// less in its log it would vote for anybody; also for a node that was away while members came and went, and that takes the two
-/// of them for a majority still: they would commit over what was acknowledged (R1, R5).
+/// Whether a reinitialised replica's log has not yet reached `anew_at`, and so may lack its own
+/// removal. With such a log it would vote for any candidate, including one with an obsolete
+/// membership. The two could then overwrite acknowledged entries (R1, R5).
 fn has_forgotten(state: &State, anew_at: Option<u64>) -> bool {
     let Some(anew_at) = anew_at.filter(|&anew_at| anew_at != NEVER_HERE) else { return false };
     let stored = state.wal.state(state.range);
@@ -500,7 +510,7 @@ fn has_forgotten(state: &State, anew_at: Option<u64>) -> bool {
     stored.last.map(|(last, _)| last).max(purged) < Some(anew_at)
 }
 
-/// Whether the replica has followed another node's lead, as far as its log says.
+/// Whether the stored vote shows that the replica followed another node.
 fn has_followed(state: &State, own: u64) -> bool {
     let vote = state.wal.state(state.range).vote.and_then(|bytes| read_vote(bytes).ok());
     vote.is_some_and(|vote| vote.committed && vote.leader_id.voted_for != own)
@@ -548,8 +558,9 @@ impl Batcher {
         }
     }
 
-    /// A merge commits only after a majority has removed the merged range, which can take seconds. Commands that waited behind it
-    /// would time out at their callers, who could not tell that they were never proposed.
+    /// Proposes one batch at a time. Commands that arrive during a merge are refused: a merge can
+    /// take seconds, because a majority must first remove the merged range, and callers that timed
+    /// out could not tell that their commands were never proposed.
     async fn run(self, mut waiting: Waiting) {
         while let Some((epoch, batch)) = waiting.collect().await {
             let is_merge = batch.first().is_some_and(|queued| queued.proposal.is_join());
@@ -577,7 +588,7 @@ impl Batcher {
         self.load.note_commands(epoch, proposals.iter().filter_map(Proposal::key));
         let bytes = batch_bytes(epoch, self.time.of_next_entry(), proposals);
         let written = self.raft.client_write(batch_operation(&bytes)).await;
-        // a receiver that is gone has given up, and called the outcome unknown
+        // A dropped receiver has timed out and already reported an unknown outcome.
         match written {
             Ok(response) => {
                 let index = response.log_id.index;
@@ -614,7 +625,7 @@ impl Batcher {
 /// The commands that wait for a batch.
 struct Waiting {
     queue: mpsc::Receiver<Queued>,
-    /// Taken from the queue, and not for the batch before: that would be too large, or is of another epoch.
+    /// A dequeued command that could not join the previous batch.
     next: Option<Queued>,
 }
 
@@ -626,10 +637,10 @@ impl Waiting {
         }
     }
 
-    /// Everything that waits for one epoch, up to the limits; `None`: the group has ended.
+    /// Collects the next batch of commands with one epoch. Returns `None` when the group has ended.
     ///
-    /// The epoch is the callers', not the one that the range has reached meanwhile: apply refuses a batch of an older
-    /// one, so that nobody takes what was done in a part of the interval for done in all of it.
+    /// The batch carries the callers' epoch, not the range's current one. Apply rejects an older
+    /// epoch, so a command meant for the whole interval never succeeds on only part of it.
     async fn collect(&mut self) -> Option<(Epoch, Vec<Queued>)> {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -658,7 +669,7 @@ impl Waiting {
     }
 }
 
-/// The library refused before it did anything.
+/// Translates a refusal that openraft issued before appending anything.
 fn forward(node: NodeId, leader: Option<u64>, reason: ForwardReason) -> NotDone {
     match (leader.map(NodeId), reason) {
         (_, ForwardReason::LeaseExpired) => {
@@ -686,7 +697,7 @@ async fn confirm_reads<F: Future<Output = Result<u64, NotDone>>>(
             waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         }
         for done in waiting.drain(..) {
-            // a reader that is gone wants no answer
+            // The reader may have timed out.
             drop(done.send(result.clone()));
         }
         if result.is_err_and(|why| why == no_quorum()) && bug!("no-quorum-ends-the-reads") {
@@ -708,7 +719,7 @@ async fn confirm(raft: Raft, policy: ReadPolicy) -> Result<u64, NotDone> {
             Err(forward(node, to.leader_id, to.reason))
         }
         Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(no_quorum()),
-        // a read does nothing: its end is never unknown
+        // Reads have no effect, so their outcome is never unknown.
         Err(RaftError::Fatal(_)) => Err(busy(RETRY_LATER_MS, "the range is stopped on this node")),
     }
 }
@@ -744,12 +755,12 @@ pub(crate) mod tests {
         }
     }
 
-    /// The only voter of a range, which has been founded, and has its first entry.
+    /// The only voter of a bootstrapped range.
     pub(crate) async fn only_voter(health: GroupHealth, anew_at: Option<u64>) -> Arc<Group> {
         voter_of_before((health, anew_at), None).await
     }
 
-    /// As `only_voter`. `heard`: which leader its log names, and for how long such a one answers reads.
+    /// As `only_voter`. `heard` is the stored vote and the lease duration.
     async fn voter_of_before(
         past: (GroupHealth, Option<u64>),
         heard: Option<(Vote, Duration)>,
@@ -814,7 +825,7 @@ pub(crate) mod tests {
         let past = (GroupHealth::TornTail, None);
         let group = voter_of_before(past, Some((leader, Duration::ZERO))).await;
         assert!(group.take_order(TransferLeaderRequest::new(leader, 1, None)).await.is_err());
-        // alone, it would lead at once
+        // As the only voter, it would win any election at once.
         group.host.clock.sleep(Duration::from_millis(200)).await;
         assert_eq!(group.raft.metrics().borrow_watched().current_term, 1);
         assert!(group.raft.shutdown().await.is_ok());
@@ -826,7 +837,7 @@ pub(crate) mod tests {
         behind.allow_votes();
         assert!(!behind.may_vote(), "it lacks an entry");
         assert!(behind.stand(false).await, "it runs");
-        // alone, it would lead at once
+        // As the only voter, it would win any election at once.
         behind.host.clock.sleep(Duration::from_millis(200)).await;
         let term = behind.raft.metrics().borrow_watched().current_term;
         assert_eq!((term, behind.leader()), (0, None));
@@ -854,7 +865,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A node that was killed may be there again before the lease is over.
+    /// A killed node can restart before the lease expires.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn r11_who_begins_again_elects_nobody_while_a_leader_may_count_on_having_been_heard() {
         let (long, short) = (Duration::from_secs(3600), Duration::from_millis(20));
@@ -896,7 +907,7 @@ pub(crate) mod tests {
             assert!(batch.iter().all(|queued| queued.epoch == epoch));
             batches.push((epoch.0, batch.len()));
         }
-        // a raise is alone: whoever does not know it may read nothing else of its entry
+        // A version raise gets its own entry, which an older release may be unable to decode.
         assert_eq!(batches, [(1, 2), (2, 1), (1, 1), (1, 1), (1, 1), (1, 1)]);
     }
 
@@ -915,7 +926,7 @@ pub(crate) mod tests {
         let (_, batch) = waiting.collect().await.expect("the group lasts");
         assert_eq!(batch.len(), 1);
         drop(batch);
-        // who gives up leaves no bytes behind, nor does a group that ends
+        // Withdrawn commands and a dropped queue release their bytes.
         let withdrawn = arrives(QUEUE_BYTES_MAX).expect("the batch has left");
         assert!(withdrawn.submission.withdraw());
         commands.try_send(withdrawn).expect("there is room");

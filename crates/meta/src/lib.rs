@@ -1,8 +1,13 @@
-//! The metadata role: the Raft groups of this node, their snapshots, and the service that proposes and reads.
+//! The metadata role: this node's Raft groups, their snapshots, and the service for commands and
+//! reads.
 //!
-//! Each range of the catalog is one group. All groups of a node share one WAL and one ordered map; the log is the
-//! truth, a snapshot file is the truth below it, and the map is a view that may be lost. What it leaves out: what
-//! commands mean (crate `catalog`), how bytes reach the disk (`wal`, `map`), how nodes are dialled (`wire`).
+//! Each range of the catalog is one Raft group. All groups on a node share one WAL and one ordered
+//! key-value store (`map` in the code). The log and the snapshot files are authoritative; the store
+//! is derived from them and can be rebuilt. Labels such as R4 refer to
+//! `docs/internals/invariants.md`.
+//!
+//! Other crates define the meaning of commands (`catalog`), the storage engines (`wal`, `map`) and
+//! the transport (`wire`).
 
 pub mod archive;
 mod backup;

@@ -1,4 +1,8 @@
-//! The groups of a node: opened from what is stored, or founded; served; stopped.
+//! [`MetaNode`], the public interface of the metadata role.
+//!
+//! It opens or bootstraps this node's Raft groups, starts the background workers, serves commands
+//! and reads, and shuts down. The submodules hold the workers and RPC services, which share
+//! `Inner`.
 
 mod agreement;
 mod beat;
@@ -68,12 +72,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// What to do when the log has failed.
 const LOG_ADVICE: &str = "Check the metadata disk for free space and the system log for I/O errors, then restart the node";
 
-/// How a group stands on this node.
+/// The status of one Raft group on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The range.
     pub range: RangeId,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
     /// The term.
     pub term: u64,
@@ -83,15 +87,17 @@ pub struct GroupStatus {
     pub applied: Option<u64>,
     /// The last index that is known as committed.
     pub committed: Option<u64>,
-    /// What the newest snapshot holds. Where a part of another range has none yet: what it began with.
+    /// The last index in the newest snapshot. For a child range without a snapshot, the index of
+    /// its split.
     pub snapshot: Option<u64>,
-    /// What the log no longer holds.
+    /// The last index purged from the log.
     pub purged: Option<u64>,
-    /// Who votes.
+    /// The voting members.
     pub voters: Vec<NodeId>,
-    /// Whether this node may vote: not while a torn tail is being mended, or a replica that has begun anew is being caught up.
+    /// Whether this node may vote. False while it recovers from a torn log tail, catches up after a
+    /// resync, or waits for a lease granted before its restart to expire.
     pub may_vote: bool,
-    /// The index applied last, and the state hash there: equal on all replicas at the same index (R4).
+    /// The last applied index and the state hash there, which is equal on all replicas (R4).
     pub state_hash: Option<(u64, u128)>,
 }
 
@@ -105,9 +111,10 @@ impl std::fmt::Debug for MetaNode {
 }
 
 impl MetaNode {
-    /// Opens what is stored; where nothing is, and this node is a founder, what it founds. Groups elect in the background.
+    /// Opens the stored replicas, or creates the first ones on an initial member of a new cluster.
+    /// Elections run in the background.
     ///
-    /// Boxed: all that it leads to is compiled in this crate, and not again in each program that starts a node.
+    /// The future is boxed so that it is compiled once, in this crate, instead of in each caller.
     pub fn start(
         host: Host,
         dialer: Dialer,
@@ -241,13 +248,13 @@ impl MetaNode {
         self.0.root_query(query).await
     }
 
-    /// Epoch and interval of a range that runs here, as far as it is applied.
+    /// The applied epoch and interval of a replica running on this node.
     pub fn descriptor(&self, range: RangeId) -> Option<Arc<RangeDescriptor>> {
         self.0.group(range).map(|group| group.descriptor())
     }
 
-    /// Takes note of the range directory as the root has it. What it gives this node, and is not here, is asked for; what is
-    /// here and others hold goes; the members of ranges that this node leads are made to be what it says.
+    /// Records the root's range directory. The node then requests missing replicas, removes those
+    /// assigned elsewhere, and adjusts the membership of the ranges it leads.
     pub fn note_directory(&self, ranges: &[RangeReplicas]) {
         self.0.wake(self.0.directory.note(ranges, self.0.host.clock.now()));
         *self.0.complete_at.lock() = None;
@@ -272,12 +279,13 @@ impl MetaNode {
         self.0.roster.asleep_count()
     }
 
-    /// The moves of replicas that are done, as a quorum has confirmed, in ranges that this node leads: the root may be told.
+    /// The completed, quorum-confirmed replica moves in ranges that this node leads, to be reported
+    /// to the root.
     pub async fn settled_moves(&self) -> Vec<ReplicaMove> {
         members::settled(&self.0.sender, &self.0.directory, &self.0.replicas).await
     }
 
-    /// Counts every range that runs here anew, by a visit of each of its rows: long, for tests and for doubts.
+    /// Recounts every running replica by scanning all its rows. Slow; for tests and diagnosis.
     pub fn recount(&self) -> Result<Vec<(RangeId, Recount)>, CatalogError> {
         let mut counted = Vec::new();
         for group in self.0.groups() {
@@ -330,12 +338,12 @@ impl MetaNode {
         self.0.wal.durable_end()
     }
 
-    /// How the groups of this node stand.
+    /// The status of all running replicas.
     pub fn status(&self) -> Vec<GroupStatus> {
         self.0.groups().iter().map(|group| status(group)).collect()
     }
 
-    /// The replicas of this node that take no part until they are filled, or can be read.
+    /// The replicas that are offline until they are resynced or become readable.
     pub fn damaged(&self) -> Vec<DamagedRange> {
         let told = |Damaged { descriptor, why, standing, .. }| DamagedRange {
             range: descriptor.id,
@@ -346,19 +354,20 @@ impl MetaNode {
         here.filter(|replica| replica.reason != Reason::Leaves).map(told).collect()
     }
 
-    /// The newest versions that this binary can apply by.
+    /// The newest apply versions that this binary supports.
     pub fn known_versions(&self) -> ApplyVersions {
         self.0.known()
     }
 
-    /// Raises the version by which a range applies that this node leads. Done already is done.
+    /// Raises the apply version of a range that this node leads. Idempotent.
     pub async fn raise_apply_version(&self, range: RangeId, version: u32) -> Result<(), NotDone> {
         let epoch = self.descriptor(range).ok_or(NotDone::Epoch(None))?.epoch;
         let command = Command { caller: None, op: RangeOp::RaiseApplyVersion { version } };
         self.execute(range, epoch, command).await.map(|_| ())
     }
 
-    /// What the cluster applies by, as the root says. Where that is beyond what this binary knows, the node must be ended.
+    /// Records the cluster's apply versions. If this binary does not support them, the node reports
+    /// a [`failure`](Self::failure).
     pub fn note_versions(&self, used: ApplyVersions) {
         let known = self.known_versions();
         if !known.include(&used) {
@@ -367,7 +376,7 @@ impl MetaNode {
         }
     }
 
-    /// Cluster time, as the root has it: what the entries of the ranges here say from now on.
+    /// Records the root's cluster time, with which new entries are stamped.
     pub fn note_time(&self, time_ms: u64) {
         self.0.groups().iter().for_each(|group| group.state.time.note(time_ms));
     }
@@ -380,34 +389,36 @@ impl MetaNode {
         }
     }
 
-    /// By which version a range that runs here applies, as far as it is applied.
+    /// The current apply version of a running replica.
     pub fn apply_version(&self, range: RangeId) -> Option<u32> {
         self.0.group(range).map(|group| group.state.apply_version())
     }
 
-    /// Whether something has expired in a range that runs here, or parts of what was deleted are left, or open uploads of a bucket
-    /// that was. Each entry removes some of it, whatever else it is for: where nobody writes, one has to be made.
+    /// Whether a running replica has cleanup pending: expired rows, leftover parts, or open uploads
+    /// of a deleted bucket. Every entry does some cleanup, so an idle range needs an entry proposed
+    /// for it.
     pub fn has_expired(&self, range: RangeId) -> bool {
         self.0.group(range).is_some_and(|group| group.state.has_expired())
     }
 
-    /// What is due of the merges of a range that runs here.
+    /// The next merge step due for a running replica.
     pub fn due_merge(&self, range: RangeId) -> Option<DueMerge> {
         self.0.due_merge(range)
     }
 
-    /// The key before which a range is to end that this node leads, because it has been busy for long: in the middle of what
-    /// it is busy with. Asked often, and once for each time that it gives one.
+    /// The split key for a range that this node leads and that has been under sustained load. The
+    /// key divides the load evenly. Poll regularly; each proposed split is returned once.
     pub fn busy_at(&self, range: RangeId, busy: &Busy) -> Option<KeyPoint> {
         self.0.busy_at(range, busy)
     }
 
-    /// How much a range has to do a second that this node leads, counted in reads of an object; 0: another one leads it.
+    /// The load of a range, in object reads per second or their equivalent. 0 unless this node
+    /// leads it.
     pub fn pace(&self, range: RangeId) -> u32 {
         self.0.group(range).map_or(0, |group| group.load.pace())
     }
 
-    /// The key before which a range is to end that runs here, because the rows of its objects take more than so many bytes.
+    /// The split key for a running replica whose object rows exceed `bytes_max`.
     pub async fn heavy_at(
         &self,
         range: RangeId,
@@ -416,32 +427,32 @@ impl MetaNode {
         self.0.heavy_at(range, bytes_max).await
     }
 
-    /// Visits every row of a replica, and compares it with the others: long.
+    /// Scans every row of a replica and compares its state hash with the other replicas. Slow.
     pub async fn verify(&self, range: RangeId) -> Result<ReplicaReport, NotDone> {
         self.0.verify(range).await
     }
 
-    /// How many replicas of this node were found since its start to have another state than the others (R4).
+    /// The number of local replicas found to have diverged since the node started (R4).
     pub fn distrusted(&self) -> u64 {
         self.0.distrusted.load(Ordering::Relaxed)
     }
 
-    /// The ranges of which its log has a replica, whether that runs or not: for tests of what has left.
+    /// The ranges that have a replica in the WAL, running or not. For tests.
     #[doc(hidden)]
     pub fn holds(&self) -> Vec<RangeId> {
         self.0.holds()
     }
 
-    /// Loses a row past the log, as no entry does: for tests of what finds that.
+    /// Deletes a row directly, bypassing the log. For tests of divergence detection.
     #[doc(hidden)]
     pub fn spoil(&self, key: Vec<u8>) -> Result<(), String> {
         self.change_past_the_log(key, None)
     }
 
-    /// The same with a row that rots, so that nobody can read it.
+    /// Makes a row undecodable, bypassing the log. For tests.
     #[doc(hidden)]
     pub fn rot(&self, key: Vec<u8>) -> Result<(), String> {
-        // a row of format 1 without anything in it
+        // A format 1 row with an empty body.
         self.change_past_the_log(key, Some(vec![1]))
     }
 
@@ -451,13 +462,13 @@ impl MetaNode {
         map.write(writes).map_err(|error| error.to_string())
     }
 
-    /// Speaks for this start of the node to those who know how far it has come.
+    /// Returns the incarnation announcer for this process run.
     pub fn herald(&self) -> Herald {
         Herald::of(&self.0)
     }
 
-    /// Why this node must be ended, and only stands in the way of its groups until then: its write-ahead log takes nothing
-    /// more, a range has been raised beyond what this release knows, or its map is broken.
+    /// Why this node must be shut down: its WAL has failed, a range needs a newer release, or its
+    /// key-value store is corrupt.
     pub fn failure(&self) -> Option<String> {
         let failed = self.0.wal.failure().map(|error| format!("{error}. {LOG_ADVICE}"));
         let broken = || self.0.opening.breakage.why().map(str::to_owned);
@@ -477,7 +488,7 @@ impl MetaNode {
         })
     }
 
-    /// Waits until the node must be ended; says why.
+    /// Waits for a [`failure`](Self::failure) and returns it.
     pub async fn until_failed(&self) -> String {
         tokio::select! {
             _ = self.0.wal.until_failed() => {}
@@ -492,7 +503,7 @@ impl MetaNode {
         Box::pin(self.0.stop())
     }
 
-    /// Ends without handing anything over or flushing: what a crash leaves of a process that goes on, for tests.
+    /// Stops without transferring leadership or flushing. Simulates a crash in tests.
     #[doc(hidden)]
     pub fn abandon(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {

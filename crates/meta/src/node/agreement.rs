@@ -1,17 +1,17 @@
-//! Whether the replicas of a range agree: their state hashes at the same entry, judged by majority (R4).
+//! Detects diverged replicas by comparing state hashes at the same log index (R4).
 //!
-//! Every replica keeps the hash behind its newest entries, and behind every 1,024th for longer: so two of them nearly always
-//! have an entry in common, also when one lags, and nothing need be proposed for it. Each asks the voters of its range for
-//! the hashes at a few of its own entries, and judges itself:
+//! Each replica remembers the hashes after its newest entries, and after every 1,024th for longer.
+//! Replicas therefore almost always share an index, even if one lags, without proposing anything.
+//! Each replica requests the voters' hashes at a few indexes and evaluates only itself:
 //!
-//! | verdict | what follows |
+//! | Result | Action |
 //! |---|---|
-//! | a majority of the voters has this replica's hash | nothing |
-//! | a majority has another one | it takes no part any more; a leader hands over first. It begins anew, as a damaged replica does |
-//! | two differ, and there is no majority | the leader takes no writes until there is one |
+//! | A majority has this replica's hash | None |
+//! | A majority has another hash | The replica transfers leadership, goes offline and is resynced |
+//! | Hashes differ without a majority | The leader rejects writes until there is one |
 //!
-//! A replica that was filled by another one is no witness for it, until all have agreed once: a wrong leader would make
-//! itself a majority. What else may happen: `docs/adr/0022`.
+//! A replica copied from another does not count towards a majority until all voters have agreed
+//! once. Otherwise a diverged leader could create its own majority. See `docs/adr/0022`.
 
 use super::inner::Inner;
 use crate::codec::Witness;
@@ -26,17 +26,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long an answer may take.
+/// The timeout for a peer's hashes.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a comparison has come to.
+/// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Verdict {
-    /// Nothing can be said: too few are at a common entry.
+    /// Too few voters share an index.
     Unknown,
     /// All voters, or (`all` is false) a majority of them, have this replica's hash there.
     Agrees { index: u64, all: bool },
-    /// A majority has this replica's hash there, and these have not.
+    /// A majority has this replica's hash, and `nodes` have diverged.
     Others { index: u64, nodes: Vec<u64> },
     /// A majority has another hash there.
     Differs { index: u64 },
@@ -57,20 +57,20 @@ impl Verdict {
     }
 }
 
-/// What nodes say of their states: by entry, and by node.
+/// The reported state hashes, by index and then by node.
 type Said = BTreeMap<u64, BTreeMap<u64, u128>>;
 
-/// What the voters of a range say.
+/// The voters' responses.
 struct Heard {
     voters: BTreeSet<u64>,
-    /// Those that are no witnesses.
+    /// The voters with copied state, which do not count towards a majority.
     copies: BTreeSet<u64>,
     said: Said,
 }
 
 impl Heard {
-    /// Judges at the newest entry at which something can be said; but that a replica differs from a majority counts at an
-    /// older entry too: those who lag have no other. `own` need not be a voter: a learner is judged by those who vote.
+    /// Returns the newest verdict that identifies a diverged replica, since lagging voters share
+    /// only older indexes. Failing that, returns the newest known one. `own` may be a learner.
     fn verdict(&self, own: u64) -> Verdict {
         let at =
             |(&index, hashes): (&u64, &BTreeMap<u64, u128>)| self.verdict_at(own, index, hashes);
@@ -99,13 +99,13 @@ impl Heard {
             Some(_) if differ.is_empty() => Verdict::Agrees { index, all },
             Some(_) => Verdict::Others { index, nodes: differ },
             None if differ.is_empty() => Verdict::Unknown,
-            // who does not vote says nothing of those who do
+            // A learner that differs from all voters does not show that they are divided.
             None if voters().any(|(_, hash)| hash == mine) => Verdict::Divided { index },
             None => Verdict::Unknown,
         }
     }
 
-    /// Whether a majority of the voters agrees without this node: it may go without their being too few.
+    /// Whether a majority agrees without this node, so that its replica can safely go offline.
     fn others_agree(&self, own: u64) -> bool {
         self.said.values().any(|hashes| {
             let others = self.voters.iter().filter(|&&voter| voter != own);
@@ -122,8 +122,7 @@ fn majority(hashes: impl Iterator<Item = u128>, voters: usize) -> Option<u128> {
     votes.into_iter().find(|(_, count)| count * 2 > voters).map(|(hash, _)| hash)
 }
 
-/// Compares the replicas of this node with the others that have applied something since, every so often, until the node is
-/// gone or stops.
+/// Periodically compares the replicas that have changed, until the node stops.
 pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
     loop {
         let Some(inner) = node.upgrade() else { return };
@@ -169,7 +168,7 @@ async fn compare_all(inner: &Arc<Inner>) {
     join_all(comparisons).await;
 }
 
-/// Compares one replica, and acts on what comes of it. Gives the entry at which all agree.
+/// Compares one replica and acts on the verdict. Returns its last index if all voters agree there.
 async fn compare(inner: &Arc<Inner>, group: &Arc<Group>) -> Option<u64> {
     if group.state.is_doubted() {
         let state = group.state.clone();
@@ -185,14 +184,14 @@ async fn compare(inner: &Arc<Inner>, group: &Arc<Group>) -> Option<u64> {
         return None;
     }
     if group.state.is_spoilt() {
-        // nobody takes its snapshots: another one can fill those who lack them
+        // Its snapshots would be rejected, so another leader must supply new replicas.
         inner.hand_over(group).await;
     }
     act(inner, group, &heard.verdict(inner.node.0))
 }
 
-/// Nobody could fill the only replica of a range. If its rows are wrong, the snapshot of before and the log have the right ones,
-/// and the map is made anew from them; where they have not, it goes on with what it has.
+/// Repairs the only replica of a range by rebuilding the store from the previous snapshot and the
+/// log. If those are wrong too, the replica continues with its current rows.
 async fn rebuild_alone(inner: &Inner, state: &Arc<State>) {
     if !state.keeps_older_snapshot() || !state.is_spoilt() {
         return;
@@ -210,7 +209,7 @@ async fn rebuild_alone(inner: &Inner, state: &Arc<State>) {
     }
 }
 
-/// `None`: who counts has changed meanwhile, or is being changed.
+/// Collects the voters' hashes. Returns `None` if the membership is changing or changed meanwhile.
 async fn hear(inner: &Inner, group: &Group) -> Option<Heard> {
     let before = members(&group.raft);
     if is_joint(&before) {
@@ -222,9 +221,9 @@ async fn hear(inner: &Inner, group: &Group) -> Option<Heard> {
     is_same.then_some(heard)
 }
 
-/// Visits every row of a replica, and compares it with the others. One whose rows are not what its state hash says begins
-/// anew, where the others are enough without it: a row has changed past the log, and whatever was applied since may
-/// have gone by it.
+/// Scans every row of a replica and compares it with the others. If the rows do not match the state
+/// hash and the others form a majority, the replica is resynced: a row changed outside the log, and
+/// later entries may have depended on it.
 pub(crate) async fn verify(
     inner: &Arc<Inner>,
     group: &Arc<Group>,
@@ -273,7 +272,7 @@ async fn gather(inner: &Inner, group: &Group, voters: BTreeSet<u64>) -> Heard {
         async move { (voter, peer.ask_hashes(indices, ANSWER_PATIENCE).await) }
     });
     let mut answers = join_all(asked).await;
-    // now, not before: an installed snapshot may have replaced what was asked for
+    // Read the local hashes last, because a snapshot may have replaced the state in the meantime.
     let (marks, is_copy) = (group.state.hashes_at(&indices), group.state.is_copy());
     answers.push((inner.node.0, Ok(Witness { marks, is_copy })));
     tally(group.range, voters, &indices, answers)
@@ -328,7 +327,7 @@ fn act(inner: &Arc<Inner>, group: &Arc<Group>, verdict: &Verdict) -> Option<u64>
             if *all && let Err(error) = group.state.end_copy(*index) {
                 tracing::warn!(%range, %error, "cannot record that the replica was verified; will retry");
             }
-            // not at an older entry: behind that nothing was compared
+            // Agreement at an older index leaves later entries unchecked.
             let is_last = group.state.hash().is_some_and(|last| last.0 == *index);
             (*all && is_last).then_some(*index)
         }
@@ -357,7 +356,7 @@ fn act(inner: &Arc<Inner>, group: &Arc<Group>, verdict: &Verdict) -> Option<u64>
 mod tests {
     use super::*;
 
-    /// What `voters` voters say: index, node, hash.
+    /// Builds responses from (index, node, hash) triples.
     fn heard(voters: u64, copies: &[u64], marks: &[(u64, u64, u128)]) -> Heard {
         let mut said = Said::new();
         for &(index, node, hash) in marks {
@@ -406,7 +405,7 @@ mod tests {
         assert_eq!(verdict(1, 3, &marks), Verdict::Others { index: 10, nodes: vec![3] });
         let since = [(20, 1, a), (20, 2, a), (10, 1, a), (10, 3, b)];
         assert_eq!(verdict(1, 3, &since), Verdict::Agrees { index: 20, all: false });
-        // the third one was away when the others divided
+        // The third voter was offline when the others diverged.
         let late = [(20, 1, a), (20, 2, b), (10, 1, a), (10, 2, b), (10, 3, b)];
         assert_eq!(verdict(1, 3, &late), Verdict::Differs { index: 10 });
         assert_eq!(verdict(3, 3, &late), Verdict::Others { index: 10, nodes: vec![1] });

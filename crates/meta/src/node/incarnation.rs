@@ -1,11 +1,13 @@
-//! Tells others how far the incarnation of this node has come (`boots`).
+//! Announces this node's incarnation to peers, so that they can refuse a stale image of it (see
+//! `boots`).
 //!
-//! Those who share ranges with it count its votes. The voters of the root hear it of every node, also of one that holds no
-//! metadata: the root itself knows only the last start of a node, and would take an image of one that has run since for its
-//! next. It could know more, but that would be an entry a minute of each node, in a cluster where nothing else happens.
+//! The recipients are the nodes that share a range with it, and the root's voters, which also hear
+//! from nodes without metadata. The root's own state records only a node's last start, and would
+//! accept an image taken since then. Recording more there would cost an entry per node per minute
+//! in an idle cluster.
 //!
-//! It goes by the call for heartbeats, which belongs to no range. A peer of an earlier release does not understand it, and keeps
-//! nothing: nobody waits for it.
+//! Announcements use the heartbeat RPC, which belongs to no range. Peers on an older release store
+//! nothing, and are not waited for.
 
 use super::inner::Inner;
 use super::status;
@@ -23,18 +25,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::{Code, Status};
 
-/// What has become of a word to one of those who remember.
+/// The result of an announcement to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
-    /// It has kept it.
+    /// The peer stored it.
     Kept,
-    /// It is of a release that keeps nothing.
+    /// The peer's release does not store incarnations.
     Forgotten,
-    /// It did not answer, or it refuses this node.
+    /// The peer did not respond, or refuses this node.
     InVain,
 }
 
-/// Speaks for this start of a node. A clone speaks for the same one.
+/// The incarnation announcer for one process run. Clones represent the same run.
 #[derive(Clone)]
 pub struct Herald {
     sender: Sender,
@@ -49,7 +51,8 @@ impl std::fmt::Debug for Herald {
 }
 
 impl Herald {
-    /// That of a node without the metadata role. Each one is another start: a node has one.
+    /// Creates the announcer of a node without the metadata role. Call once per process: each call
+    /// counts as another start.
     pub fn new(
         host: Host,
         dialer: Dialer,
@@ -73,15 +76,16 @@ impl Herald {
         Self { sender, metadata: None }
     }
 
-    /// That of a node with it.
+    /// The announcer of a node with the metadata role.
     pub(super) fn of(metadata: &Arc<Inner>) -> Self {
         Self { sender: metadata.sender.clone(), metadata: Some(metadata.clone()) }
     }
 
-    /// Tells what the incarnation of this node has come to while it runs, and how many have kept that: they refuse a next start
-    /// that has not a higher one. It must be durable here before. 0: nobody has heard it, or this node is itself an old image.
+    /// Announces the incarnation `reached`, which must already be durable. `root` lists the root's
+    /// voters.
     ///
-    /// `root`: the voters of the root.
+    /// Returns the number of peers that stored it and will refuse a later start without a higher
+    /// one. Returns 0 if this node is itself refused.
     pub async fn tell(&self, root: &[NodeId], reached: u64) -> usize {
         self.sender.boots.note_reached(reached);
         let told = self.tell_all(root, reached).await;
@@ -94,7 +98,8 @@ impl Herald {
         join_all(witnesses.map(|peer| self.sender.tell_incarnation(peer.0, reached))).await
     }
 
-    /// Tells of this start; whether one of them takes it for the newest one of the node, or there is nobody who could know.
+    /// Announces this start. Returns whether a peer accepts it as the newest, or no peer stores
+    /// incarnations.
     pub async fn is_heard(&self, root: &[NodeId]) -> bool {
         self.tell_of_start(root).await.is_some_and(|told| {
             let nobody_knows = told.iter().all(|&one| one == Told::Forgotten);
@@ -102,17 +107,17 @@ impl Herald {
         })
     }
 
-    /// The same, and whether all of them do: whoever is away may know a later start.
+    /// As [`Self::is_heard`], but all peers must accept: an offline one may know a later start.
     pub async fn is_heard_by_all(&self, root: &[NodeId]) -> bool {
         let told = self.tell_of_start(root).await;
         told.is_some_and(|told| told.iter().all(|&one| one == Told::Kept))
     }
 
-    /// `None`: it is refused, or has ended.
+    /// Returns `None` if this node is refused or has stopped.
     async fn tell_of_start(&self, root: &[NodeId]) -> Option<Vec<Told>> {
         if let Some(metadata) = &self.metadata {
             for group in metadata.groups() {
-                // who votes in a group is known when it has answered for the first time
+                // A group's voters are known only once it has answered a first request.
                 drop(group.raft.is_initialized().await);
             }
             if metadata.has_ended() {
@@ -123,19 +128,20 @@ impl Herald {
         (!self.is_outdated()).then_some(told)
     }
 
-    /// Whether somebody refuses this start: see [`Herald::until_outdated`].
+    /// Whether a peer refuses this start. See [`Herald::until_outdated`].
     pub fn is_outdated(&self) -> bool {
         self.sender.boots.outdated().is_some()
     }
 
-    /// Waits until somebody refuses this start, for he knows another one of the node that is not older; gives that as a sentence.
-    /// From then on the node takes no part in any group.
+    /// Waits until a peer refuses this start because it knows another that is not older, and
+    /// returns the explanation. The node then takes no part in any group.
     pub async fn until_outdated(&self) -> String {
         self.sender.boots.until_outdated().await
     }
 
-    /// Waits until somebody does so because of a start than which the directory of this node has not come further: then it is an
-    /// old image, or a copy, as far as anybody can tell. It is none where he has only heard of a copy first.
+    /// Waits for a refusal which shows that this node's data directory is no newer than the start
+    /// the peer knows, so that the node is a stale image or a clone. Does not return if the peer
+    /// merely heard from a clone first.
     pub async fn until_behind(&self) -> String {
         self.sender.boots.until_behind().await
     }
@@ -158,7 +164,7 @@ impl Sender {
                 answered => answered,
             }
         };
-        // the kind of the message, or the call itself, is not known there
+        // An older release does not know this message type or RPC.
         let forgets = [Code::InvalidArgument, Code::Unimplemented];
         match self.host.clock.timeout(self.patience, told).await {
             Ok(Ok(())) => Told::Kept,
@@ -168,7 +174,7 @@ impl Sender {
     }
 
     async fn say_incarnation(&self, peer: u64, reached: u64) -> Result<(), Status> {
-        // every node has this connection, to ask for metadata
+        // Every node already has this connection, for metadata requests.
         let client = self.client(peer, Class::Metadata);
         let mut client = client.map_err(|error| Status::unavailable(error.to_string()))?;
         metrics::counter!("ashlar_rpc_sent_total", "peer" => peer.to_string(), "service" => "raft incarnation")
@@ -184,7 +190,7 @@ mod tests {
     use crate::network::heartbeats::tests::{PEER, pair};
     use std::sync::atomic::Ordering;
 
-    /// Where the voters of the root are upgraded last, no start before would be heard.
+    /// Otherwise no node could start until the root's voters were upgraded.
     #[tokio::test]
     async fn l1_a_start_does_not_wait_for_peers_whose_release_keeps_nothing() {
         let (follower, sender) = pair().await;

@@ -1,5 +1,8 @@
-//! Background duties of a node's groups: snapshots when the log has grown, votes after a torn tail, members that are to be
-//! changed, a new beginning where one has stopped, metrics. And of the map and the disk that they share.
+//! Periodic background work for a node's replicas and their shared store.
+//!
+//! [`run`] visits each awake group, and a few sleeping ones. It triggers snapshots, restores voting
+//! after a torn tail, drives membership changes, restarts stopped groups and updates metrics. Two
+//! other tasks compact the store and measure free space.
 
 use super::inner::Inner;
 use super::{agreement, room};
@@ -14,14 +17,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often the duties are looked at.
+/// The interval between rounds.
 const PERIOD: Duration = Duration::from_millis(250);
-/// How long a node whose tail was torn waits for a leader's appends. All nodes lose power together: then every tail may be torn,
-/// none of them was acknowledged, and somebody has to vote.
+/// How long a replica with a torn tail waits for a leader before voting anyway. If all nodes lose
+/// power together, every tail may be torn; none of those was acknowledged, and an election must be
+/// possible.
 const TORN_TAIL_PATIENCE: Duration = Duration::from_secs(4);
 
-/// So many ranges may each have as much log as is configured, whatever their size. More of them share what these may have: each
-/// entry takes memory, and time at a start.
+/// Up to this many ranges may each keep the configured amount of log. More ranges share the same
+/// total, because every entry costs memory and startup time.
 const RANGES_IN_FULL: u64 = 32;
 /// New inline content extends a log by at most this many times the configured size. By default, that is the size of a full range.
 const NEW_CONTENT_FACTOR: u64 = 4;
@@ -78,7 +82,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
     }
 }
 
-/// Tidies the map, until the node is gone or stops.
+/// Compacts the key-value store periodically, until the node stops.
 pub(crate) async fn tidy(node: Weak<Inner>) {
     loop {
         let Some(clock) = node.upgrade().map(|inner| inner.host.clock.clone()) else { return };
@@ -93,8 +97,8 @@ pub(crate) async fn tidy(node: Weak<Inner>) {
     }
 }
 
-/// Looks how much the disk has left, until the node is gone or stops. By itself, and where it may block: a disk that hangs may not even
-/// say that.
+/// Measures free space until the node stops. Has its own task, because the call may block on a hung
+/// disk.
 pub(crate) async fn watch_free_space(node: Weak<Inner>) {
     loop {
         let Some(inner) = node.upgrade().filter(|inner| !inner.has_ended()) else { return };
@@ -102,7 +106,7 @@ pub(crate) async fn watch_free_space(node: Weak<Inner>) {
         drop(inner);
         let disk = host.disk.clone();
         let usage = host.tasks.run_blocking(move || disk.usage(&dir)).await;
-        // a disk that does not say it is taken to be as before
+        // If the measurement fails, the previous low-space state is kept.
         if let Some(inner) = node.upgrade() {
             let stored_bytes = inner.roster.stored_bytes(&inner.replicas);
             match usage {
@@ -114,15 +118,15 @@ pub(crate) async fn watch_free_space(node: Weak<Inner>) {
     }
 }
 
-/// At each look another one is the first. Few snapshots are written at once, and who is asked first gets the turn: always in one order,
-/// those that are due at each look would leave none to the last ones.
+/// Rotates the order each round. Snapshot permits go to the first groups that request them, so a
+/// fixed order could starve the last ones.
 fn by_turns<T>(mut all: Vec<T>, look: usize) -> Vec<T> {
     let first = look % all.len().max(1);
     all.rotate_left(first);
     all
 }
 
-/// How much log a range may have before that is worth a snapshot, where a node has so many.
+/// The log size that triggers a snapshot on a node with this many ranges.
 fn log_bytes_each(configured: u64, ranges: usize) -> u64 {
     let ranges = u64::try_from(ranges).unwrap_or(u64::MAX);
     configured.saturating_mul(RANGES_IN_FULL) / ranges.max(RANGES_IN_FULL)
@@ -134,7 +138,8 @@ fn log_limit(configured: u64, snapshot_bytes: Option<u64>, new_content_bytes: u6
     snapshot_bytes.map_or(configured, |bytes| bytes.max(configured).saturating_add(extension))
 }
 
-/// `is_early`: it is to have a snapshot, whatever its log says. `log_bytes`: so much log is worth none, however small the range is.
+/// Does one round of work for a group. `is_early` requests a snapshot regardless of log size.
+/// `log_bytes` is the minimum log size that triggers one.
 async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_bytes: u64) {
     let leads = group.leader() == Some(inner.node);
     show_leader(group, leads);
@@ -150,7 +155,7 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
     }
     inner.roster.note_size(group.range, group.size_bytes());
     agreement::schedule(inner, group);
-    // one whose tail is whole waits for its own log alone, or for the end of a lease, if for anything
+    // Without a torn tail, `allow_votes` itself checks all remaining conditions.
     if group.health != GroupHealth::TornTail
         || waits_in_vain(group.health, group.silence(), members::is_alone(group, inner.node))
     {
@@ -175,8 +180,8 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
     }
 }
 
-/// Whether nobody will mend a torn tail: there is nobody else, or nobody leads. Only appends that arrive say that somebody
-/// does: the stored vote still names the leader of before the power cut.
+/// Whether no leader will repair a torn tail, because there is no other voter or no appends arrive.
+/// The stored vote is no evidence: it still names the leader from before the power loss.
 fn waits_in_vain(health: GroupHealth, silence: Duration, is_alone: bool) -> bool {
     health == GroupHealth::TornTail && (is_alone || silence > TORN_TAIL_PATIENCE)
 }

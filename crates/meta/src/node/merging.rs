@@ -1,10 +1,11 @@
-//! Merges on this node (`docs/adr/0025`): the keys of a range that has ended become its neighbour's here only when nothing
-//! here claims them any more.
+//! Keeps a merge from taking keys that another local replica still claims (`docs/adr/0025`).
 //!
-//! Both lie in one map, and each is replayed from its own log when that is lost: one over the other, in no order. So an
-//! entry that takes the keys gets into this node's log, and a snapshot that has them into its map, only behind the record
-//! that the range which had them has left (`Dropped`). From then on no start, no split that is replayed, and no
-//! directory brings it back. Until then the leader asks again; the root has said before that nobody is to hold the range.
+//! Both ranges share one store and replay their logs in no particular order, so they could
+//! overwrite each other. This node therefore accepts a merge entry, or a snapshot that includes
+//! one, only after the ended range's `Dropped` record is durable. No restart, replayed split or
+//! stale directory can then recreate that range.
+//!
+//! Until then, the leader retries. The root has already unassigned the ended range from all nodes.
 
 use super::inner::Inner;
 use super::turnover::Replica;
@@ -13,14 +14,14 @@ use crate::storage::snapshot::SnapshotFile;
 use ashlar_types::{Interval, RangeDescriptor, RangeId};
 use ashlar_wal::Record;
 
-/// What is due of the merges of a range.
+/// The next step in a range's merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DueMerge {
-    /// It has ended: the root is to know what it leaves.
+    /// The range has ended. Report its merge state to the root.
     TellEnd,
-    /// It has taken keys: the root is to know.
+    /// The range has absorbed its neighbour. Report that to the root.
     TellJoin,
-    /// The range behind it has ended: it is to take its keys.
+    /// This following range has ended. Absorb its keys.
     Join(RangeId),
 }
 
@@ -53,7 +54,8 @@ impl Inner {
         self.made_room.lock().contains(&range)
     }
 
-    /// Sees to it that nothing here claims the keys of a range that has ended, now or ever; an error says what still does.
+    /// Ensures that no local replica claims the keys of an ended range, now or later. The error
+    /// names the obstacle.
     pub(crate) async fn make_room(
         &self,
         heir: RangeId,
@@ -67,7 +69,8 @@ impl Inner {
         let _unborn = self.opening.nursery.deciding.lock().await;
         self.check_claims(heir, ended.id, &ended.interval)?;
         if !self.wal.state(ended.id).dropped {
-            // it was never here; and a split that is still to be applied must not make it
+            // The range was never on this node. Keep a split that is not yet applied from creating
+            // it.
             let left = self.wal.submit_all_durable(ended.id, vec![Record::Dropped]).await;
             left.map_err(|error| error.to_string())?;
         }
@@ -75,7 +78,7 @@ impl Inner {
         Ok(())
     }
 
-    /// As `make_room`, for a snapshot of a range that has taken keys: those who had them must have left before.
+    /// Checks that no other local replica claims the keys in the snapshot of a merged range.
     pub(crate) fn check_room(&self, file: &SnapshotFile) -> Result<(), String> {
         match file.descriptor.as_ref().filter(|_| file.has_joined) {
             Some(whole) => self.check_claims(whole.id, whole.id, &whole.interval),

@@ -1,18 +1,15 @@
-//! Groups that the consensus library has stopped on this node.
+//! Restarts groups that openraft has stopped on this node.
 //!
-//! It stops a group for good when an entry cannot be applied, or a snapshot cannot be installed: the disk has no room, or the
-//! map no memory. What was in the way may have passed a moment later, so the group is ended, and begins again from what is
-//! stored here, as at a start of the node; where it stops again soon, after a longer pause each time. Until then the replica
-//! waits with those that need what they were a part of, and others lead.
+//! openraft stops a group permanently when it cannot apply an entry or install a snapshot, for
+//! example on a full disk. The cause may be temporary, so the group is closed and reopened from its
+//! stored state, with exponential backoff. Other replicas lead in the meantime.
 //!
-//! A replica whose rows contradict each other may have had them wrong in memory alone, so it begins again once. If it stops at
-//! that again, and others hold the range, it is damaged: they take it out, and fill it anew (`refill`). It is not marked so on
-//! disk. Should the same entry stop all replicas, nobody is left who could fill the others, and a release that can apply it finds
-//! them as they are.
+//! Inconsistent rows may have been wrong only in memory, so such a replica is restarted once. If it
+//! fails again, it is resynced (`refill`). That state is not recorded on disk: if the same entry
+//! stops every replica, none can resync the others, and a fixed release must find them unchanged. A
+//! range with no other replica is rebuilt from its snapshot and log instead (`breakage`).
 //!
-//! Where nobody else holds the range, its snapshot and its log have what was written: the map is made anew from them (`breakage`).
-//!
-//! What it leaves out: a log that takes nothing more, a broken map, and a release that is too old end the node instead.
+//! A failed WAL, a corrupt store and an unsupported apply version stop the whole node instead.
 
 use super::inner::Inner;
 use super::turnover::ENDING_POLL;
@@ -27,14 +24,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a replica rests that has stopped, or did not open: at first so long …
+/// The initial delay before reopening a replica that stopped or failed to open.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// … and never longer than this, so that it is back soon after a fault of an hour.
+/// The maximum delay, short enough that the replica returns soon after a long fault.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
-/// One that has not stopped for so long begins with the shortest pause again.
+/// The backoff resets after this long without a failure.
 const ROW_MAX: Duration = Duration::from_secs(300);
 
-/// How often a group has stopped in a row, and when last.
+/// A group's consecutive stops, and the time of the last.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Stops {
     times: u32,
@@ -42,7 +39,7 @@ pub(super) struct Stops {
 }
 
 impl Stops {
-    /// One more; gives how many there were in a row.
+    /// Records a stop and returns the number of consecutive ones.
     fn count(&mut self, now: Monotonic) -> u32 {
         let before = if now - self.last <= ROW_MAX { self.times } else { 0 };
         *self = Self { times: before.saturating_add(1), last: now };
@@ -50,16 +47,16 @@ impl Stops {
     }
 }
 
-/// How long to wait after so many failures in a row.
+/// The delay after this many consecutive failures.
 pub(super) fn pause_after(failures: u32) -> Duration {
     let doubled = 2_u32.saturating_pow(failures.saturating_sub(1));
     (PAUSE_MIN * doubled).min(PAUSE_MAX)
 }
 
 impl Inner {
-    /// Takes a group out that has stopped, and lets it begin again after a pause.
+    /// Withdraws a stopped group and schedules its restart.
     pub(crate) fn let_rest(self: &Arc<Self>, group: &Arc<Group>, why: &str) {
-        // it may be too old a release for this range, and not know it for the others yet
+        // The range may need a newer release before the node as a whole has noticed.
         if self.must_end() || group.state.outgrown().is_some() {
             return;
         }
@@ -76,7 +73,7 @@ impl Inner {
         let _resting = self.host.tasks.spawn(TaskKind::Background("rest"), resting);
     }
 
-    /// Whether nothing begins again here, because the node is to be ended.
+    /// Whether the node is stopping or has failed, so that no group should restart.
     fn must_end(&self) -> bool {
         self.has_ended() || self.wal.failure().is_some() || self.outgrown.get().is_some()
     }
@@ -84,8 +81,8 @@ impl Inner {
     async fn rest(&self, stopped: Arc<Group>, failures: u32) {
         let (range, state) = (stopped.range, stopped.state.clone());
         self.end(stopped).await;
-        // its next life has the same rows: nothing of this one may still work on them. The state stays meanwhile, so that what
-        // it was a part of gives it a snapshot before it lets go its own (R8)
+        // The reopened group uses the same rows, so wait for all other users of the state. Keeping
+        // the state alive lets the parent snapshot it before replacing its own snapshot (R8).
         while Arc::strong_count(&state) > 1 {
             if self.must_end() {
                 return;
@@ -112,12 +109,12 @@ impl Inner {
         }
     }
 
-    /// The last record of a life. Behind it all that the group had sent to its log is on stable storage, as its next life takes
-    /// for granted (R5, R7).
+    /// Writes a final durable record, which also syncs all of the group's earlier records. The
+    /// reopened group relies on that (R5, R7).
     ///
-    /// It says whether an installation was cut short. One that has failed before it replaced anything leaves whole rows behind,
-    /// and those stay: without them the range would begin from an older snapshot, and write rows of before its splits over
-    /// those of ranges that run here.
+    /// The record states whether an installation was interrupted. If it failed before replacing any
+    /// rows, the rows are kept. Otherwise the range would restart from an older snapshot and could
+    /// overwrite its running children.
     async fn close_log(&self, state: &State) -> io::Result<()> {
         let is_whole = state.applied()?.is_some();
         let record = match self.wal.state(state.range).installing {
@@ -127,7 +124,7 @@ impl Inner {
         self.wal.submit_durable(state.range, record).await.map_err(io::Error::other)
     }
 
-    /// Why a replica is to be filled by others, and not opened again.
+    /// Why the replica should be resynced instead of reopened, if it should.
     pub(super) fn is_to_be_filled(&self, state: &State, failures: u32) -> Option<String> {
         let why = state.contradiction().filter(|_| failures > 1)?;
         let holders = self.directory.holders(state.range);
@@ -135,7 +132,8 @@ impl Inner {
         holders.iter().any(|&holder| holder != self.node).then(|| why.to_owned())
     }
 
-    /// Has the next start make the map anew, because rows of a range are wrong that nobody else holds. `false`: the map stays.
+    /// Has the next start rebuild the store, because a range with no other replica has wrong rows.
+    /// Returns `false` if a rebuild would not help.
     pub(crate) fn rebuild_map(&self, state: &State, why: &str) -> bool {
         let range = state.range;
         if let Err(error) = state.verify_snapshot() {
@@ -145,8 +143,8 @@ impl Inner {
         self.opening.breakage.doubt(range, Headway::of(state), &format!("{range}: {why}"))
     }
 
-    /// Whether a range needs a snapshot now, because the map was made anew for it: before there is one that is right, it is not
-    /// made anew for it again.
+    /// Whether a range needs a snapshot to confirm a rebuild. Until a correct one exists, it cannot
+    /// cause another rebuild.
     pub(crate) fn wants_proof(&self, state: &State) -> bool {
         self.opening.breakage.wants_proof(state.range, Headway::of(state))
     }

@@ -1,20 +1,19 @@
-//! Room on the disks of the metadata: what adds rows is refused in time, so that whatever gives room back finds enough for itself.
+//! Free space on the metadata disks: rejects writes early enough that deletes can still run.
 //!
-//! A delete is an entry of the log too. So the last part of each disk, the reserve, is not for writes. Every node looks how much its
-//! own disk has left, and says with its answers to heartbeats when that is less than the reserve. Whoever leads a range knows by
-//! that how its voters stand:
+//! Deletes also need log space, so each disk keeps a reserve. A node whose free space falls below
+//! it reports that in its heartbeat replies. The leader of a range then decides:
 //!
-//! | without those that are short of room, the voters have | |
+//! | Responsive voters with enough space | Effect |
 //! |---|---|
-//! | a majority | the range goes on: a full disk may end its node, and the others do without |
-//! | none | what adds rows is refused before it is proposed, as surely not done; all else goes on in the reserve |
+//! | A majority | The range continues; a node whose disk fills up may fail |
+//! | No majority | Commands that add rows are rejected before they are proposed; others use the reserve |
 //!
-//! Whoever has lost the answer to a write asks again, and a refusal would say that it was not done. So what was done before is
-//! answered from the state then, which adds nothing (C7). Only where a bucket has the name of one that is to be made, the log is
-//! asked: that adds a few bytes, as a delete does.
+//! A rejection means "not applied", so the retry of an applied command is answered from the state
+//! instead (C7). Creating a bucket whose name exists still goes through the log, which costs no
+//! more than a delete.
 //!
-//! It is never judged in apply, where replicas would come to different ends (R9). Who leads less than before because its disk is short
-//! of room is decided where leaders are spread (crate `placement`).
+//! Apply never checks free space, because replicas would diverge (R9). The `placement` crate moves
+//! leadership away from nodes that are low on space.
 
 use crate::config::MetaConfig;
 use crate::group::Group;
@@ -34,12 +33,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A voter that has answered nothing for so long is away.
+/// A voter that has not responded for this long counts as offline.
 const AWAY_AFTER: Duration = Duration::from_secs(2);
-/// So many times as large as its entry in the log is at most what a delete removes: a small object that rides in the metadata.
+/// The largest ratio of bytes freed to log bytes for a delete, reached with an inline object.
 const GAIN_MAX: u64 = 128;
-/// Early snapshots are so many times as long apart as they took: where others have room clients write on, and this node
-/// would do nothing else for as long as its disk is short of it.
+/// The pause between early snapshots, as a multiple of their duration. Clients keep writing while
+/// other voters have space, so without a pause this node would snapshot continuously.
 const APART_TIMES: u32 = 4;
 /// A snapshot, a compaction and the archive may each rewrite all stored metadata at the same time, while deletes in a bucket with a
 /// history write it again to the store and to the archive.
@@ -51,12 +50,12 @@ const ALLOWANCE_BYTES_MIN: u64 = 512 << 10;
 /// The disk is filling up once the free space above the reserve is less than this multiple of the stored metadata. Snapshots
 /// and the store each hold a copy, so the metadata then takes half of the space available to it.
 const FILLING_FACTOR: u64 = 2;
-/// That ends at this multiple.
+/// The disk stops counting as filling up at this multiple.
 const RELIEVED_FACTOR: u64 = 8;
 /// With less metadata, moving inline content out would not help.
 const FILLING_BYTES_MIN: u64 = 4 << 20;
 
-/// The disk of this node's metadata.
+/// The free space on this node's metadata disk.
 pub(crate) struct Room {
     dir: PathBuf,
     /// The configured reserve, reduced to fit a small disk.
@@ -65,9 +64,9 @@ pub(crate) struct Room {
     reserve_bytes_max: u64,
     /// The bytes of writes that may be proposed until the next measurement.
     allowance_bytes: AtomicU64,
-    /// What was left at the last look, where that was less than the reserve; otherwise `u64::MAX`.
+    /// The last measured free space if it was below the reserve, otherwise `u64::MAX`.
     left_bytes: AtomicU64,
-    /// So many looks of the keeper are to pass without an early snapshot.
+    /// The number of `keeper` rounds to skip before the next early snapshot.
     looks_to_pass: AtomicU32,
     is_filling: AtomicBool,
     /// Whether at least three quarters of the reserve are free.
@@ -101,7 +100,7 @@ impl Room {
         self.allowance_bytes.store(u64::MAX, Ordering::Relaxed);
     }
 
-    /// What is left; `None`: the reserve at least.
+    /// The free space, if it is below the reserve.
     fn left_if_short(&self) -> Option<u64> {
         Some(self.left_bytes.load(Ordering::Relaxed)).filter(|&left| left < u64::MAX)
     }
@@ -119,7 +118,7 @@ impl Room {
         self.allows_moves.load(Ordering::Relaxed)
     }
 
-    /// What a look has found.
+    /// Records a measurement of free space.
     pub(crate) fn note(&self, free_bytes: u64, stored_bytes: u64) {
         let rewrite_bytes = stored_bytes.saturating_mul(CONCURRENT_REWRITES);
         let reserve_bytes = rewrite_bytes.min(self.reserve_bytes_max).max(self.reserve_bytes);
@@ -135,7 +134,7 @@ impl Room {
         self.is_filling.store(is_filling, Ordering::Relaxed);
         self.allows_moves.store(free_bytes >= reserve_bytes / 4 * 3, Ordering::Relaxed);
         let was_short = self.is_short();
-        // files of the log come and go: an eighth more is wanted before there is room again
+        // Hysteresis: free space fluctuates as log files are created and deleted.
         let margin_bytes = if was_short { reserve_bytes / 8 } else { 0 };
         let is_short = free_bytes < reserve_bytes.saturating_add(margin_bytes);
         self.left_bytes.store(if is_short { free_bytes } else { u64::MAX }, Ordering::Relaxed);
@@ -148,7 +147,7 @@ impl Room {
         }
     }
 
-    /// Whether no early snapshot may be begun now. Asked at each look of the keeper; `is_building`: one is being written.
+    /// Whether an early snapshot must wait. Call once per `keeper` round.
     fn is_too_soon(&self, is_building: bool) -> bool {
         let looks = self.looks_to_pass.load(Ordering::Relaxed);
         let left = if is_building { looks + APART_TIMES } else { looks.saturating_sub(1) };
@@ -164,7 +163,7 @@ pub fn fitted_reserve(reserve_bytes: u64, capacity_bytes: u64) -> u64 {
     config.reserve_bytes
 }
 
-/// Whether, as it looks now, a range that this node leads is to take nothing that adds rows.
+/// Whether this node leads the range and it currently lacks the space for new rows.
 pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
     let mut short = sender.heartbeats.short_of_room();
     if room.is_short() {
@@ -185,7 +184,7 @@ pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
     configs.iter().any(|voters| lacks_room(voters, &short, is_there))
 }
 
-/// Whether voters have no majority without those that are short of room. Where none is, it is not for room that they have none.
+/// Whether some voter is low on space, and the responsive others are not a majority.
 fn lacks_room(
     voters: &BTreeSet<u64>,
     short: &BTreeSet<u64>,
@@ -195,15 +194,15 @@ fn lacks_room(
     !voters.is_disjoint(short) && with_room * 2 <= voters.len()
 }
 
-/// The range that is to have a snapshot before its log asks for one: where the disk is short of room, it is the next snapshot that gives back
-/// what deleted rows took, and the log below it. One range at a time, and only where its new one fits beside the old one.
+/// Chooses a range for an early snapshot while the disk is low on space. A snapshot frees deleted
+/// rows and old log entries. Only one is built at a time, and only if it fits next to the old one.
 pub(crate) fn due_snapshot(
     room: &Room,
     replicas: &Replicas,
     snapshot_log_bytes: u64,
 ) -> Option<RangeId> {
     let left_bytes = room.left_if_short()?;
-    // the log and the map go on meanwhile
+    // Leave space for the log and the store to grow during the build.
     let spare_bytes = left_bytes.saturating_sub(room.reserve_bytes / 4);
     let groups = replicas.groups();
     if room.is_too_soon(groups.iter().any(|group| group.state.is_building())) {
@@ -283,7 +282,8 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
     }
 }
 
-/// The bucket that a command to the root would add: apart from settings, all else may come. Nodes and disks bring room.
+/// The bucket that a root command would create. A full root rejects only new buckets and settings;
+/// adding nodes and disks must stay possible.
 pub(crate) fn added_bucket(op: &RootOp) -> Option<(&BucketName, BucketId)> {
     match op {
         RootOp::CreateBucket { name, bucket, .. }

@@ -1,4 +1,15 @@
-//! Replicas that come to this node, go from it or begin anew while it runs.
+//! The replica lifecycle on a running node: opening, reinitialising and removing replicas.
+//!
+//! All replicas share one key-value store, and a range replayed from before a split writes to keys
+//! that now belong to its child. Three rules follow:
+//!
+//! - A child opens only after its local parent has passed the split.
+//! - A parent's rows and snapshots are deleted only after each local child has its own snapshot
+//!   (R8).
+//! - A reinitialised replica starts with the range's current interval.
+//!
+//! `opening_due` serialises these transitions. `replica::refill` describes the exchange with the
+//! leader.
 
 use super::inner::Inner;
 use super::resting::pause_after;
@@ -20,18 +31,19 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often it is looked whether the last user of a group that was ended has let go of it.
+/// The interval for polling whether the last user of a closed group has released it.
 pub(super) const ENDING_POLL: Duration = Duration::from_millis(20);
 
-/// A range on this node: as it is now, or began, where it does not run.
+/// A replica on this node. `now` is its applied descriptor if it runs, and otherwise its initial
+/// one.
 pub(super) struct Replica {
     pub(super) now: RangeDescriptor,
-    /// What it began with.
+    /// Its initial interval.
     first: Interval,
-    /// It runs, and is as far as the directory knows: it may have had keys that it has not any more, and gets no more of
-    /// which others are known.
+    /// The replica runs and has reached the directory's epoch, or is only about to move here.
+    /// Either way, it will not create any range that the directory already lists.
     is_settled: bool,
-    /// It has taken keys of ranges that have ended: it had more than it began with.
+    /// Another range was merged into it, so it may have owned keys beyond `first`.
     has_joined: bool,
 }
 
@@ -43,11 +55,12 @@ struct Running {
 }
 
 impl Inner {
-    /// Drops a damaged replica and opens an empty one. Only once it is committed that this node is no member: until then
-    /// somebody may count on what the replica had acknowledged. A crash in between repeats all of it.
+    /// Drops a damaged replica and opens an empty one. Requires a committed removal, because until
+    /// then the group may rely on the replica's acknowledgements. After a crash, all steps are
+    /// repeated.
     pub(crate) async fn begin_anew(&self, removal: Removal) -> Result<(), MetaError> {
         let range = removal.descriptor().id;
-        // nothing that was a part of it begins to run meanwhile
+        // Keeps its children from opening in the meantime.
         let _one = self.opening_due.lock().await;
         if self.has_made_room(range) {
             return Err(MetaError::Group(range, "the range was merged into another".to_owned()));
@@ -60,13 +73,13 @@ impl Inner {
             ));
         }
         self.check_ended(range)?;
-        // one that was found at the start has yet to learn what runs beside it
+        // Damage found at startup was recorded without regard to the other local ranges.
         let removal = match self.present_beginning(range)? {
             Some((now, _)) => removal.beginning_with(now),
             None => removal,
         };
         let map = self.map().ok_or(MetaError::Stopping)?;
-        // those that wait, and those that run: a replica may be found out while they do
+        // Includes running children, because damage can be found while they run.
         let parts = self.parts_of(range)?;
         let began = removal.descriptor();
         self.forget_all_but_log(began, parts.clone(), Vec::new(), map.clone()).await?;
@@ -81,14 +94,14 @@ impl Inner {
         self.admit(group).await
     }
 
-    /// Reads the snapshot of a replica again that could not be read, once its pause is over. Where it can be by now, the replica opens
-    /// with those that wait; where its bytes are wrong, it is damaged.
+    /// Retries an unreadable snapshot once its delay has passed. On success the replica is queued
+    /// for opening; if the file is corrupt, the replica is marked as damaged.
     pub(crate) async fn read_again(&self, range: RangeId, failures: u32, until: Monotonic) {
         if self.host.clock.now() < until {
             return;
         }
-        // a disk may take minutes to say that it cannot read, and what splits off here opens meanwhile. This replica does not go before:
-        // whoever would let it go waits for the end of this (`refill`)
+        // A failing disk can take minutes to report an error, so read without `opening_due` and let
+        // new children open. Removing this replica waits for `reading_again`.
         let _reading = self.reading_again.lock().await;
         let (Ok(Some(created)), Some(map)) = (Created::stored(&self.wal, range), self.map()) else {
             return;
@@ -115,8 +128,8 @@ impl Inner {
         }
     }
 
-    /// A replica waits from now on. What was a part of it, and what it was a part of, were looked at without it when the node started.
-    /// From now on they know each other, for one may have the other's beginning (R8).
+    /// Queues a replica for opening, and links it to its parent and children, which were set up
+    /// without it at startup. A child may depend on its parent's snapshot (R8).
     fn wait_with(&self, created: Created, state: Arc<State>) {
         self.replicas.waiting_for(created.range()).iter().for_each(|part| state.adopt(part));
         let parent = created.origin().and_then(|origin| self.replicas.state_of(origin.parent));
@@ -126,8 +139,8 @@ impl Inner {
         self.replicas.wait_again(Waiting::new(created, state), || self.has_ended());
     }
 
-    /// A replica that others hold from now on takes no part any more. Closed before it asks to be out: whatever it had
-    /// acknowledged later would be forgotten with it (R5, R7).
+    /// Closes a replica that is assigned to other nodes. This must precede the removal request,
+    /// because later acknowledgements would be lost with the replica (R5, R7).
     pub(crate) async fn close_to_leave(&self, group: &Arc<Group>) {
         if let Some(closed) = self.replicas.withdraw(group) {
             self.end(closed).await;
@@ -135,8 +148,8 @@ impl Inner {
         }
     }
 
-    /// A replica whose state is not that of the others takes no part any more: it begins anew, as a damaged one does (R4).
-    /// It goes on when whoever has found that out is gone.
+    /// Takes a diverged replica offline for a resync (R4). Runs in its own task, so that cancelling
+    /// the caller does not interrupt it.
     pub(crate) fn begin_to_distrust(self: &Arc<Self>, group: &Arc<Group>, why: &str) {
         let (inner, group, why) = (self.clone(), group.clone(), why.to_owned());
         let distrusting = Box::pin(async move { inner.distrust(group, why).await });
@@ -144,8 +157,8 @@ impl Inner {
             self.host.tasks.spawn(TaskKind::Background("distrust a replica"), distrusting);
     }
 
-    /// A leader hands over first, so that it is missed no longer than at a planned stop. What is not trusted is the group that
-    /// was judged, and not one that has begun anew since.
+    /// Transfers leadership first, as at a planned stop. Affects only this `group`, not a
+    /// replacement opened since.
     async fn distrust(&self, group: Arc<Group>, why: String) {
         let range = group.range;
         self.hand_over(&group).await;
@@ -157,8 +170,8 @@ impl Inner {
         self.close_unfit(closed, why).await;
     }
 
-    /// A replica lacks entries that it had acknowledged, and its log does not say so. It takes no part from this moment on, for it
-    /// may have forgotten votes too: it begins anew, as a damaged one does (R5, R7).
+    /// Withdraws a replica that lacks acknowledged entries although its log looks intact. It may
+    /// have lost votes too, so it stops at once and is resynced (R5, R7).
     pub(crate) fn note_forgetful(self: &Arc<Self>, group: &Arc<Group>) {
         let Some(closed) = self.replicas.withdraw(group) else { return };
         let inner = self.clone();
@@ -168,7 +181,7 @@ impl Inner {
             self.host.tasks.spawn(TaskKind::Background("close a damaged replica"), closing);
     }
 
-    /// Ends a group that was taken out, and has its replica begin anew, also after a crash.
+    /// Closes a withdrawn group and durably marks its replica for a resync.
     async fn close_unfit(&self, closed: Arc<Group>, why: String) {
         let range = closed.range;
         let (opening, told) = (self.opening.clone(), why.clone());
@@ -177,18 +190,18 @@ impl Inner {
             tracing::warn!(%range, %error, "cannot record on disk that the replica has diverged");
         }
         self.end(closed).await;
-        // an entry that it was just applying may make a part of it
+        // An entry still being applied may create a child.
         while self.replicas.is_ending(range) && !self.has_ended() {
             self.host.clock.sleep(ENDING_POLL).await;
         }
         self.note_unfit(range, why);
     }
 
-    /// A replica that has run is damaged: it begins anew with what the range is now.
+    /// Marks a previously running replica as damaged, with the range's current descriptor.
     fn note_unfit(&self, range: RangeId, why: String) {
         match self.present_beginning(range) {
             Ok(Some((descriptor, origin))) => {
-                // one whose rows contradict each other is not marked (`resting`)
+                // A replica with inconsistent rows is not marked on disk (see `resting`).
                 let is_lasting = self.opening.distrusted(range).is_some();
                 let lost = Damaged::lost(descriptor, why);
                 self.replicas.note_damaged(Damaged { origin, is_lasting, ..lost });
@@ -200,7 +213,7 @@ impl Inner {
         }
     }
 
-    /// Ends a group that was taken out.
+    /// Shuts down a withdrawn group.
     pub(super) async fn end(&self, closed: Arc<Group>) {
         closed.closed.request();
         shut(&closed).await;
@@ -216,8 +229,9 @@ impl Inner {
         }
     }
 
-    /// With what a replica begins anew that the log has: what the range is now, without what is other ranges' by then. They run
-    /// here, and must not be met by the rows of before their splits: neither by a snapshot of before, nor by its removal (R5).
+    /// The descriptor and origin with which to reinitialise a stored replica: the range's current
+    /// interval, minus the keys of other local ranges. Neither deleting the old rows nor installing
+    /// an old snapshot may touch those keys (R5).
     fn present_beginning(
         &self,
         range: RangeId,
@@ -226,11 +240,12 @@ impl Inner {
         let Some(created) = stored.iter().find(|created| created.range() == range).cloned() else {
             return Ok(None);
         };
-        // the root's word, and not its own rows', which are not trusted
+        // Use the root's directory, because the replica's own rows are suspect.
         let known = self.directory.find(range).map(|one| one.range);
         let began = created.descriptor().clone();
         let mut now = known.filter(|known| known.epoch > began.epoch).unwrap_or(began);
-        // whatever begins in it was a part of it, or of one of its parts. It may reach further: it has taken keys since
+        // A range that starts inside this interval is a descendant. After a merge, it may extend
+        // beyond the interval.
         for other in stored.iter().filter(|other| other.range() != range) {
             let start = &other.descriptor().interval.start;
             if now.interval.contains(start) && *start != now.interval.start {
@@ -240,11 +255,11 @@ impl Inner {
         Ok(Some((now, created.origin().cloned())))
     }
 
-    /// The end of a replica that the others have taken out of the members, or whose range has ended, as the root says. A
-    /// crash in between repeats all of it: until the last step the log has it.
+    /// Deletes a replica that was removed from the membership, or whose range has ended according
+    /// to the root. The WAL record is dropped last, so a crash repeats all steps.
     pub(crate) async fn drop_replica(&self, of: &RangeDescriptor) -> Result<(), MetaError> {
         let range = of.id;
-        // it does not begin to run meanwhile, and no more does what was a part of it
+        // Keeps the replica and its children from opening in the meantime.
         let _one = self.opening_due.lock().await;
         if self.group(range).is_some() {
             return Err(MetaError::Group(
@@ -255,7 +270,8 @@ impl Inner {
         self.replicas.wait_no_more(range);
         self.check_ended(range)?;
         let parts = self.parts_of(range)?;
-        // where no part of it is here, it goes without: there may be no room for snapshots, and its going makes some (L1)
+        // Without local children, no ancestor needs a snapshot. The disk may be too full for one,
+        // and this removal frees space (L1).
         let line = if self.has_parts(range)? { self.line_of(range)? } else { Vec::new() };
         let map = self.map().ok_or(MetaError::Stopping)?;
         self.forget_all_but_log(of, parts, line, map).await?;
@@ -267,16 +283,16 @@ impl Inner {
         Ok(())
     }
 
-    /// Whether something here was a part of a range, or is to begin as one.
+    /// Whether a child of `range` is stored on this node or is waiting to be created.
     fn has_parts(&self, range: RangeId) -> Result<bool, MetaError> {
         let is_its = |origin: Option<&Origin>| origin.is_some_and(|origin| origin.parent == range);
-        // asked first: what begins anew is in the log before it is no longer lost
+        // Check this first: a reinitialised replica enters the WAL before it leaves the damaged
+        // list.
         let is_to_begin = self.replicas.damaged().iter().any(|lost| is_its(lost.origin.as_ref()));
         Ok(is_to_begin || self.opening.stored()?.iter().any(|created| is_its(created.origin())))
     }
 
-    /// What runs here of those that had the keys of a range before it, each with the entry that has parted them: what it was a
-    /// part of, what that was a part of, and so on.
+    /// The running local ancestors of `range`, each with the split that leads towards `range`.
     fn line_of(&self, range: RangeId) -> Result<Vec<(Arc<State>, LogId)>, MetaError> {
         let stored = self.opening.stored()?;
         let origin_of = |id: RangeId| {
@@ -287,7 +303,8 @@ impl Inner {
         for Origin { parent, split, .. } in line.take(stored.len()) {
             match self.group(*parent) {
                 Some(group) => found.push((group.state.clone(), *split)),
-                // what has left was parted from the others then, and what is damaged begins anew with what it is by now
+                // An ancestor that has left needs no snapshot, and a damaged one restarts with its
+                // current interval.
                 None if !self.is_stored(*parent) || self.must_begin_anew(*parent) => {}
                 None => {
                     let why = format!("its parent {parent} is not running");
@@ -298,12 +315,13 @@ impl Inner {
         Ok(found)
     }
 
-    /// Rows and snapshots of a replica that is to begin anew or to go. What was a part of it here has a snapshot of its own
-    /// first: its beginning may lie in them alone (R8), or in the older ones of `line`.
+    /// Deletes a replica's rows and snapshots. First snapshots its local children (`parts`), whose
+    /// initial state may exist only in this replica or its ancestors (R8).
     ///
-    /// `line`: who had the keys before one that goes, each with the entry that has parted them. Its parts wait at each start until
-    /// it is past their split, and so for all of those; when it has left, nobody says that any more. So none of those may have the
-    /// keys once more: each has a snapshot of behind its entry (R4).
+    /// `line` holds the ancestors of a departing replica, with their splits. At startup, children
+    /// wait for their parent, and through it for all ancestors; the removal breaks that chain. Each
+    /// ancestor therefore gets a snapshot after its split, so that it never owns those keys again
+    /// (R4).
     async fn forget_all_but_log(
         &self,
         of: &RangeDescriptor,
@@ -323,12 +341,12 @@ impl Inner {
         forgotten.await
     }
 
-    /// Replicas that do not run and that others hold: they do not open, or wait for what they were a part of.
+    /// Marks replicas that are not running and are assigned to other nodes as leaving.
     pub(crate) fn note_leaving(&self) -> Result<(), MetaError> {
         for created in self.opening.stored()? {
             let range = created.range();
             let is_others = self.directory.names(range, self.node) == Some(false);
-            // what is just being born is not what does not open: apply has not done with it
+            // Skip a child whose split is still being applied.
             let is_born = !self.may_open(created.origin()) && !self.is_waited_for(&created);
             if !is_others || is_born || self.group(range).is_some() {
                 continue;
@@ -339,9 +357,9 @@ impl Inner {
         Ok(())
     }
 
-    /// Whether a range has ended, and what it was a part of may have to take its keys before it gets past the entry that this one
-    /// waits for (L1). Apply writes no rows of it any more: no split has made it here, for it came by a refill, or the other begins
-    /// anew, with a snapshot.
+    /// Whether this replica's range has ended, and its parent may have to merge it before reaching
+    /// the entry that the replica waits for, which would deadlock (L1). Removal is safe because
+    /// apply will not write its rows: it came by a resync, or the parent restarts from a snapshot.
     fn is_waited_for(&self, created: &Created) -> bool {
         let Some(origin) = created.origin() else { return false };
         let begins_anew =
@@ -353,13 +371,15 @@ impl Inner {
         self.replicas.is_out(range, |replica| replica.reason == Reason::Leaves)
     }
 
-    /// Whether a replica is damaged, and does not open again before it has begun anew: neither now nor at the next start.
+    /// Whether a replica is damaged and stays closed, even across restarts, until it is
+    /// reinitialised.
     fn must_begin_anew(&self, range: RangeId) -> bool {
         self.replicas
             .is_out(range, |replica| replica.reason == Reason::Damaged && replica.is_lasting)
     }
 
-    /// Whether a replica is not here because what it was a part of has got a snapshot of behind the split, and for no other reason.
+    /// Whether a replica is missing only because its parent installed a snapshot that skipped the
+    /// split.
     pub(crate) fn has_missed_split(&self, replica: &Damaged) -> bool {
         let known = self.wal.state(replica.descriptor.id);
         if replica.reason != Reason::Damaged || known.created.is_some() || known.dropped {
@@ -375,20 +395,20 @@ impl Inner {
         self.wal.state(range).created.is_some()
     }
 
-    /// A range that is not here and need not be.
+    /// Stops tracking a missing replica that is not assigned to this node.
     pub(crate) fn forget_lacking(&self, range: RangeId) {
         tracing::info!(%range, "the range is not assigned to this node; no resync is needed");
         self.miss_no_more(range);
     }
 
-    /// A replica need not be here any more, whatever was the matter with it.
+    /// Removes a replica from the damaged list and clears its alarm.
     fn miss_no_more(&self, range: RangeId) {
         self.replicas.clear_damaged(range);
         show_damaged(range, false);
     }
 
-    /// The ranges that the directory gives this node, and of which nothing is here: nearly always none. What is in the way of one is
-    /// looked up for these alone: that takes as long as there are ranges here, and the directory is heard twice a second.
+    /// The ranges assigned to this node of which it has no record; usually none. This filter keeps
+    /// the linear search in `note_lacking` off the twice-a-second directory update.
     pub(super) fn lacking<'a>(
         &self,
         ranges: &'a [RangeReplicas],
@@ -396,12 +416,15 @@ impl Inner {
         ranges.iter().filter(move |one| one.names(self.node) && !self.is_here(one.range.id))
     }
 
-    /// A range of the directory that names this node. Where it is not here, this replica of its parent has got a snapshot of
-    /// behind the split, or the node has lost it and may have voted in it. Unless the log shows the first
-    /// ([`Self::has_missed_split`]), it is out of the members first, like a damaged one, and begins anew (R5, R7). One after the
-    /// other, in the order of keys: what a range was a part of is refilled, or has made it, before.
+    /// Schedules the creation of an assigned but missing replica. Either its parent skipped the
+    /// split by installing a snapshot, or the node lost the replica and may have voted in it.
+    /// Unless the log proves the former ([`Self::has_missed_split`]), the replica is resynced like
+    /// a damaged one (R5, R7).
+    ///
+    /// Does nothing while another local replica overlaps the range or may yet create it. Missing
+    /// ranges are therefore restored in key order, parents first.
     pub(super) fn note_lacking(&self, one: &RangeReplicas) {
-        // the directory may have been heard before a range ended
+        // The directory may predate the range's merge.
         if self.has_ended() || self.has_made_room(one.range.id) {
             return;
         }
@@ -416,7 +439,7 @@ impl Inner {
             Damaged { origin, ..lacking }
         };
         if range.id == RangeId::ROOT {
-            // no other range overlaps with it
+            // The root overlaps no other range.
             if !self.is_here(RangeId::ROOT) {
                 self.replicas.note_damaged(lacking(None));
             }
@@ -440,7 +463,8 @@ impl Inner {
             other.first.contains(start) || (other.has_joined && other.first.start <= *start)
         };
         let began = here.iter().filter(is_stored).filter(had);
-        // the latest of those that had its keys: it is past the split, and will be when it has applied as much as now
+        // Choose the most recent owner of its keys. That replica is past the split at its current
+        // applied index.
         let parent = began.max_by_key(|other| (other.first.start.clone(), other.now.epoch));
         let origin = parent.map(|parent| self.present_origin(parent.now.id));
         let origin = match origin {
@@ -450,12 +474,12 @@ impl Inner {
         self.replicas.note_damaged(lacking(origin));
     }
 
-    /// Whether this node's log, or its list of lost ones, says something of a range.
+    /// Whether the range is in this node's WAL or damaged list.
     fn is_here(&self, range: RangeId) -> bool {
         self.replicas.is_damaged_or(range, || self.is_stored(range))
     }
 
-    /// All ranges of data of which this node's log, or its list of lost ones, says something.
+    /// All data ranges in this node's WAL or damaged list.
     pub(super) fn here(&self) -> Result<Vec<Replica>, MetaError> {
         let stored = || -> Result<Vec<RangeDescriptor>, MetaError> {
             let stored = self.opening.stored()?;
@@ -476,21 +500,21 @@ impl Inner {
         described.collect()
     }
 
-    /// That a range was a part of this one, which has passed the split by now.
+    /// An origin at the applied index of `parent`, which has already passed the split.
     fn present_origin(&self, parent: RangeId) -> Option<Origin> {
         let state = self.group(parent)?.state.clone();
         let (applied, membership) = read_applied(&*state.map.view(), parent).ok()?;
         Some(Origin { parent, split: applied?, membership, inherited: false })
     }
 
-    /// The replicas here that were a part of `parent`, and are not damaged themselves. One that is just ending may begin again, and
-    /// have its beginning in the rows and snapshots of `parent` alone (R8): until it has ended it is an error.
+    /// The undamaged local children of `parent`. Fails while one is shutting down, because it may
+    /// reopen and depend on the parent's rows and snapshots (R8).
     fn parts_of(&self, parent: RangeId) -> Result<Vec<Arc<State>>, MetaError> {
         let stored = self.opening.stored()?.into_iter();
         let is_part =
             |created: &Created| created.origin().is_some_and(|origin| origin.parent == parent);
         let children: Vec<RangeId> = stored.filter(is_part).map(|part| part.range()).collect();
-        // asked in the order in which a replica goes its way
+        // Check the states in lifecycle order, so that a replica in transition is not missed.
         let running = children.iter().filter_map(|&child| self.group(child));
         let mut parts: Vec<_> = running.map(|group| group.state.clone()).collect();
         if let Some(ending) = children.iter().find(|&&child| self.replicas.is_ending(child)) {
@@ -501,7 +525,7 @@ impl Inner {
         Ok(parts)
     }
 
-    /// Whether a range may run here: it would not overlap with what it was a part of.
+    /// Whether a replica may open without overlapping its parent.
     pub(crate) fn may_open(&self, origin: Option<&Origin>) -> bool {
         if origin.is_some_and(|origin| self.replicas.is_damaged(origin.parent)) {
             return false;
@@ -514,7 +538,8 @@ impl Inner {
         created: &Created,
         state: Arc<State>,
     ) -> Result<Arc<Group>, MetaError> {
-        // what has just stopped here may still be writing its rows. Asked in the order in which a replica goes its way
+        // A replica that has just stopped may still be writing rows. Check the states in lifecycle
+        // order.
         let runs = |id: RangeId| {
             self.group(id).is_some() || self.replicas.is_ending(id) || self.replicas.rests(id)
         };
@@ -525,7 +550,7 @@ impl Inner {
         started
     }
 
-    /// Opens the replicas that need wait no longer.
+    /// Opens the waiting replicas that are ready.
     pub(crate) async fn open_due(self: &Arc<Self>) {
         let _one = self.opening_due.lock().await;
         let waiting = self.replicas.waiting();
@@ -543,7 +568,7 @@ impl Inner {
                 self.note_unfit(range, why);
                 continue;
             }
-            // nobody else holds it
+            // No other node holds the range, so only a rebuild of the store can help.
             let why = state.contradiction().filter(|_| failures > 1);
             if why.is_some_and(|why| self.rebuild_map(&state, why)) {
                 return;
@@ -557,7 +582,8 @@ impl Inner {
                     let lacking = Damaged::stored(&created, error.to_string());
                     self.replicas.set_damaged(lacking);
                 }
-                // it stays here, so that nothing of its parent is purged that it may need (R8), and is tried again
+                // Keep it waiting and retry, so that its parent purges nothing that it may need
+                // (R8).
                 Err(error) => {
                     tracing::error!(%range, %error, "cannot open the range on this node; will retry");
                     self.replicas.update_waiting(range, |waiting| {
@@ -571,7 +597,7 @@ impl Inner {
         }
     }
 
-    /// As `open_due`, without waiting for it: a range opens when it has applied what its log has.
+    /// Runs `open_due` in the background, because opening a replica replays its log.
     pub(crate) fn open_due_soon(self: &Arc<Self>) {
         let is_waiting = self.replicas.has_waiting();
         if !is_waiting || self.opening_due.try_lock().is_err() {
@@ -593,9 +619,9 @@ impl Inner {
     }
 }
 
-/// What a node has, from three sources that change meanwhile. They are asked in this order, so that nothing is between them: what
-/// begins anew is in the log before it is no longer lost, and what splits off is there before the other side is smaller. Asked
-/// the other way round, a range that is just being born would look as if it were missing.
+/// Lists the local data ranges from three sources that change concurrently. The order of the reads
+/// ensures that none is missed: a reinitialised replica enters the WAL before it leaves the damaged
+/// list, and a child enters the WAL before its parent shrinks.
 fn replicas_here(
     damaged: impl FnOnce() -> Vec<Damaged>,
     running: impl FnOnce() -> BTreeMap<RangeId, Running>,
@@ -610,13 +636,13 @@ fn replicas_here(
         let known = running.remove(&began.id).unwrap_or_else(|| closed(began));
         let Running { mut now, is_settled, has_joined } = known;
         if now.interval.is_empty() {
-            // one that has ended may be replayed as long as it is here
+            // An ended range may be replayed with its initial interval for as long as it is stored.
             now.interval = first.clone();
         }
         here.push(Replica { now, first, is_settled, has_joined });
     }
     here.extend(lost.into_iter().map(|damaged| {
-        // what is only to come has had no keys here, and begins with a snapshot of now
+        // An incoming replica has owned no keys here, and starts from a current snapshot.
         let is_settled = damaged.reason == Reason::Comes;
         let now = damaged.descriptor;
         Replica { first: now.interval.clone(), now, is_settled, has_joined: false }
@@ -625,7 +651,7 @@ fn replicas_here(
     Ok(here)
 }
 
-/// Opens the ranges that applied splits have made here.
+/// Opens the child replicas created by applied splits.
 pub(super) async fn open_born(node: Weak<Inner>, nursery: Arc<Nursery>, stopping: Shutdown) {
     loop {
         let born = tokio::select! {
@@ -701,7 +727,7 @@ pub(super) mod tests {
         clock.timeout(PATIENCE, waits).await.expect("in time");
     }
 
-    /// Asks until the range is led.
+    /// Retries until the range has a leader.
     async fn execute(inner: &Inner, range: RangeId, epoch: Epoch, op: RangeOp) -> Outcome {
         let clock = inner.host.clock.clone();
         let asks = async {
@@ -723,7 +749,7 @@ pub(super) mod tests {
         RangeDescriptor { id, epoch: Epoch(1), interval, voters: Vec::new() }
     }
 
-    /// What a node has of the buckets from 5 on, where it is somewhere in these steps when each source is asked.
+    /// Whether the buckets from 5 on are found when each source is read at the given step.
     fn found(steps: [usize; 3], is_lost: [bool; 3], is_stored: [bool; 3], ends: [u64; 3]) -> bool {
         let asked = Cell::new(0);
         let step = || steps[asked.replace(asked.get() + 1)];
@@ -747,10 +773,10 @@ pub(super) mod tests {
             for second in first..3 {
                 for third in second..3 {
                     let steps = [first, second, third];
-                    // it is in the log before the other side of the split is smaller
+                    // The child enters the WAL before its parent shrinks.
                     let is_born = found(steps, [false; 3], [false, true, true], [9, 9, 5]);
                     assert!(is_born, "{steps:?}");
-                    // it is in the log before it is no longer lost
+                    // The replica enters the WAL before it leaves the damaged list.
                     let begins = found(steps, [true, true, false], [false, true, true], [5; 3]);
                     assert!(begins, "{steps:?}");
                 }
@@ -758,7 +784,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Splits off what a range has from a bucket on, and waits until that serves.
+    /// Splits a range at a bucket, and waits until the child serves.
     async fn part_off(inner: &Inner, range: RangeId, epoch: Epoch, child: RangeId, from: u64) {
         let split = SplitAt { child, at: KeyPoint::new(BucketId(from), []) };
         execute(inner, range, epoch, RangeOp::PrepareSplit(split.clone())).await;
@@ -770,19 +796,19 @@ pub(super) mod tests {
         execute(inner, child, epoch.next(), RangeOp::ReportHash).await;
     }
 
-    /// As `alone`, behind a split: the child runs, too.
+    /// As `alone`, after a split.
     async fn parted() -> Arc<MetaNode> {
         let meta = alone().await;
         part_off(&meta.0, RANGE, Epoch(1), CHILD, 5).await;
         meta
     }
 
-    /// A replica that may begin again has its beginning in what those have that it was a part of, as long as it has no snapshot.
+    /// A replica without a snapshot depends on its ancestors for as long as it may reopen.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn r8_nothing_of_a_range_goes_before_each_part_of_it_has_a_snapshot_or_has_ended() {
         let meta = alone().await;
         let inner = &meta.0;
-        // directories in their places stand for a disk without room
+        // Directories at the files' paths simulate a full disk.
         for range in [CHILD, GRANDCHILD] {
             let building = format!("/node/meta/snapshots/range-{}.building", range.0);
             inner.host.disk.create_dir_all(&PathBuf::from(building)).expect("made");
@@ -809,7 +835,7 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// Ends a replica; gives the range as it was.
+    /// Closes a replica and returns its last descriptor.
     async fn end(inner: &Inner, range: RangeId) -> RangeDescriptor {
         let group = inner.group(range).expect("it has answered");
         let was = (*group.descriptor()).clone();
@@ -820,7 +846,7 @@ pub(super) mod tests {
         was
     }
 
-    /// Lets the child stop, and rest for long.
+    /// Stops the child with a long restart delay.
     async fn let_child_rest(inner: &Arc<Inner>) {
         let child = inner.group(CHILD).expect("it has answered");
         inner.let_rest(&child, "for a test");
@@ -830,7 +856,7 @@ pub(super) mod tests {
         inner.replicas.update_waiting(CHILD, |waiting| waiting.until = later);
     }
 
-    /// It would be there again when the replica has gone, and be the beginning of its next life.
+    /// The snapshot would outlive the replica and become the initial state of its replacement.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn r8_a_replica_goes_when_nobody_writes_a_snapshot_of_it_any_more() {
         let meta = parted().await;
@@ -845,13 +871,13 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// Its newest snapshot may be of before a split, and the other side of that runs.
+    /// Its newest snapshot may predate a split whose other side is running.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn r5_a_replica_that_rests_keeps_its_rows_while_what_it_was_a_part_of_begins_anew() {
         let meta = parted().await;
         let inner = &meta.0;
         let_child_rest(inner).await;
-        // the part is of a later epoch, as each is that has come by a refill
+        // The child has a later epoch, like every resynced one.
         let began = RangeDescriptor { epoch: Epoch(1), ..end(inner, RANGE).await };
         let removal = Removal::told(began, None, Vote::new_committed(9, 2), 9);
         inner.begin_anew(removal).await.expect("it begins anew");
@@ -882,7 +908,8 @@ pub(super) mod tests {
         }
     }
 
-    /// A founder whose log was lost misses all that it had founded, also what others hold by now.
+    /// An initial member that lost its WAL misses all initial ranges, even those that have moved
+    /// since.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_alarm_is_left_of_a_damaged_replica_that_need_not_be_here() {
         let meta = alone().await;
@@ -896,7 +923,7 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// L1: the list of founders had been changed, and named more ranges than there ever were.
+    /// L1: the bootstrap list was changed to name more ranges than ever existed.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_no_range_is_missing_of_which_the_root_has_never_heard() {
         let meta = alone().await;
@@ -909,7 +936,7 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// One that came to a node which was catching up would wait until hundreds of others are verified, to be installed nowhere.
+    /// On a node that is catching up, a snapshot can queue behind hundreds of verifications.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_no_snapshot_that_still_comes_holds_the_replicas_of_a_node_that_stops() {
         let meta = alone().await;
@@ -920,7 +947,7 @@ pub(super) mod tests {
         assert!(closed.is_requested());
     }
 
-    /// Of a thousand ranges each was compared with all others, twice a second.
+    /// With a thousand ranges, comparing all pairs twice a second is too slow.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_what_is_in_the_way_of_a_range_is_looked_up_only_where_that_is_not_here() {
         let meta = alone().await;
@@ -937,8 +964,8 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// One whose rows contradict each other opens again if its node starts before others have filled it: then it has the keys of
-    /// its parts once more.
+    /// A replica with inconsistent rows reopens if the node restarts before the resync, and then
+    /// owns its children's keys again.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn r4_nothing_leaves_for_good_beside_what_may_have_its_keys_again_at_the_next_start() {
         let meta = parted().await;
@@ -954,7 +981,8 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// The parent has begun anew since, with an older snapshot, and does not get on: the next entries take the keys of this one.
+    /// The parent has restarted from an older snapshot and is blocked: its next entries merge this
+    /// range.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_what_came_by_a_refill_and_has_ended_waits_for_no_parent_that_is_not_as_far_again() {
         let meta = parted().await;
@@ -972,7 +1000,7 @@ pub(super) mod tests {
         meta.abandon().await;
     }
 
-    /// A compaction of all of it may take longer than a stop waits.
+    /// A full compaction may outlast the shutdown timeout.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_map_that_is_still_used_when_its_node_stops_keeps_its_rows_over_a_power_cut() {
         let (disk, row) = (SimDisk::new(), b"of nobody");

@@ -1,18 +1,18 @@
-//! How a replica comes into being on this node, and what its log says of that: the payload of `Created`.
+//! Replica creation, and the WAL's `Created` record that describes a replica's initial state.
 //!
-//! `Created` is written by [`Birth::write`] alone. A birth is made in as many places as there are ways to know that this
-//! node is to have a replica, and each shows its reason as a value:
+//! A replica created without cause could vote again in a term whose vote it has forgotten. Only
+//! [`Birth::write`] writes `Created`, and each way to obtain a [`Birth`] requires evidence:
 //!
-//! | place | reason |
+//! | Case | Evidence |
 //! |---|---|
-//! | a node that has never founded anything | [`FoundingList`]: its operator has named the first members |
-//! | a damaged replica (`docs/adr/0009`) | [`Removal`]: the leader has answered that the others have taken it out |
-//! | a replica that has applied a split (`docs/adr/0020`) | [`Parted`]: the entry, and the members at it |
-//! | a node without metadata, from a backup (`docs/adr/0024`) | [`Restored`]: its operator has put a snapshot there |
+//! | Bootstrap | [`FoundingList`]: the operator's list of initial members |
+//! | Resync (`docs/adr/0009`) | [`Removal`]: the leader confirmed that this node is not a member |
+//! | Split (`docs/adr/0020`) | [`Parted`]: the applied entry and the membership at it |
+//! | Restore (`docs/adr/0024`) | [`Restored`]: a verified snapshot from a backup |
 //!
-//! None of them is in a message that a handler gets, so no message makes a replica: one for a range that is not here is
-//! refused. A range that the root's directory gives this node, and that is not here, comes as a damaged one does; but where the
-//! log shows that it never was here ([`Created::is_witness_of`]), nobody has to take it out first.
+//! Incoming Raft messages never create a replica; those for an unknown range are refused. An
+//! assigned but missing replica is resynced like a damaged one. The removal step is skipped if the
+//! log proves that the range was never on this node ([`Created::is_witness_of`]).
 
 use super::machine::State;
 use super::refill::Removal;
@@ -31,24 +31,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// In place of the index at which a replica was taken out: it begins at nothing, and has had no former life. No removal is the
-/// first entry of a log.
+/// The `anew_at` of a replica that starts empty but was never on this node before. No real removal
+/// has index 0.
 pub(crate) const NEVER_HERE: u64 = 0;
 
-/// What a replica of this node began with: read in its log, or just written there.
+/// A replica's initial state, as recorded in the WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Created {
     cluster: ClusterId,
     descriptor: RangeDescriptor,
-    /// `None`: it was never a part of another range.
+    /// The split that created the range, if any.
     origin: Option<Origin>,
-    /// The replica had been here before, and has forgotten what it then did: it was no member when this index was
-    /// committed. `None`: it has forgotten nothing.
+    /// For a reinitialised replica, an index committed while it was not a member. `None` if the
+    /// replica has forgotten nothing.
     anew_at: Option<u64>,
 }
 
 impl Created {
-    /// As the log has it; `None`: the group is not on this node.
+    /// Reads the record from the WAL. `None` if the range has no replica on this node.
     pub(crate) fn stored(wal: &Wal, range: RangeId) -> Result<Option<Self>, BadBytes> {
         wal.state(range).created.map(Self::read).transpose()
     }
@@ -62,15 +62,17 @@ impl Created {
         created_bytes(self.cluster, &self.descriptor, self.origin.as_ref(), self.anew_at)
     }
 
-    /// Up to which entry it may have been another life of this replica that was a member: of what these entries make,
-    /// it may have acknowledged and voted what it does not know any more.
+    /// The index up to which this node may have been a member before the replica was reinitialised.
+    /// It may have forgotten votes and acknowledgements, including those in children split off by
+    /// then.
     pub(crate) fn anew_at(&self) -> Option<u64> {
         self.anew_at
     }
 
-    /// Whether this node's log is older than a range, and has forgotten nothing since: then it knows the range if that was ever
-    /// here. A range has its first key for life, so one whose first key this replica began with is younger than it; and a log that
-    /// loses anything has its replicas begin anew.
+    /// Whether this replica proves that the WAL is older than `range` and has lost nothing since,
+    /// so that it would know `range` had it ever been here. A range's start key never changes, so a
+    /// range that starts inside this replica's initial interval is the younger one. Any loss in the
+    /// WAL reinitialises its replicas.
     pub(crate) fn is_witness_of(&self, range: &RangeDescriptor) -> bool {
         let has_forgotten = self.anew_at.is_some_and(|anew_at| anew_at != NEVER_HERE);
         !has_forgotten && self.descriptor.interval.contains(&range.interval.start)
@@ -84,7 +86,7 @@ impl Created {
         self.cluster
     }
 
-    /// Interval and epoch are those of the beginning: what they are now, the ledger says.
+    /// The initial descriptor. The state machine has the current one.
     pub(crate) fn descriptor(&self) -> &RangeDescriptor {
         &self.descriptor
     }
@@ -93,8 +95,8 @@ impl Created {
         self.origin.as_ref()
     }
 
-    /// Whether it may have begun as a range of a founding list. One that has begun anew did so with what the range had by then: it
-    /// may have been split since.
+    /// Whether this replica may have been bootstrapped as `first`. A reinitialised replica's
+    /// interval may end elsewhere, because of splits.
     fn may_be(&self, first: &RangeDescriptor) -> bool {
         let (began, listed) = (&self.descriptor.interval, &first.interval);
         began.start == listed.start && (self.anew_at.is_some() || began.end == listed.end)
@@ -104,20 +106,20 @@ impl Created {
         self.origin.as_ref().map(|origin| origin.parent)
     }
 
-    /// The log id that its entries follow on; `None`: it began at nothing.
+    /// The log id that the replica's log continues from, or `None` if it started empty.
     pub(crate) fn first(&self) -> Option<LogId> {
         self.origin.as_ref().filter(|origin| origin.inherited).map(|origin| origin.split)
     }
 }
 
-/// Parents before their children: a range opens after the one that it was a part of.
+/// Sorts parents before their children, the order in which replicas must open.
 pub(crate) fn parents_first(mut left: Vec<Created>) -> Vec<Created> {
     let mut ordered = Vec::with_capacity(left.len());
     while !left.is_empty() {
         let ids: BTreeSet<RangeId> = left.iter().map(Created::range).collect();
         let waits = |created: &Created| created.parent().is_some_and(|id| ids.contains(&id));
         let (later, now): (Vec<_>, Vec<_>) = left.into_iter().partition(waits);
-        // a range was a part of an older one, so that there is always one that waits for none
+        // Parents are older than their children, so a cycle should be impossible.
         let stuck = now.is_empty();
         ordered.extend(now);
         left = later;
@@ -128,7 +130,7 @@ pub(crate) fn parents_first(mut left: Vec<Created>) -> Vec<Created> {
     ordered
 }
 
-/// What were parts of `range`, and parts of those.
+/// The ranges split from `range`, directly or indirectly.
 fn descendants(stored: Vec<Created>, range: RangeId) -> Vec<Created> {
     let mut family = BTreeSet::from([range]);
     let mut found = Vec::new();
@@ -141,16 +143,17 @@ fn descendants(stored: Vec<Created>, range: RangeId) -> Vec<Created> {
     found
 }
 
-/// The descendants of a replica whose keys it has once more when it begins from nothing: those that lie in what it began with, and
-/// those that have parted from it since. Of these some lie elsewhere: in keys that it had taken from ranges that ended.
+/// The descendants whose keys a replica owns again when it is replayed from its initial state:
+/// those inside its initial interval, and those split off since. The latter may lie in keys that it
+/// gained by a merge.
 pub(crate) fn parted_since(stored: Vec<Created>, began: &Created) -> Vec<Created> {
     let RangeDescriptor { epoch, interval, .. } = began.descriptor();
     let mut found = descendants(stored, began.range());
     let mut line = BTreeSet::from([began.range()]);
     found.retain(|child| {
         let theirs = &child.descriptor.interval;
-        // both sides of a split are of the epoch behind it. What a part has let go counts by epochs of its own, and may
-        // have its beginning in the rows of that part alone
+        // Both sides of a split take the next epoch. A child then counts epochs independently, and
+        // its own children may depend on its rows alone.
         let is_of_line = child.parent().is_some_and(|parent| line.contains(&parent));
         let has_parted = is_of_line && child.descriptor.epoch > *epoch;
         let is_under = has_parted || theirs.without(interval) != [theirs.clone()];
@@ -162,40 +165,40 @@ pub(crate) fn parted_since(stored: Vec<Created>, began: &Created) -> Vec<Created
     found
 }
 
-/// That a replica is to be on this node: the permission to make it.
+/// Permission to create a replica on this node.
 pub(crate) struct Birth {
     created: Created,
     first: First,
 }
 
-/// What the log says of it beside that it exists.
+/// The records written together with `Created`.
 enum First {
     Nothing,
-    /// How it has voted.
+    /// The initial vote.
     Vote(Vote),
-    /// It replaces a damaged one, and has voted so.
+    /// Drops the previous replica, and sets the vote.
     Anew(Vote),
-    /// It goes on from a snapshot that is here, behind this log id.
+    /// Sets the vote, and continues from a local snapshot at this log id.
     Behind(Vote, LogId),
 }
 
-/// A range that a replica of this node has made by applying the split of its parent.
+/// A child range created by a split that a local replica has applied.
 pub(crate) struct Parted {
     /// The new range.
     pub(crate) child: RangeDescriptor,
-    /// What it was a part of, the entry, and the members of the parent at it.
+    /// The parent range. `split` is the entry, and `membership` the parent's members at it.
     pub(crate) parent: RangeId,
     pub(crate) split: LogId,
     pub(crate) membership: StoredMembership,
 }
 
-/// That a range of a backup lies in a node's directory as its newest snapshot, whole and verified. Only `backup` makes one.
+/// A range whose verified backup is in place as its newest snapshot. Only `backup` constructs this.
 pub(crate) struct Restored {
     pub(crate) descriptor: RangeDescriptor,
     pub(crate) last: LogId,
 }
 
-/// Where the state machines of a node bring the ranges that their entries have made.
+/// The context that a state machine needs to create child replicas.
 #[derive(Clone)]
 pub(crate) struct Births {
     pub(crate) cluster: ClusterId,
@@ -203,28 +206,28 @@ pub(crate) struct Births {
     pub(crate) nursery: Arc<Nursery>,
 }
 
-/// Ranges that exist on stable storage since, and wait for whoever opens them.
+/// The queue of durably created child replicas that wait to be opened.
 #[derive(Default)]
 pub(crate) struct Nursery {
     born: Mutex<Vec<Born>>,
     told: Notify,
-    /// Held by whoever decides that a replica is to be born, until it is, or that it never will be.
+    /// Held from deciding whether to create a replica until that decision is durable.
     pub(crate) deciding: tokio::sync::Mutex<()>,
 }
 
 impl Nursery {
-    /// Brings one. Never waits: this is on the way of apply.
+    /// Queues a replica. Called during apply, so it never waits.
     pub(crate) fn bring(&self, born: Born) {
         self.born.lock().push(born);
         self.told.notify_one();
     }
 
-    /// The next start finds them in the log.
+    /// Clears the queue. The next start finds the replicas in the WAL.
     pub(crate) fn forget(&self) {
         self.born.lock().clear();
     }
 
-    /// Waits until there are some, and takes them.
+    /// Waits until the queue is not empty, then drains it.
     pub(crate) async fn take(&self) -> Vec<Born> {
         loop {
             let born = std::mem::take(&mut *self.born.lock());
@@ -236,15 +239,15 @@ impl Nursery {
     }
 }
 
-/// A range that was made by an applied split, and may be opened.
+/// A child replica created by an applied split, not yet opened.
 pub(crate) struct Born {
     pub(crate) created: Created,
     pub(crate) state: Arc<State>,
 }
 
 impl Birth {
-    /// A replica that was taken out of the members begins anew, at nothing. `own`: how it had voted, where that is known: it
-    /// never votes again in a term in which it, or the leader, has (R7).
+    /// An empty replica that replaces one removed from the membership. It keeps the later of the
+    /// leader's vote and its `own` previous vote, so that it never votes twice in a term (R7).
     pub(crate) fn refilled(cluster: ClusterId, removal: Removal, own: Option<Vote>) -> Self {
         let (descriptor, origin, told, confirmed) = removal.into_parts();
         let origin = origin.map(|origin| Origin { inherited: false, ..origin });
@@ -253,8 +256,8 @@ impl Birth {
         Self { created, first: First::Anew(vote) }
     }
 
-    /// A replica that begins with what its parent has had. It has the term of the entry that made it, as whoever has an entry
-    /// of a term: in an earlier one it would elect a leader below its own log.
+    /// A child replica that inherits its parent's state. It starts in the split's term; in an
+    /// earlier one it could elect a leader whose term is below its own log's.
     pub(crate) fn parted(births: &Births, parted: Parted) -> Self {
         let Parted { child, parent, split, membership } = parted;
         let origin = Origin { parent, split, membership, inherited: true };
@@ -265,14 +268,14 @@ impl Birth {
         Self { created, first: if is_anew { First::Anew(vote) } else { First::Vote(vote) } }
     }
 
-    /// A replica that goes on from a backup, alone: nobody else has any of this life of the range.
+    /// A replica restored from a backup, as the only member in the new restore generation.
     pub(crate) fn restored(cluster: ClusterId, node: NodeId, restored: Restored) -> Self {
         let Restored { descriptor, last } = restored;
         let created = Created { cluster, descriptor, origin: None, anew_at: None };
         Self { created, first: First::Behind(Vote::new(last.leader_id.term, node.0), last) }
     }
 
-    /// Makes it durable, in one batch with what it replaces.
+    /// Durably creates the replica, and drops any that it replaces, in one WAL batch.
     pub(crate) async fn write(self, wal: &Wal) -> Result<Created, WalError> {
         let Self { created, first } = self;
         let begun = Record::Created { first: created.to_bytes() };
@@ -291,21 +294,22 @@ impl Birth {
     }
 }
 
-/// The first ranges of a cluster of which a node is a voter, and that it does not have.
+/// The initial ranges of a cluster that this node should hold but does not.
 pub(crate) struct FoundingList {
     cluster: ClusterId,
     ranges: Vec<RangeDescriptor>,
-    /// What is here may have begun so. If not, the setting was changed that says how many ranges there are at first.
+    /// Whether the stored replicas match the list. If not, the initial number of ranges was
+    /// reconfigured.
     fits: bool,
 }
 
 impl FoundingList {
-    /// What `node` lacks of a formation: nothing where it holds no metadata at first.
+    /// The ranges of `formation` that `node` lacks. Empty unless it is an initial voter.
     pub(crate) fn lacking(formation: &Formation, node: NodeId, stored: &[Created]) -> Self {
         let mut ranges = Vec::new();
         if formation.voters.contains(&node) {
             ranges = first_ranges(formation);
-            // the root comes last, so that with it all were there
+            // The root is created last, so its presence implies that all the others were created.
             ranges.push(RangeDescriptor::root(sorted_voters(formation)));
         }
         let began =
@@ -319,15 +323,15 @@ impl FoundingList {
         self.ranges.is_empty()
     }
 
-    /// For a node that has founded before: they are lost. Where the list does not fit, only the root is known to be: what else is
-    /// to be here, its directory says.
+    /// For a node that has already bootstrapped: the ranges that it has lost. If the list does not
+    /// match the stored replicas, only the root is certain, and its directory determines the rest.
     pub(crate) fn into_lost(self) -> Vec<RangeDescriptor> {
         let Self { mut ranges, fits, .. } = self;
         ranges.retain(|range| fits || range.id == RangeId::ROOT);
         ranges
     }
 
-    /// For a node that has never founded anything: it makes them.
+    /// For a node that has never bootstrapped: the replicas to create.
     pub(crate) fn births(self) -> impl Iterator<Item = Birth> {
         let Self { cluster, ranges, .. } = self;
         ranges.into_iter().map(move |descriptor| Birth {
@@ -407,7 +411,7 @@ mod tests {
     fn created_of_version_2_is_these_bytes() {
         let bytes = [
             &CLUSTER[..],
-            // a part of another range, version 2, inherited
+            // Has a parent, version 2, inherited.
             &[0, 2, 1],
             // the parent, then term and index of its entry
             &[1, 0, 0, 0, 0, 0, 0, 0],
@@ -436,7 +440,7 @@ mod tests {
     #[test]
     fn created_of_version_3_is_that_of_a_replica_that_has_begun_anew() {
         let founded = Created { origin: None, anew_at: Some(258), ..began_in_parent() };
-        // a part of no other range, version 3, no origin, the index
+        // No parent, version 3, no origin, the index.
         let bytes = [&CLUSTER[..], &[0, 3, 0, 2, 1, 0, 0, 0, 0, 0, 0], &DESCRIPTOR[..]].concat();
         assert_eq!(founded.to_bytes(), bytes);
         assert_eq!(Created::read(Bytes::from(bytes)), Ok(founded));
@@ -474,7 +478,7 @@ mod tests {
         };
         let of =
             |ranges: &[Created]| ranges.iter().map(|range| range.range().0).collect::<Vec<_>>();
-        // 9 was a part of 7, that one of 2; the parent of 4 is not here
+        // 9 was split from 7, and 7 from 2. The parent of 4 is not on this node.
         let stored = vec![part(1, None), part(3, Some(9)), part(4, Some(8)), part(7, Some(2))];
         let stored = [stored, vec![part(9, Some(7)), part(2, None)]].concat();
         assert_eq!(of(&parents_first(stored.clone())), [1, 4, 2, 7, 9, 3]);
@@ -494,7 +498,7 @@ mod tests {
             created.origin = created.origin.filter(|origin| origin.parent != RangeId(id));
             created
         };
-        // range 1 began with the buckets up to 4, has taken those up to 8, and has lost them again
+        // Range 1 started with the buckets up to 4, merged those up to 8, and split them off again.
         let stored = vec![range(1, 2, 0, 4), range(7, 6, 4, 8)];
         let under = |began| -> Vec<RangeId> {
             parted_since(stored.clone(), &began).iter().map(Created::range).collect()
@@ -503,7 +507,7 @@ mod tests {
         assert_eq!(under(range(1, 6, 0, 4)), [], "it begins behind the split");
         assert_eq!(under(range(1, 6, 0, 8)), [RangeId(7)], "it has these keys");
 
-        // range 9 has parted from range 7, long after that one from range 1
+        // Range 9 was split from range 7 long after 7 was split from 1.
         let mut ninth = range(9, 9, 6, 8);
         if let Some(origin) = &mut ninth.origin {
             origin.parent = RangeId(7);
@@ -514,7 +518,7 @@ mod tests {
         assert_eq!(count(2, 8), 2);
     }
 
-    /// L1: whoever changed the number later heard at each start of ranges that were lost, and had never been.
+    /// L1: changing the initial number of ranges must not report ranges that never existed as lost.
     #[test]
     fn l1_a_founder_misses_nothing_that_it_has_not_founded() {
         let list = |ranges: u64, stored: &[Created]| {
@@ -530,7 +534,7 @@ mod tests {
         }
         let mut left = founded(8);
         let lost = left.remove(3).descriptor;
-        // one that has begun anew behind a split
+        // A replica reinitialised after a split.
         left[0].descriptor.interval.end = Some(KeyPoint::new(BucketId(7), *b"k"));
         left[0].anew_at = Some(9);
         assert_eq!(list(8, &left).into_lost(), [lost]);
@@ -590,7 +594,7 @@ mod tests {
         for file in files.iter().filter(is_rule) {
             let text = <dyn Disk>::read(&RealDisk, file).expect("a source");
             let text = String::from_utf8(text).expect("text");
-            // tests may do as they like
+            // Tests are exempt.
             let product = text.split("#[cfg(test)]").next().unwrap_or_default();
             writers.extend(product.matches(word).map(|_| file.file_name().expect("a name")));
         }

@@ -1,17 +1,19 @@
-//! What follows when the map turns out to be broken while the node runs.
+//! Handles corruption of the key-value store found while the node runs.
 //!
-//! All ranges of a node lie in one map, and its engine reads every block again when it compacts: a broken block is not the
-//! matter of one range. So the first who meets one condemns the whole map, durably, before anybody hears of it. The node then
-//! hands over what it leads, leaves its groups, and must be ended; its next start makes the map anew, from snapshots and logs.
+//! All ranges share one store, and compaction rereads every block, so a corrupt block affects them
+//! all. The first reader to find one durably marks ("condemns") the store before reporting the
+//! error. The node transfers leadership, closes its groups and must be restarted. The next start
+//! rebuilds the store from snapshots and logs.
 //!
-//! Rows may be wrong although the engine has noticed nothing. Where other nodes hold the range they fill it anew. Where nobody does,
-//! its snapshot and its log have what was written, and the map is condemned for it. Not once more for the same range before a
-//! later snapshot of it was right: until then its rows may be what those two say. No clock decides that, for whoever goes on with
-//! wrong rows gives the right ones up.
+//! Rows can also be wrong without an engine error. A replicated range is then resynced. For a range
+//! with a single replica the store is condemned, but not again for that range until a later
+//! snapshot has proved correct: the wrong rows may come from the snapshot and log themselves. This
+//! rule uses no clock, because continuing with wrong rows discards the correct ones.
 //!
-//! A map that breaks again and again does so by its disk; so does one whose rows go wrong once more behind a snapshot that was right.
-//! To rebuild it at once each time would go on for ever, so the node then does not start for some minutes, and says why. No
-//! longer: the engine does not say what has ended it, and a want of memory or of open files, which passes, may have met all nodes.
+//! Repeated corruption, including wrong rows after a correct snapshot, suggests a faulty disk. The
+//! node then refuses to start for some minutes instead of rebuilding in a loop. The refusal is
+//! temporary because the engine does not report the cause, and a passing shortage of memory or file
+//! descriptors could affect every node.
 
 use super::machine::State;
 use crate::error::MetaError;
@@ -24,24 +26,24 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-/// So often a map may break in a row: the first two times it is rebuilt at once.
+/// The number of consecutive failures at which the rebuild is delayed.
 const TIMES_MAX: u32 = 3;
-/// Two breakages are in a row when no more than a day lies between them. Most are met soon: by a compaction.
+/// Failures at most a day apart count as consecutive. Compaction finds most corruption sooner.
 const ROW_MS: u64 = 24 * 60 * 60 * 1000;
-/// How long it is not rebuilt when it has broken too often.
+/// How long the rebuild is delayed after too many failures.
 const REST_MS: u64 = 10 * 60 * 1000;
-/// Where there is less room, a map may have broken because nothing could be written, which says nothing of the disk. Flushes
-/// and compactions want some hundred MiB at once.
+/// With less free space, a failure may be due to a full disk and is not counted. Flushes and
+/// compactions need several hundred MiB at once.
 const ROOM_BYTES_MIN: u64 = 1 << 30;
 
-/// How far a range has come on this node.
+/// The progress of a local replica.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Headway {
-    /// The last entry that its newest snapshot holds.
+    /// The last index in its newest snapshot.
     held: Option<u64>,
-    /// Whether the rows of that snapshot are right.
+    /// Whether that snapshot's rows match its state hash.
     is_right: bool,
-    /// The entry that was applied last.
+    /// The last applied index.
     applied: Option<u64>,
 }
 
@@ -54,15 +56,15 @@ impl Headway {
     }
 }
 
-/// Ranges, and up to which entry each was made anew from its snapshot and its log.
+/// For each range that caused a rebuild, the index it had reached.
 type Rebuilt = BTreeMap<RangeId, u64>;
 
-/// Whether the map of this node is broken.
+/// Tracks whether this node's key-value store is corrupt.
 pub(crate) struct Breakage {
     host: Host,
-    /// Where it lies.
+    /// The store's directory.
     map: PathBuf,
-    /// For which ranges it was condemned, without having broken.
+    /// The ranges whose wrong rows caused a rebuild without an engine error.
     rebuilt: Mutex<Rebuilt>,
     why: OnceLock<String>,
     found: Shutdown,
@@ -81,25 +83,25 @@ impl Breakage {
         }
     }
 
-    /// The map, which is condemned as soon as anybody finds it broken.
+    /// Wraps the store so that any access that finds corruption condemns it.
     pub(crate) fn watch(self: &Arc<Self>, map: Arc<dyn OrderedMap>) -> Arc<dyn OrderedMap> {
         let breakage = self.clone();
         ashlar_map::watched(map, move |why| breakage.note(why))
     }
 
-    /// Why the node must be ended; `None`: nobody has found the map broken.
+    /// Why the node must be restarted, or `None` if no corruption was found.
     pub(crate) fn why(&self) -> Option<&str> {
         self.why.get().map(String::as_str)
     }
 
-    /// Waits until somebody finds it broken.
+    /// Waits until corruption is found.
     pub(crate) async fn until_found(&self) {
         self.found.requested().await;
     }
 
-    /// Condemns the map for rows of a range that only its snapshot and its log could have right. `false`: the map stays. It was
-    /// made anew for this range before, and no later snapshot was right: these rows are what those two say, and the other ranges
-    /// are not ended for them time after time.
+    /// Condemns the store because a range with a single replica has wrong rows. Returns `false` if
+    /// it was already rebuilt for this range and no later snapshot was correct: another rebuild
+    /// would give the same rows and interrupt the other ranges.
     pub(crate) fn doubt(&self, range: RangeId, now: Headway, why: &str) -> bool {
         let mut rebuilt = self.rebuilt.lock();
         let before = rebuilt.get(&range);
@@ -107,10 +109,11 @@ impl Breakage {
         if is_in_vain && self.why().is_none() {
             return false;
         }
-        // a snapshot was right since: something has spoilt them again
+        // The rows were correct after the last rebuild, so this is new corruption.
         let is_again = before.is_some();
         let _first = self.why.get_or_init(|| self.condemn(why, || is_again));
-        // not before it is condemned: the next start would keep the map, and take it for one that was made anew
+        // Record this only once the store is condemned, or the next start would mistake the old
+        // store for a rebuilt one.
         if !is_in_vain && ashlar_map::is_half_discarded(&*self.host.disk, &self.map) {
             rebuilt.insert(range, now.applied.max(now.held).unwrap_or_default());
             self.keep_rebuilt(&rebuilt);
@@ -119,14 +122,14 @@ impl Breakage {
         true
     }
 
-    /// Whether a snapshot of a range is still to show that the map which was made anew for it is right.
+    /// Whether the range needs a new snapshot to prove that the rebuild gave it correct rows.
     pub(crate) fn wants_proof(&self, range: RangeId, now: Headway) -> bool {
         let rebuilt = self.rebuilt.lock();
         let is_due = |&upto: &u64| now.held <= Some(upto) && now.applied > Some(upto);
         rebuilt.get(&range).is_some_and(is_due) && self.why().is_none()
     }
 
-    /// Refuses to rebuild a map that has broken too often, the last time a moment ago.
+    /// Refuses to rebuild a store that has failed repeatedly and recently.
     pub(crate) fn check_disk(&self) -> Result<(), MetaError> {
         let (times, since_ms) = self.times_in_a_row();
         if times < TIMES_MAX || since_ms >= REST_MS {
@@ -139,13 +142,15 @@ impl Breakage {
         )))
     }
 
-    /// Returns when the next start knows of it: whoever has met it may be the last to do anything here.
+    /// Records the corruption durably before returning, because the process may end right
+    /// afterwards.
     fn note(&self, why: &str) {
         let _first = self.why.get_or_init(|| self.condemn(why, || !self.is_full()));
         self.found.request();
     }
 
-    /// `counts`: whether it may be its disk's fault.
+    /// Marks the store for a rebuild and returns the operator's message. `counts` tells whether the
+    /// disk may be at fault.
     fn condemn(&self, why: &str, counts: impl FnOnce() -> bool) -> String {
         let noted = ashlar_map::condemn(&*self.host.disk, &self.map, why);
         let follows = match noted.and_then(|()| if counts() { self.count() } else { Ok(()) }) {
@@ -170,7 +175,7 @@ impl Breakage {
         room.is_ok_and(|room| room.free_bytes < ROOM_BYTES_MIN)
     }
 
-    /// Notes one more breakage.
+    /// Increments the durable failure count.
     fn count(&self) -> io::Result<()> {
         let times = self.times_in_a_row().0.saturating_add(1);
         let now_ms = self.host.clock.wall_ms();
@@ -178,17 +183,18 @@ impl Breakage {
         self.host.disk.replace(&self.record(), &record)
     }
 
-    /// How often it broke in a row, and how many milliseconds ago the last time was.
+    /// The number of consecutive failures, and the milliseconds since the last.
     fn times_in_a_row(&self) -> (u32, u64) {
         let read = self.host.disk.read(&self.record()).ok();
         let noted = read.and_then(|bytes| read_record(&bytes));
         let (times, last_ms) = noted.unwrap_or_default();
-        // a clock that was ahead and is right again says that it will be
+        // The timestamp is in the future if a fast clock has since been corrected.
         let since_ms = self.host.clock.wall_ms().abs_diff(last_ms);
         if since_ms <= ROW_MS { (times, since_ms) } else { (0, since_ms) }
     }
 
-    /// How often it broke in a row, and when last: beside the map, which is thrown away.
+    /// The file with the failure count and time. It lies outside the store's directory to survive a
+    /// rebuild.
     fn record(&self) -> PathBuf {
         self.map.with_file_name("broken-maps")
     }
@@ -201,7 +207,7 @@ impl Breakage {
     }
 }
 
-/// Beside the map: a version, then for each range its id and an entry.
+/// A file next to the store: a version byte, then a range id and an index for each range.
 const REBUILT: &str = "rebuilt-ranges";
 const REBUILT_VERSION: u8 = 1;
 
@@ -210,7 +216,7 @@ fn rebuilt_bytes(rebuilt: &Rebuilt) -> Vec<u8> {
     [REBUILT_VERSION].into_iter().chain(numbers.flat_map(u64::to_le_bytes)).collect()
 }
 
-/// `None`: it is of a later release, or not whole.
+/// Returns `None` for a newer version or a truncated file.
 fn read_rebuilt(bytes: &[u8]) -> Option<Rebuilt> {
     let (&REBUILT_VERSION, mut rest) = bytes.split_first()? else { return None };
     let mut rebuilt = Rebuilt::new();
@@ -236,7 +242,7 @@ mod tests {
     use ashlar_map::MemMap;
     use std::path::Path;
 
-    /// A node starts, and somebody reads a row that cannot be read.
+    /// Starts a node and reads an unreadable row.
     fn start_and_meet(host: &Host, error: MapError) -> Result<Arc<Breakage>, MetaError> {
         let breakage = Arc::new(Breakage::new(host, PathBuf::from("/meta/map")));
         breakage.check_disk()?;
@@ -297,7 +303,7 @@ mod tests {
         Headway { held, is_right: true, applied: Some(applied) }
     }
 
-    /// The next start of a node whose map was condemned, behind a power cut: it makes the map anew.
+    /// Restarts a node with a condemned store after a power loss, which rebuilds the store.
     fn rebuild(disk: &SimDisk) -> Breakage {
         let map = Path::new("/meta/map");
         disk.cut(CutStyle::DropAll);
@@ -306,7 +312,7 @@ mod tests {
         Breakage::new(&on(disk), map.to_owned())
     }
 
-    /// They are what the log says then, and the other ranges are served all the same.
+    /// The rows then come from the log itself, and the other ranges must stay available.
     #[tokio::test]
     async fn l1_rows_that_are_wrong_behind_a_rebuilt_map_as_well_do_not_end_the_node_again() {
         let (disk, map) = (SimDisk::new(), Path::new("/meta/map"));
@@ -322,7 +328,7 @@ mod tests {
         assert!(!next.doubt(OTHER, so_far(Some(3), 8), "another one") && next.why().is_none());
     }
 
-    /// The next snapshot would take the place of the last one that has them.
+    /// The next snapshot would replace the last one with correct rows.
     #[tokio::test]
     async fn c1_wrong_rows_are_rebuilt_also_when_the_map_has_just_been_rebuilt_for_others() {
         let disk = SimDisk::new();
@@ -340,7 +346,7 @@ mod tests {
         assert!(rebuild(&disk).check_disk().is_ok(), "once is no row");
     }
 
-    /// Its node would be ended for it again and again, and all that it has with it.
+    /// Otherwise the node, with all its ranges, would restart endlessly.
     #[tokio::test]
     async fn l1_a_disk_on_which_right_rows_rot_again_and_again_is_faulty() {
         let disk = SimDisk::new();
@@ -350,14 +356,14 @@ mod tests {
         for times in 0..=TIMES_MAX {
             assert!(node.check_disk().is_ok(), "{times}");
             let applied = 10 * u64::from(times);
-            // each time behind a snapshot that was right
+            // Each failure follows a correct snapshot.
             assert!(node.doubt(ONE, so_far(applied.checked_sub(1), applied), "a row"));
             node = rebuild(&disk);
         }
         assert!(node.check_disk().is_err());
     }
 
-    /// A range that goes on with wrong rows has them in its snapshots too.
+    /// A range that continues with wrong rows also has them in its snapshots.
     #[tokio::test]
     async fn l1_a_snapshot_that_is_wrong_is_no_reason_to_make_the_map_anew_from_it() {
         let disk = SimDisk::new();

@@ -1,4 +1,7 @@
-//! The catalog's two state machines, root and range, as a group sees them: batches in, results and rows out.
+//! One interface to the catalog's two state machines, for the root and for data ranges.
+//!
+//! [`Ledger`] applies an encoded batch and returns each command's result with the rows to write;
+//! the caller writes them. [`Reader`] answers queries.
 
 use crate::config::Versions;
 use crate::raft::Results;
@@ -14,9 +17,9 @@ use std::sync::Arc;
 
 /// Which state machine a group has.
 pub(crate) enum Ledger {
-    /// The root range's, shared with those who read it: it answers from memory.
+    /// The root range. Shared with readers, which it answers from memory.
     Root(Arc<RwLock<Root>>),
-    /// A data range's.
+    /// A data range.
     Range(Box<Range>),
 }
 
@@ -27,7 +30,7 @@ pub(crate) enum Proposal {
 }
 
 impl Proposal {
-    /// The key that it is for.
+    /// The key that the command addresses, if any.
     pub(crate) fn key(&self) -> Option<&KeyPoint> {
         match self {
             Self::Range(command) => command.op.key(),
@@ -40,8 +43,8 @@ impl Proposal {
         matches!(self, Self::Range(command) if matches!(command.op, RangeOp::Join(_) | RangeOp::JoinWithRows(..)))
     }
 
-    /// Whether its entry holds nothing else: who does not know it comes to nothing with all of its entry. A merge is looked
-    /// for in entries before they are taken ([`joined_by`]).
+    /// Whether the command needs an entry of its own. A release that cannot decode it skips the
+    /// whole entry, and [`joined_by`] recognises a merge only if it is alone.
     pub(crate) fn is_alone(&self) -> bool {
         match self {
             Self::Range(command) => {
@@ -53,14 +56,14 @@ impl Proposal {
     }
 }
 
-/// What one command of a batch came to.
+/// The result of one command in a batch.
 #[derive(Debug)]
 pub(crate) enum CommandResult {
     Range(Outcome),
     Root(Box<RootOutcome>),
 }
 
-/// The batch of some proposals, all of one kind.
+/// Encodes proposals, all for the root or all for a data range, as one batch.
 pub(crate) fn batch_bytes(epoch: Epoch, proposed_ms: u64, proposals: Vec<Proposal>) -> Vec<u8> {
     let (mut range, mut root) = (Vec::new(), Vec::new());
     for proposal in proposals {
@@ -88,8 +91,8 @@ pub(crate) fn split(results: Results) -> Vec<CommandResult> {
 }
 
 impl Ledger {
-    /// The state machine as the rows of `view` say; where there are none, one that begins as `first` says, and the rows
-    /// that make it.
+    /// Loads the state machine from `view`. If it has no rows, creates one from `first` and also
+    /// returns its initial rows.
     pub(crate) fn load(
         view: &dyn View,
         first: &RangeDescriptor,
@@ -108,16 +111,16 @@ impl Ledger {
         Ok((Self::Range(Box::new(range.knowing(known.ranges)?)), writes))
     }
 
-    /// What answers reads of this state machine.
+    /// Returns a handle for reads.
     pub(crate) fn reader(&self) -> Reader {
         match self {
             Self::Root(root) => Reader::Root(root.clone()),
-            // a read takes all else from the view, so that it sees one moment
+            // A read takes everything else from its view, so that it sees one consistent state.
             Self::Range(range) => Reader::Range(range.descriptor().id),
         }
     }
 
-    /// Epoch and interval as the entries applied so far have made them. `None`: the root's never change.
+    /// The applied epoch and interval. `None` for the root, where they never change.
     pub(crate) fn descriptor(&self) -> Option<&RangeDescriptor> {
         match self {
             Self::Root(_) => None,
@@ -125,7 +128,8 @@ impl Ledger {
         }
     }
 
-    /// Whether it has taken keys of ranges that have ended, and whether the root may not know that of the last one.
+    /// Whether a range was merged into this one, and whether the last merge may be unreported to
+    /// the root.
     pub(crate) fn merges(&self) -> (bool, bool) {
         match self {
             Self::Root(_) => (false, false),
@@ -133,7 +137,7 @@ impl Ledger {
         }
     }
 
-    /// By which version it applies.
+    /// The current apply version.
     pub(crate) fn apply_version(&self) -> u32 {
         match self {
             Self::Root(root) => root.read().apply_versions().root,
@@ -141,7 +145,7 @@ impl Ledger {
         }
     }
 
-    /// The latest time that it knows.
+    /// The latest applied cluster time.
     pub(crate) fn time_ms(&self) -> u64 {
         match self {
             Self::Root(root) => root.read().time_ms(),
@@ -149,7 +153,7 @@ impl Ledger {
         }
     }
 
-    /// From which time on an entry removes something that has expired; `u64::MAX`: nothing expires.
+    /// The time from which entries have expired rows to remove, or `u64::MAX`.
     pub(crate) fn next_expiry_ms(&self) -> u64 {
         match self {
             Self::Root(_) => u64::MAX,
@@ -157,8 +161,8 @@ impl Ledger {
         }
     }
 
-    /// Applies a batch. One that cannot be read comes to nothing, on every replica alike. `members_change`: the group is
-    /// between two configurations at this entry.
+    /// Applies a batch. Every replica skips an undecodable one. `members_change` is true if the
+    /// group is in a joint configuration at this entry.
     pub(crate) fn apply(
         &mut self,
         view: &dyn View,
@@ -182,7 +186,7 @@ impl Ledger {
         }
     }
 
-    /// The sum over the rows: equal on all replicas that have applied the same (R4).
+    /// The sum of the row hashes, equal on all replicas at the same applied index (R4).
     pub(crate) fn hash(&self) -> u128 {
         match self {
             Self::Root(root) => root.read().state_hash(),
@@ -191,18 +195,19 @@ impl Ledger {
     }
 }
 
-/// What an entry came to: a result for each command, and the rows to write.
+/// The effect of an entry: a result for each command, and the rows to write.
 #[derive(Default)]
 pub(crate) struct Effect {
     pub(crate) results: Results,
     pub(crate) writes: Writes,
-    /// A range that the entry has made.
+    /// The range that the entry split off.
     pub(crate) child: Option<RangeDescriptor>,
-    /// A range that has ended, and whose keys the entry has taken.
+    /// The ended range that the entry merged into this one.
     pub(crate) joined: Option<RangeDescriptor>,
 }
 
-/// The range whose keys an entry is to take; `None`: it takes none, which the first bytes of nearly all entries say.
+/// The range that a batch merges into this one, if any. Most batches are ruled out without
+/// decoding.
 pub(crate) fn joined_by(batch: &[u8]) -> Option<RangeDescriptor> {
     if !is_lone_duty(batch) {
         return None;
@@ -215,8 +220,8 @@ pub(crate) fn joined_by(batch: &[u8]) -> Option<RangeDescriptor> {
     })
 }
 
-/// Whether a batch is one command without a caller: behind the version lie epoch and clock, numbers whose last byte is
-/// below 128; then how many commands there are, and whether the first has a caller.
+/// Whether a batch is a single command without a caller. Skips the version byte and two varints
+/// (epoch and time), then checks the command count and the caller's option tag.
 fn is_lone_duty(batch: &[u8]) -> bool {
     let mut rest = batch.get(1..).unwrap_or_default();
     for _ in 0..2 {
@@ -231,12 +236,12 @@ fn unreadable(index: u64) -> Effect {
     Effect::default()
 }
 
-/// A range as a view has it; as `first` says where the view has none.
+/// The range's descriptor in `view`, or `first` if there is none.
 fn described(view: &dyn View, first: &RangeDescriptor) -> Result<RangeDescriptor, CatalogError> {
     Ok(ashlar_catalog::descriptor_in(view, first.id)?.unwrap_or_else(|| first.clone()))
 }
 
-/// Visits every row of a range in a view. `None`: it has none there.
+/// Scans every row of a range. `None` if it has no rows in `view`.
 pub(crate) fn recount(view: &dyn View, range: RangeId) -> Result<Option<Recount>, CatalogError> {
     match range {
         RangeId::ROOT => ashlar_catalog::recount_root(view),
@@ -244,7 +249,7 @@ pub(crate) fn recount(view: &dyn View, range: RangeId) -> Result<Option<Recount>
     }
 }
 
-/// Where the rows of a range lie in a view: what a snapshot of it holds.
+/// The key spans that hold a range's rows, and hence its snapshot.
 pub(crate) fn spans(
     view: &dyn View,
     first: &RangeDescriptor,
@@ -255,7 +260,7 @@ pub(crate) fn spans(
     ashlar_catalog::owned_intervals(view, &described(view, first)?)
 }
 
-/// What is to be removed of a range, in this order.
+/// The key spans to delete when removing a range, in deletion order.
 pub(crate) fn removable_spans(
     view: &dyn View,
     first: &RangeDescriptor,
@@ -276,7 +281,7 @@ pub(crate) enum Reader {
 /// Why a read has no answer.
 #[derive(Debug)]
 pub(crate) enum Unanswered {
-    /// It was meant for another epoch of the range than the view has.
+    /// The read was for another epoch. This is the view's.
     Epoch(Epoch),
     /// The view cannot be read.
     Failed(CatalogError),
@@ -289,8 +294,8 @@ impl From<CatalogError> for Unanswered {
 }
 
 impl Reader {
-    /// A data range, for a read that is meant for `epoch`. Judged in the view: since the read came in, the range may have lost
-    /// keys, and an answer without them would look whole.
+    /// Opens a data range for a read at `epoch`. The epoch is checked in the view itself: the range
+    /// may have split since the read arrived, and a partial answer would look complete.
     pub(crate) fn range<'v>(
         &self,
         view: &'v dyn View,

@@ -1,8 +1,15 @@
-//! The state of a group: entries applied to the map, snapshots taken of it and installed into it.
+//! A replica's Raft state machine: applies entries to the key-value store, and builds and installs
+//! snapshots.
 //!
-//! The map is a view that all groups of the node share, each in its own rows; it is written without a sync. An entry's
-//! writes, its log id and the membership go in one batch. Applying runs where it may block, one task a group, because
-//! a map may stall for a tenth of a second.
+//! [`Machine`] is the only writer of a range's rows; [`State`] is the part shared with readers and
+//! background workers. All groups on a node share the store, which is written without syncing. An
+//! entry's rows, log id and membership go in one atomic batch, so a crash loses only whole entries,
+//! which are replayed. Applying runs on a blocking thread because the store can stall for about 100
+//! ms.
+//!
+//! A split creates a child range that takes over its rows in place. Until the child has its own
+//! snapshot, it can be rebuilt only from the parent's snapshot and log. The parent therefore
+//! snapshots its children before replacing its own snapshot (R8).
 
 use super::birth::{Birth, Births, Born, Created, Parted};
 use super::ledger::{Effect, Ledger, Reader, recount, removable_spans, spans};
@@ -41,11 +48,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-/// The field of the system row that says how far a group has been applied.
+/// The system row that holds the applied log id and the membership.
 const APPLIED_FIELD: u8 = b'a';
 /// Entries that are applied in one visit to a blocking thread.
 const APPLY_STEP: usize = 64;
-/// How long after a snapshot that could not be written the next one is begun.
+/// The delay before retrying a failed snapshot.
 const BUILD_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Rows that are removed in one batch when a range is replaced.
 const REMOVE_STEP: usize = 1000;
@@ -58,7 +65,7 @@ fn failed(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
 
-/// Whether an error is for rows that cannot be: they would bring it about again and again.
+/// Whether the error indicates invalid rows, so that a retry would fail again.
 fn is_contradiction(error: &CatalogError) -> bool {
     match error {
         CatalogError::Inconsistent(_)
@@ -69,39 +76,39 @@ fn is_contradiction(error: &CatalogError) -> bool {
     }
 }
 
-/// Why a snapshot that came is not used.
+/// Why a received snapshot was rejected.
 #[derive(Debug)]
 pub(crate) enum NotTaken {
-    /// This node could not keep it.
+    /// This node could not store it.
     Disk(SnapshotError),
-    /// It is not what its leader has.
+    /// It is corrupt, or does not match its state hash.
     Damaged(String),
-    /// The leader builds a newer one, and sends that.
+    /// It predates a split. The leader must build and send a newer one.
     OfBefore(String),
 }
 
-/// Whether a read has met a row that cannot be.
+/// Whether a read has found an invalid row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Doubt {
     #[default]
     None,
-    /// One has, and it is not known why yet.
+    /// An invalid row was found, and the replica awaits a full scan.
     Open,
-    /// The row was written so: it is no reason to doubt the others.
+    /// The scan is done. Further invalid rows do not trigger another.
     Settled,
 }
 
-/// What the machine shares with those who read: a group's rows in the map.
+/// The state of a replica, shared between its state machine, readers and background workers.
 pub(crate) struct State {
     pub(crate) host: Host,
     pub(crate) map: Arc<dyn OrderedMap>,
     pub(crate) snapshots: Snapshots,
     pub(crate) wal: Wal,
     pub(crate) range: RangeId,
-    /// What the range begins with where nothing was applied.
+    /// The descriptor with which the replica was created.
     first: RangeDescriptor,
     versions: Versions,
-    /// By which version the range applies, as far as it is applied.
+    /// The current apply version.
     apply_version: AtomicU32,
     /// Wakes one waiter after each applied entry.
     pub(crate) applied: Notify,
@@ -110,27 +117,27 @@ pub(crate) struct State {
     /// The applied index at which the repair index was last found empty.
     pub(crate) repaired_at: AtomicU64,
     pub(crate) time: Arc<EntryTime>,
-    /// From which time on an entry removes something that has expired.
+    /// The cluster time from which entries have expired rows to remove.
     next_expiry_ms: AtomicU64,
-    /// Whether it has taken keys of ranges that have ended, as far as it is applied.
+    /// Whether another range has been merged into this one.
     has_joined: AtomicBool,
-    /// Whether the root may not know that of the last one.
+    /// Whether the last merge may still have to be reported to the root.
     has_untold_merge: AtomicBool,
-    /// Why the range cannot be applied here any further: it was raised beyond what this binary knows.
+    /// Set if the range's apply version is newer than this binary supports.
     outgrown: OnceLock<String>,
-    /// What an entry, or a start, has met in the rows that cannot be: they would stop the range again and again.
+    /// Set if applying or loading found inconsistent rows, which would stop the range again.
     contradiction: OnceLock<String>,
-    /// The range as the entries applied so far have made it. Set behind the rows that say the same.
+    /// The applied descriptor. Updated after the corresponding rows are written.
     descriptor: Mutex<Arc<RangeDescriptor>>,
     newest: Mutex<Option<Arc<SnapshotFile>>>,
-    /// Held while a file is built: there is one name for it.
+    /// Serialises snapshot builds, which share one temporary file name.
     building: Mutex<()>,
-    /// When a snapshot could not be written.
+    /// When a snapshot build last failed.
     unbuilt: Mutex<Option<Monotonic>>,
-    /// The groups here that were parts of this range.
+    /// The local replicas that were split from this range.
     children: Mutex<Vec<Weak<State>>>,
-    /// Held from the comparison with the newest snapshot until the file has its name: one that was built slowly must
-    /// not replace a newer one that was installed meanwhile (R8).
+    /// Makes comparing with the newest snapshot and renaming atomic, so that a slow build cannot
+    /// replace a newer snapshot installed in the meantime (R8).
     publishing: Mutex<()>,
     /// Bytes of entries applied since the newest snapshot.
     pub(crate) log_bytes: AtomicU64,
@@ -138,22 +145,23 @@ pub(crate) struct State {
     /// A high estimate of the bytes that became obsolete since `reclaim` last measured the range.
     pub(crate) churn_bytes: AtomicU64,
     reader: Mutex<Option<Reader>>,
-    /// The state hashes behind the entries applied last.
+    /// The state hashes after recently applied entries.
     marks: Mutex<Marks>,
-    /// The state is another replica's, and all have not agreed since that it is theirs: it is no witness.
+    /// The state was copied from another replica. It does not count towards a majority of hashes
+    /// until all voters have agreed on it once.
     copied: AtomicBool,
-    /// Its rows were seen not to be those of the state hash.
+    /// The rows are known not to match the state hash.
     spoilt: AtomicBool,
-    /// And nobody has better ones.
+    /// No correct copy exists, so the replica continues with the mismatching rows.
     goes_on_spoilt: AtomicBool,
-    /// What reads have met in the rows.
+    /// Whether reads have found invalid rows.
     doubt: Mutex<Doubt>,
     /// Receives applied entries while this replica is being archived.
     pub(crate) archive_tail: Mutex<Weak<Mutex<Tail>>>,
     apply_seconds: Histogram,
 }
 
-/// How far a group has been applied, as a row of the map says.
+/// A group's last applied log id and membership.
 pub(crate) type Applied = (Option<LogId>, StoredMembership);
 
 fn applied_key(range: RangeId) -> Vec<u8> {
@@ -166,7 +174,7 @@ fn applied_value(last: LogId, membership: &StoredMembership) -> Vec<u8> {
     value
 }
 
-/// The row that says how far `range` has been applied: the log id, and the bytes of the membership.
+/// Reads the applied log id of `range` and its encoded membership.
 fn applied_row(view: &dyn View, range: RangeId) -> io::Result<Option<(LogId, Bytes)>> {
     let Some(value) = view.get(&applied_key(range)).map_err(failed)? else { return Ok(None) };
     let mut value = Bytes::from(value);
@@ -185,21 +193,21 @@ pub(crate) fn read_applied(view: &dyn View, range: RangeId) -> io::Result<Applie
     }
 }
 
-/// Forgets how far `range` was applied: when it is opened next, its rows are removed.
+/// Deletes the applied log id, so that the range's rows are removed when it next opens.
 fn forget_applied(map: &dyn OrderedMap, range: RangeId) -> io::Result<()> {
     let mut writes = Writes::default();
     writes.remove(applied_key(range));
     map.write(writes).map_err(failed)
 }
 
-/// Forgets what of a range lies in the map: how far it was applied, and its rows.
+/// Deletes a range's applied log id, then its rows.
 pub(crate) fn forget_rows(map: &dyn OrderedMap, first: &RangeDescriptor) -> io::Result<()> {
     forget_applied(map, first.id)?;
     remove_all_rows(map, first)
 }
 
-/// Removes the rows of a range of which nothing counts as applied. How far they reach the map says itself, not what the
-/// range began with: what it has lost since is its child's.
+/// Deletes the rows of a range that has no applied log id. The stored descriptor takes precedence
+/// over `first`, because keys split off since then belong to a child.
 fn remove_all_rows(map: &dyn OrderedMap, first: &RangeDescriptor) -> io::Result<()> {
     remove_spans(map, removable_spans(&*map.view(), first).map_err(failed)?)
 }
@@ -295,17 +303,17 @@ impl State {
         }
     }
 
-    /// Epoch, interval and replicas of the range, as far as it is applied here.
+    /// The range's applied epoch, interval and voters.
     pub(crate) fn descriptor(&self) -> Arc<RangeDescriptor> {
         self.descriptor.lock().clone()
     }
 
-    /// By which version it applies, as far as it is applied here.
+    /// The current apply version.
     pub(crate) fn apply_version(&self) -> u32 {
         self.apply_version.load(Ordering::Relaxed)
     }
 
-    /// Whether the next entry would remove something that has expired, whatever else it is for.
+    /// Whether the next entry, of any kind, would remove expired rows.
     pub(crate) fn has_expired(&self) -> bool {
         self.next_expiry_ms.load(Ordering::Relaxed) <= self.time.behind_next_entry()
     }
@@ -314,18 +322,18 @@ impl State {
         self.next_expiry_ms.load(Ordering::Relaxed)
     }
 
-    /// Whether it has taken keys of ranges that have ended.
+    /// Whether another range has been merged into this one.
     pub(crate) fn has_joined(&self) -> bool {
         self.has_joined.load(Ordering::Relaxed)
     }
 
-    /// Whether the root may not know that of the last one.
+    /// Whether the last merge may still have to be reported to the root.
     pub(crate) fn has_untold_merge(&self) -> bool {
         self.has_untold_merge.load(Ordering::Relaxed)
     }
 
-    /// Remembers what does not pass by itself: that the range was raised beyond what this binary knows, or that its rows
-    /// contradict each other.
+    /// Converts the error, and records it if it is permanent: an unsupported apply version or
+    /// inconsistent rows.
     fn noted<T>(&self, done: Result<T, CatalogError>) -> io::Result<T> {
         let lasting = match &done {
             Err(CatalogError::ApplyVersion { .. }) => Some(&self.outgrown),
@@ -333,13 +341,13 @@ impl State {
             Ok(_) | Err(_) => None,
         };
         if let (Some(known), Err(error)) = (lasting, &done) {
-            // the first one counts
+            // Keep the first error.
             let _first = known.get_or_init(|| error.to_string());
         }
         done.map_err(failed)
     }
 
-    /// What of its rows cannot be, where that has stopped the range here.
+    /// The inconsistency that stopped this replica, if any.
     pub(crate) fn contradiction(&self) -> Option<&str> {
         self.contradiction.get().map(String::as_str)
     }
@@ -388,8 +396,9 @@ impl State {
         self.newest().is_some_and(|file| file.has_failed.load(Ordering::Relaxed))
     }
 
-    /// Where the first snapshot of a part of another range would end, which need not be there: until it is, the other's snapshot
-    /// and log are the beginning of this one too, and nothing of its own log is gone (R8).
+    /// For a child range, the metadata of a snapshot at its split, whether or not that file exists.
+    /// Until the child has a snapshot, its parent's snapshot and log stand in for it, and its own
+    /// log is not purged (R8).
     fn beginning(&self) -> Option<SnapshotMeta> {
         if self.wal.state(self.range).purged.is_some() {
             return None;
@@ -405,7 +414,7 @@ impl State {
         self.building.is_locked()
     }
 
-    /// Whether the next snapshot may be begun: not right after one that could not be written.
+    /// Whether the retry delay after a failed snapshot has passed.
     pub(crate) fn may_build(&self) -> bool {
         let unbuilt = self.unbuilt.lock();
         unbuilt.is_none_or(|when| self.host.clock.now() - when >= BUILD_AGAIN_AFTER)
@@ -418,7 +427,7 @@ impl State {
         *self.unbuilt.lock() = Some(now);
     }
 
-    /// A group here that was a part of this range.
+    /// Registers a local replica that was split from this range.
     pub(crate) fn adopt(&self, child: &Arc<Self>) {
         let mut children = self.children.lock();
         children
@@ -431,8 +440,8 @@ impl State {
         Ok(read_applied(&*self.map.view(), self.range)?.0)
     }
 
-    /// Sees to it that the range has a snapshot of its own, if it has begun in `view`. Several may want that at once, and ask again
-    /// and again: one is enough, and where there is no room it is tried once a second for all of them.
+    /// Ensures that the range has its own snapshot, if it has applied anything in `view`.
+    /// Concurrent callers share one build, and a failed build is retried at most once a second.
     pub(crate) fn secure(&self, view: &dyn View) -> io::Result<()> {
         if self.newest().is_some() || read_applied(view, self.range)?.0.is_none() {
             return Ok(());
@@ -447,8 +456,9 @@ impl State {
         self.build_alone(view).map(drop).inspect_err(|error| self.note_unbuilt(error))
     }
 
-    /// Before a newer snapshot of this range counts: the older one, and the log behind it, are the only copy of the
-    /// beginning of a child that has no snapshot of its own (R8). It gets one of the same moment.
+    /// Snapshots, from the same view, each child that has no snapshot. Must precede a newer
+    /// snapshot of this range: the older one and its log are the only copy of such a child's
+    /// initial state (R8).
     fn secure_children(&self, view: &dyn View) -> io::Result<()> {
         if bug!("child-is-not-secured") {
             return Ok(());
@@ -457,7 +467,7 @@ impl State {
         children.iter().filter_map(Weak::upgrade).try_for_each(|child| child.secure(view))
     }
 
-    /// Sees to it that the range never begins again here from before one of its entries: it has a snapshot of behind that.
+    /// Ensures that a snapshot includes `entry`, so that the range never restarts from before it.
     pub(crate) fn keep_behind(&self, entry: LogId) -> io::Result<()> {
         let held = self.newest().and_then(|file| file.contents.last);
         if held.is_some_and(|last| last.index >= entry.index) {
@@ -465,7 +475,7 @@ impl State {
         }
         let view = self.map.view();
         match read_applied(&*view, self.range)?.0 {
-            // it has begun anew, and waits for a snapshot of now
+            // The replica was reinitialised and is waiting for a current snapshot.
             None => Ok(()),
             Some(applied) if applied.index >= entry.index && self.may_build() => {
                 self.build(&*view).map(drop).inspect_err(|error| self.note_unbuilt(error))
@@ -477,7 +487,8 @@ impl State {
         }
     }
 
-    /// Makes a verified file the newest snapshot; `None`: the newest one holds more, or as much and is verified.
+    /// Makes a verified file the newest snapshot. Returns `None` if the existing one is newer, or
+    /// equally new and verified.
     fn publish(&self, file: &SnapshotFile) -> io::Result<Option<Arc<SnapshotFile>>> {
         let _one = self.publishing.lock();
         let rank = |file: &SnapshotFile| (file.contents.last, file.is_verified);
@@ -489,7 +500,8 @@ impl State {
         Ok(Some(published))
     }
 
-    /// As `publish`, for a file that was built here; one that came too late is removed, and the newest one given back.
+    /// Publishes a locally built file. If it is already superseded, deletes it and returns the
+    /// newest snapshot.
     fn publish_built(&self, built: &SnapshotFile) -> io::Result<Arc<SnapshotFile>> {
         if let Some(published) = self.publish(built)? {
             return Ok(published);
@@ -498,8 +510,8 @@ impl State {
         self.newest().ok_or_else(|| io::Error::other("the newest snapshot is missing"))
     }
 
-    /// Visits every row, in one view; gives the entry that it shows, too. `None`: the rows are being replaced, or nothing
-    /// was applied yet.
+    /// Scans every row in one view, and returns the view's applied index with the result. `None` if
+    /// the rows are being replaced or nothing has been applied.
     pub(crate) fn recount(&self) -> Result<Option<(u64, Recount)>, CatalogError> {
         let view = self.map.view();
         let Ok(Some((applied, _))) = applied_row(&*view, self.range) else { return Ok(None) };
@@ -526,14 +538,15 @@ impl State {
         Ok(bytes < limit)
     }
 
-    /// A view that holds everything up to `index`; `None`: the rows are being replaced by a snapshot's.
+    /// A view that includes `index`, or `None` while the rows are being replaced by a snapshot.
     pub(crate) fn view_at(&self, index: u64) -> io::Result<Option<Box<dyn View>>> {
         let view = self.map.view();
         let applied = applied_row(&*view, self.range)?;
         Ok(applied.filter(|(last, _)| last.index >= index).map(|_| view))
     }
 
-    /// Whether this replica has the state that its log goes on from: `first` is applied, or is in a snapshot.
+    /// Whether `first`, the entry that the log continues from, is applied or included in a
+    /// snapshot.
     pub(crate) fn reaches(&self, first: LogId) -> io::Result<bool> {
         let held = self.newest().and_then(|file| file.contents.last);
         Ok(self.applied()?.max(held).is_some_and(|has| has.index >= first.index))
@@ -544,12 +557,12 @@ impl State {
         self.marks.lock().last()
     }
 
-    /// Whether the state is another replica's, which all have not agreed on since.
+    /// Whether the state was copied from another replica and has not been confirmed by all voters.
     pub(crate) fn is_copy(&self) -> bool {
         self.copied.load(Ordering::Relaxed)
     }
 
-    /// From now on nothing counts of what it said of its state before.
+    /// Marks the state as copied, and discards the hashes recorded so far.
     fn mark_copy(&self) -> Result<(), SnapshotError> {
         let mut marks = self.marks.lock();
         self.snapshots.mark_copy()?;
@@ -558,7 +571,8 @@ impl State {
         Ok(())
     }
 
-    /// All have agreed on the state behind an entry; nothing if it has been replaced since.
+    /// Clears the copy mark after all voters agreed at `index`, unless the state was replaced
+    /// since.
     pub(crate) fn end_copy(&self, index: u64) -> Result<(), SnapshotError> {
         let marks = self.marks.lock();
         if self.is_copy() && marks.at(index).is_some() {
@@ -568,7 +582,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether a snapshot, or a read, has shown that its rows are not those of its state hash.
+    /// Whether the rows are known not to match the state hash.
     pub(crate) fn is_spoilt(&self) -> bool {
         self.spoilt.load(Ordering::Relaxed)
     }
@@ -578,22 +592,25 @@ impl State {
         self.spoilt.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a wrong snapshot does not take the place of an older one yet, where nobody else has the range.
+    /// Whether the only replica of a range should keep its older snapshot rather than replace it
+    /// with a mismatching one.
     pub(crate) fn keeps_older_snapshot(&self) -> bool {
         !self.goes_on_spoilt.load(Ordering::Relaxed)
     }
 
-    /// Whether the state could be made anew from the newest snapshot, or from the whole log, and be right.
+    /// Whether correct rows can be rebuilt from the newest snapshot, or from the whole log.
     pub(crate) fn has_right_snapshot(&self) -> bool {
         self.verify_snapshot().is_ok() && self.newest().is_none_or(|file| file.is_right)
     }
 
-    /// Its rows are wrong, and nobody has better ones: from now on its snapshots count as they are.
+    /// Accepts the mismatching rows because no correct copy exists. Their snapshots are published
+    /// from now on.
     pub(crate) fn go_on_spoilt(&self) {
         self.goes_on_spoilt.store(true, Ordering::Relaxed);
     }
 
-    /// A read has failed. For a row that cannot be it would fail for ever, and no entry need ever meet that row.
+    /// Schedules a full scan if a read failed on an invalid row. Such a read would fail forever,
+    /// and apply might never touch the row.
     pub(crate) fn note_unread(&self, error: &CatalogError) {
         let mut doubt = self.doubt.lock();
         if *doubt == Doubt::None && is_contradiction(error) {
@@ -602,18 +619,18 @@ impl State {
         }
     }
 
-    /// Whether all rows are to be visited, because of what a read has met.
+    /// Whether a full scan is due because a read found an invalid row.
     pub(crate) fn is_doubted(&self) -> bool {
         *self.doubt.lock() == Doubt::Open
     }
 
-    /// Finds out whether a row has rotted that a read has met: then the sum over all rows is not the state hash. Where it is,
-    /// the row was written so, on every replica alike, and nobody could fill another one.
+    /// Determines whether an invalid row is local corruption, in which case the rows do not sum to
+    /// the state hash. If they do, every replica has the same row and a resync would not help.
     pub(crate) fn settle_doubt(&self) {
         let has_rotted = match self.recount() {
             Ok(Some((_, found))) => found.told != found.counted,
             Ok(None) => return,
-            // where its rows lie could be read when it was opened
+            // The spans were readable when the replica opened, so a failure now is corruption.
             Err(error) if is_contradiction(&error) => {
                 spans(&*self.map.view(), &self.first).is_err()
             }
@@ -628,23 +645,24 @@ impl State {
         tracing::error!(range = %self.range, has_rotted, "the replica has an unreadable or inconsistent row");
     }
 
-    /// Entries, and the state hashes behind them, at which to compare with other replicas.
+    /// The indexes and state hashes at which to compare with other replicas.
     pub(crate) fn samples(&self) -> Vec<Mark> {
         self.marks.lock().samples()
     }
 
-    /// The state hashes behind those of the entries that are remembered.
+    /// The state hashes at those of `indices` that are still remembered.
     pub(crate) fn hashes_at(&self, indices: &[u64]) -> Vec<Mark> {
         let marks = self.marks.lock();
         indices.iter().filter_map(|&index| Some((index, marks.at(index)?))).collect()
     }
 
-    /// What answers reads; `None`: the group was never opened.
+    /// The handle for reads. `None` before the group opens and after a failed apply.
     pub(crate) fn reader(&self) -> Option<Reader> {
         self.reader.lock().clone()
     }
 
-    /// The state machine of the rows. Where nothing was applied, or an installation was cut short, it begins anew.
+    /// Loads the state machine from the store. Without an applied log id, as after an interrupted
+    /// installation, deletes any rows and starts empty.
     fn load(&self) -> io::Result<Standing> {
         let (applied, membership) = read_applied(&*self.map.view(), self.range)?;
         if applied.is_none() {
@@ -662,8 +680,8 @@ impl State {
         Ok(Standing { ledger, membership })
     }
 
-    /// Applies entries in order, each in one batch, and answers whoever waits for it: up to one that parts the range,
-    /// which is judged and not written yet.
+    /// Applies entries in order, one batch each, and answers their proposers. Stops at a split,
+    /// which is returned evaluated but unwritten.
     fn apply_all(
         &self,
         at: &mut Standing,
@@ -677,7 +695,8 @@ impl State {
                 return Ok(Some(Parting { entry: entry.log_id, child, effect, waiting, began }));
             }
             if let Some(ended) = &effect.joined {
-                // The entry has all rows of that range. Any others are left from a replica that was behind.
+                // The entry carries all rows of the merged range. Existing ones are left over from
+                // a lagging replica.
                 remove_spans(&*self.map, ashlar_catalog::ended_intervals(ended))?;
                 tracing::info!(range = %self.range, ended = %ended.id, "ranges merged");
             }
@@ -715,7 +734,7 @@ impl State {
                     && !bug!("split-between-members");
                 let applied = at.ledger.apply(&*view, entry.log_id.index, is_joint, &batch);
                 if applied.is_err() {
-                    // half of the entry may be in what it reads
+                    // The in-memory state may reflect only part of the entry.
                     *self.reader.lock() = None;
                 }
                 self.noted(applied)
@@ -758,8 +777,8 @@ impl State {
         self.applied.notify_one();
     }
 
-    /// Writes the entry that parts the range, in one batch with the beginning of its child. A child that is here with less
-    /// than that (it was refilled) begins with its own snapshot.
+    /// Writes a split and, if `inherits`, the child's initial state in one batch. Otherwise the
+    /// child is left to start from its own snapshot, as after a resync.
     fn part(&self, at: &Standing, parting: Parting, inherits: bool) -> io::Result<()> {
         let Parting { entry, child, mut effect, waiting, began } = parting;
         if applied_row(&*self.map.view(), child.id)?.is_some() {
@@ -781,7 +800,7 @@ impl State {
         Ok(())
     }
 
-    /// The state of a range that was a part of this one, which nothing is stored of but that it exists.
+    /// Opens the state of a new child range. The child of a copied state is also a copy.
     fn child(&self, child: &RangeDescriptor) -> io::Result<Arc<Self>> {
         let (map, wal) = (self.map.clone(), self.wal.clone());
         let snapshots = self.snapshots.of(child.id.0);
@@ -799,7 +818,7 @@ impl State {
         self.build_alone(view)
     }
 
-    /// As `build`, for whoever holds `building`.
+    /// As `build`, for a caller that holds `building`.
     fn build_alone(&self, view: &dyn View) -> io::Result<Arc<SnapshotFile>> {
         self.secure_children(view)?;
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
@@ -819,7 +838,7 @@ impl State {
             self.publish_built(&built)
         });
         let file = built.inspect_err(|_| self.snapshots.give_up())?;
-        // an installation may have set it to zero meanwhile
+        // An installation may have reset the counter in the meantime.
         let subtract = |now: u64| Some(now.saturating_sub(log_bytes));
         let _before = self.log_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         self.new_content.subtract(content_bytes);
@@ -827,7 +846,7 @@ impl State {
         Ok(file)
     }
 
-    /// A finished file of what `view` shows, verified, and not published.
+    /// Writes and verifies a snapshot of `view`, without publishing it.
     fn write_file(&self, view: &dyn View, contents: &Contents) -> io::Result<SnapshotFile> {
         let mut writer = self.snapshots.begin(contents)?;
         for (from, to) in spans(view, &self.first).map_err(failed)? {
@@ -843,7 +862,7 @@ impl State {
         Ok(self.snapshots.built()?)
     }
 
-    /// A snapshot that another replica has sent, if this one may be filled with it (R4).
+    /// Verifies a received snapshot and checks that this replica may install it (R4).
     pub(crate) fn take_in(&self, incoming: Incoming) -> Result<SnapshotFile, NotTaken> {
         let received = self.snapshots.received(incoming).map_err(|error| match error {
             error @ SnapshotError::Disk(..) => NotTaken::Disk(error),
@@ -860,12 +879,12 @@ impl State {
         }
     }
 
-    /// Why a snapshot is not for this replica; `None`: it is. One that begins behind a split of the range may not get what
-    /// the range had before: those keys are another's here, perhaps.
+    /// Why this replica must reject a snapshot, if it must. A replica created after a split cannot
+    /// take a snapshot from before it: the extra keys may belong to another local range.
     pub(crate) fn refusal_of(&self, file: &SnapshotFile) -> Option<String> {
         let &RangeDescriptor { epoch, ref interval, .. } = file.descriptor.as_ref()?;
         let is_older = epoch < self.first.epoch;
-        // one that has taken keys of others may well reach further: what of these is another's here was asked before
+        // A merged range may be wider. Conflicting local replicas are checked in `node::merging`.
         let is_wider = !file.has_joined && !interval.without(&self.first.interval).is_empty();
         (is_older || is_wider).then(|| {
             format!(
@@ -875,15 +894,15 @@ impl State {
         })
     }
 
-    /// It goes on by itself as well as its rows do; nobody else takes its snapshots.
+    /// Records a mismatch in a local snapshot. Other replicas reject such a snapshot.
     fn note_spoilt(&self, own: &SnapshotFile) {
         if !own.is_right && !self.spoilt.swap(true, Ordering::Relaxed) {
             tracing::error!(range = %self.range, "the new snapshot's rows do not match its state hash");
         }
     }
 
-    /// Whether the newest snapshot is of before a split: it is of no use to a replica that begins behind that. The epoch of an
-    /// unverified one is unknown.
+    /// Whether the newest snapshot may predate a split, and so be useless to a replica created
+    /// after it. The epoch of an unverified snapshot is unknown.
     pub(crate) fn needs_snapshot(&self) -> bool {
         let newest = self.newest();
         if newest.as_ref().is_some_and(|file| !file.is_verified) {
@@ -893,8 +912,8 @@ impl State {
         epoch.is_some_and(|epoch| epoch < self.descriptor().epoch)
     }
 
-    /// Replaces the range's rows by those of a verified snapshot. Until the last batch the map says that nothing was
-    /// applied, so that a crash in between repeats it from the file.
+    /// Replaces the range's rows with those of a verified snapshot. The applied log id is deleted
+    /// first and written last, so that a crash repeats the installation.
     fn install(&self, file: &SnapshotFile) -> io::Result<()> {
         if !file.is_verified {
             return Err(io::Error::other("the snapshot has not been verified"));
@@ -903,7 +922,7 @@ impl State {
             return Err(io::Error::other(refusal));
         }
         self.secure_children(&*self.map.view())?;
-        // one's own, which is installed again after a crash, is no copy
+        // Reinstalling the replica's own snapshot after a crash does not make it a copy.
         if file.is_received() {
             self.mark_copy()?;
         }
@@ -936,22 +955,22 @@ impl State {
         if file.length < SYNCED_SNAPSHOT_BYTES { Ok(()) } else { self.map.sync().map_err(failed) }
     }
 
-    /// Forgets how far the range was applied: an installation was cut short.
+    /// Deletes the applied log id after an interrupted installation.
     pub(crate) fn forget_applied(&self) -> io::Result<()> {
         forget_applied(&*self.map, self.range)
     }
 }
 
-/// What the entries applied so far have made of a range, and of its members.
+/// The catalog state machine and the membership after the last applied entry.
 struct Standing {
     ledger: Ledger,
     membership: StoredMembership,
 }
 
-/// Who waits for the results of an entry.
+/// The proposer waiting for an entry's results, if any.
 type Waiting = Option<ApplyResponder<Types>>;
 
-/// An entry that parts the range: judged, and to be written once the child exists on stable storage.
+/// An evaluated split, to be written once the child's creation is durable.
 struct Parting {
     entry: LogId,
     child: RangeDescriptor,
@@ -962,34 +981,36 @@ struct Parting {
 
 pub(crate) type Raft = RaftOf<Machine>;
 
-/// The consensus library's state machine of one group.
+/// openraft's state machine for one group.
 pub(crate) struct Machine {
     state: Arc<State>,
     births: Births,
-    /// Up to which entry a former life of the replica may have been a member: it gives no birth to what they make.
+    /// The replica may have been a member up to this index before it was reinitialised. Splits up
+    /// to here create no local child.
     anew_at: Option<u64>,
-    /// `None`: an apply failed in the middle, and the group is to be opened again.
+    /// `None` after a failed apply; the group must then be reopened.
     standing: Option<Standing>,
 }
 
 impl Machine {
-    /// The machine of a state: the only one that writes its rows.
+    /// Loads the state machine, which is the only writer of the range's rows.
     pub(crate) fn new(state: Arc<State>, births: Births, anew_at: Option<u64>) -> io::Result<Self> {
         let standing = Some(state.load()?);
         Ok(Self { state, births, anew_at, standing })
     }
 
-    /// The child of a split exists before any of its rows does. A replay over a reverted map finds it in the log, and
-    /// leaves its vote and its entries alone (R5, R7). A replica that has begun anew makes no child of what a former
-    /// life of it may have been a member of, and none makes one that has left this node: that comes by a refill, when its
-    /// votes are forgotten by the others too.
+    /// Applies a split. The child is recorded in the WAL before any of its rows are written.
+    ///
+    /// A replay finds the existing child and preserves its vote and entries (R5, R7). No child is
+    /// created if this node may have voted in it and forgotten: after this replica was
+    /// reinitialised, or after the child left the node. Such a child returns only through a resync.
     async fn part(&self, at: Standing, parting: Parting) -> io::Result<Standing> {
         let child = parting.child.id;
         let _deciding = self.births.nursery.deciding.lock().await;
         let known = Created::stored(&self.state.wal, child)?;
         let known = known.filter(|_| !bug!("replay-begins-the-child-anew"));
         let may_have_been = self.anew_at.is_some_and(|anew_at| parting.entry.index <= anew_at);
-        // one that has left this node has voted, and what it had voted is forgotten
+        // A child that left this node has lost its votes.
         let has_left = self.state.wal.state(child).dropped && !bug!("replay-bears-what-has-left");
         let inherits = match &known {
             Some(known) => known.first() == Some(parting.entry),
@@ -1005,7 +1026,8 @@ impl Machine {
             Ok::<_, io::Error>(at)
         });
         let written = written.await;
-        // also where its rows could not be written: it exists, and waits until this range begins again and gets past the split
+        // Hand over the child even if the write failed. It exists in the WAL, and waits until this
+        // range restarts and passes the split.
         if let Some(born) = born {
             self.births.nursery.bring(born);
         }
@@ -1014,7 +1036,7 @@ impl Machine {
 
     async fn give_birth(&self, at: &Standing, parting: &Parting) -> io::Result<Born> {
         let state = self.state.child(&parting.child)?;
-        // before a snapshot of behind the split can count: the child has none (R8)
+        // Register the child before this range can publish a snapshot past the split (R8).
         self.state.adopt(&state);
         let parted = Parted {
             child: parting.child.clone(),
@@ -1035,9 +1057,9 @@ impl Machine {
 pub(crate) struct Builder {
     state: Arc<State>,
     view: Mutex<Option<Box<dyn View>>>,
-    /// The library does not open the group without one.
+    /// openraft cannot open the group without this snapshot.
     is_needed: bool,
-    /// Held until it is done with.
+    /// The permit that limits concurrent snapshot builds.
     _turn: Option<OwnedSemaphorePermit>,
 }
 
@@ -1057,16 +1079,16 @@ impl RaftSnapshotBuilder<Types> for Builder {
         if self.is_needed {
             return Err(error);
         }
-        // where it gets an error the library stops the range here for ever. An older one changes nothing, and no more does none:
-        // nothing of the log goes before there is one
+        // An error would make openraft stop the range permanently. Returning the older snapshot, or
+        // none, is harmless: the log is purged only up to an existing snapshot.
         let none = || Snapshot { meta: SnapshotMeta::default(), snapshot: None };
         Ok(self.state.newest().map_or_else(none, |older| older.to_library()))
     }
 }
 
-/// Writes the first snapshot of a part of another range, while that part serves: how long that takes grows with the range. It is
-/// tried until there is one, or this life of the replica has ended: the next one has the same state, and tries it itself. Where
-/// enough are being written, it waits as if there were no room.
+/// Writes a child range's first snapshot in the background, because the time grows with its size.
+/// Retries after a failure or while no build permit is free, until it succeeds or the group closes.
+/// A reopened group starts its own attempt.
 pub(crate) async fn write_first(replica: Weak<State>, ended: Shutdown) {
     while let Some(state) = replica.upgrade().filter(|_| !ended.is_requested()) {
         let (tasks, clock) = (state.host.tasks.clone(), state.host.clock.clone());
@@ -1113,7 +1135,7 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    /// `None`: enough are being written. The log goes on to say that one is due (`keeper`).
+    /// Returns `None` if too many snapshots are being built. `keeper` triggers this one again.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         let turn = self.state.snapshots.turn();
         if turn.is_none() && !force {
@@ -1146,11 +1168,11 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    /// The library opens no group that does not begin with the first entry before there is a snapshot, and requests for what has
-    /// just split off would wait for it. So it is told where that *will* begin. Where it is to send the file that is not there
-    /// yet, it tries again (`network`): nothing that is applied waits for that.
+    /// openraft needs a snapshot to open a group whose log starts late. To serve a new child range
+    /// at once, this reports the snapshot's metadata before its file exists. A transfer that needs
+    /// the file is retried (see `network`).
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Carried>>, io::Error> {
-        // asked first: it holds as long as there is no file
+        // Read first, so that a concurrently published file is not missed by both checks.
         let beginning = self.state.beginning().map(|meta| Snapshot { meta, snapshot: None });
         Ok(self.state.newest().map(|file| file.to_library()).or(beginning))
     }
@@ -1255,7 +1277,7 @@ mod tests {
         Builder { state: state.clone(), view, is_needed: false, _turn: None }
     }
 
-    /// What is applied while it is written belongs to the next one.
+    /// Entries applied during a build count towards the next snapshot.
     #[tokio::test]
     async fn r8_a_snapshot_is_of_the_moment_at_which_it_was_begun() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -1276,14 +1298,14 @@ mod tests {
         state.wal.close().await;
     }
 
-    /// The library stops a range for ever whose snapshot is an error.
+    /// openraft stops a range permanently if a snapshot build returns an error.
     #[tokio::test]
     async fn l1_a_snapshot_that_cannot_be_written_stops_no_range() {
         let directory = tempfile::tempdir().expect("a directory");
         let state = Arc::new(state(directory.path()));
         put_head(&state, &descriptor(3, 1, 0, 9));
         put_applied(&state, 10);
-        // a directory in its place stands for a disk without room
+        // A directory at the file's path simulates a full disk.
         let in_the_way = directory.path().join("range-3.building");
         std::fs::create_dir(&in_the_way).expect("made");
         let none = builder(&state).build_snapshot().await.expect("the range goes on without");
@@ -1303,7 +1325,7 @@ mod tests {
         state.wal.close().await;
     }
 
-    /// A learner is to be filled, and the disk has no room for the file: the range applies and serves all the same.
+    /// A learner needs a snapshot that does not fit on the disk. The range must keep serving.
     #[tokio::test]
     async fn l1_who_asks_for_the_first_snapshot_of_what_has_split_off_holds_up_nobody() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -1334,7 +1356,8 @@ mod tests {
         parent.wal.close().await;
     }
 
-    /// On a full disk a replica stops and begins again, and each try writes until no room is left.
+    /// On a full disk, a replica restarts repeatedly, and each attempt would fill the remaining
+    /// space.
     #[tokio::test]
     async fn l1_a_life_of_a_replica_that_has_ended_does_not_go_on_to_try_its_first_snapshot() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -1349,7 +1372,7 @@ mod tests {
         state.wal.close().await;
     }
 
-    /// Its own task wants it, what it was a part of, and who is to leave.
+    /// The replica's own task, its parent and a departing replica may all request the snapshot.
     #[tokio::test]
     async fn l1_a_first_snapshot_that_finds_no_room_is_tried_no_oftener_because_several_want_it() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -1370,7 +1393,7 @@ mod tests {
         state.wal.close().await;
     }
 
-    /// A view while which is read somebody else writes a snapshot.
+    /// A view during whose reads another snapshot is written.
     struct Overtaken<'a>(&'a State);
 
     impl View for Overtaken<'_> {
@@ -1407,7 +1430,7 @@ mod tests {
         let state = State { snapshots, ..state(directory.path()) };
         put_head(&state, &descriptor(3, 1, 0, 9));
         put_applied(&state, 7);
-        // its head has room, and its rows have not
+        // The header fits, but the rows do not.
         let room_bytes = 100;
         disk.set_capacity(Some(room_bytes));
         state.build(&*state.map.view()).expect_err("the disk is full");
@@ -1418,7 +1441,8 @@ mod tests {
         state.wal.close().await;
     }
 
-    /// Log and map go on while it is written, and a node ends whose log or map finds no room.
+    /// The log and the store keep growing during a build, and the node fails if they run out of
+    /// space.
     #[tokio::test]
     async fn l1_a_snapshot_leaves_as_much_room_to_the_log_and_the_map_as_it_takes() {
         const MIB: u64 = 1 << 20;
@@ -1442,7 +1466,7 @@ mod tests {
         state.wal.close().await;
     }
 
-    /// Ranges that are as busy as each other are due together.
+    /// Equally busy ranges become due at the same time.
     #[tokio::test]
     async fn l1_a_node_writes_a_few_snapshots_at_once_however_many_are_due() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -1556,7 +1580,7 @@ mod tests {
         parent.build(&*parent.map.view()).expect("built");
         assert!(Arc::ptr_eq(&first, &child.newest().expect("there")), "one is enough");
 
-        // a new start, with a child that has none, and a snapshot that the parent's leader sends
+        // After a restart, the child has no snapshot and the parent receives one from its leader.
         child.snapshots.remove_all().expect("removed");
         let child = child_of(&parent, &here);
         assert!(child.newest().is_none());
@@ -1577,7 +1601,7 @@ mod tests {
         put_applied(&state, 7);
         let file = state.build(&*state.map.view()).expect("built");
         assert!(file.is_right && !state.is_spoilt());
-        // past the log
+        // Bypasses the log.
         put_objects(&state, 2..3);
         put_applied(&state, 8);
         let spoilt = state.build(&*state.map.view()).expect("built");

@@ -1,29 +1,30 @@
-//! A replica that has lost what it had acknowledged takes no part any more, and is refilled by the range's leader. One that
-//! the directory newly gives this node comes the same way, and one that it gives to others goes by the first half of it.
+//! The resync protocol, and the states of replicas that are not open.
+//!
+//! A replica that has lost acknowledged data stays offline until the leader has removed it from the
+//! membership. It then rejoins empty. A newly assigned replica joins the same way.
 //!
 //! ```text
 //! damaged replica                          leader
-//! opens nothing: no vote, no append
-//! Refill{damaged}            ──────────▶   removes it from the members, by a commit of the others
-//!                            ◀──────────   Removed{vote}, once a quorum has confirmed that
-//! one batch of the WAL: dropped, created, vote
+//! stays closed: no votes, no appends
+//! Refill{damaged}            ──────────▶   removes it; the other voters commit that
+//!                            ◀──────────   Removed{vote}, once a quorum has confirmed
+//! one WAL batch: dropped, created, vote
 //! opens an empty group
-//! Refill{emptied}            ──────────▶   adds it as a learner
-//!                                          entries or snapshot; then makes it a voter again
+//! Refill{emptied}            ──────────▶   adds it as a learner, sends entries or
+//!                                          a snapshot, then promotes it to voter
 //! ```
 //!
-//! A replica that is to go is closed first, so that it acknowledges nothing any more, and is dropped after `Removed`.
+//! Either side may crash at any step: the replica resumes from its WAL, and any leader resumes from
+//! the membership. `docs/adr/0009` shows why no acknowledged write is lost. Special cases:
 //!
-//! Either side may stop at any step: the replica asks again from where its WAL says it is, and any leader goes on with
-//! what the membership says. Why nothing that was acknowledged is lost, step by step: `docs/adr/0009`.
-//!
-//! A replica whose snapshot cannot be read is not damaged, as far as anybody knows. It stays a member, and is read again after a pause.
-//!
-//! A replica that has missed the split that made its range has acknowledged nothing. It stays a voter, and begins empty at once, as one
-//! that lags: so the range does not need both others for it (L1).
-//!
-//! What it leaves out: two damaged replicas of three. Their removal needs a quorum that is not there, so they stay as they
-//! are and say so.
+//! - A departing replica closes first, so that it acknowledges nothing more, and is dropped after
+//!   `Removed`.
+//! - A replica whose snapshot cannot be read may be intact. It stays a member and retries after a
+//!   delay.
+//! - A replica that missed the split that created its range has acknowledged nothing. It stays a
+//!   voter and starts empty at once, so that the range does not need both other voters (L1).
+//! - If two of three replicas are damaged, there is no quorum to remove them. They stay offline and
+//!   report that.
 
 use super::birth::Created;
 use crate::codec::Origin;
@@ -36,35 +37,35 @@ use ashlar_types::{RangeDescriptor, RangeId};
 pub struct DamagedRange {
     /// The range.
     pub range: RangeId,
-    /// What is damaged, or cannot be read.
+    /// A description of the damage or read error.
     pub why: String,
-    /// How far its refilling has come, or what it waits for.
+    /// The progress of the resync, or the condition it is waiting for.
     pub standing: String,
 }
 
 /// Why a replica is not open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// It lacks what it had acknowledged, or may lack it.
+    /// It has lost, or may have lost, acknowledged data.
     Damaged,
-    /// Its snapshot cannot be read, and may be right.
+    /// Its snapshot cannot be read, but may be intact.
     Unread {
-        /// How often in a row.
+        /// The number of consecutive failures.
         failures: u32,
-        /// It is not tried again before.
+        /// The earliest time for the next attempt.
         until: Monotonic,
     },
-    /// A move brings it here.
+    /// It is moving to this node.
     Comes,
-    /// The directory gives it to others.
+    /// The directory assigns it to other nodes.
     Leaves,
 }
 
-/// As the node keeps it.
+/// A replica that is not open, for any [`Reason`].
 #[derive(Clone)]
 pub(crate) struct Damaged {
     pub(crate) reason: Reason,
-    /// The next start finds the same, and does not open it either.
+    /// Whether the condition survives a restart.
     pub(crate) is_lasting: bool,
     pub(crate) descriptor: RangeDescriptor,
     pub(crate) origin: Option<Origin>,
@@ -73,20 +74,20 @@ pub(crate) struct Damaged {
 }
 
 impl Damaged {
-    /// One that the log still says is here.
+    /// A damaged replica that is still recorded in the WAL.
     pub(crate) fn stored(created: &Created, why: impl Into<String>) -> Self {
         let origin = created.origin().cloned();
         Self { origin, ..Self::lost(created.descriptor().clone(), why) }
     }
 
-    /// One of which the log says nothing.
+    /// A damaged replica of which the WAL has no record.
     pub(crate) fn lost(descriptor: RangeDescriptor, why: impl Into<String>) -> Self {
         let why = why.into();
         tracing::error!(range = %descriptor.id, why, "the replica is damaged and stays offline until it is resynced");
         Self::new(Reason::Damaged, descriptor, why)
     }
 
-    /// One whose snapshot cannot be read.
+    /// A replica whose snapshot cannot be read.
     pub(crate) fn unread(created: &Created, why: String, failures: u32, until: Monotonic) -> Self {
         tracing::error!(range = %created.range(), why, failures, "cannot open the range on this node; will retry");
         let (reason, descriptor) = (Reason::Unread { failures, until }, created.descriptor());
@@ -95,13 +96,13 @@ impl Damaged {
         Self { is_lasting: false, origin: created.origin().cloned(), standing, ..unread }
     }
 
-    /// One that a move brings to this node.
+    /// A replica that is moving to this node.
     pub(crate) fn comes(descriptor: RangeDescriptor) -> Self {
         tracing::info!(range = %descriptor.id, "adding a replica to this node");
         Self::new(Reason::Comes, descriptor, "the replica is moving to this node".to_owned())
     }
 
-    /// One that is held by others from now on.
+    /// A replica that is leaving this node.
     pub(crate) fn leaves(descriptor: RangeDescriptor) -> Self {
         tracing::info!(range = %descriptor.id, "removing a replica that is no longer assigned to this node");
         Self::new(Reason::Leaves, descriptor, "the range is assigned to other nodes".to_owned())
@@ -113,8 +114,8 @@ impl Damaged {
     }
 }
 
-/// That the others have taken this node's replica out of the members, as their leader has answered it here; or that there
-/// never was one to take out. Only `node::resync` makes one.
+/// Evidence that the leader has committed this replica's removal, or that there was none to remove.
+/// Only `node::resync` constructs this.
 pub(crate) struct Removal {
     descriptor: RangeDescriptor,
     origin: Option<Origin>,
@@ -127,12 +128,13 @@ impl Removal {
         &self.descriptor
     }
 
-    /// The same, of a replica that begins anew with something else than it had.
+    /// Replaces the descriptor with which the new replica starts.
     pub(crate) fn beginning_with(self, descriptor: RangeDescriptor) -> Self {
         Self { descriptor, ..self }
     }
 
-    /// What the replica began with, the vote under which its removal is committed, and an index at which it was.
+    /// The descriptor, the origin, the leader's vote, and an index at which the removal was
+    /// committed.
     pub(crate) fn into_parts(self) -> (RangeDescriptor, Option<Origin>, Vote, u64) {
         (self.descriptor, self.origin, self.vote, self.confirmed)
     }
@@ -147,7 +149,7 @@ impl Removal {
     }
 }
 
-/// Says whether this node's replica is damaged, cannot be read, or is being refilled.
+/// Sets the gauge that shows whether the replica is damaged, unreadable or resyncing.
 pub(crate) fn show_damaged(range: RangeId, is_alarm: bool) {
     let range = range.0.to_string();
     metrics::gauge!("ashlar_raft_damaged", "range" => range).set(f64::from(u8::from(is_alarm)));

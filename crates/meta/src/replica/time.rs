@@ -1,24 +1,26 @@
-//! What the entries of a range say of the time: cluster time, which the root keeps, and not the clock of whoever leads.
+//! The timestamps of a range's entries, taken from the root's cluster time instead of the leader's
+//! wall clock.
 //!
-//! Ranges let things expire by the latest time that an entry has said, and never go back. So an entry may say a time that is too
-//! early, or none (0); one that is too late does harm for ever. No clock of one node gets into an entry: not in a new cluster either,
-//! where what has to expire waits for the first time of all.
+//! A range expires rows by the latest time in any entry, and that time never decreases. A timestamp
+//! that is too early, or absent (0), only delays expiry; one that is too late does permanent harm.
+//! No node's wall clock is therefore used, even in a new cluster, where expiry waits for the first
+//! cluster time.
 
 use ashlar_host::{Host, Monotonic};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Cluster time goes on by itself for so long after it was last heard to have gone on: the root's leader advances it each
-/// minute, and where it stands still there is a reason.
+/// The limit for extrapolating cluster time with the monotonic clock. The root's leader advances it
+/// every minute, so a longer standstill has a cause and is respected.
 const GOES_ON_FOR: Duration = Duration::from_secs(120);
 
-/// The time of a range's entries.
+/// The source of timestamps for one range's entries.
 pub(crate) struct EntryTime {
     host: Host,
-    /// The latest time that the root is known to have had, and since when.
+    /// The latest known cluster time, and when this node first learned it.
     told: Mutex<Option<(Monotonic, u64)>>,
-    /// The latest time that an entry has said.
+    /// The latest applied time.
     applied_ms: AtomicU64,
 }
 
@@ -27,7 +29,7 @@ impl EntryTime {
         Self { host: host.clone(), told: Mutex::default(), applied_ms: AtomicU64::new(0) }
     }
 
-    /// The root has this time.
+    /// Records the root's cluster time.
     pub(crate) fn note(&self, time_ms: u64) {
         let mut told = self.told.lock();
         if told.is_none_or(|(_, known_ms)| known_ms < time_ms) {
@@ -35,7 +37,7 @@ impl EntryTime {
         }
     }
 
-    /// The range has applied an entry of this time.
+    /// Records the range's time after an applied entry.
     pub(crate) fn note_applied(&self, time_ms: u64) {
         self.applied_ms.store(time_ms, Ordering::Relaxed);
     }
@@ -45,12 +47,12 @@ impl EntryTime {
         self.applied_ms.load(Ordering::Relaxed) > 0 || self.of_next_entry() > 0
     }
 
-    /// The time of the range behind its next entry.
+    /// The range's time once its next entry is applied.
     pub(crate) fn behind_next_entry(&self) -> u64 {
         self.of_next_entry().max(self.applied_ms.load(Ordering::Relaxed))
     }
 
-    /// What the next entry says; 0: nothing, the root has not been heard of.
+    /// The timestamp for the next entry, or 0 if the cluster time is unknown.
     pub(crate) fn of_next_entry(&self) -> u64 {
         let told = *self.told.lock();
         match told {
@@ -79,7 +81,7 @@ mod tests {
         time.note(10_000);
         tokio::time::advance(Duration::from_secs(30)).await;
         assert_eq!(time.of_next_entry(), 40_000);
-        // as late as it was: it goes on from where it was
+        // Repeating the same time does not restart the extrapolation.
         time.note(10_000);
         assert_eq!(time.of_next_entry(), 40_000);
         tokio::time::advance(Duration::from_secs(3600)).await;
