@@ -1,4 +1,4 @@
-//! What a client is told when it starts, with the reasons of the defaults.
+//! The client's settings and their defaults.
 
 use ashlar_types::NodeId;
 use std::time::Duration;
@@ -6,29 +6,32 @@ use std::time::Duration;
 /// The settings of a client.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// Addresses (host:port) of nodes that are asked until the cluster map is known, and again when nobody in it answers.
+    /// Addresses (host:port) to contact until the cluster map is known, and whenever no node in the
+    /// map responds.
     pub seeds: Vec<String>,
-    /// The node in which this client runs: sessions are opened in its name.
+    /// The node in which this client runs. Sessions are opened in its name.
     pub node: NodeId,
     /// The incarnation of that node.
     pub incarnation: u64,
-    /// All that streams of this client may hold in memory; a stream waits for its share.
+    /// The memory budget of all content streams. A stream waits until its share is available.
     pub memory_bytes: u64,
-    /// How long a verb tries before it gives up. Calls under one [`crate::Deadline`] share this time.
+    /// How long an operation is retried before it fails. Calls under one [`crate::Deadline`] share
+    /// this timeout.
     pub patience: Duration,
-    /// A shard read is doubled when it takes longer than the 95th percentile of its disk, but not before this.
+    /// A shard read is hedged (another shard is requested too) after the 95th percentile latency of
+    /// a typical disk, but not before this.
     pub hedge_after_min: Duration,
-    /// At most so many of a hundred shard reads are hedges, so that an overloaded cluster is not loaded further.
-    /// Reads that replace a stalled shard are exempt.
+    /// The maximum percentage of shard reads that are hedges, so that hedging cannot worsen an
+    /// overload. Reads that replace a stalled shard are exempt.
     pub hedge_percent_max: u32,
-    /// A home that makes no progress for this long (and four times the 90th percentile), while enough others do, is
-    /// given up by a write.
+    /// A write gives up on a disk that makes no progress while enough others do. It waits for the
+    /// greater of this and four times the 90th percentile latency.
     pub stall_after_min: Duration,
     /// How often data nodes are pinged. An idle client pings only unhealthy ones.
     pub ping_every: Duration,
-    /// How often the cluster map is asked for, if nothing asks for it earlier.
+    /// How often the cluster map is polled. Evidence of a stale map triggers an earlier refresh.
     pub map_every: Duration,
-    /// After this a new session is opened, so that the retry tables of the ranges can forget the old one.
+    /// A session is replaced at this age, so that the ranges can drop it from their retry tables.
     pub session_age_max: Duration,
 }
 

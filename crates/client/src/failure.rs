@@ -1,36 +1,37 @@
-//! How a verb of the client fails. The variant says what is known about the effect (C7): only [`Failure::Unknown`] may
-//! have happened; everything else has surely not been applied.
+//! The client's errors. Only a command that fails with [`Failure::Unknown`] may have been applied;
+//! every other variant guarantees that it was not (C7).
 
 use ashlar_types::{Bucket, DecodeError, Extent, QueryRefusal, Refusal, RootRefusal};
 
-/// Why a verb did not succeed.
+/// Why a client operation failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Failure {
-    /// The range's apply refused it: not applied, and trying again as it is gives the same.
+    /// The range's state machine rejected the command. Retrying it unchanged gives the same result.
     #[error(transparent)]
     Refused(Refusal),
-    /// The range could not do the read: it says why.
+    /// The range rejected the read.
     #[error(transparent)]
     Query(QueryRefusal),
-    /// The root refused it: not applied.
+    /// The root range rejected the command.
     #[error(transparent)]
     Root(RootRefusal),
-    /// The name is taken by this bucket.
+    /// This bucket already has the requested name.
     #[error("the bucket exists")]
     BucketExists(Box<Bucket>),
-    /// Surely not applied: try again later (503).
+    /// The request was not applied and can be retried later (503).
     #[error("the cluster is unavailable and the request was not applied: {reason}")]
     Unavailable {
-        /// What was in the way.
+        /// The cause.
         reason: String,
     },
-    /// It was sent, and no answer came before the deadline: it happened once or not at all (504).
+    /// The command was sent, but no reply arrived before the deadline. It was applied once or not
+    /// at all (504).
     #[error("the request may or may not have been applied: {reason}")]
     Unknown {
-        /// What was in the way.
+        /// The cause.
         reason: String,
     },
-    /// No open placement group has room, or the metadata has none (507).
+    /// No open placement group has enough free space, or the metadata disks are full (507).
     #[error(
         "not enough free disk space for this write; add disks, or delete objects in buckets without a history"
     )]
@@ -43,31 +44,33 @@ pub enum Failure {
     Lost {
         /// The extent.
         extent: Box<Extent>,
-        /// How many shards answered.
+        /// The number of shards that could be read.
         readable: u8,
     },
-    /// What was read is not what was written: nothing wrong was handed out.
+    /// The extent's content does not match the checksum in its metadata. The read ends with this
+    /// error instead of completing.
     #[error("extent {} is corrupt: its checksum does not match the metadata", extent.id)]
     Corrupt {
         /// The extent.
         extent: Box<Extent>,
     },
-    /// Content must come with its length: a shard's space is reserved when its stream opens (411).
+    /// The content length is required, because a shard's space is reserved when its stream opens
+    /// (411).
     #[error("the length of the content must be known before it is written")]
     LengthRequired,
-    /// The content was longer or shorter than was said: nothing was stored.
+    /// The content was longer or shorter than announced. Nothing was stored.
     #[error("expected {announced} bytes of content, received {found}")]
     LengthDiffers {
-        /// What was said.
+        /// The announced length.
         announced: u64,
-        /// What came.
+        /// The received length.
         found: u64,
     },
-    /// A peer answered what this binary cannot read. Where the effect of a command is in doubt, it is
-    /// [`Failure::Unknown`] instead.
+    /// A peer sent a response that this binary cannot interpret. If that leaves a command's effect
+    /// in doubt, the error is [`Failure::Unknown`] instead.
     #[error("invalid response from another node: {detail}")]
     Protocol {
-        /// What was wrong.
+        /// What was wrong with the response.
         detail: String,
     },
 }
@@ -85,12 +88,12 @@ impl Failure {
         Self::Protocol { detail: detail.into() }
     }
 
-    /// An answer of another kind than the question has.
+    /// The response type does not match the request.
     pub(crate) fn other_answer(asked: &str) -> Self {
         Self::protocol(format!("unexpected response type for {asked}"))
     }
 
-    /// Whether it may have been applied.
+    /// Whether the command may have been applied.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown { .. })
     }

@@ -1,12 +1,15 @@
-//! Reads and writes a cluster: routing by epoch, quorum, hedging, retries, outcome unknown.
+//! The cluster client: routing by epoch, quorum writes, hedged reads and retries.
 //!
-//! It is the only door through which a role uses the others. A [`Client`] keeps what may be kept (the cluster map and
-//! the range directory by epoch, leaders and latencies as hints, a session of its own) and nothing that a restart may
-//! lose. Content goes to data nodes before any metadata is asked: [`ObjectWriter`] makes extents, [`Client::execute`]
-//! names them in one command, and the [`Ticket`] between the two makes it happen at most once, or be abandoned.
+//! Every role uses the other roles through a [`Client`]. It caches the cluster map and the range
+//! directory, keeps leaders and latencies as hints, and owns a session. None of this state has to
+//! survive a restart.
 //!
-//! It leaves out: what an S3 request means (crate `gateway`), where shards belong (`placement`), how they are coded
-//! (`erasure`).
+//! Content is stored before its metadata. [`ObjectWriter`] writes extents to the data nodes, and
+//! [`Client::execute`] then references them in one command. The [`Ticket`] that connects the two
+//! ensures that the command is applied at most once, and that the extents are otherwise abandoned.
+//!
+//! S3 semantics are in the `gateway` crate, shard placement in `placement`, and erasure coding in
+//! `erasure`.
 
 mod cluster;
 mod config;

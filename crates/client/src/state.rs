@@ -1,4 +1,4 @@
-//! What a client keeps in memory. Nothing here sends a request.
+//! The client's in-memory state. Nothing here sends a request.
 
 pub(crate) mod bucket_cache;
 pub(crate) mod bucket_mirror;

@@ -1,22 +1,22 @@
-//! One metadata call, tried until it is answered or patience ends: which node to ask, what its answer means for the
-//! next try, and whether anybody may have received it.
+//! The retry loop of one metadata call. It chooses a node for each try, interprets the reply, and
+//! tracks whether a command may have been received.
 //!
-//! | answer | next |
+//! | Result of a try | Next step |
 //! |---|---|
-//! | body | done |
-//! | leader | ask that node |
-//! | body, relayed by a follower because the leader is unreachable from here | done; probe the voters to notice when that ends |
-//! | epoch | read the range directory again |
-//! | it does not hold the root | ask the next one at once, and this one not soon again: of many nodes few hold it |
-//! | busy, no connection | surely not proposed by this try: wait, ask again; where no leader is known, or he is busy again and again, another node |
-//! | busy, for want of room on the disks | the same, and it helps nobody to wait: done |
-//! | unknown, broken, late | it may have been proposed: the same bytes again (session and seq make it happen once) |
-//! | none, and the node is silent | the same, at another node: a silent one is asked only where there is no other |
-//! | none of most voters | go through the fallback relay, if there is one |
-//! | none soon, at the start of this client | a read is sent to another seed: this one may have just been started, too |
-//! | none of any that is known to hold the range | read the directory, if the root answers soon: others may hold it by now |
+//! | response body | Done. |
+//! | body relayed by a follower, because the leader is unreachable | Done; probe the voters to detect recovery. |
+//! | redirect | Try the leader. |
+//! | stale epoch | Reload the range directory. |
+//! | the node has no root replica | Try the next node at once, and skip this one for a while. |
+//! | busy, or no connection | Not proposed. Back off; change nodes if no leader is known or it stays busy. |
+//! | busy, because the disks are full | Not proposed. Fail, since waiting does not help. |
+//! | unknown outcome, broken connection, timeout | Possibly proposed. Resend the same bytes; session and seq deduplicate them. |
+//! | the node is silent (see `state::silence`) | Resend to another node, if there is one. |
+//! | most voters are unreachable | Use the fallback relay, if there is one. |
+//! | slow seed, before the map is known | Send a read to another seed, since this one may be starting too. |
+//! | no known voter responds | Reload the directory with a short timeout, since the replicas may have moved. |
 //!
-//! Reads go the same way; for them "may have been received" means nothing.
+//! Reads follow the same steps, but have no effect that could be in doubt.
 
 use super::deadline::Wait;
 use super::inner::Inner;
@@ -40,14 +40,15 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Code;
 
-/// A try that takes longer is made elsewhere, also where its node answers others.
+/// A try that takes longer is repeated elsewhere, even if its node answers other calls.
 const TRY_PATIENCE: Duration = Duration::from_secs(2);
-/// The same of a read as long as the cluster map is not known. A seed that has been started together with this node takes a
-/// question long before it answers: its port is open first. It doubles with each try that was in vain, for all may be slow.
+/// The timeout of a read until the cluster map is known. A seed that is starting opens its port
+/// long before it can answer. The timeout doubles after each expiry, because all seeds may be slow.
 const SEED_PATIENCE: Duration = Duration::from_millis(100);
 /// No try starts with less time left than this.
 const TRY_MIN: Duration = Duration::from_millis(100);
-/// A wait that ends so late was stopped itself: that nothing was heard meanwhile says nothing of others.
+/// A timer that fires this late means that this process was paused. The silence during that pause
+/// says nothing about other nodes.
 const OVERSLEPT: Duration = Duration::from_millis(250);
 /// The first wait after a failed try; it doubles up to [`WAIT_MAX`].
 const WAIT_MIN: Duration = Duration::from_millis(4);
@@ -57,31 +58,34 @@ const ELECTION_TIME: Duration = Duration::from_secs(2);
 const ELECTION_POLL: Duration = Duration::from_millis(64);
 /// A try that takes this long probes the voters, so that the next try can avoid unreachable ones. Longer than a held journal poll.
 const PROBE_AFTER: Duration = Duration::from_millis(600);
-/// So many redirections in a row are followed at once: two nodes may each believe in the other.
+/// This many consecutive redirects are followed without a pause. Two nodes may each report the
+/// other as leader.
 const REDIRECTS_AT_ONCE: u32 = 3;
-/// Who is taken for the leader may be busy for so many tries, which take up to a third of a second; then the others are asked who
-/// leads. One that is deposed and no member any more never hears of it, and is busy for ever (L1).
+/// After this many busy replies from the presumed leader (up to a third of a second), other nodes
+/// are asked for the leader. A deposed leader that was removed from the range never learns of that,
+/// and stays busy for ever (L1).
 const BUSY_TRIES_MAX: u32 = 6;
-/// How long the root may take to say who holds a range of which nobody answers: they may be about to.
+/// The timeout for reloading the directory when no voter of a range responds. It is short because
+/// the voters may be about to recover.
 const LOOK_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Whom a call is for.
+/// The range that a call is addressed to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Target<'a> {
     Root,
     /// The range that holds this point.
     At(&'a KeyPoint),
-    /// The range that holds this point, as long as it is this one.
+    /// The range that holds this point, provided that it still has this id.
     In(&'a KeyPoint, RangeId),
 }
 
-/// Why a call has no answer.
+/// Why a call ended without a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unanswered {
-    /// The point is another range's now. None of the tries of this call was answered by it.
+    /// The point now belongs to another range, which has received no try of this call.
     #[error("the key has moved to another metadata range")]
     Moved,
-    /// Patience has ended.
+    /// The call timed out.
     #[error("{0}")]
     GivenUp(String),
 }
@@ -92,24 +96,24 @@ impl From<String> for Unanswered {
     }
 }
 
-/// Which of the two RPCs.
+/// The RPC to use: a command or a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Execute,
     Query,
 }
 
-/// What is known of a request that goes out again and again.
+/// The retry state of one request, kept across its tries.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    /// When patience ends.
+    /// When the request times out.
     pub(crate) deadline: Monotonic,
-    /// Whether a node may have received it and proposed it.
+    /// Whether a node may have received and proposed the command.
     pub(crate) maybe_received: bool,
     /// Why the first try with an unknown outcome failed.
     first_doubt: Option<String>,
     _charged: Wait,
-    /// It was refused because the disks of the metadata have no room for it.
+    /// The command was refused because the metadata disks are full.
     has_no_room: bool,
     began: Monotonic,
     /// Addresses to which this call could not connect.
@@ -120,15 +124,15 @@ pub(crate) struct Attempt {
     relayed_to: Vec<String>,
     wait: Duration,
     redirects: u32,
-    /// Tries at which the leader was busy since he was last doubted.
+    /// Busy replies since the leader hint was last discarded.
     busy: u32,
-    /// Which candidate is asked next when no leader is known.
+    /// Selects the next candidate when no leader is known.
     turn: usize,
-    /// Tries without an answer since the directory was read.
+    /// Failed tries since the directory was last reloaded.
     in_vain: usize,
-    /// Tries that nobody has answered in time.
+    /// The number of tries that timed out.
     late: u32,
-    /// Where the directory of replicas is asked for: the state in which it is known here, as it is sent.
+    /// For reads of the replica directory: the encoded state of the cached copy.
     pub(crate) known_replicas: Option<Bytes>,
     /// The address of the leader that has answered, unless the call was relayed.
     pub(crate) answered_by: Option<String>,
@@ -143,11 +147,11 @@ struct Route {
     through: Option<String>,
 }
 
-/// An answered call.
+/// The response to a call.
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) body: Bytes,
-    /// Who answered; `None`: the root.
+    /// The range that answered; `None` for the root.
     pub(crate) range: Option<Arc<RangeDescriptor>>,
 }
 
@@ -175,7 +179,7 @@ impl Attempt {
         }
     }
 
-    /// What a command comes to when patience has ended.
+    /// The error for a command that is no longer retried.
     pub(crate) fn give_up(&self, reason: String) -> Failure {
         match (self.maybe_received, self.has_no_room) {
             (true, _) => Failure::unknown(match &self.first_doubt {
@@ -187,7 +191,7 @@ impl Attempt {
         }
     }
 
-    /// Waits a moment, a longer one each time. `false`: patience has ended.
+    /// Sleeps with exponential backoff and jitter. Returns `false` if that would pass the deadline.
     pub(crate) async fn pause(&mut self, inner: &Inner, at_least: Duration) -> bool {
         let jitter = 50 + u32::try_from(inner.host.random.next_u64() % 101).unwrap_or(50);
         let wait = (self.wait * jitter / 100).max(at_least);
@@ -217,7 +221,7 @@ impl Inner {
         known.ok_or_else(|| "the range directory does not cover the key".to_owned())
     }
 
-    /// Sends `body` until it is answered.
+    /// Sends `body` to the target range, retrying until it is answered or the deadline passes.
     pub(crate) fn call<'a>(
         &'a self,
         target: Target<'a>,
@@ -315,7 +319,7 @@ impl Inner {
         attempt: &mut Attempt,
     ) -> Next {
         if range.is_some_and(|range| range.voters.is_empty()) {
-            // it has ended, and its neighbour takes its keys in a moment
+            // The range has been merged away, and its neighbour is about to take over its keys.
             return Next::Refresh(self.host.clock.now());
         }
         let id = range.map_or(RangeId::ROOT, |range| range.id);
@@ -357,7 +361,7 @@ impl Inner {
                 attempt.late = attempt.late.saturating_add(1);
                 failed(attempt, "the request timed out".to_owned())
             }
-            // it has no such service: seeds are all members, whatever their roles
+            // The node has no metadata service. Seeds can have any role.
             Some(Err(status)) if range.is_none() && status.code() == Code::Unimplemented => {
                 no_root(attempt)
             }
@@ -414,7 +418,7 @@ impl Inner {
                     failed(attempt, why)
                 }
                 None => {
-                    // an answer of a kind that this binary does not know: the command may have been proposed (C7)
+                    // An unknown reply type: the command may have been proposed (C7).
                     attempt.maybe_received = true;
                     failed(attempt, "unknown response type".to_owned())
                 }
@@ -449,7 +453,8 @@ impl Inner {
         }
     }
 
-    /// A node that knows no leader is busy too: it may be no member any more, and never know one.
+    /// Moves on to another node if the leader stays busy, or at once if no leader is known. The
+    /// busy node may have been removed from the range, and would then never learn of a leader.
     fn note_busy(&self, range: RangeId, attempt: &mut Attempt) {
         if self.directory.leader(range).is_some() {
             attempt.busy += 1;
@@ -472,7 +477,8 @@ impl Inner {
         }
     }
 
-    /// The answer to one try. `None`: none came in time, or the node is silent.
+    /// Waits for the reply to one try. Returns `None` on timeout, or early if the node turns out to
+    /// be silent or unreachable.
     async fn await_answer(
         &self,
         range: Option<&RangeDescriptor>,
@@ -484,14 +490,14 @@ impl Inner {
         let (clock, silence, address) = (&self.host.clock, &self.silence, &route.address);
         let sent = clock.now();
         let patience = self.try_patience(verb, attempt).min(attempt.deadline - sent);
-        // on the heap: nearly every future of a client has one of these in it
+        // Boxed, because nearly every future of the client contains this one.
         let mut sending = Box::pin(self.send(route, verb, request));
         if route.through.is_some() {
             // The probes show when the direct paths work again.
             self.probe(self.candidates(range));
             return clock.timeout(patience, sending).await.ok();
         }
-        // there was no other to ask
+        // The node is already known to be silent, so it was chosen for lack of an alternative.
         if silence.is_silent(address, sent) {
             return clock.timeout(patience, sending).await.ok();
         }
@@ -668,7 +674,8 @@ impl Inner {
         known.or_else(|| self.directory.address(node))
     }
 
-    /// All that are known to hold a range are away, or say that others lead it: they may have been replaced.
+    /// Reloads the directory after every known voter has failed or redirected the call, because the
+    /// voters may have been replaced.
     async fn look_for_others(&self, deadline: Monotonic) {
         let now = self.host.clock.now();
         let soon = deadline.min(now + LOOK_PATIENCE);
@@ -677,13 +684,13 @@ impl Inner {
         }
     }
 
-    /// Reads the range directory from the root, unless somebody has done so since `seen`.
+    /// Reloads the range directory from the root, unless another call has done so since `seen`.
     pub(crate) async fn refresh_directory(
         &self,
         seen: Monotonic,
         deadline: Monotonic,
     ) -> Result<(), String> {
-        // whoever reads it may have more time than this one
+        // The call that holds the lock may have a later deadline than this one.
         let left = deadline - self.host.clock.now();
         let waited = self.host.clock.timeout(left, self.directory_refreshed.lock()).await;
         let mut refreshed =
@@ -715,15 +722,15 @@ impl Inner {
     }
 }
 
-/// What follows a try.
+/// The action after a try.
 enum Next {
     Done(Bytes),
-    /// At once: the leader is known now.
+    /// Retry at once, at another node.
     Again,
-    /// There is no room for what the command adds, and none comes by waiting.
+    /// Fail: the metadata disks are full, and waiting does not help.
     Full(String),
     Wait(Duration, String),
-    /// The directory is older than this moment.
+    /// Reload the directory, unless it was loaded after this time.
     Refresh(Monotonic),
 }
 
@@ -740,7 +747,7 @@ mod tests {
     use ashlar_host::Host;
     use ashlar_wire::{Dialer, Security};
 
-    /// The root answers nothing, and another call that has just begun waits for it.
+    /// The root does not respond, and another call has just started to wait for it.
     #[tokio::test(start_paused = true)]
     async fn l1_who_waits_for_the_directory_behind_another_one_waits_no_longer_than_he_has_time() {
         let host = Host::real();

@@ -7,7 +7,8 @@ use ashlar_types::{ClusterMap, Epoch, RootAnswer, RootCommand, RootOp, RootOutco
 use ashlar_wire::Dialer;
 use std::sync::Arc;
 
-/// A handle on a cluster. Cheap to clone; the work in the background ends with the last handle, or with the node.
+/// A handle on a cluster. It is cheap to clone. The background tasks end when the last handle is
+/// dropped or the node stops.
 #[derive(Clone)]
 pub struct Client(pub(crate) Arc<Inner>);
 
@@ -18,7 +19,7 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Starts a client. It returns at once: what needs the cluster waits for it when it is used.
+    /// Starts a client and returns at once. Operations wait for the cluster when they need it.
     #[expect(
         clippy::unused_async,
         reason = "starting belongs to the runtime in which the tasks will live"
@@ -34,32 +35,33 @@ impl Client {
         self.0.host.clock.now()
     }
 
-    /// The cluster map as it is known now; empty until a node has answered.
+    /// The cached cluster map. It is empty until a node has answered.
     pub fn map(&self) -> Arc<ClusterMap> {
         self.0.map.load_full()
     }
 
-    /// A command to the root range. A refusal is [`Failure::Root`].
+    /// Sends a command to the root range. A rejection is [`Failure::Root`].
     pub async fn root(&self, op: RootOp) -> Result<RootOutcome, Failure> {
         self.0.root(op).await
     }
 
-    /// A command to the root range that can be sent again, as the same one, when its outcome is not known.
+    /// Prepares a root command that can safely be resent after an unknown outcome.
     pub fn root_command(&self, op: RootOp) -> RootCommand {
         self.0.root_command(op)
     }
 
-    /// Sends it, for the first time or again: it is applied once. A refusal is [`Failure::Root`].
+    /// Sends or resends a prepared command, which is applied at most once. A rejection is
+    /// [`Failure::Root`].
     pub async fn send_root(&self, command: &RootCommand) -> Result<RootOutcome, Failure> {
         self.0.send_root(command).await
     }
 
-    /// A read of the root range.
+    /// Reads from the root range.
     pub async fn root_query(&self, query: RootQuery) -> Result<RootAnswer, Failure> {
         self.0.root_query(query).await
     }
 
-    /// The cluster map as the root has it now, not as it is remembered here.
+    /// Reads the current cluster map from the root.
     pub async fn map_now(&self) -> Result<ClusterMap, Failure> {
         if let Some(topology) = self.0.topology().await? {
             return Ok(Arc::unwrap_or_clone(topology.map));

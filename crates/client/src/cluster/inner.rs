@@ -1,4 +1,6 @@
-//! What all handles of a client share, and the work in the background that keeps it fresh.
+//! The state shared by all handles of a client: the cluster map, the current session and the memory
+//! budget. Also contains the calls to the root range, and the background tasks that refresh the map
+//! and end old sessions.
 
 use super::busy_disks::BusyDisks;
 use super::call::{Attempt, Target, Verb};
@@ -41,27 +43,29 @@ type ArchiveFlush = Box<
 
 /// Memory is given out in pages of this size.
 const MEMORY_PAGE_BYTES: u64 = 4096;
-/// One part in so many of all memory is for shard reads that nobody waits for any more.
+/// The fraction (1/n) of the memory budget that is set aside for overtaken shard reads, whose
+/// results are no longer needed.
 const OVERTAKEN_PART: u32 = 16;
-/// And no more than 16 MiB: more memory is for more streams, not for more connections to a node that hangs.
+/// Caps that share at 16 MiB. A larger budget is meant for more streams, not for more connections
+/// to a hung node.
 const OVERTAKEN_PAGES_MAX: u32 = 4096;
-/// Buffers that lie idle are for the next streams, not for as many as there may be at once.
+/// The limit for idle buffers. They need only cover the next streams, not the peak.
 const IDLE_BYTES_MAX: u64 = 256 << 20;
-/// What a shard read takes that has brought nothing yet: its connection, with buffers and keys.
+/// The minimum cost of a shard read: its connection, with buffers and keys.
 const CONNECTION_BYTES: u64 = 64 << 10;
-/// Between two looks at sessions that may be ended.
+/// The interval between checks for sessions that can be ended.
 const TIDY_EVERY: Duration = Duration::from_secs(10);
 /// How long writes wait for the replacement of an aged session before they go on using it.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 
-/// What all handles of a client share.
+/// The state shared by all handles of a client.
 pub(crate) struct Inner {
     pub(crate) host: Host,
     pub(crate) dialer: Dialer,
     pub(crate) multiplexer: Multiplexer,
     pub(crate) config: ClientConfig,
     pub(crate) map: ArcSwap<ClusterMap>,
-    /// The rings of that map.
+    /// The hash rings of `map`.
     pub(crate) chooser: ArcSwap<Chooser>,
     /// The profile of small extents in `map`. Finding it visits every placement group.
     pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
@@ -70,7 +74,8 @@ pub(crate) struct Inner {
     pub(crate) inline_limits: crate::state::inline_limits::InlineLimits,
     pub(crate) topology: TopologyCache,
     pub(crate) directory: Directory,
-    /// When the directory was last read: held while it is being read, so that one reads for all.
+    /// When the directory was last loaded. The lock is held during a reload, so that concurrent
+    /// callers share it.
     pub(crate) directory_refreshed: AsyncMutex<Option<Monotonic>>,
     /// The replica directory and its state, as a root of an earlier release last sent them.
     pub(crate) replicas: ArcSwapOption<(u128, ReplicaDirectory)>,
@@ -93,7 +98,7 @@ pub(crate) struct Inner {
     pub(crate) hedges: Hedges,
     pub(crate) pool: Arc<Pool>,
     pub(crate) reads: Arc<OpenReads>,
-    /// Whether the root applies by a version that knows profiles of buckets: never back.
+    /// Whether the root's apply version supports bucket profiles. Never reset.
     has_bucket_profiles: AtomicBool,
     /// A lower bound on the apply versions that the cluster uses.
     pub(crate) versions_seen: Mutex<ApplyVersions>,
@@ -103,13 +108,13 @@ pub(crate) struct Inner {
     map_wanted: Notify,
     pub(crate) map_epoch: watch::Sender<u64>,
     session: AsyncMutex<Option<Arc<Session>>>,
-    /// Sessions that take nothing new; ended when nobody uses them any more.
+    /// Sessions that accept no new commands. Each is ended once it is unused.
     retired: Mutex<Vec<Arc<Session>>>,
     memory: Arc<Semaphore>,
     memory_pages: u32,
-    /// Memory too, which those who are waited for never take.
+    /// The memory budget for overtaken reads, separate from that of live streams.
     overtaken: Arc<Semaphore>,
-    /// What goes to each disk although no client waits for it.
+    /// Paces background writes to each disk.
     turns: Turns<DiskId>,
     /// The highest journal revision known to have reached every node.
     pub(crate) acknowledged: tokio::sync::Mutex<u64>,
@@ -171,7 +176,7 @@ impl Inner {
         })
     }
 
-    /// Starts what runs in the background: it ends with the node, or with the last handle.
+    /// Starts the background tasks. They end when the node stops or the last handle is dropped.
     pub(crate) fn start(self: &Arc<Self>) {
         self.spawn("cluster map", keep_map(Arc::downgrade(self)));
         self.spawn("disk pings", crate::cluster::pings::keep_pinging(Arc::downgrade(self)));
@@ -195,7 +200,8 @@ impl Inner {
         drop(self.host.tasks.spawn(TaskKind::Background(name), Box::pin(until_stopped)));
     }
 
-    /// Does `work` by a task of its own, as long as somebody waits for what it makes, however seldom he looks.
+    /// Runs `work` in its own task, so that it progresses even if the receiver is rarely polled.
+    /// Dropping the receiver cancels it.
     pub(crate) fn aside<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -208,14 +214,14 @@ impl Inner {
                 () = done.closed() => return,
                 made = work => made,
             };
-            // whoever wanted it may have gone just now
+            // The receiver may have just been dropped.
             drop(done.send(made));
         };
         drop(self.host.tasks.spawn(TaskKind::Request(name), Box::pin(working)));
         made
     }
 
-    /// A command to the root, until it is answered.
+    /// Sends a command to the root, with retries.
     pub(crate) fn root(&self, op: RootOp) -> BoxFuture<'_, Result<RootOutcome, Failure>> {
         Box::pin(async move { self.send_root(&self.root_command(op)).await })
     }
@@ -276,12 +282,12 @@ impl Inner {
         }
     }
 
-    /// Asks for the map soon: something has shown that it is old.
+    /// Requests an early refresh of the map, because it appears to be stale.
     pub(crate) fn want_map(&self) {
         self.map_wanted.notify_one();
     }
 
-    /// Waits until the map satisfies `wanted`, or for `patience`.
+    /// Waits until the map satisfies `wanted`. Returns `false` on timeout.
     pub(crate) async fn map_where(
         &self,
         patience: Duration,
@@ -318,7 +324,8 @@ impl Inner {
         Ok(newer.map_or(cached, Arc::new))
     }
 
-    /// The whole map, from a root of an earlier release. `None`: it is not newer.
+    /// Reads the whole map, for a root of an earlier release. `None` if it is not newer than
+    /// `newer_than`.
     pub(crate) async fn newer_map(
         &self,
         newer_than: Option<Epoch>,
@@ -329,7 +336,8 @@ impl Inner {
                 RootAnswer::Map(None) => return Ok(None),
                 _ => return Err(Failure::other_answer("the cluster map")),
             };
-            // a root of before cannot have any, and its leader may not know the question
+            // An older root has no bucket profiles, and its leader may not support the `WholeMap`
+            // query.
             if self.apply_versions().await?.root < BUCKET_PROFILES_APPLY_VERSION {
                 return Ok(Some(map));
             }
@@ -341,7 +349,7 @@ impl Inner {
         }
     }
 
-    /// By which versions the cluster applies, as the root has it now.
+    /// Reads the state machine versions that the cluster currently uses.
     pub(crate) async fn apply_versions(&self) -> Result<ApplyVersions, Failure> {
         match self.root_query(RootQuery::ApplyVersions).await? {
             RootAnswer::ApplyVersions(versions) => Ok(versions),
@@ -370,11 +378,13 @@ impl Inner {
         });
     }
 
-    /// The session under which new commands go, opened if there is none.
+    /// The session for new commands. Opens one if the current session is missing, fenced or too
+    /// old.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
         let wait = self.wait();
         let deadline = self.host.clock.now() + wait.limit;
-        // those who wait behind an opener that gets no answer wait no longer than they would for their own
+        // Waiting behind another caller's attempt to open a session counts against this caller's
+        // timeout.
         let waited = self.host.clock.timeout(wait.limit, self.session.lock()).await;
         let busy = |_| Failure::unavailable("timed out opening a gateway session");
         let mut current = waited.map_err(busy)?;
@@ -390,12 +400,13 @@ impl Inner {
         let session = match Box::pin(self.open_session(deadline)).await {
             Ok(RootOutcome::Session(id)) => Session::new(id, now),
             Ok(_) => return Err(Failure::other_answer("opening a session")),
-            // an aged session is as good as before: it is only not as short as it might be
+            // An aged session is still valid; renewal only keeps sessions short.
             Err(_) if usable.as_ref().is_some_and(|session| !session.is_fenced()) => {
                 self.root_is_down.store(true, Ordering::Relaxed);
                 return usable.ok_or_else(|| Failure::unavailable("no gateway session"));
             }
-            // a session that was opened without our knowing it is never used: its end is the root's business
+            // A session that may have been opened is never used, so the request was not applied.
+            // The root ends that session.
             Err(Failure::Unknown { reason }) => return Err(Failure::unavailable(reason)),
             Err(failure) => return Err(failure),
         };
@@ -429,23 +440,23 @@ impl Inner {
         outcome
     }
 
-    /// The sessions under which commands go, or may still go, and whether one is being opened.
+    /// The sessions that may still send commands, and whether one is being opened.
     pub(crate) fn sessions_in_use(&self) -> (Vec<SessionId>, bool) {
         let current = self.session.try_lock();
         let retired = self.retired.lock();
         let mut sessions: Vec<SessionId> = retired.iter().map(|old| old.id).collect();
         match &current {
             Ok(current) => sessions.extend(current.as_ref().map(|session| session.id)),
-            // whoever holds the lock may be about to put the present one among the retired
+            // The lock's holder may be about to retire the current session.
             Err(_) => return (sessions, true),
         }
         (sessions, false)
     }
 
-    /// An aged session that nobody uses is kept no longer: what was written under it can be audited.
+    /// Retires an aged session that is unused, so that the extents written under it can be audited.
     fn retire_idle(&self) {
         if self.root_is_down.load(Ordering::Relaxed) {
-            // It could not be replaced.
+            // A new session could not be opened.
             return;
         }
         let Ok(mut current) = self.session.try_lock() else { return };
@@ -473,7 +484,7 @@ impl Inner {
         }
     }
 
-    /// A share of the memory for streams. It waits, but not longer than patience.
+    /// Reserves `bytes` of the stream memory budget, waiting up to the request's timeout.
     pub(crate) async fn reserve(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failure> {
         let pages = bytes.div_ceil(MEMORY_PAGE_BYTES).max(1);
         let pages = u32::try_from(pages).unwrap_or(u32::MAX).min(self.memory_pages);
@@ -488,7 +499,8 @@ impl Inner {
         Ok(permit.expect("the semaphore is never closed"))
     }
 
-    /// Waits until each of these disks may get so many bytes for which no client waits: no faster than slots may move there.
+    /// Waits until each of `disks` may receive `bytes` of background writes. They are limited to
+    /// the same rate as slot moves.
     pub(crate) async fn let_clients_go_first(&self, disks: &[DiskId], bytes: u64) -> Turn<'_> {
         let now = self.host.clock.now();
         let rate = |disk| self.health.move_bytes_per_second(disk);
@@ -502,7 +514,7 @@ impl Inner {
         turn
     }
 
-    /// Room for shard reads that nobody waits for any more, if there is some now. `each` brings so many bytes.
+    /// Reserves memory for `reads` overtaken shard reads of `each` bytes, if it is available now.
     pub(crate) fn room_for_overtaken(
         &self,
         reads: usize,
@@ -514,18 +526,18 @@ impl Inner {
     }
 }
 
-/// The right to send some disks bytes for which no client waits. What has not been sent when this is dropped is given back.
+/// Permission to send background writes to some disks. Dropping it returns the unused allowance.
 #[must_use = "what is not sent is given back"]
 pub(crate) struct Turn<'a> {
     turns: &'a Turns<DiskId>,
-    /// And the rate at which it was booked.
+    /// Each disk, with the rate at which its allowance was booked.
     disks: Vec<(DiskId, u64)>,
-    /// That each of them may still get.
+    /// The remaining allowance per disk.
     bytes: u64,
 }
 
 impl Turn<'_> {
-    /// Each of the disks is sent so many of them.
+    /// Records that each disk is sent `bytes`.
     pub(crate) fn sends(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
@@ -544,7 +556,8 @@ fn epoch_as_gauge(epoch: u64) -> f64 {
     epoch as f64
 }
 
-/// Until the map is there it is asked for more eagerly: nothing can be read or written without it.
+/// The polling interval until the first map arrives. It is short because nothing can be read or
+/// written without a map.
 const MAP_EVERY_AT_START: Duration = Duration::from_millis(50);
 
 async fn keep_map(client: Weak<Inner>) {
@@ -556,7 +569,7 @@ async fn keep_map(client: Weak<Inner>) {
         }
         let known = inner.map.load().epoch.0 > 0;
         let pause = if known { inner.config.map_every } else { MAP_EVERY_AT_START };
-        // a wish is served after a moment, so that a burst of them is one question
+        // Wait briefly, so that a burst of refresh requests causes one read.
         let wished = async {
             inner.map_wanted.notified().await;
             inner.host.clock.sleep(Duration::from_millis(5)).await;
@@ -583,7 +596,7 @@ mod tests {
     use super::*;
     use ashlar_wire::Security;
 
-    /// Else thousands of them could wait for a node that answers nothing.
+    /// Otherwise thousands of reads could wait for an unresponsive node.
     #[tokio::test]
     async fn s5_small_reads_that_nobody_waits_for_hold_few_connections() {
         for (memory_bytes, small, large) in [(16 << 20, 16, 4), (2 << 30, 256, 64)] {

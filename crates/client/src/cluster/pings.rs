@@ -101,7 +101,8 @@ impl Client {
         self.0.health.has_failed(node, disk)
     }
 
-    /// What each node with disks in `map` answers now. One that does not answer is not among them.
+    /// Pings the data nodes of `map` and returns the replies, sorted by node. Unresponsive nodes
+    /// are omitted.
     pub async fn ping_nodes(&self, map: &ClusterMap) -> Vec<PingReply> {
         let answers = pings(&self.0, &data_nodes(map), map.epoch).collect::<Vec<_>>().await;
         let mut answers: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer).collect();
@@ -110,7 +111,8 @@ impl Client {
     }
 }
 
-/// Tells all data nodes the epoch of the map. Who does not answer is no less up for it: the regular pings judge that.
+/// Sends the map's epoch to all data nodes. A missing reply does not affect a node's health; only
+/// the regular pings do.
 pub(crate) async fn tell_all(inner: &Inner) {
     let map = inner.map.load_full();
     ping_each(inner, &data_nodes(&map), map.epoch, Silent::Untold).await;
@@ -129,12 +131,12 @@ fn pings(
     nodes.iter().map(|&node| ping(inner, node.clone(), epoch)).collect()
 }
 
-/// What it says of a node that it does not answer a ping.
+/// How to treat a ping that gets no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Silent {
-    /// One more ping is lost.
+    /// Count it as lost.
     Lost,
-    /// Nothing.
+    /// Ignore it.
     Untold,
 }
 
@@ -161,7 +163,7 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
     if answer.is_err() {
         inner.dialer.timed_out(&node.address, Class::Bulk);
     }
-    // another node at this address is not this node
+    // Ignore a reply from a different node that now has this address.
     let answer =
         answer.ok().and_then(Result::ok).filter(|answer| answer.get_ref().node == node.id.0);
     if let Some(answer) = &answer {

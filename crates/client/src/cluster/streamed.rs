@@ -6,7 +6,8 @@ use ashlar_types::{RangeId, RangeQuery, decode};
 use ashlar_wire::proto::{MetadataReply, MetadataRequest};
 
 impl Inner {
-    /// `None`: the call has had no effect, and must be sent by itself.
+    /// Sends the call on the shared stream. `None` means that it had no effect and must be sent as
+    /// a separate RPC.
     pub(super) async fn send_streamed(
         &self,
         address: &str,
@@ -14,7 +15,7 @@ impl Inner {
         request: &MetadataRequest,
     ) -> Option<Result<MetadataReply, tonic::Status>> {
         match verb {
-            // Its polls would keep streams open in an idle cluster.
+            // Polls of the root would keep streams open in an idle cluster.
             _ if RangeId(request.range) == RangeId::ROOT => None,
             Verb::Execute => self.streams.execute(address, request).await,
             Verb::Query if reads_one_object(&request.body) => {

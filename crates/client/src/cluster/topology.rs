@@ -102,7 +102,7 @@ pub(crate) fn data_ranges(directory: &ReplicaDirectory) -> Vec<RangeDescriptor> 
     ranges.filter(|range| !range.interval.is_empty()).cloned().collect()
 }
 
-/// The profile of copies with the most of them that has groups.
+/// The profile for small extents: the one with the most full copies among those that have groups.
 pub(crate) fn small_profile(map: &ClusterMap) -> Option<Profile> {
     let profiles = map.groups.values().map(|group| group.profile);
     profiles.filter(|profile| map.is_for_small(*profile)).max()

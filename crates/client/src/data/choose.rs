@@ -1,9 +1,13 @@
-//! Which placement group takes a new extent: by the order of the ring, the first whose homes all live; else the first
-//! with enough of them; else a group of another profile. No write is refused while any safe way is left.
+//! Chooses the profile and placement group for a new extent.
 //!
-//! Where some homes are slow, a group without them comes before all these. On a cluster that is as narrow as its wide
-//! profile each wide group has a home on each node: then short extents are written as copies, which survive as much, and
-//! get the wide code later, like those of a bad day (`docs/adr/0035`).
+//! In ring order, the choice is the first group whose disks are all writable, then one with enough
+//! writable disks for a quorum, then a group of another profile. A write is refused only if no safe
+//! group is left.
+//!
+//! If some disks are slow, a group without them is preferred to all of these. In a cluster with
+//! only as many nodes as the wide profile has slots, every wide group uses every node. Short
+//! extents are then written as full copies with at least the same fault tolerance, and re-encoded
+//! later like any extent written during an outage (`docs/adr/0035`).
 
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
@@ -15,11 +19,12 @@ use ashlar_types::{
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-/// Copies take twice the room until they get the wide code, and where much is written that may be days. So an extent has another
-/// code for the sake of time only where so much of each disk is free, of a thousand.
+/// The free space that each disk needs before an extent changes its profile merely to avoid a slow
+/// disk. Copies take twice the space until they are re-encoded, which can take days under heavy
+/// write load.
 const ROOM_TO_STAND_IN: PerMille = 250;
 
-/// The profiles for an extent of a bucket, the wanted one first.
+/// The profiles for an extent of a bucket, in order of preference.
 fn profiles(
     map: &ClusterMap,
     small: Option<Profile>,
@@ -29,7 +34,8 @@ fn profiles(
     let own = map.profiles.get(&bucket).copied();
     let [first, second] = if is_small { [small, map.wide] } else { [map.wide, small] };
     let order = match own {
-        // small ones are copies, unless these survive less than the bucket's profile says
+        // Small extents are stored as copies, unless that gives less fault tolerance than the
+        // bucket's profile.
         Some(wide) if is_small && copies_will_do(small, wide) => [first, own, second],
         Some(_) | None => [own, first, second],
     };
@@ -53,8 +59,9 @@ fn copies_will_do(small: Option<Profile>, own: Profile) -> bool {
     own.data > 1 && small.is_some_and(|small| small.parity >= own.parity)
 }
 
-/// Whether an extent may have `profile` instead of its `own`, so that it waits for no slow home: it has to survive no less, and to
-/// be short. A longer one takes its time in any case, and copies of it would take more.
+/// Whether an extent may use `profile` instead of its `own` to avoid a slow disk. The substitute
+/// must have at least as much parity, and the extent must fit in one stripe. A longer extent is
+/// slow anyway, and would be slower as copies.
 fn stands_in(profile: Profile, own: Profile, length: u64) -> bool {
     let is_short = Geometry::for_extent(own, length).stripes() == 1;
     profile == own || (is_short && profile.parity >= own.parity)
@@ -76,7 +83,8 @@ impl Inner {
         profiles(map, small, bucket, is_small(map, small, length, limit))
     }
 
-    /// A group of this very profile all of whose homes take such shards now: for copies, which can wait.
+    /// A group of exactly this profile whose disks are all writable. For background rewrites, which
+    /// can wait for one.
     pub(crate) fn whole_group(
         &self,
         id: ExtentId,
@@ -108,7 +116,8 @@ impl Inner {
         another(&chooser, id, &self.profiles(&map, bucket, length), tried, &live).cloned()
     }
 
-    /// The group for a new extent. `tried`: groups that have failed this very content.
+    /// Chooses the group for a new extent. `tried` holds the groups in which this content has
+    /// already failed.
     pub(crate) async fn choose_group(
         &self,
         id: ExtentId,
@@ -146,7 +155,8 @@ impl Inner {
             };
             around.or_else(any)
         } else {
-            // a node that refuses one group as long as it is starting refuses the next one too: rather another profile
+            // A node that is starting refuses the shards of every group, so prefer another profile
+            // that avoids it.
             let ready = |profile, disk| live(profile, disk) && !self.health.is_starting(&map, disk);
             let without = another(&chooser, id, &wanted, tried, &ready);
             without.or_else(|| another(&chooser, id, &wanted, tried, &live))
@@ -160,8 +170,8 @@ impl Inner {
         ))
     }
 
-    /// What a write comes to for which no group takes an extent of `length` bytes: none has room for that, or it may be tried
-    /// again.
+    /// The error for an extent of `length` bytes that could not be placed: `NoSpace` if no open
+    /// group has space for it, and otherwise a retryable error.
     pub(crate) fn given_up(&self, length: u64, why: impl Into<String>) -> Failure {
         let map = self.map.load_full();
         let has_room = |group: &PlacementGroup| {
@@ -177,7 +187,8 @@ impl Inner {
     }
 }
 
-/// After some groups have failed: one that was not tried, of the first profile that has one with enough live homes.
+/// Chooses a group that is not in `tried`, from the first profile that has one with enough live
+/// disks.
 fn another<'a>(
     chooser: &'a Chooser,
     id: ExtentId,
@@ -191,7 +202,7 @@ fn another<'a>(
     })
 }
 
-/// The first whose homes all live, else the first with enough of them.
+/// The first group whose disks are all live, or else the first with enough for a quorum.
 fn liveliest<'a>(
     groups: impl Iterator<Item = &'a PlacementGroup>,
     live: &dyn Fn(DiskId) -> bool,
@@ -222,7 +233,8 @@ mod tests {
 
     const BUCKET: BucketId = BucketId(1);
 
-    /// A cluster of 4+2 and three copies, of which the bucket has a profile of its own.
+    /// The profile order in a cluster with 4+2 and three copies, for a bucket with the profile
+    /// `own`.
     fn wanted(own: Option<(u8, u8)>, length: u64) -> Vec<String> {
         let own = own.map(|(data, parity)| Profile { data, parity });
         let mut map = ClusterMap { wide: Some(Profile::RS_4_2), ..ClusterMap::default() };

@@ -1,5 +1,8 @@
-//! A shard from others of its extent, without the extent's record: the code works byte by byte, so the bytes of one
-//! column at some offset are computed from those of any k others at the same offset.
+//! Reconstructs part of one shard (a *column*) from other shards, without the extent's metadata
+//! record.
+//!
+//! The code works bytewise, so a span of one shard can be computed from the same span of any k
+//! others.
 
 use super::shard::{Home, Reader, SLOW_MAX, joined};
 use crate::cluster::inner::Inner;
@@ -13,19 +16,20 @@ use futures::stream::FuturesUnordered;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Others stand in for a shard that takes longer. By then it has been counted how slow its disk is.
+/// After this long, further shards are requested in place of late ones. By then the late disk's
+/// latency has been recorded.
 const LATE_AFTER: Duration = SLOW_MAX.saturating_add(Duration::from_millis(100));
 
-/// Which column is wanted, as the disk knows it that has lost it.
+/// Identifies a shard to reconstruct, using only facts known to the disk that lost it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Column {
     /// The extent.
     pub extent: ExtentId,
-    /// The column.
+    /// The shard's slot.
     pub slot: Slot,
     /// The placement group that the extent was written to.
     pub pg: PgId,
-    /// Its code.
+    /// The extent's erasure-coding profile.
     pub profile: Profile,
 }
 
@@ -35,13 +39,13 @@ pub struct Column {
 pub struct ColumnFailure {
     /// The extent.
     pub extent: ExtentId,
-    /// Other shards that could be read.
+    /// The number of other shards that could be read.
     pub found: usize,
-    /// How many are needed.
+    /// The number of shards needed.
     pub needed: usize,
-    /// Other shards that may be there, although they could not be read now. 0: it is certain that too few are left.
+    /// The number of unreadable shards that may still exist. If it is 0, the loss is certain.
     pub unknown: usize,
-    /// What came of the last one that was asked.
+    /// The error of the last failed read.
     pub why: String,
 }
 
@@ -52,8 +56,8 @@ impl From<ColumnFailure> for Failure {
 }
 
 impl Client {
-    /// The bytes of a column at these offsets, from the same offsets of k others; each of them is verified by the node
-    /// that reads it (D5).
+    /// Reconstructs `span` of a shard from the same span of k others. Each source is verified by
+    /// the node that reads it (D5).
     pub async fn column(&self, column: Column, span: Range<u64>) -> Result<Bytes, ColumnFailure> {
         let inner = &self.0;
         let needed = usize::from(column.profile.data);
@@ -71,7 +75,7 @@ impl Client {
             return Err(failed(usize::from(column.profile.width()), why));
         };
         let length = span.end.saturating_sub(span.start);
-        // all others may be read, where some are late
+        // If some shards are late, all the others may be read.
         let memory = inner.reserve(length * u64::from(column.profile.width())).await;
         let _memory = memory.map_err(|busy| failed(needed, busy.to_string()))?;
         let cells = inner.others(column, group, &map, &span, needed).await?;
@@ -84,16 +88,16 @@ impl Client {
     }
 }
 
-/// One other slot, and where its shard may be.
+/// A source slot, and the reachable disks that may hold its shard.
 struct Other {
     slot: Slot,
     homes: Vec<Home>,
-    /// Whether it may also be where nobody can ask now.
+    /// Whether the shard may also be on a disk that is offline.
     is_partly_away: bool,
 }
 
 impl Other {
-    /// `None`: all of its places are lost for good.
+    /// `None` if every disk that could hold the shard is permanently lost.
     fn of(inner: &Inner, map: &ClusterMap, group: &PlacementGroup, slot: Slot) -> Option<Self> {
         let places: Vec<DiskId> = group.places(slot).filter(|&disk| map.is_read(disk)).collect();
         let readable = places.iter().filter(|disk| inner.health.is_readable(map, **disk));
@@ -102,7 +106,7 @@ impl Other {
         (!places.is_empty()).then_some(Self { slot, homes, is_partly_away })
     }
 
-    /// Its bytes; the error says whether it is certain that there are none, and why there are not.
+    /// Reads `span`. The error holds whether the shard is certainly lost, and the reason.
     async fn read(
         self,
         inner: &Inner,
@@ -126,7 +130,8 @@ impl Other {
 }
 
 impl Inner {
-    /// The same span of as many other columns as are needed, by slot. Where some are late, further ones stand in for them.
+    /// Reads `span` from `needed` other shards, and returns the bytes by slot. Further shards
+    /// replace failed or late ones.
     async fn others(
         &self,
         column: Column,
@@ -167,8 +172,8 @@ impl Inner {
         Err(ColumnFailure { extent: column.extent, found, needed, unknown, why })
     }
 
-    /// The other slots by what it costs to ask them: those on disks that are slow, or away, are the last. Else each extent
-    /// begins with another one, so that what a lost disk had is read from all the others, and not always from the same k.
+    /// The source slots, with those on slow or offline disks last. The order rotates with the
+    /// extent id, so that a rebuild reads from all remaining disks and not always from the same k.
     fn cheapest_first(
         &self,
         column: Column,

@@ -1,16 +1,19 @@
-//! One extent on its way: stripes are encoded as they fill and stream to all homes at once.
+//! Writes one extent: encodes each stripe as it fills, and streams the shards to all disks of the
+//! group in parallel.
 //!
-//! All k+m acknowledgements are awaited. A slot is given up when its home is known down, refuses, or makes no progress
-//! while enough others do. Each slot has a queue of two cells, so the slowest live home sets the pace and memory stays
-//! bounded. A report that its disk is busy counts as progress of a slot. Reports that too many disks are stalled at once
-//! postpone giving up.
+//! The writer waits for all k+m acknowledgements. It gives up on a slot whose disk is known to be
+//! down, refuses the shard, or makes no progress while enough others do. Each slot has a queue of
+//! two cells, so the slowest live disk sets the pace and memory stays bounded. A report that a disk
+//! is busy counts as progress. Reports that too many disks are stalled at once postpone giving up.
 //!
-//! If stalled disks leave a readable extent but no quorum, as any one does with RS(2+1), the first attempt is abandoned just as
-//! early, provided that another group can do without them. If their nodes also leave pings unanswered, as in a partition, that
-//! applies to the second attempt too, and to any number of stalled disks while the caller still has the content.
+//! If stalled disks leave a readable extent but no quorum, as any one does with RS(2+1), the first
+//! attempt is abandoned just as early, provided that another group can do without them. If their
+//! nodes also leave pings unanswered, as in a partition, that applies to the second attempt too,
+//! and to any number of stalled disks while the caller still has the content.
 //!
-//! Where fewer than `acks_min` slots are left, the extent has failed (D1). That is noticed behind a stripe, when all
-//! slots that are left have it: there the extent can be sealed, shorter than it was announced.
+//! The extent has failed once fewer than `acks_min` slots are left (D1). This is checked after each
+//! stripe, when every remaining slot has been given that stripe, so the extent can be sealed there,
+//! shorter than announced.
 
 use super::cell::Cell;
 use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
@@ -37,15 +40,16 @@ use tokio::sync::{Notify, mpsc};
 
 /// Cells that wait for one connection. Two keep it busy while the next stripe is encoded.
 const QUEUED_CELLS: usize = 2;
-/// So many stripes are sent before the homes have accepted the extent: whoever writes it keeps their content until then.
+/// The most stripes sent before enough disks have accepted the extent. The caller keeps their
+/// content until then.
 const UNACCEPTED_STRIPES: u64 = 2;
-/// How often stalled slots are looked for.
+/// The interval between checks for stalled slots.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
-/// So many looks at least show that a home is behind the others, however far apart they are: this node may have been stopped
-/// itself, or be slow, and needs some turns to read what has come.
+/// A slot must be behind in at least this many checks, however far apart they are. This process may
+/// itself have been paused or slow, and needs several turns to read the replies that have arrived.
 const LOOKS_MIN: u32 = 6;
 
-/// Too few homes have taken the extent.
+/// Too few disks have stored the extent.
 #[derive(Debug, thiserror::Error)]
 #[error("{acked} of {needed} shards of extent {id} were stored: {why}")]
 pub(crate) struct ExtentFailed {
@@ -58,11 +62,12 @@ pub(crate) struct ExtentFailed {
     why: String,
 }
 
-/// An extent that has ended behind some stripe.
+/// The result of ending an extent at a stripe boundary.
 pub(crate) enum Sealed {
-    /// Enough homes have it: it may be named.
+    /// A quorum has stored the extent, so metadata may reference it.
     Safe(Extent),
-    /// It can be read, but too few homes have it: its content must be written elsewhere, and it is named by nobody.
+    /// The extent is readable but lacks a quorum. It must never be referenced, and its content must
+    /// be rewritten elsewhere.
     Short(Extent, ExtentFailed),
 }
 
@@ -87,16 +92,16 @@ pub(crate) struct ExtentWriter {
     slots: Vec<SlotWriter>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
     room: Arc<Notify>,
-    /// Of the complete stripes.
+    /// The checksum of the complete stripes.
     crc64: u64,
     stripe: u64,
     /// The stripe that is being filled, and `crc64` continued over its content.
     begun: Option<Box<(Stripe, u64)>>,
     filled: usize,
     last_error: Option<String>,
-    /// When stalled homes were last looked for.
+    /// The time of the last check for stalled slots.
     looked: Monotonic,
-    /// For how long enough homes have been seen to move.
+    /// How long enough slots have continuously been making progress.
     others_moved: Duration,
     rerouting: Rerouting,
     /// The groups of earlier attempts, to which the write cannot move.
@@ -107,31 +112,31 @@ pub(crate) struct ExtentWriter {
     avoid: BTreeSet<DiskId>,
 }
 
-/// Which slot, and what its home said.
+/// A slot's index, and the checksum or error that its disk returned.
 type Answer = (usize, Result<u32, ShardError>);
 
 struct SlotWriter {
     state: SlotState,
     disk: Option<DiskId>,
     cells: Option<mpsc::Sender<Cell>>,
-    /// Of what was sent so far.
+    /// The checksum of the shard so far.
     crc: u32,
     end: ShardEnd,
     progress: Arc<Progress>,
     /// When its disk was last reported busy while it waited.
     busy_at: Option<Monotonic>,
-    /// For how long it has been seen not to move.
+    /// How long the slot has been observed without progress.
     late: Duration,
     abort: Option<AbortHandle>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SlotState {
-    /// Its request is under way, or will be.
+    /// The request is running or about to start.
     Open,
-    /// On stable storage, and what arrived is what was sent.
+    /// The shard is on stable storage, with the expected checksum.
     Acked,
-    /// Given up.
+    /// The writer has given up on the slot.
     Missing,
 }
 
@@ -141,8 +146,8 @@ impl SlotWriter {
         self.progress.idle().min(self.busy_at.map_or(Duration::MAX, |at| now - at))
     }
 
-    /// All has been sent: what was queued is the whole shard. A slot that was given up never ends so, or its home would
-    /// keep a part of the shard for the whole.
+    /// Ends the shard after the queued cells. A slot that was given up gets no checksum; otherwise
+    /// its disk would keep a partial shard as complete.
     fn end(&mut self) {
         if self.state == SlotState::Open {
             self.end.get_or_init(|| self.crc);
@@ -151,7 +156,8 @@ impl SlotWriter {
         self.cells = None;
     }
 
-    /// Something comes for its home. If that had nothing to take, how long the client took is not its time.
+    /// Restarts the idle time if the queue is empty, so that time spent waiting for the client is
+    /// not blamed on the disk. Called before new input is queued.
     fn comes(&self) {
         if self.cells.as_ref().is_some_and(|queue| queue.capacity() == queue.max_capacity()) {
             self.progress.moved();
@@ -160,7 +166,7 @@ impl SlotWriter {
 }
 
 impl ExtentWriter {
-    /// Opens a stream to each live home of `group` that is not in `avoided`.
+    /// Opens a stream to each writable disk of `group` that is not in `avoided`.
     pub(crate) fn new(
         inner: Arc<Inner>,
         group: PlacementGroup,
@@ -228,7 +234,8 @@ impl ExtentWriter {
             };
             if let Some(home) = home {
                 writer.state = SlotState::Open;
-                // an extent of one stripe is sent whole, with its checksum in the head, once it is encoded
+                // A single-stripe extent is sent whole once it is encoded, with its checksum in a
+                // header.
                 if self.geometry.stripes() > 1 {
                     self.open_stream(slot, home, &mut writer);
                 }
@@ -256,13 +263,14 @@ impl ExtentWriter {
             let path = ShardPath { disk: home.disk, extent: id, slot };
             let crc = ShardCrc::InTrailer(progress.clone());
             let stored = inner.put_shard(&home, path, facts, crc, body.boxed()).await;
-            // what the disk took after the last byte had left: that is what the next patience is measured by
+            // Stall timeouts are derived from the latency after the last byte was sent.
             if stored.is_ok() {
                 inner.health.write_took(home.disk, progress.idle());
             }
             stored
         };
-        // A slow client takes seconds to fill a stripe, and nobody looks at answers meanwhile: a handshake would be late.
+        // Run in a separate task. A slow client takes seconds to fill a stripe, and `answers` is
+        // not polled meanwhile, so a handshake would be late.
         let inner = self.inner.clone();
         let sending = async move {
             let broken_off =
@@ -288,7 +296,7 @@ impl ExtentWriter {
         abort
     }
 
-    /// The length that it was announced with.
+    /// The announced length.
     pub(crate) fn length(&self) -> u64 {
         self.geometry.length()
     }
@@ -304,20 +312,20 @@ impl ExtentWriter {
         (self.stripe == 0).then_some(self.id)
     }
 
-    /// Whether its group has a newer epoch by now, or is gone.
+    /// Whether the group has a newer epoch by now, or no longer exists.
     pub(crate) fn is_outdated(&self) -> bool {
         let map = self.inner.map.load();
         map.groups.get(&self.group.id).is_none_or(|known| known.epoch > self.group.epoch)
     }
 
-    /// Takes back the content of the stripe that is being filled: what it has then are whole stripes.
+    /// Removes and returns the content of the partial stripe, leaving only whole stripes.
     pub(crate) fn take_begun(&mut self) -> Vec<Bytes> {
         self.filled = 0;
         self.begun.take().map(|begun| Vec::from(begun.0.into_pieces())).unwrap_or_default()
     }
 
-    /// Takes content, as much of `bytes` as it has room for. It waits while the homes are busy. After an error it has
-    /// taken whole stripes only, and what is left of `bytes` is not its.
+    /// Consumes as much of `bytes` as fits in the extent, waiting while the disks are busy. After
+    /// an error the extent holds only whole stripes, and the unconsumed rest is still in `bytes`.
     pub(crate) async fn write(&mut self, bytes: &mut Bytes) -> Result<(), ExtentFailed> {
         while bytes.has_remaining() && self.left() > 0 {
             let begin = || Box::new((Stripe::new(&self.geometry, self.stripe), self.crc64));
@@ -338,24 +346,25 @@ impl ExtentWriter {
         Ok(())
     }
 
-    /// Whether enough homes have what they were sent, and are to keep it: until then that may be nowhere soon.
+    /// Whether a quorum has accepted the extent and is expected to keep it. Until then, the caller
+    /// must keep the content.
     pub(crate) fn is_held(&mut self) -> bool {
         if self.is_accepted() {
-            // some may have broken off since
+            // Some streams may have failed since they were accepted.
             self.take_answers();
         }
-        // and under a newer epoch all of them will
+        // After an epoch change, all disks will abort their streams.
         self.is_accepted() && !self.is_outdated()
     }
 
-    /// Whether enough homes have accepted it, as far as their answers were taken.
+    /// Whether a quorum has accepted the extent, according to the replies processed so far.
     fn is_accepted(&self) -> bool {
         let has_accepted =
             |slot: &&SlotWriter| slot.state != SlotState::Missing && slot.progress.is_accepted();
         self.slots.iter().filter(has_accepted).count() >= self.needed()
     }
 
-    /// Waits until enough homes have accepted it, or too few are left.
+    /// Waits until a quorum has accepted the extent, or too few slots are left.
     async fn await_acceptance(&mut self) {
         while !self.is_accepted() && self.hopeful() >= self.needed() {
             self.wait_a_moment().await;
@@ -392,7 +401,7 @@ impl ExtentWriter {
         })
     }
 
-    /// Sends the only cells of a short extent.
+    /// Sends the shards of a single-stripe extent, each as one complete request.
     fn send_whole(&mut self, cells: &[Cell]) {
         let map = self.inner.map.load_full();
         let facts = self.facts();
@@ -415,7 +424,7 @@ impl ExtentWriter {
                     inner.put_shard(&home, path, facts, ShardCrc::InHead(crc), BodyExt::boxed(cell))
                 };
                 let stored = match put(cell.clone()).await {
-                    // a pooled connection may have been closed just now; the same shard again is the same shard
+                    // A pooled connection may have just been closed. Storing a shard is idempotent.
                     Err(ShardError::Broken(_)) => put(cell).await,
                     other => other,
                 };
@@ -432,7 +441,7 @@ impl ExtentWriter {
         }
     }
 
-    /// Queues one cell for each open slot, and waits until all have room.
+    /// Queues one cell for each open slot, waiting while a queue is full.
     async fn send_cells(&mut self, cells: Vec<Cell>) {
         let mut waiting: Vec<(usize, Cell)> = Vec::with_capacity(cells.len());
         for (index, cell) in cells.into_iter().enumerate() {
@@ -449,7 +458,7 @@ impl ExtentWriter {
                 slot.comes();
                 match queue.try_send(cell.clone()) {
                     Err(mpsc::error::TrySendError::Full(_)) => true,
-                    // closed: its answer says why
+                    // If the queue is closed, the slot's reply gives the reason.
                     Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => false,
                 }
             });
@@ -462,7 +471,8 @@ impl ExtentWriter {
         }
     }
 
-    /// Waits until the connections have taken all that is queued: then the memory of one more stripe is free.
+    /// Waits until the connections have taken all queued cells, which frees the memory for another
+    /// stripe.
     pub(crate) async fn drained(&mut self) {
         loop {
             self.take_answers();
@@ -480,7 +490,7 @@ impl ExtentWriter {
         }
     }
 
-    /// Waits until a slot has room, an answer came, or it is time to look for stalled ones.
+    /// Waits for queue space, a reply, or the next check for stalled slots.
     async fn wait_a_moment(&mut self) {
         let room = self.room.clone();
         let tick = self.inner.host.clock.sleep(LOOK_EVERY);
@@ -495,14 +505,14 @@ impl ExtentWriter {
         }
     }
 
-    /// Takes the answers that are there, and so also starts requests that are new.
+    /// Processes the replies that are ready. Polling also starts new requests.
     fn take_answers(&mut self) {
         while let Some(Some(answer)) = self.answers.next().now_or_never() {
             self.take_answer(answer);
         }
     }
 
-    /// The slots that are not given up.
+    /// The number of slots that have not been given up.
     fn hopeful(&self) -> usize {
         self.slots.iter().filter(|slot| slot.state != SlotState::Missing).count()
     }
@@ -538,12 +548,12 @@ impl ExtentWriter {
         };
     }
 
-    /// So many acknowledgements make it safe (D1).
+    /// The write quorum (D1).
     fn needed(&self) -> usize {
         usize::from(self.group.profile.acks_min())
     }
 
-    /// So many shards make it readable.
+    /// The number of shards needed to read the extent.
     fn readable(&self) -> usize {
         usize::from(self.group.profile.data)
     }
@@ -561,9 +571,12 @@ impl ExtentWriter {
         }
     }
 
-    /// Gives up those of `suspects` that have not moved for longer than the timeout, while enough others have, for as long. Where
-    /// too few move, it may be this node that is slow, or all of them have too much to do: then only those whose nodes answer
-    /// no pings, or that have not moved for very long.
+    /// Gives up on those `suspects` that have made no progress for the stall timeout while enough
+    /// other slots have.
+    ///
+    /// If too few slots progress, this node may be slow or all disks overloaded. A slot is then
+    /// given up only if its disk is down, if it has been idle for very long, or if the request is
+    /// overdue.
     fn give_up_stalled(&mut self, suspects: &[usize]) {
         self.check_busy(suspects);
         // The percentiles are costly, and matter only once a slot has waited for the minimum.
@@ -573,7 +586,8 @@ impl ExtentWriter {
         let timeout =
             |percent| if waiting.is_empty() { minimum } else { self.stall_timeout(percent) };
         let verb = self.inner.config.patience;
-        // one that had its bad moments, and then acknowledges nothing, is never seen to be faster
+        // Cap the timeout: a disk that had slow samples and then acknowledges nothing never
+        // produces faster ones.
         let (mut stall_after, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
         if stall_after > minimum && self.are_silent(&waiting, 2 * minimum) {
             // Slow disks do not explain unanswered pings.
@@ -588,7 +602,7 @@ impl ExtentWriter {
             self.inner.probe_metadata_nodes();
             self.inner.pings_wanted.store(true, Ordering::Relaxed);
         }
-        // what can no longer be named has only to be readable
+        // Once the quorum is lost, the extent only has to stay readable.
         let hopeful = self.hopeful();
         let enough = if hopeful >= self.needed() { self.needed() } else { self.readable() };
         let moving = hopeful - stalled.len();
@@ -601,7 +615,8 @@ impl ExtentWriter {
             disk.is_none_or(|disk| !self.inner.health.is_readable(&map, disk))
         };
         let others_move = self.others_moved >= stall_after;
-        // after this node has stood still itself, what they have answered meanwhile is read first
+        // `late` counts observed time only, so that after a pause of this process the pending
+        // replies are read first.
         let is_late = |index: usize| self.slots[index].late >= stall_after;
         let is_hopeless = |&index: &usize| {
             is_down(index)
@@ -706,8 +721,9 @@ impl ExtentWriter {
         self.slots[index].idle(self.inner.host.clock.now())
     }
 
-    /// Notes for how long each home has been seen not to move, and enough of them to move. When all have stood still, the last
-    /// one to go on is no slower than the others. The time since the last look counts for no more than `counted_max`.
+    /// Updates how long each slot has been idle, and how long enough slots have progressed. After a
+    /// common pause, the last slot to resume is thus not considered slower than the others. The
+    /// time since the last check counts as at most `counted_max`.
     fn look(&mut self, enough_move: bool, counted_max: Duration) {
         let now = self.inner.host.clock.now();
         let since = now - std::mem::replace(&mut self.looked, now);
@@ -735,15 +751,17 @@ impl ExtentWriter {
         self.last_error.get_or_insert_with(|| "a disk has stalled".to_owned());
     }
 
-    /// Four times this percentile of the slowest home: a disk that is busy for all is no stall. It is not measured by
-    /// the others: where no group is without a slow home, each extent would miss a shard.
+    /// Four times the given latency percentile of the group's slowest disk, so that a disk that is
+    /// always slow does not count as stalled. With the other disks as the measure, every extent
+    /// would miss a shard if all groups contain a slow disk.
     fn stall_timeout(&self, percent: usize) -> Duration {
         let latency = |&disk| self.inner.health.write_latency(disk, percent);
         let slowest = self.group.homes.iter().filter_map(latency).max();
         self.inner.config.stall_after_min.max(slowest.unwrap_or_default() * 4)
     }
 
-    /// Ends all streams, and waits for all acknowledgements while `floor` of them can still be had.
+    /// Ends all streams and waits for all replies. Fails as soon as fewer than `floor`
+    /// acknowledgements are possible.
     async fn await_acks(&mut self, floor: usize) -> Result<(), ExtentFailed> {
         self.slots.iter_mut().for_each(SlotWriter::end);
         loop {
@@ -760,15 +778,16 @@ impl ExtentWriter {
         }
     }
 
-    /// Waits until the extent, all of which was written, is safe (D1). It fails as soon as it cannot be.
+    /// Waits until the fully written extent is durable (D1). Fails as soon as a quorum is
+    /// impossible.
     pub(crate) async fn finish(mut self) -> Result<Extent, ExtentFailed> {
         assert_eq!(self.left(), 0, "an extent is finished when all of it was written");
         self.await_acks(self.needed()).await?;
         Ok(self.stored())
     }
 
-    /// Ends the extent behind the last stripe that was written, and waits for what of it can be had. It fails only if
-    /// that cannot be read back.
+    /// Ends the extent after the last complete stripe and waits for the acknowledgements. Fails
+    /// only if the extent cannot be read back.
     pub(crate) async fn seal(mut self) -> Result<Sealed, ExtentFailed> {
         assert_eq!(self.filled, 0, "an extent is sealed between stripes");
         let sealed = self.geometry.ended_after(self.stripe);
@@ -788,7 +807,7 @@ impl ExtentWriter {
         self.group.profile.slots().filter(is_missing).collect()
     }
 
-    /// What the record is to name.
+    /// The descriptor for the metadata record. Requires a quorum.
     fn stored(&self) -> Extent {
         assert!(self.acked() >= self.needed(), "D1: {} is not safe", self.id);
         let mut missing = self.unacked();
@@ -814,7 +833,8 @@ impl ExtentWriter {
         }
     }
 
-    /// How the extent would be named, for abandoning it: nobody knows what of it was stored.
+    /// The descriptor for abandoning the extent. It lists no slot as missing, because any shard may
+    /// have been stored.
     pub(crate) fn as_abandoned(&self) -> Extent {
         self.named(SlotSet::EMPTY)
     }

@@ -1,7 +1,9 @@
-//! Reading an object's content: pieces in order. Runs of whole stripes are streamed, and the rest is fetched in windows.
+//! Reads an object's content, piece by piece. Runs of whole stripes are streamed, and the rest is
+//! fetched in windows.
 //!
-//! Nothing leaves before its block's checksum was verified; where an extent is read from its first byte to its last, its CRC64
-//! is compared too, before its last stripe is handed out. Only that detects a shard that was rebuilt incorrectly.
+//! No byte is returned before its block's checksum has been verified. If an extent is read from
+//! start to end, its CRC64 is also checked before the last stripe is returned. Only that check
+//! detects a shard that was rebuilt incorrectly.
 
 use super::shard::{Frames, joined};
 use super::stripe_stream::StripeStream;
@@ -22,9 +24,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Content of one window, at least a stripe: large enough to make a request worth its cost.
+/// The size of a window, large enough to amortise a request. A window spans at least one stripe.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Windows that are fetched at once: with the one that is being sent, 3 MiB.
+/// The number of windows fetched concurrently, for 3 MiB in total.
 const WINDOWS_AHEAD: usize = 3;
 /// The largest frame of a read with [`ReadAhead::Bytes`].
 pub const SMALL_FRAME_BYTES: usize = 16 << 10;
@@ -48,21 +50,21 @@ enum Window {
 /// The next part of a window, and the stream that has the rest of it.
 type Fetched = Result<(Part, Option<Box<StripeStream>>), Failure>;
 
-/// What came of a window.
+/// Fetched bytes, with their extent and offsets unless they are inline.
 #[derive(Default)]
 struct Part {
     frames: Frames,
     extent: Option<(Arc<Extent>, u64, u64)>,
 }
 
-/// The content that a read has found.
+/// Identifies the content that is being read.
 #[derive(Debug, Clone)]
 pub struct ContentName {
-    /// Its key.
+    /// The object's key.
     pub at: KeyPoint,
-    /// Its id.
+    /// The object's id.
     pub object: ObjectId,
-    /// Which version of the key it is, where the bucket keeps them: it is read to its end also when it is overwritten.
+    /// The version, in a versioned bucket. It lets the read finish even if the key is overwritten.
     pub version: Option<VersionName>,
 }
 
@@ -73,7 +75,7 @@ impl ContentName {
         Self { at, object: record.object, version: Some(VersionName::Id(id)) }
     }
 
-    /// A question for more of its pieces.
+    /// The query for the pieces in `from..to`.
     fn pieces(&self, from: u64, to: u64) -> RangeQuery {
         let (at, object) = (self.at.clone(), self.object);
         match self.version {
@@ -84,8 +86,9 @@ impl ContentName {
 }
 
 impl Client {
-    /// The bytes `from .. to` of an object, from the pieces that an answer named; more of them are asked for when they
-    /// are needed. Nothing is fetched before the stream is polled. `read` was opened before that answer was asked for.
+    /// Streams the bytes `from..to` of an object, starting with `pieces` and querying further
+    /// pieces as needed. Nothing is fetched until the stream is polled. `read` must have been
+    /// opened before the query that returned `pieces`.
     pub fn reader(
         &self,
         read: OpenRead,
@@ -253,15 +256,15 @@ async fn fetch(inner: Arc<Inner>, window: Window) -> Fetched {
     }
 }
 
-/// The same, by a task of its own. While a client takes its time over what it has, nobody would look at what comes: the disks
-/// would seem to have taken that time, and others would be asked instead of them.
+/// Like `fetch`, in a separate task. Otherwise a slow client would leave the fetch unpolled, the
+/// delay would be attributed to the disks, and their reads would be hedged.
 fn fetch_aside(inner: &Arc<Inner>, window: Window) -> impl Future<Output = Fetched> + use<> {
     let part = inner.aside("window", fetch(inner.clone(), window));
     let broken_off = |_| Err(Failure::unavailable("the read was cancelled"));
     part.map(move |part| part.unwrap_or_else(broken_off))
 }
 
-/// Which windows follow.
+/// Divides the rest of the requested range into windows.
 struct Plan {
     inner: Arc<Inner>,
     read: OpenRead,
@@ -363,14 +366,15 @@ fn streamed_stripes(geometry: &Geometry, from: u64, to: u64) -> Option<Range<u64
     (end - first > 1).then_some(first..end)
 }
 
-/// Windows end where stripes end, so that no cell is asked for twice. Cells that cannot be are refused when they are read.
+/// Windows end at stripe boundaries, so that no cell is requested twice. An invalid cell size is
+/// rejected when the window is read.
 fn window_end(extent: &Extent, from: u64) -> u64 {
     let stripe = (u64::from(extent.cell_bytes) * u64::from(extent.profile.data)).max(1);
     let window = (WINDOW_BYTES / stripe).max(1) * stripe;
     (from / window + 1) * window
 }
 
-/// Follows an extent that is read from its first byte on.
+/// Computes the CRC64 of an extent while it is read contiguously from its first byte.
 #[derive(Default, Clone, Copy)]
 struct WholeExtent {
     digest: Option<u64>,

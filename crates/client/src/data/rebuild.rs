@@ -1,9 +1,9 @@
-//! Rebuilding the shards that an extent misses: its content is read as any reader reads it, encoded again, and the
-//! missing columns go to their homes.
+//! Rebuilds the missing shards of an extent: reads its content, encodes it again, and sends the
+//! missing shards (columns) to their disks.
 //!
-//! A column ends with its checksum only when the content had that of the record, so that no shard of a wrong content is
-//! ever whole (D5). The record is told by one command, which is refused where the extent has ended meanwhile (D4:
-//! nothing that was there is touched before or after).
+//! A shard gets its trailing checksum only if the content matched the CRC64 in the metadata, so a
+//! shard of wrong content is never stored (D5). One command then updates the metadata; it is
+//! rejected if the extent has been freed meanwhile. Existing shards are never modified (D4).
 
 use super::cell::Cell;
 use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
@@ -26,21 +26,23 @@ use tokio::sync::{Notify, mpsc};
 
 /// Cells that wait for one connection.
 const QUEUED_CELLS: usize = 2;
-/// What one rebuild holds: a stripe being read, one being encoded, and the queued cells.
+/// The memory of one rebuild: a stripe being read, one being encoded, and the queued cells.
 const MEMORY_BYTES: u64 = 4 << 20;
 
-/// A column on its way to its home.
+/// A shard that is being sent to its disk.
 struct Column {
     slot: Slot,
-    /// `None`: its home takes no more, and is given up.
+    /// `None` once the disk has stalled and been given up.
     cells: Option<mpsc::Sender<Cell>>,
     crc: u32,
-    /// Set when all of it was sent and is what it must be: before that its body breaks off.
+    /// Set once the whole shard has been sent and the content verified. Without it, the body ends
+    /// with an error.
     end: ShardEnd,
 }
 
 impl Client {
-    /// A page of the repair index of the range that holds `at`, the worst first, and whether there are more.
+    /// A page of the repair index of the range that holds `at`, most urgent first, and whether more
+    /// entries follow.
     pub async fn missing(
         &self,
         at: &KeyPoint,
@@ -53,7 +55,8 @@ impl Client {
         }
     }
 
-    /// Rebuilds those missing shards of an extent whose homes take writes now; says which are on stable storage.
+    /// Rebuilds those missing shards of an extent whose disks are writable. Returns the slots that
+    /// are now on stable storage.
     pub async fn rebuild(&self, missing: &MissingExtent) -> Result<SlotSet, Failure> {
         let inner = &self.0;
         let extent = &missing.extent;
@@ -81,7 +84,8 @@ impl Client {
         };
         let (columns, puts): (Vec<_>, Vec<_>) =
             homes.into_iter().map(|(slot, home)| open(inner, extent, slot, home, facts)).unzip();
-        // what cannot be sent whole is not waited for: a home that takes nothing more does not notice that it breaks off
+        // If sending fails, do not wait for the replies: a stalled disk would never notice that its
+        // stream was aborted.
         let stored = async { Ok::<_, Failure>(join_all(puts).await) };
         let sending = inner.send_columns(extent, &geometry, columns, &mut turn);
         let (sent, stored) = futures::try_join!(sending, stored)?;
@@ -99,10 +103,11 @@ impl Client {
         Ok(stored.collect())
     }
 
-    /// Tells the range that holds an extent's owner that shards of it are no longer missing. `false`: the extent has
-    /// ended or changed since it was seen so.
+    /// Records in the range of the extent's owner that `slots` are no longer missing. Returns
+    /// `false` if the extent has been freed or changed since it was listed.
     pub async fn repaired(&self, missing: MissingExtent, slots: SlotSet) -> Result<bool, Failure> {
-        // not to where it was seen: a split may lie between the two since, and that range would refuse it for ever
+        // Route by the owner's key, not by where the entry was listed. After a split, that range
+        // might reject the command for ever.
         let MissingExtent { extent, owner } = missing;
         match self.0.execute_duty(owner.at(), RangeOp::Repaired { extent, slots }).await {
             Ok(_) => Ok(true),
@@ -112,7 +117,7 @@ impl Client {
     }
 }
 
-/// Where the missing slots belong, as far as something can be written there.
+/// The writable disks of the missing slots.
 fn writable_homes(
     inner: &Inner,
     map: &ClusterMap,
@@ -128,8 +133,9 @@ fn writable_homes(
     missing.iter().filter_map(home).collect()
 }
 
-/// Opens the stream of one column. What it comes to is awaited beside the sending, and no longer than patience behind the last
-/// cell that comes for it: a home may lose its power then, or its disk hang, and nobody would ever say so.
+/// Opens the stream of one shard. The returned future must be polled alongside the sending. It
+/// times out after the last cell, because a node that loses power or whose disk hangs never
+/// replies.
 fn open(
     inner: &Arc<Inner>,
     extent: &Extent,
@@ -153,7 +159,7 @@ fn open(
                 Err(late) if coming.upgrade().is_none() && progress.idle() >= patience => {
                     return Err(ShardError::Broken(format!("no response: {late}")));
                 }
-                // the content is still being read
+                // The content is still being read.
                 Err(_) => {}
             }
         }
@@ -162,7 +168,8 @@ fn open(
 }
 
 impl Inner {
-    /// Waits until the homes of the missing shards may get them. An extent without redundancy does not wait.
+    /// Waits for the rate limit of the target disks. An extent with no redundancy left does not
+    /// wait.
     async fn wait_for_turn(&self, extent: &Extent, shard_bytes: u64) -> Turn<'_> {
         let map = self.map.load_full();
         let has_redundancy = extent.missing.count() < u32::from(extent.profile.parity);
@@ -174,8 +181,8 @@ impl Inner {
         self.let_clients_go_first(&disks, shard_bytes).await
     }
 
-    /// Reads the extent and feeds the columns; gives the checksum that each must have. Where it fails, the columns
-    /// break off, and nothing of them is stored.
+    /// Reads the extent and feeds the columns. Returns the expected checksum of each. On failure
+    /// the streams are aborted and nothing is stored.
     async fn send_columns(
         self: &Arc<Self>,
         extent: &Extent,
@@ -223,7 +230,8 @@ impl Inner {
         }
     }
 
-    /// Whether its home still takes it. One that hangs is given up, and the others get theirs.
+    /// Returns whether the disk still accepts cells. A hung disk is given up, so that the other
+    /// columns continue.
     async fn feed_one(&self, column: &mut Column, cell: &Cell) -> bool {
         column.crc = cell.0.iter().fold(column.crc, |crc, piece| crc32c(crc, piece));
         let Some(cells) = &column.cells else { return false };
@@ -231,7 +239,7 @@ impl Inner {
         if sent.is_err() {
             column.cells = None;
         }
-        // closed: its home has refused, and its answer says why
+        // A closed queue means that the disk has refused the shard; its reply gives the reason.
         matches!(sent, Ok(Ok(())))
     }
 }

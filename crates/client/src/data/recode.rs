@@ -1,9 +1,10 @@
-//! Writing the content of an extent again under another code: what was written while too few homes lived, or in a
-//! smaller cluster, gets the code that new content gets now.
+//! Re-encodes an extent under the profile that new content would get. This upgrades extents that
+//! were written during an outage or in a smaller cluster.
 //!
-//! The copy is whole before anything is told of it: all homes of its group have acknowledged it, and it has the length
-//! and the checksum of the record. Then one command puts it into the extent's place, or is refused because that has
-//! been overwritten, deleted or repaired meanwhile; then the copy is garbage (D4, C1).
+//! The copy is complete before any metadata references it: every disk of its group has acknowledged
+//! it, and its length and checksum match the original. One command then swaps it in. If the
+//! original has been overwritten, deleted or repaired meanwhile, the command is rejected and the
+//! copy becomes garbage (D4, C1).
 
 use crate::{Client, Failure};
 use ashlar_types::{
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Client {
-    /// The code that new content of a bucket and of this length gets while all homes live; `None`: there are no groups yet.
+    /// The profile for new content of this bucket and length while all disks are available. `None`
+    /// if there are no groups yet.
     pub fn wanted_profile(&self, bucket: BucketId, length: u64) -> Option<Profile> {
         self.0.profiles(&self.0.map.load(), bucket, length).first().copied()
     }
@@ -57,7 +59,7 @@ impl Client {
         Ok(contents)
     }
 
-    /// Waits until buckets have other profiles than these, or for `patience`. Whether they have.
+    /// Waits until the bucket profiles differ from `seen`. Returns `false` on timeout.
     pub async fn profiles_change(
         &self,
         seen: &BTreeMap<BucketId, Profile>,
@@ -66,7 +68,8 @@ impl Client {
         self.0.map_where(patience, |map| map.profiles != *seen).await
     }
 
-    /// Gives an extent the code `profile`. `false`: it has ended or changed since it was seen so.
+    /// Re-encodes an extent under `profile`. Returns `false` if it has been freed or changed since
+    /// it was listed.
     pub async fn recode(
         &self,
         owner: ExtentOwner,

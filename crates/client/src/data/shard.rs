@@ -1,4 +1,5 @@
-//! Shards on the wire: HTTP/1.1 bodies to and from data nodes. The only file that knows how they are asked for.
+//! The client side of the shard protocol: HTTP/1.1 requests that store shards on data nodes and
+//! read them back.
 
 use super::cell::Cell;
 use crate::cluster::inner::Inner;
@@ -25,10 +26,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
-/// A shard that takes longer than this is replaced in any case, and its disk has been slow, whenever it comes.
+/// A shard read that takes longer is always hedged, and is recorded with this latency whenever it
+/// ends.
 pub(crate) const SLOW_MAX: Duration = Duration::from_secs(2);
 
-/// Where a shard lives.
+/// The disk of a shard, with its node and address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Home {
     pub(crate) disk: DiskId,
@@ -43,22 +45,22 @@ impl Home {
     }
 }
 
-/// Why a shard was not stored, or not read.
+/// Why a shard could not be stored or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShardError {
-    /// The data node says why.
+    /// The data node refused the request.
     #[error("refused: {}", .0.word())]
     Refused(ShardRefusal),
     /// No connection could be made.
     #[error("{0}")]
     Unreachable(String),
-    /// The answer broke off, or is not what was asked for.
+    /// The connection failed or timed out, or the response was invalid.
     #[error("{0}")]
     Broken(String),
 }
 
 impl ShardError {
-    /// Whether it is certain that the shard is not there, or cannot be read there any more.
+    /// Whether the shard is certainly absent or unreadable on that disk.
     pub fn is_certain(&self) -> bool {
         match self {
             Self::Refused(refusal) => matches!(
@@ -70,23 +72,23 @@ impl ShardError {
     }
 }
 
-/// Bytes as they came, in order.
+/// Received buffers, in order.
 pub(crate) type Frames = VecDeque<Bytes>;
 
-/// All of them in one piece.
+/// Copies the frames into one buffer.
 pub(crate) fn joined(frames: &Frames) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(frames.iter().map(Bytes::len).sum());
     frames.iter().for_each(|frame| bytes.extend_from_slice(frame));
     bytes
 }
 
-/// When a stream last moved, for those who judge whether it has stalled.
+/// The time of a stream's last progress, for stall detection.
 pub(crate) struct Progress {
     clock: Arc<dyn Clock>,
     moved_us: AtomicU64,
     /// See [`Progress::is_accepted`].
     is_accepted: AtomicBool,
-    /// Told whenever there is room for another cell.
+    /// Notified on progress, when the queue may have space for another cell.
     room: Arc<Notify>,
 }
 
@@ -112,32 +114,34 @@ impl Progress {
         self.moved();
     }
 
-    /// Whether the home has begun to read the body: by then it has judged the head, and has not refused the shard.
+    /// Whether the data node has begun to read the body, which means that it has validated the
+    /// headers and accepted the shard.
     pub(crate) fn is_accepted(&self) -> bool {
         self.is_accepted.load(Ordering::Relaxed)
     }
 
-    /// How long it has not moved.
+    /// The time since the last progress.
     pub(crate) fn idle(&self) -> Duration {
         let moved = self.moved_us.load(Ordering::Relaxed);
         Duration::from_micros(self.now_us().saturating_sub(moved))
     }
 }
 
-/// Where the checksum of a shard stands that is sent.
+/// How the checksum of an uploaded shard is sent.
 pub(crate) enum ShardCrc {
-    /// In the head: the body is there already.
+    /// In a header, because the body is already complete.
     InHead(u32),
-    /// In the trailer of a body that is still to come. Its progress is told when the home has accepted the shard.
+    /// In the trailer of a streamed body. The `Progress` records when the data node accepts the
+    /// shard.
     InTrailer(Arc<Progress>),
 }
 
-/// The checksum with which a shard ends, once it is known where that is.
+/// The shard's final checksum, set once the shard is complete.
 pub(crate) type ShardEnd = Arc<OnceLock<u32>>;
 
-/// The body of a shard that is still being encoded: cells come through a bounded queue, and each one that the
-/// connection takes is progress. Where the queue closes, the shard ends, with its checksum in the trailer: that may be
-/// earlier than its length said.
+/// The body of a shard that is still being encoded. Cells arrive through a bounded queue, and each
+/// one that the connection takes counts as progress. When the queue closes, the shard ends with its
+/// checksum in the trailer, possibly before its announced length.
 pub(crate) struct CellBody {
     cells: mpsc::Receiver<Cell>,
     end: ShardEnd,
@@ -179,7 +183,8 @@ impl Body for CellBody {
                 self.has_ended = true;
                 Ok(Frame::trailers(crc_trailer(crc)))
             }
-            // broken off: the connection is cut, so that the data node cannot take the part for the whole
+            // Abort the connection, so that the data node cannot mistake a partial shard for a
+            // whole one.
             (None, None) => Err(io::ErrorKind::ConnectionAborted.into()),
         };
         self.progress.moved();
@@ -196,16 +201,18 @@ fn crc_trailer(crc: u32) -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static(CRC_HEADER), value)])
 }
 
-/// For whom a shard is read: its node lets moves go more slowly by what clients wait, and by nothing else.
+/// The purpose of a shard read. A data node throttles slot moves by the latency of client reads
+/// only.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reader {
     Client,
-    /// A slot that moves, or a shard that is healed.
+    /// A slot move or a shard repair.
     Background,
 }
 
 impl Inner {
-    /// Sends a shard and waits until it is on stable storage. Gives back the CRC of what the node received.
+    /// Sends a shard and waits until it is on stable storage. Returns the CRC of the bytes that the
+    /// node received.
     pub(crate) fn put_shard<'a>(
         &'a self,
         home: &'a Home,
@@ -223,7 +230,8 @@ impl Inner {
                 ShardCrc::InHead(crc) => mark_if_small(request, facts.length)
                     .header(header::CONTENT_LENGTH, facts.length)
                     .header(CRC_HEADER, format_crc(*crc)),
-                // answered when the node first reads the body, which does not wait for that
+                // The node sends `100 Continue` when it first reads the body. The body is sent
+                // without waiting for that.
                 ShardCrc::InTrailer(_) => request
                     .header(header::TRAILER, CRC_HEADER)
                     .header(header::EXPECT, "100-continue"),
@@ -246,7 +254,7 @@ impl Inner {
         })
     }
 
-    /// Reads the bytes `from .. to` of a shard. The node has verified them, and exactly these come back. It always ends.
+    /// Reads exactly `span` of a shard, verified by the data node. The wait is bounded.
     pub(crate) async fn get_shard(
         &self,
         home: &Home,
@@ -257,16 +265,16 @@ impl Inner {
         let (clock, asked) = (&self.host.clock, self.host.clock.now());
         let mut reading = pin!(async {
             match self.get_once(home, path, &span, reader).await {
-                // a pooled connection may have been closed by the node just now: a read may simply be repeated
+                // The node may have just closed a pooled connection. A read is safe to repeat.
                 Err(ShardError::Broken(_)) => self.get_once(home, path, &span, reader).await,
                 other => other,
             }
         });
         let Ok(end) = clock.timeout(SLOW_MAX, &mut reading).await else {
-            // counted now: it may never end, and then nobody would know how slow the disk is
+            // Record the latency now, because the read may never finish.
             self.health.read_took(home.disk, SLOW_MAX);
-            // A disk may hang, and a node lose its power when it has the request: nobody ever says so. A disk that has not
-            // answered for so long says itself that it is none.
+            // A timeout is needed, because no reply comes if the disk hangs or the node loses
+            // power. By the time it expires, the node itself reports such a disk as unresponsive.
             let end = clock.timeout(self.config.patience, reading).await;
             return end
                 .unwrap_or_else(|late| Err(ShardError::Broken(format!("no response: {late}"))));
@@ -304,7 +312,7 @@ impl Inner {
         Ok(frames)
     }
 
-    /// Sends a request; an answer that is no success is the node's refusal.
+    /// Sends a request. An error status is returned as the node's refusal.
     pub(super) async fn ask(
         &self,
         home: &Home,
@@ -347,7 +355,7 @@ impl Inner {
         match refusal {
             ShardRefusal::StaleEpoch | ShardRefusal::UnknownDisk => self.want_map(),
             ShardRefusal::NotWritable => self.health.unwritable(home.disk),
-            // of a full one `put_shard` knows what it has refused
+            // `put_shard` records `Full`, because it knows the shard's length.
             ShardRefusal::Full
             | ShardRefusal::Malformed
             | ShardRefusal::NotFound
@@ -399,7 +407,7 @@ fn report_acceptance(mut request: Request<ShardBody>) -> Request<ShardBody> {
     request.map(|body| body.map_frame(accept).boxed())
 }
 
-/// Reads an answer to its end, so that its connection can be used again.
+/// Reads a response to its end, so that its connection can be reused.
 async fn drain(response: Response<ResponseBody>) {
     let mut body = response.into_body();
     while let Some(Ok(_)) = body.frame().await {}

@@ -15,12 +15,12 @@ use http_body_util::BodyExt;
 use std::ops::Range;
 use std::pin::pin;
 
-/// See the module.
+/// A range of one shard that is read a cell at a time.
 pub(super) struct ShardStream {
     extent: ExtentId,
     pub(super) slot: Slot,
     home: Home,
-    /// Where else the shard may be while its slot moves.
+    /// The other disks that may hold the shard while its slot moves.
     other_homes: std::vec::IntoIter<Home>,
     /// The offsets that have not been returned.
     rest: Range<u64>,

@@ -26,7 +26,7 @@ type CellRead = BoxFuture<'static, (ShardStream, Result<Frames, ShardError>)>;
 /// The cells of one stripe, by slot.
 type Cells = Vec<Option<Frames>>;
 
-/// See the module.
+/// Reads a run of whole stripes from k shard streams.
 pub(super) struct StripeStream {
     inner: Arc<Inner>,
     pub(super) extent: Arc<Extent>,

@@ -1,11 +1,13 @@
-//! One window of an extent: its bytes, from the data cells that hold them, or decoded from any k others.
+//! Reads one window (a byte range) of an extent from its data shards, or decodes it from any k
+//! shards.
 //!
-//! The code works byte by byte: the byte at some offset of one shard is computed from the bytes at the same offset of
-//! k others. So whatever a window needs of a lost shard is decoded from the same *band* of offsets of other shards.
+//! The code works bytewise, so the needed part of a lost shard is decoded from the same *band* of
+//! offsets in k other shards.
 //!
-//! A shard that is recorded as missing, or whose home is believed down, is never asked for: parity stands in from the
-//! start. One that fails is replaced, one that is slow is doubled (hedged) once its disk's 95th percentile has passed.
-//! A read that was overtaken goes on without the window: only its end shows how slow its disk is.
+//! A shard that is recorded as missing is never requested, and one whose disk is believed to be
+//! down is skipped in the first round; parity is read instead. A failed read is replaced, and a
+//! slow one is hedged after the 95th percentile latency of a typical disk. A read that a hedge has
+//! overtaken continues in the background, because only its completion shows how slow its disk is.
 
 use super::shard::{Frames, Home, Reader, SLOW_MAX, ShardError};
 use crate::Failure;
@@ -29,7 +31,8 @@ use std::time::Duration;
 /// even if the budget is spent. Under lasting overload the usual latency rises, so the budget applies again.
 const STALLED_MIN: Duration = Duration::from_millis(300);
 const STALLED_FACTOR: u32 = 8;
-/// Waits before all shards are tried again: a node may be starting, a map on its way that says where they are now.
+/// The pause before each round of reading all shards. A node may be starting, or a newer map may
+/// show that the shards have moved.
 const ROUNDS: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(50),
@@ -38,7 +41,7 @@ const ROUNDS: [Duration; 4] = [
 ];
 
 impl Inner {
-    /// The content bytes `from .. to` of an extent: a window, in order.
+    /// Reads the bytes `from..to` of an extent.
     pub(crate) async fn read_window(
         self: &Arc<Self>,
         extent: &Extent,
@@ -50,7 +53,8 @@ impl Inner {
         let (mut readable, mut epoch) = (0, None);
         for pause in ROUNDS {
             if !pause.is_zero() {
-                // another map is no reason to try again: while data moves there are several a second
+                // Only a change of this group ends the pause. The map itself changes several times
+                // a second while data moves.
                 self.map_where(pause, |map| epoch_in(map) != epoch).await;
             }
             let mut window = Window::new(self.clone(), (extent, geometry), from, to);
@@ -64,9 +68,10 @@ impl Inner {
         Err(Failure::Lost { extent: Box::new(extent.clone()), readable })
     }
 
-    /// Reads that are not needed any more go on to their end. Were they dropped, nothing would ever be seen of a disk that is
-    /// always overtaken: each of its reads would be hedged, until there may be no more hedges, and then wait for it. Their
-    /// connections can be used again, too.
+    /// Lets reads that are no longer needed finish in the background, if there is memory for them.
+    /// If they were dropped, a disk that is always overtaken would yield no latency samples and
+    /// never be marked as slow. Its reads would then exhaust the hedge budget and be waited for.
+    /// Finishing also keeps the connections reusable.
     pub(super) fn finish_overtaken<T: Send + 'static>(
         &self,
         reads: FuturesUnordered<BoxFuture<'static, T>>,
@@ -78,14 +83,15 @@ impl Inner {
         let Some(memory) = self.room_for_overtaken(reads.len(), each) else { return };
         let clock = self.host.clock.clone();
         let work = Box::pin(async move {
-            // by then each of them has been counted
+            // By this time the latency of every read has been recorded.
             let _in_time = clock.timeout(SLOW_MAX * 2, reads.for_each(|_| ready(()))).await;
             drop(memory);
         });
         drop(self.host.tasks.spawn(TaskKind::Background("overtaken reads"), work));
     }
 
-    /// After the 95th percentile of a usual disk: that of a slow one would wait for just what is to be avoided.
+    /// The delay before a hedge: the 95th percentile of a typical disk. A slow disk's own
+    /// percentile would include the very delay that hedging avoids.
     pub(super) fn hedge_after(&self) -> Duration {
         let usual = self.health.usual_read_p95();
         usual.max(self.config.hedge_after_min).min(SLOW_MAX)
@@ -107,7 +113,7 @@ pub(super) fn count_failure(extent: &Extent, slot: Slot, error: &ShardError) {
     metrics::counter!("ashlar_client_failed_shard_reads_total", "reason" => reason).increment(1);
 }
 
-/// Where the bytes of an extent lie, if its record can be true.
+/// The extent's layout, or an error if its cell size is invalid.
 pub(crate) fn geometry(extent: &Extent) -> Result<Geometry, Failure> {
     let Extent { id, cell_bytes, .. } = extent;
     let impossible =
@@ -123,7 +129,7 @@ pub(crate) fn local_copy(map: &ClusterMap, extent: &Extent, node: NodeId) -> Opt
     slots.find(|&slot| group.places(slot).next().is_some_and(is_local))
 }
 
-/// What came of one shard.
+/// The result of one shard read.
 type Fetched = (Slot, Range<u64>, Result<Frames, ShardError>);
 
 struct Window<'a> {
@@ -131,22 +137,22 @@ struct Window<'a> {
     extent: &'a Extent,
     geometry: Geometry,
     cells: Vec<CellRange>,
-    /// What the window needs of each data slot, as offsets in the shard.
+    /// The shard offsets that the window needs from each data slot.
     wanted: BTreeMap<Slot, Range<u64>>,
-    /// From the least to the greatest offset that any slot needs.
+    /// The smallest range of offsets that covers all of `wanted`.
     band: Range<u64>,
     map: Arc<ClusterMap>,
-    /// Slots that gave what they were asked for.
+    /// Slots with a successful read.
     answered: SlotSet,
-    /// Slots that are not there, or did not give it.
+    /// Slots that are unavailable or whose read failed.
     failed: SlotSet,
     /// Slots that were asked for the whole band.
     band_asked: SlotSet,
-    /// Wanted ones on disks that are known to be slow, and all that had not answered when hedging began: nothing is expected of
-    /// them any more.
+    /// Slots that are no longer counted on: wanted ones on slow disks, and all that were pending
+    /// when hedging began.
     slow: SlotSet,
     direct: BTreeMap<Slot, Frames>,
-    /// Bands that were asked for only to decode.
+    /// Bands that were requested only for decoding.
     banded: BTreeMap<Slot, Frames>,
     fetches: FuturesUnordered<BoxFuture<'static, Fetched>>,
 }
@@ -194,7 +200,8 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// Reads it. The error is how many shards could be read. `first`: believed-down homes are not asked.
+    /// Reads the window. The error is the number of readable shards. The `first` round skips disks
+    /// that are believed to be down.
     async fn read(&mut self, first: bool) -> Result<Frames, u8> {
         self.start(first);
         let started = self.inner.host.clock.now();
@@ -213,7 +220,7 @@ impl<'a> Window<'a> {
                 self.decode()?;
                 continue;
             }
-            // as long as something is lost or slow, enough bands must be on their way to decode it
+            // While a shard is lost or slow, keep enough bands in flight to decode it.
             if !self.failed.is_empty() || !self.slow.is_empty() {
                 self.fetch_bands(first);
             }
@@ -263,15 +270,15 @@ impl<'a> Window<'a> {
         slots.filter(|slot| !self.failed.contains(*slot)).collect()
     }
 
-    /// Asks each slot that holds wanted bytes for exactly these.
+    /// Requests the wanted bytes from each slot that holds some.
     fn start(&mut self, first: bool) {
         for (slot, range) in self.wanted.clone() {
             let slow = self.slow_disk(slot).filter(|_| first);
-            // a disk that is known to be slow is replaced by parity from the start
+            // Parity replaces a slow disk from the start.
             if slow.is_some() {
                 self.slow.insert(slot);
             }
-            // and asked now and then all the same: nothing else shows that it has recovered
+            // Probe it occasionally, because nothing else shows that it has recovered.
             if slow.is_none_or(|disk| self.inner.health.may_probe(disk)) {
                 self.fetch(slot, range, first);
             }
@@ -284,7 +291,7 @@ impl<'a> Window<'a> {
         group.map(|group| group.places(slot)).into_iter().flatten()
     }
 
-    /// Where a shard most likely is, if that disk is known to be slow.
+    /// The likeliest disk of a shard, if that disk is known to be slow.
     fn slow_disk(&self, slot: Slot) -> Option<DiskId> {
         self.disks(slot).next().filter(|disk| self.inner.health.is_slow(*disk))
     }
@@ -314,7 +321,7 @@ impl<'a> Window<'a> {
             for home in &homes {
                 let path = ShardPath { disk: home.disk, extent: id, slot };
                 end = inner.get_shard(home, path, range.clone(), Reader::Client).await;
-                // a slot that moves is in one of two places: where one fails, the other may have it
+                // A moving slot has two disks, and either may hold the shard.
                 if end.is_ok() {
                     break;
                 }
@@ -324,7 +331,7 @@ impl<'a> Window<'a> {
         self.fetches.push(fetching.boxed());
     }
 
-    /// Asks for the band of as many further slots as decoding still needs. Slow ones are asked last of all.
+    /// Requests the band from as many further slots as decoding needs, the slow ones last.
     fn fetch_bands(&mut self, first: bool) {
         let expected = |slot: &Slot| !self.failed.contains(*slot) && !self.slow.contains(*slot);
         let answered = self.slow.iter().filter(|slot| self.has_band(*slot)).count();
@@ -342,7 +349,7 @@ impl<'a> Window<'a> {
                 continue;
             }
             self.fetch(slot, self.band.clone(), first);
-            // now it is waited for like any other
+            // The slot is now counted on like any other.
             self.slow.remove(slot);
             if !self.failed.contains(slot) {
                 lacking -= 1;
@@ -355,7 +362,7 @@ impl<'a> Window<'a> {
         whole || self.banded.contains_key(&slot)
     }
 
-    /// How many slots have given the whole band.
+    /// The number of slots that have returned the whole band.
     fn bands(&self) -> usize {
         self.extent.profile.slots().filter(|&slot| self.has_band(slot)).count()
     }
@@ -377,7 +384,7 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// Computes what is not there from k bands.
+    /// Decodes the outstanding wanted bytes from k bands.
     fn decode(&mut self) -> Result<(), u8> {
         let lost: Vec<Slot> =
             self.wanted.keys().copied().filter(|slot| !self.direct.contains_key(slot)).collect();

@@ -1,22 +1,24 @@
-//! Writing an object's content: extents of at most 64 MiB one after another, and a short tail that rides in the
-//! command.
+//! Writes an object's content as a sequence of extents of at most 64 MiB, and a short tail that is
+//! stored inline in the command.
 //!
-//! What was written is named by nobody until a command is executed with the [`Ticket`]; a writer that is dropped
-//! abandons it. What happens to an extent that falls below its quorum depends on where its content still is:
+//! No metadata references the extents until a command is executed with the [`Ticket`]. Dropping the
+//! writer abandons them. If an extent loses its quorum, recovery depends on where its content still
+//! is:
 //!
-//! | its content | next |
+//! | Location of the content | Recovery |
 //! |---|---|
-//! | in memory (up to [`RETAINED_BYTES_MAX`], and the beginning of a longer one until its homes are to keep it) | it is written again to another group |
-//! | in at least k shards | it is sealed behind its last stripe, read back and written to another group; the rest goes on in a new extent |
-//! | nowhere | the write fails, and has surely not been applied |
+//! | in memory (extents up to [`RETAINED_BYTES_MAX`], and longer ones until a quorum accepts them) | Write it again to another group. |
+//! | in at least k shards | Seal it after its last stripe, read it back and write it to another group. Continue in a new extent. |
+//! | neither | The write fails, and is certainly not applied. |
 //!
-//! The first extent is named by nobody then: it is abandoned with whatever else is not needed in the end.
+//! The failed extent is never referenced, and is abandoned when the writer ends.
 //!
-//! Where a slot of the group begins to move, all homes wait 5 s for what came under an older epoch, and then break it off
-//! (`docs/adr/0012-how-a-slot-moves.md`). This client knows the new epoch after a second or so, and looks whenever content
-//! comes: a long extent is sealed in time, and the rest goes on in a new one; one whose beginning is still in memory begins
-//! anew. Nobody looks while a client sends nothing: if that lasts until the homes have broken off, what only they had is
-//! nowhere, and the write fails.
+//! When a slot of the group starts to move, its disks wait 5 s for streams of the older epoch and
+//! then abort them (`docs/adr/0012-how-a-slot-moves.md`). This client learns the new epoch within
+//! about a second, and checks it whenever content arrives. It then seals a long extent and
+//! continues in a new one, or restarts the extent if its content is still in memory. No check
+//! happens while the sender is idle. If the disks abort the streams during that time, content that
+//! only they held is gone and the write fails.
 
 use super::extent::{ExtentFailed, ExtentWriter, Rerouting, Sealed};
 use crate::cluster::deadline::note_progress;
@@ -35,18 +37,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Extents up to this length are kept in memory until they are acknowledged, longer ones until they are accepted: homes
-/// that know a newer map refuse them at once, or break them off soon.
+/// Extents up to this length stay in memory until they are acknowledged. Longer ones stay only
+/// until they are accepted, because disks with a newer map refuse them at once or abort them soon.
 const RETAINED_BYTES_MAX: u64 = 3 << 20;
-/// The most that one writer holds: a stripe being filled, and two cells queued for each slot. Before an extent is accepted,
-/// the content of these two stripes is kept instead of a third one.
+/// The most memory of one writer: a stripe being filled, and two cells queued for each slot. Before
+/// an extent is accepted, the content of those two stripes is kept in place of a third.
 const MEMORY_BYTES_MAX: u64 = 5 << 20;
-/// So many failures without a whole extent between them end a write.
+/// A write fails after this many extent failures without a successful extent in between.
 const FAILURES_MAX: u32 = 4;
-/// How long a newer map is waited for, after an extent failed by the one that was known.
+/// How long to wait for a newer map after an extent has failed.
 const MAP_PATIENCE: Duration = Duration::from_millis(100);
 
-/// Content on its way to the data nodes.
+/// Writes the content of one object or part to the data nodes.
 #[must_use = "content that is not finished is abandoned"]
 pub struct ObjectWriter {
     inner: Arc<Inner>,
@@ -57,9 +59,10 @@ pub struct ObjectWriter {
     content: Content,
     tail: BytesMut,
     extent: Option<Run>,
-    /// Every extent that was begun and is not in `content`: abandoned in the end, wherever the writer is dropped.
+    /// Every extent that was begun and is not in `content`. These are abandoned when the writer
+    /// finishes or is dropped.
     unnamed: BTreeMap<ExtentId, Extent>,
-    /// Since the last extent that ended well.
+    /// Failures since the last successful extent.
     failures: u32,
     failed_groups: BTreeSet<PgId>,
     /// Disks that stalled the last attempt.
@@ -75,15 +78,15 @@ pub struct ObjectWriter {
 /// The extent that is being written.
 struct Run {
     writer: ExtentWriter,
-    /// Its content so far, where that may be kept.
+    /// The extent's content so far, while it is still kept in memory.
     retained: Option<Vec<Bytes>>,
 }
 
-/// Why content that was read back is not in its new extent.
+/// Why an extent could not be copied.
 enum CopyFailed {
-    /// It cannot be read.
+    /// The source could not be read.
     Source(Failure),
-    /// It cannot be written.
+    /// The copy could not be written.
     Target(ExtentFailed),
 }
 
@@ -98,7 +101,8 @@ impl std::fmt::Debug for ObjectWriter {
 }
 
 impl Client {
-    /// Begins to write content of `length` bytes for an object of `bucket`. It waits for its share of memory.
+    /// Starts to write `length` bytes of content for an object in `bucket`. Waits for a share of
+    /// the memory budget.
     pub async fn writer(
         &self,
         bucket: BucketId,
@@ -138,7 +142,8 @@ fn whole_group(
 }
 
 impl ObjectWriter {
-    /// Takes the next bytes. It waits while the homes are busy: that is the back-pressure for the sender.
+    /// Writes the next bytes. Waits while the disks are busy, which applies back-pressure to the
+    /// sender.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
         let found = self.written + bytes.len() as u64;
         if found > self.length {
@@ -188,9 +193,9 @@ impl ObjectWriter {
         self.leave(run).await
     }
 
-    /// Leaves a long extent if its group has a newer epoch, unless so many bytes that are coming end it anyway. Gives back
-    /// what is to be written again: all that it had, where that is in memory; else it ends behind its last stripe, and that
-    /// is what it had of the next one.
+    /// Ends a long extent early if its group has a newer epoch, unless the `coming` bytes complete
+    /// it anyway. Returns the bytes that must be written again: the whole extent if it is still in
+    /// memory, and otherwise its partial last stripe.
     async fn leave_old_epoch(&mut self, coming: usize) -> Result<Vec<Bytes>, Failure> {
         let is_left = |run: &mut Run| {
             let goes_on = run.writer.left() > coming as u64;
@@ -271,8 +276,8 @@ impl ObjectWriter {
         writer
     }
 
-    /// All of the content is that of `source`, in one extent of this profile that misses no slot. Where that cannot be
-    /// had now, nothing is written that anything names.
+    /// Writes a copy of `source` as the whole content, in one extent of `profile`. Fails unless
+    /// every shard is stored.
     pub(crate) async fn copy_from(
         &mut self,
         source: &Extent,
@@ -282,7 +287,7 @@ impl ObjectWriter {
         let shard_bytes = Geometry::for_extent(profile, source.length).shard_bytes();
         let whole_group = || whole_group(&inner, id, profile, shard_bytes);
         let mut turn = inner.let_clients_go_first(&whole_group()?.homes, shard_bytes).await;
-        // it may have changed meanwhile
+        // Choose again, because the map or disk health may have changed during the wait.
         let writer = self.extent_in(whole_group()?, id, source.length);
         let sends = |bytes: u64| turn.sends(bytes.div_ceil(u64::from(profile.data)));
         let copied = match copy(&self.inner, source, writer, sends).await {
@@ -295,7 +300,7 @@ impl ObjectWriter {
         self.name_copy(copied)
     }
 
-    /// The same for content that is in memory.
+    /// Like [`Self::copy_from`], for content in memory.
     pub(crate) async fn copy_bytes(
         &mut self,
         mut bytes: Bytes,
@@ -322,7 +327,8 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// Puts as much of `bytes` into the current extent as it takes.
+    /// Writes as much of `bytes` as fits in the current extent, and ends the extent if it is full
+    /// or has failed.
     async fn write_part(&mut self, bytes: &mut Bytes) -> Result<(), Failure> {
         let Some(run) = self.extent.as_mut() else {
             return Ok(());
@@ -355,7 +361,7 @@ impl ObjectWriter {
         }
     }
 
-    /// Ends an extent whose content is in memory; where it has failed, it is written again.
+    /// Ends an extent whose content is in memory, writing it to another group after a failure.
     async fn end_retained(
         &mut self,
         mut writer: ExtentWriter,
@@ -393,7 +399,7 @@ impl ObjectWriter {
         }
     }
 
-    /// Ends an extent whose content is with its homes only.
+    /// Ends an extent whose content is only on its disks.
     async fn end_streamed(&mut self, writer: ExtentWriter) -> Result<(), Failure> {
         let length = writer.length();
         match writer.seal().await {
@@ -410,7 +416,7 @@ impl ObjectWriter {
         }
     }
 
-    /// Writes the content of an extent that can be read, but must not be named, into another one that may be (D1).
+    /// Copies an extent that is readable but lacks a quorum into a new, durable one (D1).
     async fn rewrite(&mut self, short: &Extent) -> Result<(), Failure> {
         loop {
             let writer = self.open_extent(short.length).await?;
@@ -427,8 +433,9 @@ impl ObjectWriter {
         }
     }
 
-    /// An extent has failed: the next one avoids its group. It waits a moment for a map that knows what has happened, and
-    /// the last one also for the next pings: they tell which nodes have just been started.
+    /// Records a failed extent, so that the next attempt avoids its group. Waits briefly for a
+    /// newer map. Before the last attempt it also waits for the next pings, which reveal nodes that
+    /// have just started.
     async fn after_failure(&mut self, length: u64, failed: ExtentFailed) -> Result<(), Failure> {
         self.failed_groups.insert(failed.group);
         self.failures += 1;
@@ -461,12 +468,13 @@ impl ObjectWriter {
         self.content.extents.push(extent);
     }
 
-    /// Waits until all of the content is safe (D1). The ticket is for the one command that may name it.
+    /// Completes the write; all content is then durable (D1). The ticket permits the one command
+    /// that may reference it.
     pub async fn finish(mut self) -> Result<(Content, Ticket), Failure> {
         if self.written != self.length {
             return Err(Failure::LengthDiffers { announced: self.length, found: self.written });
         }
-        // whoever drops a write in the middle may have lost what it was given
+        // A cancelled `write` call may have lost bytes that were already counted.
         let stored = self.content.length() + self.tail.len() as u64;
         if stored != self.length {
             return Err(Failure::LengthDiffers { announced: self.length, found: stored });
@@ -479,7 +487,7 @@ impl ObjectWriter {
         Ok((content, ticket))
     }
 
-    /// Failed extents are named by nobody: they are abandoned under a seq of their own.
+    /// Abandons the failed extents under a separate seq.
     fn abandon_unnamed(&mut self, seq: &OpenSeq) {
         let extents: Vec<Extent> = std::mem::take(&mut self.unnamed).into_values().collect();
         if !extents.is_empty() {
@@ -508,8 +516,9 @@ impl Drop for ObjectWriter {
     }
 }
 
-/// Reads `source` back stripe by stripe and writes it through `writer`. One stripe is in memory at a time: the next is
-/// read when the connections have taken the last (S5). `sends` is told how much content goes out.
+/// Copies `source` through `writer` and verifies the result. Only one stripe is in memory at a
+/// time: the next is read once the connections have taken the previous one (S5). `sends` receives
+/// the length of each stripe.
 async fn copy(
     inner: &Arc<Inner>,
     source: &Extent,

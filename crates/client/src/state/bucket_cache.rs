@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// How long a bucket is remembered.
+/// How long an entry is used without revalidation.
 pub(crate) const REMEMBERED_FOR: Duration = Duration::from_secs(1);
 /// The capacity of the cache.
 pub(crate) const REMEMBERED_MAX: usize = 10_000;
 /// Cache misses beyond this many wait up to `MISS_WAIT` for an earlier one to fill the cache.
 const MISSES_MAX: usize = 32;
 
-/// Buckets that were seen lately.
+/// Recently used buckets.
 #[derive(Debug)]
 pub(crate) struct BucketCache {
     seen: Mutex<Seen>,
@@ -59,7 +59,8 @@ impl BucketCache {
     pub(crate) fn recall(&self, name: &BucketName, now: Monotonic) -> Option<Bucket> {
         let seen = self.seen.lock();
         let (bucket, when) = seen.by_name.get(name)?;
-        // a deletion ends within moments, or is taken back, and then somebody may be using the name again
+        // A bucket that is being deleted is never served from the cache: the deletion soon
+        // completes or is cancelled, and the name may then be reused.
         (bucket.is_open() && now - (*when)? < REMEMBERED_FOR).then(|| bucket.clone())
     }
 
@@ -73,7 +74,7 @@ impl BucketCache {
         let is_newer = |(known, _): &(Bucket, _)| {
             known.row.bucket == bucket.row.bucket && known.row.epoch > bucket.row.epoch
         };
-        // this answer was overtaken by a later one
+        // A newer response has already been cached.
         if seen.by_name.get(&bucket.name).is_some_and(is_newer) {
             return;
         }
@@ -170,7 +171,8 @@ mod tests {
         assert_eq!(cache.recall(&bucket(1, 1).name, now + REMEMBERED_FOR), None);
     }
 
-    /// Whoever asks behind its end finds what is there then: the same bucket, or another one of that name.
+    /// A lookup after the deletion must find the current state: the same bucket, or a new one with
+    /// its name.
     #[test]
     fn c2_that_a_bucket_is_being_deleted_is_not_remembered() {
         let (cache, now) = (BucketCache::default(), Monotonic(Duration::from_secs(9)));

@@ -1,7 +1,7 @@
-//! The range directory as this client knows it: which range holds a key, and who leads it.
+//! The cached range directory: which range holds a key, and which node leads it.
 //!
-//! It is a cache that is judged by epochs: a range that has changed answers with its epoch, and the directory is read
-//! again from the root. Leaders are hints, nothing more.
+//! Epochs detect stale entries. A range that has changed replies with its epoch, and the client
+//! then reloads the directory from the root. Leaders are only hints.
 
 use ashlar_host::Monotonic;
 use ashlar_types::{BucketId, KeyPoint, NodeId, RangeDescriptor, RangeId};
@@ -10,25 +10,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So long nobody is asked again who did not hold the root: all others can be asked by then. It may move to him; and a node that
-/// stops says the same of its last moments, and is back soon.
+/// How long a node without a root replica is skipped. This is enough to try all other nodes. It is
+/// short because the root may move to that node, and because a node that is restarting gives the
+/// same reply.
 const STRANGE_FOR: Duration = Duration::from_secs(2);
 
-/// Ranges by their start, and hints.
+/// The ranges by start key, and routing hints.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     ranges: Mutex<BTreeMap<KeyPoint, Arc<RangeDescriptor>>>,
     leaders: Mutex<BTreeMap<RangeId, NodeId>>,
-    /// Where leaders are that the map does not have, as those who named them have said.
+    /// Addresses, learnt from redirects, of leaders that may be missing from the cluster map.
     addresses: Mutex<BTreeMap<NodeId, String>>,
-    /// When nodes have said that they do not hold the root, by their addresses.
+    /// When each address last reported that it has no root replica.
     strangers: Mutex<BTreeMap<String, Monotonic>>,
-    /// The highest log index of each range that an answer has named: `base_index` of the next command.
+    /// The highest log index seen in a reply of each range. It becomes the next command's
+    /// `base_index`.
     indexes: Mutex<BTreeMap<RangeId, u64>>,
 }
 
 impl Directory {
-    /// Replaces what is known.
+    /// Replaces all cached ranges.
     pub(crate) fn install(&self, ranges: Vec<RangeDescriptor>) {
         let by_start =
             ranges.into_iter().map(|range| (range.interval.start.clone(), Arc::new(range)));
@@ -61,7 +63,7 @@ impl Directory {
         };
     }
 
-    /// Where a leader is that the map does not have.
+    /// The address of a leader, as learnt from a redirect.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         self.addresses.lock().get(&node).cloned()
     }
@@ -70,14 +72,14 @@ impl Directory {
         self.addresses.lock().insert(node, address);
     }
 
-    /// A node has said that it does not hold the root. Whether that is news.
+    /// Records that a node has no root replica. Returns `true` if that was not already known.
     pub(crate) fn is_no_root(&self, address: &str, now: Monotonic) -> bool {
         let mut strangers = self.strangers.lock();
         let before = strangers.insert(address.to_owned(), now);
         before.is_none_or(|before| now - before >= STRANGE_FOR)
     }
 
-    /// Those that may hold the root: all, where each has said that it does not.
+    /// Filters out the addresses that recently had no root replica, unless that would leave none.
     pub(crate) fn root_among(
         &self,
         addresses: BTreeSet<String>,

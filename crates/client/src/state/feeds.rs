@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long commands name their request after a range has required it.
+/// How long commands identify their request after a range has required that.
 const ATTRIBUTED_FOR: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Debug)]

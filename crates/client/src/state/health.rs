@@ -1,8 +1,10 @@
-//! What this client believes of nodes and disks: who answers, who takes writes, how fast.
+//! This client's view of nodes and disks: which respond, which accept writes, and how fast they
+//! are.
 //!
-//! A belief is advice for choosing and for hedging, never a fact of correctness: a node that is believed dead wrongly
-//! costs a slower way, one that is believed alive wrongly costs a wait. Nodes are pinged; a connection that cannot be
-//! made tells it earlier. Reads and new extents go around disks that are much slower than most (`docs/adr/0035`).
+//! The view only guides placement and hedging; correctness never depends on it. Wrongly considering
+//! a node dead costs a slower path, and wrongly considering it alive costs a wait. The information
+//! comes from pings, failed connections and measured latencies. Reads and new extents avoid disks
+//! that are much slower than most (`docs/adr/0035`).
 
 use super::demand::Demand;
 use super::samples::Samples;
@@ -16,41 +18,47 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-/// So many pings in a row must fail: a single late one may be our own slowness.
+/// A node is down after this many consecutive lost pings. A single loss may be caused by this
+/// node's own slowness.
 const PINGS_LOST_MAX: u32 = 2;
-/// A disk is slow when its reads, or its writes, take so many times what is usual, and this much longer.
+/// A disk is slow if its read or write latency exceeds this multiple of the usual latency, plus
+/// [`SLOW_BY`].
 const SLOW_TIMES: u32 = 3;
 const SLOW_BY: Duration = Duration::from_millis(20);
-/// New extents go around a disk for so long after its writes were found to be slow. Then it is one like any other again,
-/// which costs the late writes of a second or two where it still is: so seldom that they are not one in a hundred.
+/// How long new extents avoid a disk with slow writes before it is tried again. If it is still
+/// slow, the retry delays a second or two of writes, which at this interval is less than 1% of
+/// them.
 const SLOW_FOR: Duration = Duration::from_secs(300);
-/// Its writes have to be late for so long: where much is written, the latest ones are those of a few milliseconds.
+/// Writes must be slow for this long. Under heavy load, the latest samples cover only a few
+/// milliseconds.
 const LATE_FOR: Duration = Duration::from_secs(1);
-/// They do not go around one that is used by more than this less than others, of a thousand: a disk that is always slow would
-/// stay empty, and the cluster be full without it.
+/// A slow disk is not avoided if its usage is this far below the median. Otherwise a disk that is
+/// always slow would stay empty while the others fill up.
 const BEHIND_MAX_PER_MILLE: u16 = 100;
-/// So many reads between two looks ask a slow disk too: after some seconds they show whether it has recovered.
+/// The number of reads sent to a slow disk between two comparisons. Within seconds they show
+/// whether it has recovered.
 const PROBES: u32 = 2;
-/// What a shard takes on its disk beside its own length, at most: pages before and behind it.
+/// The most disk space that a shard needs beyond its length, for the pages before and after it.
 const AROUND_SHARD_BYTES: u64 = 16 << 10;
-/// A full disk of which its node does not say that it has got room is tried again after so long.
+/// A full disk is tried again after this long, even if its node reports no more free space.
 const FULL_FOR: Duration = Duration::from_secs(10);
 
-/// Beliefs. Requests take only the shared lock, which is sharded by thread.
+/// The health of all nodes and disks. Requests take only the shared lock, which is sharded by
+/// thread.
 #[derive(Debug, Default)]
 pub(crate) struct Health(ShardedLock<Beliefs>, Demand);
 
-/// Hedges that may still be made, so that they stay a small share of the reads.
+/// The budget that keeps hedges a small fraction of all reads.
 #[derive(Debug)]
 pub(crate) struct Hedges {
     /// In hundredths of a hedge.
     saved: AtomicU64,
 }
 
-/// So many hedges are allowed before there is a share to speak of.
+/// The initial budget, for the time before reads have earned any.
 const HEDGES_FREE: u64 = 16;
-/// No more are saved up: for some seconds, until a disk that answers nothing is found out, and for less than one where all disks
-/// are overloaded, however many reads there were before.
+/// The cap on the budget. It lasts the few seconds needed to detect an unresponsive disk, but less
+/// than a second if all disks are overloaded, however many reads came before.
 const HEDGES_SAVED_MAX: u64 = 5000;
 
 impl Default for Hedges {
@@ -60,14 +68,14 @@ impl Default for Hedges {
 }
 
 impl Hedges {
-    /// A shard is read: of a hundred reads, `percent` may be hedges.
+    /// Credits one shard read, which earns `percent` hundredths of a hedge.
     pub(crate) fn read(&self, percent: u32) {
         let is_full = |saved: u64| saved >= HEDGES_SAVED_MAX * 100;
         let more = |saved: u64| (!is_full(saved)).then(|| saved + u64::from(percent));
         let _unless_full = self.saved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
     }
 
-    /// Whether there may be one more; then it is counted.
+    /// Takes one hedge from the budget. Returns `false` if none is left.
     pub(crate) fn allow(&self) -> bool {
         let one_less = |saved: u64| saved.checked_sub(100);
         self.saved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
@@ -80,9 +88,9 @@ struct Beliefs {
     disks: BTreeMap<DiskId, DiskBelief>,
     /// The devices of the disks that each node serves.
     devices: BTreeMap<NodeId, Vec<(DiskId, u64)>>,
-    /// The 95th percentile of the reads of a disk that is like most: of two halves, of the faster one.
+    /// The lower median, across disks, of the 95th percentile read latency.
     usual_read: Duration,
-    /// The disks that have left the write set, as of the last look.
+    /// The disks that new extents avoid, as of the last comparison.
     slow_homes: Arc<BTreeSet<DiskId>>,
 }
 
@@ -91,9 +99,9 @@ struct NodeBelief {
     pings_lost: u32,
     /// No connection could be made since the last answered ping.
     refused: bool,
-    /// It said last that it does not know the cluster map yet.
+    /// The last reply showed that the node has no cluster map yet.
     is_starting: bool,
-    /// When it has last answered.
+    /// When the node last answered a ping.
     answered: Option<Monotonic>,
     /// When the first ping since that answer was sent.
     unanswered_since: Option<Monotonic>,
@@ -101,72 +109,75 @@ struct NodeBelief {
 
 #[derive(Debug, Default)]
 struct DiskBelief {
-    /// When its node has last said that it has it, and that it is not out of service.
+    /// When the node last reported the disk as in service.
     seen: Option<Monotonic>,
-    /// The same, and that it answers.
+    /// When the node last reported the disk as in service and responsive.
     answered: Option<Monotonic>,
-    /// When its node has last named it.
+    /// When the node last listed the disk, in any state.
     named: Option<Monotonic>,
     out: bool,
     opening: bool,
-    /// `false` once its node has said so.
+    /// Set once the node has reported the disk as not writable.
     unwritable: bool,
-    /// It goes on failing to read.
+    /// The node reports persistent read errors.
     fails_reads: bool,
-    /// It has refused shards for want of room.
+    /// Set if the disk has refused shards for lack of space.
     full: Option<Full>,
-    /// How much is used of it, of a thousand; nothing is, until its node has said.
+    /// The used fraction in thousandths; 0 until the node has reported it.
     used_per_mille: u16,
-    /// What its node has said last.
+    /// As last reported by the node.
     free_bytes: Option<u64>,
-    /// What its shards take.
+    /// The space used by shards.
     shard_bytes: u64,
-    /// So many bytes a second may come to it for which no client waits; 0: as many as it takes.
+    /// The rate limit for background writes; 0 means unlimited.
     move_bytes_per_second: u64,
-    /// What clients leave to moves, where that is not all.
+    /// The share, in thousandths, to which client load throttles slot moves. `None` if they are not
+    /// throttled.
     move_per_mille: Option<u32>,
-    /// Groups of which a slot moves to it and has to wait.
+    /// The groups whose slot move to this disk is stalled.
     waiting_groups: Vec<PgId>,
-    /// Its reads take much longer than those of the others: they go around it.
+    /// Reads are much slower than on other disks, and avoid this one.
     is_slow: bool,
-    /// So many more reads may ask it all the same, until the next look.
+    /// How many more reads may probe the slow disk before the next comparison.
     probes_left: u32,
-    /// Since it was last found to be slow.
+    /// Read latencies since the disk was last found to be slow.
     reads: Samples,
-    /// The 95th percentile of its reads, as it was when there were last enough of them.
+    /// The 95th percentile read latency, as of the last time that there were enough samples.
     read_p95: Option<Duration>,
-    /// Those that it has acknowledged.
+    /// The latencies of acknowledged writes.
     writes: Samples,
     write_pace: WritePace,
 }
 
-/// Whether the writes of a disk take much longer than those of others.
+/// Detects whether a disk's writes are much slower than those of other disks.
 #[derive(Debug, Default)]
 struct WritePace {
-    /// Since it was last judged. One that was given up counts for as long as it was waited for.
+    /// Latencies since the last evaluation. An abandoned write counts with the time waited for it.
     latest: Samples,
-    /// As it was when there were last enough of them.
+    /// The median latency, as of the last time that there were enough samples.
     median: Option<Duration>,
-    /// Half of them are late, as at each look since then at which there were any. When the first of those was sent.
+    /// When the first write of the current late period was sent. The period lasts while every
+    /// evaluation with samples finds a late median.
     late_since: Option<Monotonic>,
-    /// There were enough of them, too.
+    /// The late period is backed by enough samples.
     is_late: bool,
-    /// It is slow, and new extents go around it.
+    /// New extents avoid the disk until this time.
     slow_until: Option<Monotonic>,
 }
 
-/// Of a disk that has refused shards for want of room.
+/// The state of a disk that has refused shards for lack of space.
 #[derive(Debug)]
 struct Full {
-    /// The length of the shortest of them: there may be room for shorter ones.
+    /// The length of the shortest refused shard. Shorter ones may still fit.
     from_bytes: u64,
-    /// When its node has first answered after that, and what was free then.
+    /// The time and free bytes of the first ping reply after the refusal.
     since: Option<(Monotonic, u64)>,
 }
 
 impl WritePace {
-    /// How long its writes take. Of a slow disk nothing new is learned: what still comes to it are long extents, and these take
-    /// longer everywhere. When its time is over it is one like any other, of which nothing is known.
+    /// Updates and returns the median latency. Samples are discarded while the disk is avoided,
+    /// because it then receives only long extents, which are slower on any disk. The history is
+    /// reset when that period ends.
     fn look(&mut self, now: Monotonic) -> Option<Duration> {
         match self.slow_until {
             None => self.median = self.latest.percentile(50).or(self.median),
@@ -176,12 +187,13 @@ impl WritePace {
         self.median
     }
 
-    /// Half of the writes have to be late: a disk that hesitates now and then is no reason to do without it. And that for a while,
-    /// which begins with the first of them. Where none comes, nothing is known: they may be under way, and later than ever.
+    /// Marks the disk as slow once its median has been late for [`LATE_FOR`], so that occasional
+    /// delays are tolerated. Without new samples nothing changes, because writes may still be in
+    /// flight.
     fn judge(&mut self, usual: Duration, now: Monotonic) {
         if self.slow_until.is_some() {
             if self.median.unwrap_or_default() <= usual {
-                // the others have become as slow, maybe by what it would have got
+                // The other disks have become as slow, possibly from taking over this disk's load.
                 *self = Self::default();
             }
             return;
@@ -206,15 +218,16 @@ impl WritePace {
 }
 
 impl DiskBelief {
-    /// A look at how fast it reads. It may be probed again until the next one.
+    /// Updates and returns the 95th percentile read latency, and renews the allowance of probes.
     fn look_at_reads(&mut self) -> Option<Duration> {
         self.probes_left = PROBES;
         self.read_p95 = self.reads.percentile(95).or(self.read_p95);
         self.read_p95
     }
 
-    /// Its node says what is free, if it has measured that: a full disk is written to again when it has got room for what it
-    /// has refused. What was free before was no use for that, whatever it is.
+    /// Records the reported free space. A full disk becomes writable again after [`FULL_FOR`], or
+    /// once its free space has grown by the length of the refused shard. Only growth counts,
+    /// because the earlier free space was evidently not enough.
     fn look_at_room(&mut self, free_bytes: Option<u64>, now: Monotonic) {
         self.free_bytes = free_bytes;
         let still = |mut full: Full| {
@@ -226,7 +239,7 @@ impl DiskBelief {
         self.full = self.full.take().and_then(still);
     }
 
-    /// Whether it has refused a shard of this length, or a shorter one, for want of room.
+    /// Whether the disk has refused a shard of at most this length for lack of space.
     fn refuses(&self, shard_bytes: u64) -> bool {
         self.full.as_ref().is_some_and(|full| shard_bytes >= full.from_bytes)
     }
@@ -264,7 +277,7 @@ impl Health {
         });
     }
 
-    /// Whether a shard on `disk` may be asked for.
+    /// Whether shards may be requested from `disk`.
     pub(crate) fn is_readable(&self, map: &ClusterMap, disk: DiskId) -> bool {
         self.demand().set();
         let Some(known) = map.disks.get(&disk) else {
@@ -286,7 +299,8 @@ impl Health {
             })
     }
 
-    /// Whether the node of a disk has just been started: until it knows the cluster map it refuses all shards.
+    /// Whether the disk's node has just started. It refuses all shards until it has the cluster
+    /// map.
     pub(crate) fn is_starting(&self, map: &ClusterMap, disk: DiskId) -> bool {
         let node = map.disks.get(&disk).map(|disk| disk.node);
         self.with(|beliefs| {
@@ -295,7 +309,8 @@ impl Health {
         })
     }
 
-    /// Whether `disk` has no room for a shard of this length, by what it or its node has said last.
+    /// Whether `disk` lacks space for a shard of this length, according to its last refusal or
+    /// report.
     pub(crate) fn lacks_room(&self, disk: DiskId, shard_bytes: u64) -> bool {
         let wanted = shard_bytes.saturating_add(AROUND_SHARD_BYTES);
         let lacks = |disk: &DiskBelief| {
@@ -304,41 +319,44 @@ impl Health {
         self.with(|beliefs| beliefs.disks.get(&disk).is_some_and(lacks))
     }
 
-    /// How much of a disk is free, of a thousand. Never 0: what it has no room for is told by [`Self::is_writable`].
+    /// The free fraction of a disk in thousandths. Never 0: [`Self::is_writable`] decides whether a
+    /// disk is full.
     pub(crate) fn free_per_mille(&self, disk: DiskId) -> u16 {
         self.with(|beliefs| {
             beliefs.disks.get(&disk).map_or(1000, |disk| 1000 - disk.used_per_mille)
         })
     }
 
-    /// What the shards of a disk take, as its node has said last.
+    /// The space used by shards on a disk, as last reported.
     pub(crate) fn shard_bytes(&self, disk: DiskId) -> u64 {
         self.with(|beliefs| beliefs.disks.get(&disk).map_or(0, |disk| disk.shard_bytes))
     }
 
-    /// How many bytes a second may come to a disk for which no client waits, as its node has said last; 0: any number.
+    /// The disk's rate limit for background writes, as last reported; 0 means unlimited.
     pub(crate) fn move_bytes_per_second(&self, disk: DiskId) -> u64 {
         self.with(|beliefs| beliefs.disks.get(&disk).map_or(0, |disk| disk.move_bytes_per_second))
     }
 
-    /// What the clients of a disk leave to moves, as its node has said last; `None`: all.
+    /// The share, in thousandths, to which client load throttles slot moves on a disk. `None` if
+    /// they are not throttled.
     pub(crate) fn move_per_mille(&self, disk: DiskId) -> Option<u32> {
         self.with(|beliefs| beliefs.disks.get(&disk)?.move_per_mille)
     }
 
-    /// Whether a slot of a group moves to a disk and has to wait, as its node has said last.
+    /// Whether the group's slot move to `disk` was last reported as stalled.
     pub(crate) fn has_to_wait(&self, group: PgId, disk: DiskId) -> bool {
         self.with(|beliefs| {
             beliefs.disks.get(&disk).is_some_and(|disk| disk.waiting_groups.contains(&group))
         })
     }
 
-    /// No connection to the node could be made: nothing is tried there until a ping is answered.
+    /// Records a failed connection. The node counts as down until it answers a ping.
     pub(crate) fn refused(&self, node: NodeId) {
         self.update(|beliefs| beliefs.nodes.entry(node).or_default().refused = true);
     }
 
-    /// The disk has refused a shard of this length for want of room: it gets none that is as long until it has got some.
+    /// Records a refusal for lack of space. The disk gets no shard of at least this length until
+    /// space is freed.
     pub(crate) fn filled(&self, disk: DiskId, shard_bytes: u64) {
         self.update(|beliefs| {
             let disk = beliefs.disks.entry(disk).or_default();
@@ -348,7 +366,7 @@ impl Health {
         });
     }
 
-    /// The disk takes no writes, until a ping says otherwise.
+    /// Marks the disk as not writable until a ping reports otherwise.
     pub(crate) fn unwritable(&self, disk: DiskId) {
         self.update(|beliefs| beliefs.disks.entry(disk).or_default().unwritable = true);
     }
@@ -371,19 +389,19 @@ impl Health {
         });
     }
 
-    /// A shard was not acknowledged for so long, and is not waited for any more.
+    /// Records a shard write that was abandoned after `waited`.
     pub(crate) fn write_given_up(&self, disk: DiskId, waited: Duration) {
         self.update(|beliefs| {
             beliefs.disks.entry(disk).or_default().write_pace.latest.add(waited);
         });
     }
 
-    /// The disks that have left the write set: new extents go around them where they can.
+    /// The disks with slow writes, which new extents avoid where possible.
     pub(crate) fn slow_homes(&self) -> Arc<BTreeSet<DiskId>> {
         self.with(|beliefs| beliefs.slow_homes.clone())
     }
 
-    /// The 95th percentile of reads of a disk that is like most.
+    /// The 95th percentile read latency of a typical disk.
     pub(crate) fn usual_read_p95(&self) -> Duration {
         self.with(|beliefs| beliefs.usual_read)
     }
@@ -393,7 +411,7 @@ impl Health {
         self.with(|beliefs| beliefs.disks.get(&disk).is_some_and(|disk| disk.is_slow))
     }
 
-    /// Whether a read that does without a slow disk may ask it too. Then it is counted.
+    /// Takes one probe from a slow disk's allowance. Returns `false` if none is left.
     pub(crate) fn may_probe(&self, disk: DiskId) -> bool {
         self.update(|beliefs| {
             let disk = beliefs.disks.entry(disk).or_default();
@@ -403,15 +421,17 @@ impl Health {
         })
     }
 
-    /// Forgets dead and removed disks: how fast they were says nothing of what is usual now.
+    /// Forgets dead and removed disks, so that their latencies no longer affect what counts as
+    /// usual.
     pub(crate) fn forget_lost(&self, map: &ClusterMap) {
         let is_lost =
             |disk: &DiskId| map.disks.get(disk).is_some_and(|known| !known.state.is_read());
         self.update(|beliefs| beliefs.disks.retain(|disk, _| !is_lost(disk)));
     }
 
-    /// Compares the disks with each other. Those that are slow count as well: else the next ones would be slow compared with
-    /// the rest, and so on. So it is never more than half of them.
+    /// Marks the disks whose reads are much slower than the median. Disks that are already slow
+    /// count towards the median; otherwise the next slowest would be marked in turn. At most half
+    /// of the disks can therefore be slow.
     pub(crate) fn compare_reads(&self) {
         self.update(|beliefs| {
             let mut all: Vec<Duration> =
@@ -425,14 +445,14 @@ impl Health {
             for disk in beliefs.disks.values_mut() {
                 disk.is_slow = disk.read_p95.is_some_and(|its| its > late);
                 if disk.is_slow && disk.reads.are_enough() {
-                    // only what is seen from here on can show that it has recovered
+                    // Only new samples can show that the disk has recovered.
                     disk.reads = Samples::default();
                 }
             }
         });
     }
 
-    /// Who leaves the write set, and who is in it again.
+    /// Updates the set of disks that new extents avoid.
     pub(crate) fn compare_writes(&self, now: Monotonic) {
         let (before, slow) = self.update(|beliefs| {
             let slow = Arc::new(beliefs.find_slow_homes(now));
@@ -467,15 +487,15 @@ impl Health {
         });
     }
 
-    /// Whether the node of a disk has said that it serves it.
+    /// Whether the disk's node has reported it as in service.
     pub(crate) fn is_served(&self, disk: DiskId) -> bool {
         self.with(|beliefs| {
             beliefs.disks.get(&disk).is_some_and(|disk| disk.seen.is_some() && !disk.out)
         })
     }
 
-    /// Whether the node of a disk says that it takes writes and should get some: it does not fail to read them. `None`: it says
-    /// nothing now.
+    /// Whether the disk is reported as writable and free of read errors. `None` if there is no
+    /// current report of it in service.
     pub(crate) fn takes_writes(&self, map: &ClusterMap, disk: DiskId) -> Option<bool> {
         self.demand().set();
         let node = map.disks.get(&disk)?.node;
@@ -487,13 +507,13 @@ impl Health {
         })
     }
 
-    /// When the node of a disk has last said that it has it.
+    /// When the disk was last reported as in service.
     pub(crate) fn seen(&self, disk: DiskId) -> Option<Monotonic> {
         self.demand().set();
         self.with(|beliefs| beliefs.disks.get(&disk)?.seen)
     }
 
-    /// When a disk has last answered its node, as that says.
+    /// When the disk was last reported as responsive.
     pub(crate) fn answered(&self, disk: DiskId) -> Option<Monotonic> {
         self.with(|beliefs| beliefs.disks.get(&disk)?.answered)
     }
@@ -541,7 +561,7 @@ impl Health {
                 disk.unwritable = !status.writable;
                 disk.fails_reads = status.fails_reads;
                 disk.used_per_mille = used_per_mille(status.capacity_bytes, status.free_bytes);
-                // one that is out has not been measured
+                // A disk that is out of service has no measurement.
                 let free_bytes = (status.capacity_bytes > 0).then_some(status.free_bytes);
                 disk.look_at_room(free_bytes, now);
                 if !status.out {
@@ -554,7 +574,7 @@ impl Health {
                 disk.move_per_mille = status.move_per_mille;
                 disk.waiting_groups = status.waiting_groups.into_iter().map(PgId).collect();
                 if !was_up {
-                    // what was waited for while its node was away says nothing of how fast it is
+                    // Waits during the node's outage say nothing about the disk's speed.
                     disk.write_pace = WritePace::default();
                 }
             }
@@ -562,26 +582,27 @@ impl Health {
     }
 }
 
-/// Never all of it: that a disk is full is for its node to say, by refusing.
+/// Capped at 999, because only a refusal by the node marks a disk as full.
 fn used_per_mille(capacity: u64, free: u64) -> u16 {
     let used = u128::from(capacity.saturating_sub(free)) * 1000 / u128::from(capacity.max(1));
     u16::try_from(used).unwrap_or(999).min(999)
 }
 
-/// Where requests usually take so long, those that take longer than this are slow.
+/// The latency above which a disk counts as slow.
 fn late_from(usual: Duration) -> Duration {
     usual * SLOW_TIMES + SLOW_BY
 }
 
 impl Beliefs {
-    /// The disks whose writes are slow, but for those that have too little of what is stored. It is never more than a quarter of
-    /// all: what more of them are like is what this cluster is like, and the others could not bear the load alone.
+    /// The disks with slow writes, except those that are much emptier than the rest. At most a
+    /// quarter of the disks can be slow: a latency shared by more is normal for the cluster, and
+    /// the others could not carry the load alone.
     fn find_slow_homes(&mut self, now: Monotonic) -> BTreeSet<DiskId> {
         let mut medians: Vec<Duration> =
             self.disks.values_mut().filter_map(|disk| disk.write_pace.look(now)).collect();
         medians.sort_unstable();
         let slowest_usual = medians.len().saturating_sub(1 + medians.len() / 4);
-        // as long as nothing is usual no disk is slow yet, but some may be late already
+        // Until a usual latency is known no disk is slow, but a late period may already begin.
         let usual = medians.get(slowest_usual).copied().unwrap_or_default();
         let mut used: Vec<u16> = self.disks.values().map(|disk| disk.used_per_mille).collect();
         used.sort_unstable();
@@ -613,7 +634,8 @@ impl Beliefs {
         belief.is_none_or(|belief| !belief.refused && belief.pings_lost < PINGS_LOST_MAX)
     }
 
-    /// Whether a node is up, and has not left out a disk when it last answered: one whose directory it does not know any more.
+    /// Whether the node is up and listed the disk in its last reply. A node omits a disk whose
+    /// directory it no longer knows.
     fn may_have(&self, node: NodeId, disk: DiskId) -> bool {
         let answered = self.nodes.get(&node).and_then(|node| node.answered);
         let named = self.disks.get(&disk).and_then(|disk| disk.named);
@@ -705,7 +727,8 @@ mod tests {
         assert!(waits_after(vec![2, 3]) && !waits_after(vec![2]));
     }
 
-    /// D1: each extent of its groups would be acknowledged without it, until it is declared dead.
+    /// D1: otherwise every extent of the disk's groups would be a degraded write until the disk is
+    /// declared dead.
     #[test]
     fn d1_a_disk_that_its_node_does_not_name_any_more_gets_nothing() {
         let (health, node, state) = (Health::default(), NodeId(1), DiskState::Healthy);
@@ -741,7 +764,8 @@ mod tests {
         assert_eq!(may_be_used(&started_later, left_out), (false, false));
     }
 
-    /// L1: its node names it for as long as it runs, and so nobody could ever give up what only this disk could bring back.
+    /// L1: a node keeps listing a hung disk. If that counted as presence, the loss of data that
+    /// needs this disk could never be accepted.
     #[test]
     fn l1_a_disk_that_hangs_was_last_there_when_it_answered() {
         let (health, id) = (Health::default(), DiskId(7));
@@ -755,7 +779,7 @@ mod tests {
         assert_eq!((health.answered(id), health.seen(id)), (Some(second(1)), Some(second(3))));
     }
 
-    /// Where all disks fail so, or there is no other, nobody could write any more.
+    /// Otherwise all writes would stop if every disk, or the only disk, had read errors.
     #[test]
     fn l1_a_disk_that_fails_reads_is_written_until_the_cluster_calls_it_suspect() {
         let (health, node, id) = (Health::default(), NodeId(1), DiskId(7));
@@ -782,7 +806,7 @@ mod tests {
         assert_eq!(allowed(), 5000);
     }
 
-    /// So many disks, each of which was read often enough, and took so many milliseconds.
+    /// One disk for each latency in `ms`, each with enough read samples.
     fn read_and_compared(ms: &[u64]) -> Health {
         let health = Health::default();
         for (disk, &ms) in (0..).map(DiskId).zip(ms) {
@@ -831,7 +855,7 @@ mod tests {
         health.slow_homes().iter().map(|disk| disk.0).collect()
     }
 
-    /// The slow homes of so many disks, to each of which was written often enough, and which took so many milliseconds.
+    /// Gives each disk enough write samples of its latency in `ms`, and returns the slow disks.
     fn write_and_compare(health: &Health, ms: &[u64], seconds: u64) -> Vec<u128> {
         for (disk, &ms) in (0..).map(DiskId).zip(ms) {
             for _ in 0..SAMPLES_MIN {
@@ -841,7 +865,7 @@ mod tests {
         compare(health, seconds)
     }
 
-    /// The same, after they were written to for a second.
+    /// Like `write_and_compare`, after a second of writes.
     fn write_on_and_compare(health: &Health, ms: &[u64], seconds: u64) -> Vec<u128> {
         write_and_compare(health, ms, seconds - 1);
         write_and_compare(health, ms, seconds)
@@ -858,7 +882,7 @@ mod tests {
         assert_eq!(write_and_compare(&health, &[1, 1, 1, 1], 612), NONE, "it has recovered");
     }
 
-    /// Some writes of the time before it may still be waiting to be judged.
+    /// Some samples from before the pause may not have been evaluated yet.
     #[test]
     fn a_moment_of_late_writes_after_a_pause_is_no_reason_to_go_around_a_home() {
         let health = Health::default();
@@ -885,7 +909,7 @@ mod tests {
         assert_eq!(late(seconds), [3]);
     }
 
-    /// Short ones go around it, and long ones take longer on any disk.
+    /// Short extents avoid the disk, and long ones are slower on any disk.
     #[test]
     fn a_slow_home_is_tried_again_also_where_long_extents_still_come_to_it() {
         let health = Health::default();
@@ -957,7 +981,7 @@ mod tests {
         assert_eq!(health.write_latency(DiskId(3), 99), None);
     }
 
-    /// Its node answers pings, and says what is free.
+    /// Simulates a ping reply with the given disk usage.
     fn pinged_with_used(health: &Health, used_per_mille: &[u64]) {
         let status = |(disk, &used): (u128, &u64)| DiskStatus {
             disk: disk.to_be_bytes().to_vec().into(),

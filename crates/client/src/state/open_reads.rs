@@ -1,10 +1,11 @@
-//! The reads that are open here: what their range named for them must stay, even when a later write has freed it.
+//! Tracks open reads, so that garbage collection does not delete extents that a read still needs.
 //!
-//! Reads are numbered as they begin, before they ask their range. A collector that has read a gc queue asks each
-//! gateway for the number that its next read will have, and waits until none below it is open: what begins later sees
-//! a range that names the freed extents no more. No clock is compared, and no read waits for anybody.
+//! Each read gets a number before it queries its range. After reading a garbage queue, a collector
+//! asks every gateway for its next read number, and waits until no lower number is open. Later
+//! reads cannot see the freed extents. The protocol compares no clocks and never blocks a read.
 //!
-//! A read that knows its extents pins them. The collector skips pinned extents and does not wait for that read.
+//! A read that knows its extents pins them. The collector skips pinned extents and does not wait
+//! for that read.
 
 use crate::Failure;
 use ashlar_host::Monotonic;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A read that is open longer is cut, so that a collector need not wait for one for ever.
+/// A read that is open for longer fails, so that a collector never waits indefinitely.
 pub(crate) const READ_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The most pins in one report, which keeps it below the RPC size limit. Further reads are reported as unpinned.
@@ -31,7 +32,7 @@ struct Numbers {
     open: BTreeMap<u64, Option<Vec<ExtentId>>>,
 }
 
-/// Which reads are open: all have numbers from `oldest` on, and below `next`.
+/// Bounds on the numbers of the open reads: all are in `oldest..next`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenReadNumbers {
     /// No read with a lesser number is open.
@@ -40,8 +41,8 @@ pub struct OpenReadNumbers {
     pub next: u64,
 }
 
-/// A read that has begun. It is to be opened before the range is asked where the bytes lie, and kept until the last of
-/// them was read.
+/// Protects the extents of one read. Open it before querying the range for the extents, and keep it
+/// until the last byte has been read.
 #[derive(Debug)]
 #[must_use = "a read that is not held open may lose its extents"]
 pub struct OpenRead {
@@ -89,7 +90,8 @@ impl OpenRead {
         self.reads.numbers().open.insert(self.number, Some(extents));
     }
 
-    /// Refuses to go on with a read that is so old that its extents may be gone (C5: it is cut, never mixed).
+    /// Fails if the read is so old that its extents may have been deleted (C5: a read may be cut
+    /// short, but never mixes contents).
     pub(crate) fn check_age(&self, now: Monotonic) -> Result<(), Failure> {
         if now - self.began < READ_AGE_MAX {
             return Ok(());

@@ -1,6 +1,8 @@
-//! Buffers that come back: the first touch of fresh memory costs more than erasure coding it.
+//! A pool of reusable buffers. Touching fresh memory for the first time costs more than erasure
+//! coding it.
 //!
-//! A buffer becomes `Bytes` without a copy; when the last slice of those is dropped, it returns to the pool.
+//! A buffer converts to `Bytes` without a copy, and returns to the pool when the last slice is
+//! dropped.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -29,7 +31,7 @@ impl Pool {
         Arc::new(Self { idle: Mutex::default(), kept_bytes_max })
     }
 
-    /// A buffer of `length` bytes. What is in it is left over from its last use.
+    /// Returns a buffer of `length` bytes, which may contain data from its previous use.
     pub(crate) fn take(self: &Arc<Self>, length: usize) -> PooledBuffer {
         let kept = (length >= KEPT_BYTES_MIN).then(|| self.take_idle(length)).flatten();
         let mut bytes = kept.unwrap_or_else(|| Vec::with_capacity(length));
@@ -39,7 +41,8 @@ impl Pool {
 
     fn take_idle(&self, length: usize) -> Option<Vec<u8>> {
         let mut idle = self.idle.lock();
-        // the last ones are warm; a buffer of twice the size would be wasted
+        // Prefer recently returned buffers, which are still in the cache. Skip those more than
+        // twice as large as needed.
         let fits = |buffer: &Vec<u8>| (length..=length * 2).contains(&buffer.capacity());
         let found = idle.buffers.iter().rposition(fits)?;
         let buffer = idle.buffers.swap_remove(found);
@@ -57,7 +60,7 @@ impl Pool {
     }
 }
 
-/// A buffer of the pool.
+/// A buffer that returns to its pool when dropped.
 #[derive(Debug)]
 pub(crate) struct PooledBuffer {
     bytes: Vec<u8>,
@@ -65,7 +68,7 @@ pub(crate) struct PooledBuffer {
 }
 
 impl PooledBuffer {
-    /// Its bytes, to be shared; the buffer returns when the last of them is dropped.
+    /// Converts to shared bytes. The buffer returns to the pool when the last slice is dropped.
     pub(crate) fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }

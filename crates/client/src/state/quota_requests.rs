@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex as AsyncMutex;
 
-/// Who has asked for room lately: one asks for all that wait.
+/// One lock per bucket, so that a single writer requests more quota on behalf of all that wait.
 #[derive(Debug, Default)]
 pub(crate) struct Askers(Mutex<BTreeMap<BucketId, Arc<AsyncMutex<Asked>>>>);
 
-/// What the last one came to.
+/// The results of the latest requests.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Asked {
-    /// Some range had more behind this moment.
+    /// Some range was granted more quota after this time.
     pub(crate) granted: Option<Monotonic>,
-    /// Behind this moment the bucket had no room for so many bytes.
+    /// After this time, the bucket had no quota left for this many bytes.
     pub(crate) full: Option<(Monotonic, u64)>,
 }
 

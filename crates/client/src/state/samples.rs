@@ -36,7 +36,7 @@ impl Samples {
         if self.are_enough() { self.percentile_of_few(percent) } else { None }
     }
 
-    /// The same, however few samples there are.
+    /// Like [`Self::percentile`], but needs only one sample.
     pub(crate) fn percentile_of_few(&self, percent: usize) -> Option<Duration> {
         let count = self.added.load(Relaxed).min(SAMPLES);
         let at = (count * percent / 100).min(count.checked_sub(1)?);

@@ -1,8 +1,10 @@
-//! A gateway session: who this client is in the log, and what makes each command happen at most once.
+//! A gateway session, which identifies this client in the ranges' logs and makes each command apply
+//! at most once.
 //!
-//! The session's id is the root's log index that opened it, so it is never used twice, and neither is an extent id of
-//! it (D8). A seq is *open* from when it is reserved until its answer has arrived or nothing will be sent under it any
-//! more; `answered_below` is the least open one, and what lies below may be forgotten by the ranges.
+//! The session id is the root log index that opened it. It is never reused, and so neither are the
+//! extent ids derived from it (D8). Each command has a sequence number (seq), which is *open* from
+//! its reservation until its reply has arrived or it will never be sent again. The ranges may
+//! forget the results below the lowest open seq, `answered_below`.
 
 use ashlar_host::Monotonic;
 use ashlar_types::{ExtentId, SessionId, bug};
@@ -11,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// A session that is open.
+/// An open session.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) id: SessionId,
@@ -34,7 +36,7 @@ impl Session {
         Arc::new(Self { id, opened, fenced, extents, seqs })
     }
 
-    /// An extent id that nobody has had and nobody will have.
+    /// Returns a globally unique extent id.
     pub(crate) fn next_extent(&self) -> ExtentId {
         let counter = self.extents.fetch_add(1, Ordering::Relaxed);
         let counter = if bug!("one-id-for-two-extents") { counter / 2 } else { counter };
@@ -50,13 +52,13 @@ impl Session {
         OpenSeq { session: self.clone(), seq }
     }
 
-    /// Every answer below has arrived.
+    /// The lowest open seq, or the next seq if none is open.
     pub(crate) fn answered_below(&self) -> u64 {
         let seqs = self.seqs.lock();
         seqs.open.first().copied().unwrap_or(seqs.next)
     }
 
-    /// A range has said that the session has ended: nothing more is sent under it.
+    /// Records that a range has reported the session as ended. It is not used for new commands.
     pub(crate) fn fence(&self) {
         self.fenced.store(true, Ordering::Relaxed);
     }
@@ -66,7 +68,7 @@ impl Session {
     }
 }
 
-/// A seq that is reserved; closed when it is dropped.
+/// A reserved seq. Dropping it closes the seq.
 #[derive(Debug)]
 pub(crate) struct OpenSeq {
     pub(crate) session: Arc<Session>,

@@ -1,10 +1,10 @@
-//! Which nodes answer no metadata calls: kept for all calls together, so that a node that was stopped costs them one
-//! wait and not one each.
+//! Detects nodes that answer no metadata calls. The state is shared by all calls, so that a stopped
+//! node costs one wait in total and not one per call.
 //!
-//! A node is *silent* when a call has waited [`SILENCE_MAX`] for it and nothing was heard of it meanwhile: a single slow
-//! answer among others makes no silence. Whoever waits for a node that turns out to be silent goes elsewhere at once.
-//! The belief ends when something is heard, or after [`BELIEVED_FOR`]: a leader that all others name must be asked again
-//! in the end. Like all beliefs it is advice for choosing whom to ask, never a fact.
+//! A node is *silent* once a call has waited [`SILENCE_MAX`] for it and it has answered no other
+//! call in that time. All calls that are waiting for it then try another node at once. The state
+//! ends with the next answer or after [`BELIEVED_FOR`], because a node that all others report as
+//! leader must eventually be tried again. It affects only routing, never correctness.
 
 use ashlar_host::Monotonic;
 use parking_lot::Mutex;
@@ -14,14 +14,14 @@ use tokio::sync::Notify;
 
 /// Shorter than the time after which the voters replace a slow leader (1.2 s), longer than a sync on a busy disk.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Longer than what an election then still takes.
+/// How long a node counts as silent. Longer than the rest of an election.
 const BELIEVED_FOR: Duration = Duration::from_millis(1500);
 
-/// What was heard of nodes, by their addresses.
+/// The last answer and silence state of each address.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     nodes: Mutex<BTreeMap<String, Heard>>,
-    /// Told whenever a node turns out to be silent.
+    /// Notified whenever a node is found to be silent.
     noticed: Notify,
 }
 
@@ -54,12 +54,14 @@ impl Silence {
         self.get(address).last > Some(then)
     }
 
-    /// When a call that was sent at `sent` has waited for so long that the node is silent, if nothing is heard until then.
+    /// When the node will count as silent, if a call sent at `sent` is still waiting and no answer
+    /// arrives.
     pub(crate) fn silent_from(&self, address: &str, sent: Monotonic) -> Monotonic {
         self.get(address).last.map_or(sent, |last| last.max(sent)) + SILENCE_MAX
     }
 
-    /// A call that was sent at `sent` still waits: whether the node is silent. All who wait for it are told.
+    /// Checks whether the node has become silent for a call sent at `sent`. If so, marks it and
+    /// wakes all waiting calls.
     pub(crate) fn judge(&self, address: &str, sent: Monotonic, now: Monotonic) -> bool {
         if now < self.silent_from(address, sent) {
             return false;
@@ -71,15 +73,15 @@ impl Silence {
         true
     }
 
-    /// Whether nothing is expected of the node at `now`.
+    /// Whether the node counts as silent at `now`.
     pub(crate) fn is_silent(&self, address: &str, now: Monotonic) -> bool {
         self.get(address).silent_until.is_some_and(|until| now < until)
     }
 
-    /// Waits until somebody finds that the node is silent.
+    /// Waits until any call finds the node silent.
     pub(crate) async fn noticed(&self, address: &str, sent: Monotonic) {
         loop {
-            // whatever is noticed from here on wakes it
+            // Register before checking, so that no notification is missed.
             let noticed = self.noticed.notified();
             if self.is_silent(address, sent) {
                 return;
