@@ -1,6 +1,7 @@
 """Tests of the tables and the chart. `cargo test -p xtask` runs them."""
 
 import unittest
+from dataclasses import replace
 from xml.etree import ElementTree
 
 import chart
@@ -25,10 +26,25 @@ class Pages(unittest.TestCase):
         results = example()
         results.samples[0].errors = 7
         tables = pages.tables(results)
-        self.assertIn("| MiB/s | 200 (100 to 900), 7 failed | 400 (400 to 400) |", tables)
+        self.assertIn("| MiB/s | 200 (100\N{EN DASH}900), 7 failed | 400 (400\N{EN DASH}400) |", tables)
         self.assertIn("| **0.50** | 2.00 |", tables)
         self.assertIn("| 1.00 / 1.00 / 1.00 s/GiB | 1,800 / 800 / 200 |", tables)
-        self.assertIn("MinIO in 0 and SeaweedFS in 1 of 1", pages.summary(results))
+
+    def test_the_summary_includes_the_worst_workload(self) -> None:
+        results = example()
+        results.samples += [replace(sample, row=row, operations=1) for sample in results.samples for row in ["get-4k", "get-64k"]]
+        summary = pages.summary(results)
+        self.assertIn("| PUT 1 MiB, 16 clients | **0.50** | 2.00 |", summary)
+        self.assertIn("| GET 4 KiB, 32 clients | 1.00 | 1.00 |", summary)
+        self.assertNotIn("GET 64 KiB", summary)
+
+    def test_the_page_shows_losses_and_failures_in_both_kinds_of_table(self) -> None:
+        results = example()
+        results.samples += [replace(sample, topology="six-tls", errors=1) for sample in results.samples]
+        details = pages.details(results)
+        self.assertIn("| **400 (400\N{EN DASH}400)** | 100 (100\N{EN DASH}100) |", details)
+        self.assertIn("| **0.50** (0.25\N{EN DASH}2.25) |", details)
+        self.assertIn("Failed requests: 9.", details)
 
     def test_counts_are_per_operation_and_omit_what_perf_cannot_count(self) -> None:
         results = example()
@@ -36,7 +52,7 @@ class Pages(unittest.TestCase):
             sample.counts = counts.parse_perf("# started\n\n800,,raw_syscalls:sys_enter,1,100,,\n<not supported>,,instructions,0,100,,\n")
         tables = pages.tables(results)
         self.assertIn("| p99 latency, ms | System calls |\n", tables)
-        self.assertIn("| 2.00 / 1.00 / 4.00 |\n", tables)
+        self.assertIn("| 2.00 / 1.00 / 4.00 |", tables)
 
     def test_an_interrupted_row_is_omitted(self) -> None:
         results = example()
