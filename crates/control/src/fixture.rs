@@ -1,4 +1,4 @@
-//! The cluster map that tests of disks begin with, and a clock for those of who waits.
+//! Test fixtures: a small cluster map and a clock that never waits.
 
 use ashlar_host::{Clock, Monotonic};
 use ashlar_types::{
@@ -7,7 +7,7 @@ use ashlar_types::{
 use futures::future::BoxFuture;
 use std::time::Duration;
 
-/// A clock by which nobody waits.
+/// A stopped clock whose sleeps return immediately.
 pub struct Hurried;
 
 impl Clock for Hurried {
@@ -24,7 +24,7 @@ impl Clock for Hurried {
     }
 }
 
-/// Nodes of two disks each, by their zones: node n has the disks 10n and 10n + 1. There are no groups yet.
+/// A map with one node per entry of `zones`, and no groups. Node n has the disks 10n and 10n + 1.
 pub fn two_disk_nodes(zones: &[&str]) -> ClusterMap {
     let mut map = ClusterMap::default();
     for (id, zone) in (1..).zip(zones) {
@@ -56,7 +56,7 @@ pub fn set(map: &mut ClusterMap, disk: u128, state: DiskState) {
     map.disks.get_mut(&DiskId(disk)).expect("known").state = state;
 }
 
-/// Makes these disks the homes of a group, the only one.
+/// Creates or replaces placement group 1, on the disks `homes`.
 pub fn put_group(map: &mut ClusterMap, profile: Profile, homes: &[u128]) {
     let (id, epoch, moving, open) = (PgId(1), Epoch(1), None, true);
     let homes = homes.iter().copied().map(DiskId).collect();

@@ -4,17 +4,17 @@ use ashlar_types::{ClusterMap, DiskId, DiskState, NodeId};
 use ashlar_wire::proto::{DiskStatus, PingReply};
 use std::path::Path;
 
-/// What there is, and how it is now.
+/// The cluster map and the status that each data node reports.
 #[derive(Debug)]
 pub struct Overview {
     /// Nodes, disks, groups.
     pub map: ClusterMap,
-    /// What the nodes with disks have answered; one that is not here has not.
+    /// The replies of the data nodes. Unreachable nodes are absent.
     pub nodes: Vec<PingReply>,
 }
 
 impl Overview {
-    /// What has been copied to all disks because slots move, since their nodes started.
+    /// The bytes that slot moves have copied to all disks since their nodes started.
     pub fn copied_bytes(&self) -> u64 {
         self.nodes.iter().flat_map(|node| &node.disks).map(|disk| disk.copied_bytes).sum()
     }
@@ -46,7 +46,7 @@ impl Overview {
         self.map.disks.get(&disk).is_some_and(|disk| disk.state == DiskState::Removed)
     }
 
-    /// What a node has answered; `None`: nothing, or it has no disks to be asked for.
+    /// A node's reply. `None` if it is unreachable or has no disks.
     pub fn answer_of(&self, node: NodeId) -> Option<&PingReply> {
         self.nodes.iter().find(|answer| answer.node == node.0)
     }

@@ -1,6 +1,7 @@
-//! Clears requested entries for sending, with one flush of the root for all ranges that wait.
+//! Clears requested log entries for archiving, with one flush of the root for all waiting ranges.
 //!
-//! Whatever an entry references was committed in the root before it was applied, so a flush that starts afterwards includes it.
+//! A range's archive must not run ahead of the root's. Everything that an entry references was
+//! committed in the root before the entry was applied, so a later flush of the root includes it.
 
 use super::peers::Peers;
 use super::progress::LedRange;
@@ -18,7 +19,7 @@ const RETRY: Duration = Duration::from_millis(500);
 pub(super) struct Clearance {
     /// The number of flushes that have started.
     started: AtomicU64,
-    /// The number and fault of the last one that finished. The holder runs the next.
+    /// The number and fault of the last finished flush. The lock holder runs the next flush.
     finished: tokio::sync::Mutex<(u64, Option<Fault>)>,
 }
 

@@ -1,7 +1,8 @@
-//! Bucket deletions whose driver has died are brought to their end: until then the bucket's name answers 409.
+//! Finishes interrupted bucket deletions. Until a deletion ends, requests for the name get 409.
 //!
-//! The root's leader looks for buckets that are being deleted. One that is found again under the same epoch has had time
-//! enough: its deletion is gone on with. Each step may be repeated, and may be done by a driver that lives after all.
+//! The root leader periodically lists the buckets that are being deleted, and resumes any deletion
+//! that it sees twice at the same epoch. Every step is idempotent, so this is safe even if the node
+//! that started the deletion is still running it.
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::Client;
@@ -9,10 +10,10 @@ use ashlar_types::{BucketId, Epoch};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Between two looks: longer than a deletion takes whose driver lives.
+/// The interval between checks. It is longer than an uninterrupted deletion takes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Ends what others have begun.
+/// The worker that finishes interrupted bucket deletions.
 pub(crate) struct Deletions {
     pub(crate) client: Client,
 }
@@ -33,7 +34,7 @@ impl Worker for Deletions {
 }
 
 impl Deletions {
-    /// Goes on with the deletions that were under way at the last look too; gives those that are.
+    /// Resumes the deletions that were already in `seen`, and returns all pending deletions.
     async fn look(&self, seen: &BTreeSet<(BucketId, Epoch)>) -> BTreeSet<(BucketId, Epoch)> {
         let buckets = match self.client.buckets_being_deleted().await {
             Ok(buckets) => buckets,

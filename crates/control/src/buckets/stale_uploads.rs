@@ -23,12 +23,12 @@ use ashlar_types::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Between two looks.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
-/// For how long an upload is known before it goes, unless it may not even grow so old. One that was not met for as long
-/// has ended.
+/// How long an upload must have been seen as old before it is aborted, unless `kept_for` is
+/// shorter. An upload that is not seen for this long is presumed to have ended.
 const KNOWN_FOR: Duration = Duration::from_secs(24 * 3600);
-/// At most so many are remembered, some megabytes. The others wait until these have gone.
+/// Limits the tracked uploads to a few megabytes. Others wait until an entry is free.
 const KNOWN_MAX: usize = 100_000;
 const PAGE_UPLOADS: u32 = 1000;
 const PAGE_PARTS: u32 = 1000;
@@ -155,7 +155,7 @@ impl StaleUploads {
                     self.known.0.remove(&upload);
                 } else {
                     oldest_ms = oldest_ms.min(last_part_ms.unwrap_or(record.created_ms));
-                    // the list goes on behind one that is still there
+                    // A listing can only continue after an upload that still exists.
                     (list.after_key, list.after_upload) = (key, Some(upload));
                 }
             }
@@ -185,7 +185,7 @@ impl StaleUploads {
         }
     }
 
-    /// Whether the upload has ended, by this or by another's doing.
+    /// Returns whether the upload has ended, through this abort or otherwise.
     async fn abort(&self, bucket: &Bucket, at: &KeyPoint, upload: UploadId) -> bool {
         let bucket_epoch = bucket.row.epoch;
         let op = RangeOp::AbortUpload(AbortUpload { at: at.clone(), bucket_epoch, upload });
@@ -204,12 +204,13 @@ impl StaleUploads {
     }
 }
 
-/// Uploads that are too old by their date: when this node met them first, and when last.
+/// The uploads that are old by their date, with the times at which this node first and last saw
+/// them.
 #[derive(Debug, Default)]
 struct Known(BTreeMap<UploadId, (Monotonic, Monotonic)>);
 
 impl Known {
-    /// Whether the first time was long ago.
+    /// Records a sighting, and returns whether the first one was at least `long` ago.
     fn meet(&mut self, upload: UploadId, now: Monotonic, long: Duration) -> bool {
         if self.0.len() >= KNOWN_MAX && !self.0.contains_key(&upload) {
             return false;

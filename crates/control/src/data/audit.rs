@@ -1,8 +1,9 @@
-//! The audit: is everything there that is named, and is everything named that is there (D2, D3, D4)? And from what was
-//! counted: what survives what.
+//! The audit checks that every referenced shard exists and that every stored shard is referenced
+//! (D2, D3, D4). It also computes the fault tolerance of all objects.
 //!
-//! The root's leader does a pass from time to time; any node does one when it is asked to. Passes may overlap: all that
-//! they change goes through the logs of ranges, which judge it again. `docs/internals/audit.md` describes the protocol.
+//! The root leader runs an audit periodically, and any node runs one on request. Audits may
+//! overlap, because all their changes go through the logs of the ranges, which validate them again.
+//! `docs/internals/audit.md` describes the protocol.
 
 mod assessment;
 mod batch;
@@ -53,9 +54,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A new leader of the root waits so long for the cluster to settle; also the pause behind a pass without a result.
+/// How long a new root leader waits for the cluster to settle. Also the delay after a failed audit.
 const SETTLE: Duration = Duration::from_secs(120);
-/// Between two looks whether a pass is due.
+/// The interval between checks whether an audit is due.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Between two checks whether the gauges still describe the cluster.
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
@@ -63,7 +64,7 @@ const NO_MEMBERSHIP: &str = "cannot determine the current fault tolerance (check
 const NOT_COUNTED: &str = "some data may need this node, and no audit of the present state rules that out; wait for repairs and moves to finish, or retry with --age-seconds 0";
 const ALREADY_UNREACHABLE: &str = "some objects are already unreachable, and may need this node; bring the other disks back first (see `ashlar status`)";
 
-/// Does passes, and keeps what the last one has found.
+/// Runs audits on this node and keeps the last report.
 pub struct Auditor {
     host: Host,
     client: Client,
@@ -71,7 +72,7 @@ pub struct Auditor {
     censuses: Arc<Censuses>,
     checkpoints: Arc<Checkpoints>,
     orphans: OrphanGuard,
-    /// Held while a pass goes on.
+    /// Held while an audit runs.
     passing: tokio::sync::Mutex<()>,
     last: Mutex<Option<Ended>>,
     /// The cluster has changed since the last report, and that is old enough to replace.
@@ -86,7 +87,7 @@ impl std::fmt::Debug for Auditor {
     }
 }
 
-/// A pass that has a result.
+/// The result of a completed audit.
 struct Ended {
     at: Monotonic,
     report: AuditReport,
@@ -95,7 +96,7 @@ struct Ended {
 }
 
 impl Auditor {
-    /// One that knows nothing yet.
+    /// Creates an auditor without a report.
     pub fn new(host: &Host, client: &Client, node: NodeId) -> Arc<Self> {
         let (host, client) = (host.clone(), client.clone());
         Arc::new(Self {
@@ -127,7 +128,7 @@ impl Auditor {
         Peers { host: self.host.clone(), client: self.client.clone(), node: self.node }
     }
 
-    /// Does a pass now, after one that goes on here.
+    /// Runs an audit, after waiting for any audit that is running on this node.
     pub async fn pass(&self) -> Result<AuditReport> {
         let _alone = self.passing.lock().await;
         self.run(None).await
@@ -153,12 +154,12 @@ impl Auditor {
         report
     }
 
-    /// A pass that goes on here.
+    /// The job to display while an audit runs on this node.
     pub(crate) fn job(&self) -> Option<Job> {
         self.passing.try_lock().is_err().then(|| Job::new(Cause::of(WorkKind::Audit)))
     }
 
-    /// What the last pass here has found, with its age.
+    /// The last report of this node, with its current age.
     pub fn report(&self) -> Option<AuditReport> {
         self.report_and_fingerprint().map(|(report, _)| report)
     }
@@ -408,8 +409,8 @@ impl Worker for GaugeRefresh {
     }
 }
 
-/// Whoever begins to lead the root says again what its last audit has found. Whoever does not lead it any more takes that back:
-/// from now on another node does the audits, and an alarm would stand here for ever.
+/// Publishes the last report when this node becomes root leader, and withdraws it when the node
+/// steps down. Another node audits from then on, so a stale alarm here would never clear.
 fn follow_lead(
     led_since: &mut Option<Monotonic>,
     leads_at: Option<Monotonic>,
@@ -430,7 +431,7 @@ fn follow_lead(
     }
 }
 
-/// That there was an audit: a line of the log, and a count.
+/// Logs and counts a finished audit.
 fn tell(report: &AuditReport) {
     metrics::counter!("ashlar_audit_passes_total").increment(1);
     tracing::info!(

@@ -1,18 +1,18 @@
-//! Collecting garbage: what was overwritten, deleted or abandoned gives its room back (D3).
+//! Garbage collection: frees the space of overwritten, deleted and abandoned data (D3).
 //!
-//! The node that leads a range works off the range's gc queue, in rounds:
-//! 1. read the head of the queue, and with it the range's generation;
-//! 2. ask every gateway which number its next read will have, and wait until each read below it has ended or pinned
-//!    its extents: later reads cannot see the queued extents;
+//! The leader of a range processes the range's garbage queue in rounds:
+//! 1. read the head of the queue and the range's generation;
+//! 2. wait until every read that is open on any gateway has ended or pinned its extents (later
+//!    reads cannot see the queued extents);
 //! 3. wait until the range's archive no longer references these extents;
-//! 4. ask the homes of each extent that was freed up to that generation, and is neither pinned nor held, to delete its shards;
-//!    each data node asks the range itself whether it may (D2);
-//! 5. once every home has answered, tell the range to forget the extent.
+//! 4. for each extent that was freed up to that generation and is neither pinned nor held, request
+//!    its disks to delete its shards; each data node confirms the request with the range (D2);
+//! 5. once all of its disks have confirmed, remove the extent from the queue.
 //!
-//! Every step may be repeated, done by two nodes at once, or late. An extent whose home does not answer stays in the
-//! queue, so that a node which returns after long brings nothing back for good. A gateway that cannot be reached is
-//! waited for; after [`SILENT_MAX`] no longer: a read that it then still has is cut, never mixed (C5), because no
-//! extent id is used twice (D8).
+//! Every step is safe to repeat, delay, or run on two nodes at once. An extent stays queued while
+//! one of its disks is unreachable, so a returning node leaks no shards. An unreachable gateway is
+//! awaited for at most [`SILENT_MAX`]. Its open reads may then fail, but never return other data
+//! (C5), because extent ids are not reused (D8).
 
 use crate::archive::Archive;
 use crate::worker::leading::Leading;
@@ -33,35 +33,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two rounds. It doubles up to [`ROUND_EVERY_MAX`] while something is left.
+/// The interval between rounds. It doubles up to [`ROUND_EVERY_MAX`] while garbage has to wait.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUND_EVERY_MAX: Duration = Duration::from_secs(60);
 /// A round with garbage calls every gateway, so rounds are further apart in a large cluster.
 const REST_PER_GATEWAY: Duration = Duration::from_millis(100);
-/// Between two looks at the reads of the gateways.
+/// The interval at which the gateways' open reads are polled.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A gateway that has not answered for so long is not waited for.
+/// A gateway that has been unreachable for this long is no longer awaited.
 const SILENT_MAX: Duration = Duration::from_secs(600);
-/// A data node that has not answered is not asked for so long, but for the next round: else each page would wait for it, and
-/// while a node is down hardly anything is deleted that has no shard there.
+/// An unresponsive data node is skipped for this long, or until the next round. Otherwise every
+/// page would wait for its timeout and delay the extents that have no shard on it.
 const PASSED_OVER_FOR: Duration = Duration::from_secs(5);
-/// Extents of one page: what a range forgets by one entry.
+/// The page size, and so the most extents that one log entry removes from a queue.
 const PAGE_EXTENTS: u32 = 500;
-/// What this duty is called where its work is shown.
+/// The worker's name in the list of jobs.
 const NAME: &str = "collect";
 
-/// Works off the gc queues of the ranges that this node leads.
+/// Processes the garbage queues of the ranges that this node leads.
 pub(crate) struct Collector {
     host: Host,
     client: Client,
     work: Work,
     archive: Option<Archive>,
     silent: Silences,
-    /// Until when data nodes are passed over in this round.
+    /// The data nodes that this round skips, and until when.
     away: BTreeMap<NodeId, Monotonic>,
     /// The extents that open reads need in this round.
     pinned: BTreeSet<ExtentId>,
-    /// What this round has left in the queues.
+    /// The garbage that remains after this round.
     job: Job,
     /// Whether some of that has to wait.
     is_waiting: bool,
@@ -76,13 +76,13 @@ pub(crate) struct Collector {
     was_paused: bool,
 }
 
-/// Since when gateways have not answered, and when they were last asked.
+/// For each unresponsive gateway, the times of its first and latest failed request.
 #[derive(Debug, Default)]
 struct Silences(BTreeMap<NodeId, (Monotonic, Monotonic)>);
 
 impl Silences {
-    /// A gateway does not answer now. Whether it has not for so long that it is not waited for. Nobody asks it while there is no
-    /// garbage: a silence of long ago says nothing of what it reads now.
+    /// Records a failed request, and returns whether the gateway is no longer awaited. Gateways are
+    /// polled only while there is garbage, so a failure long ago does not count.
     fn is_over(&mut self, gateway: NodeId, now: Monotonic) -> bool {
         let (since, asked) = self.0.entry(gateway).or_insert((now, now));
         if now - *asked >= SILENT_MAX {
@@ -97,7 +97,7 @@ impl Silences {
     }
 }
 
-/// A queue that is not empty, and up to which generation it is worked off.
+/// A non-empty queue, and the generation up to which this round collects it.
 pub(crate) struct Queue {
     at: KeyPoint,
     upto: Generation,
@@ -120,7 +120,7 @@ enum Left {
 struct Awaited {
     node: NodeId,
     address: String,
-    /// What it said first: its reads below that number are waited for. `None`: it has not answered yet.
+    /// Its first reply, if any. Reads numbered below that reply's `next` are awaited.
     mark: Option<GatewayReads>,
 }
 
@@ -175,7 +175,8 @@ impl RangeWorker for Collector {
             self.was_paused |= !queues.is_empty();
             return Ok(queues);
         }
-        // after the queues were read: a gateway that joins later reads ranges that name their extents no more
+        // Read after the queues: a gateway that joins later cannot find references to their
+        // extents.
         let map = self.client.confirmed_map().await?;
         if !bug!("garbage-without-grace") {
             self.wait_for_reads(&map).await;
@@ -274,7 +275,8 @@ impl Collector {
         if heads.is_empty() {
             return Ok(Vec::new());
         }
-        // after all generations: what was freed up to them was freed before any backup that is not known yet
+        // Read after the generations: a backup that starts later cannot need extents freed up to
+        // them.
         let mut holds = self.client.holds().await?;
         self.note_holds(&holds);
         if bug!("collector-ignores-backup-holds") {
@@ -392,8 +394,9 @@ impl Collector {
         }
     }
 
-    /// Those of the extents whose group is now what it was when their homes were asked. Where a slot has begun to move
-    /// meanwhile, its shards may have been copied from a home before that was asked: they wait for the next round.
+    /// Keeps the extents of `gone` whose group has not changed since `map`. A move that began
+    /// meanwhile may have copied a shard before its deletion, so such extents wait for the next
+    /// round.
     async fn of_same_groups(
         &self,
         map: &ClusterMap,
@@ -411,7 +414,7 @@ impl Collector {
         Ok(gone.into_iter().filter(|id| same.contains(id)).collect())
     }
 
-    /// Deletes the shards of extents; gives those of which no home has anything any more.
+    /// Deletes the shards of `freed`, and returns the extents that are gone from all their disks.
     async fn delete(
         &mut self,
         queue: &Queue,
@@ -422,7 +425,7 @@ impl Collector {
         let (mut at_homes, mut at_targets) = (ShardsByNode::new(), ShardsByNode::new());
         for extent in freed {
             if map.is_struck_off(extent.pg) {
-                // its homes had nothing any more: the last word of this extent was under way then
+                // The group was removed as empty while this extent was still queued.
                 continue;
             }
             let Some(group) = map.groups.get(&extent.pg) else {
@@ -441,13 +444,13 @@ impl Collector {
             note(&mut at_targets, map, extent.id, target);
         }
         left.extend(self.ask_all(queue, at_homes).await);
-        // Last: whatever a target copies, it has begun to copy by now, and takes note that it must not keep it. If it
-        // were asked first, it could still find the shard at a home afterwards.
+        // Move destinations go last, and discard any copy that is in progress. If they went first,
+        // they could still copy the shard from its source afterwards.
         left.extend(self.ask_all(queue, at_targets).await);
         freed.iter().map(|extent| extent.id).filter(|id| !left.contains(id)).collect()
     }
 
-    /// Asks all of these nodes; gives the extents of which they may still have something.
+    /// Sends the deletions to all nodes, and returns the extents that may still have shards.
     async fn ask_all(&mut self, queue: &Queue, mut shards: ShardsByNode) -> Vec<ExtentId> {
         let mut left = pass_over(&mut shards, &self.away, self.host.clock.now());
         if !left.is_empty() && bug!("passed-over-is-gone") {
@@ -470,7 +473,7 @@ impl Collector {
         left
     }
 
-    /// Asks one node; gives the extents of which it may still have something. `None`: it does not say.
+    /// Returns the extents that may still have shards on `node`, or `None` if the request failed.
     async fn ask(
         &self,
         node: NodeId,
@@ -491,7 +494,7 @@ impl Collector {
     }
 }
 
-/// Takes out what is on nodes that are passed over; gives its extents.
+/// Removes the shards of skipped nodes from `shards`, and returns their extents.
 fn pass_over(
     shards: &mut ShardsByNode,
     away: &BTreeMap<NodeId, Monotonic>,
@@ -510,7 +513,7 @@ fn pass_over(
 
 type ShardsByNode = BTreeMap<NodeId, Vec<ShardName>>;
 
-/// Notes shards at the nodes that have these disks. A dead one is asked for nothing.
+/// Adds an extent's shards to the lists of the nodes that have them. Dead disks are left out.
 fn note(
     shards: &mut ShardsByNode,
     map: &ClusterMap,
@@ -547,7 +550,8 @@ mod tests {
         assert!(awaited().is_over(reads(1, 7, 7)), "nothing is open");
     }
 
-    /// C5: once it had been away for ten minutes, a single answer that was late would have cut what it reads days later.
+    /// C5: after one long outage, a single late reply days later must not break the gateway's
+    /// reads.
     #[test]
     fn a_gateway_that_was_silent_long_ago_is_waited_for_like_any_other() {
         let (mut silent, at) = (Silences::default(), |s| Monotonic(Duration::from_secs(s)));
@@ -562,7 +566,7 @@ mod tests {
         assert!(!silent.is_over(NodeId(1), at(90_660)));
     }
 
-    /// D3: each page waited for it, and so room came back after hours.
+    /// D3: waiting for the node on every page would delay freeing space by hours.
     #[test]
     fn d3_a_data_node_that_does_not_answer_is_passed_over_for_a_while() {
         let name = |counter| {

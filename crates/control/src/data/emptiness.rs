@@ -2,8 +2,8 @@
 
 use ashlar_types::{ClusterMap, ListShards, PlacementGroup, ShardsListed};
 
-/// Whether a closed group has nothing any more, as its homes say. Those that are lost say nothing, and one that is not lost and does
-/// not answer may have anything. `left`: the extents that the last audit found in it.
+/// Whether a closed group has no shards. Dead disks are skipped, and any other disk that does not
+/// respond may hold shards. `left` is the number of extents that the last audit found in the group.
 pub(super) async fn is_empty<F>(
     map: &ClusterMap,
     group: &PlacementGroup,
@@ -28,8 +28,8 @@ where
     are_enough(group, answered, left)
 }
 
-/// Whether a home has nothing of a slot, to the end of its list. Of many shards it looks at a part for each page: one without
-/// any need not be the last.
+/// Whether a disk has no shard of a slot. Each page examines only part of the disk's index, so an
+/// empty page need not be the last.
 pub(super) async fn has_none<F>(mut ask: ListShards, list: impl Fn(ListShards) -> F) -> bool
 where
     F: Future<Output = Result<ShardsListed, String>>,
@@ -45,8 +45,9 @@ where
     }
 }
 
-/// Whether a group is empty if so many of its homes have nothing, and all others are lost. An extent that is not lost with these has
-/// a shard at one of any m + 1 homes. Where fewer live, an audit has to have found that nothing is named there.
+/// Whether `answered` empty disks prove that the group is empty, if all its other disks are dead.
+/// Any m + 1 disks include a shard of every readable extent. With fewer, an audit must have found
+/// no references to the group.
 pub(super) fn are_enough(group: &PlacementGroup, answered: usize, left: Option<u64>) -> bool {
     answered > usize::from(group.profile.parity) || left == Some(0)
 }

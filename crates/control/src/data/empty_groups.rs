@@ -1,14 +1,16 @@
-//! Strikes off groups that take nothing new and have nothing any more: the last bucket of their profile has another one, or the
-//! cluster has outgrown them. A wide one that stayed for ever would hold its disks: where there are no others, none of these
-//! could be drained.
+//! Removes closed placement groups once they are empty.
 //!
-//! A group is empty when all of its homes list nothing at the epoch at which it was closed. By that answer a home refuses
-//! whatever comes under an older epoch (R12), and under this one nobody begins anything: so nothing can come any more (D2).
+//! A group closes when no bucket uses its profile or the cluster has outgrown it. A wide group that
+//! stayed in the map could prevent its disks from being drained.
 //!
-//! One without parity, from when there was a single disk, has no other home. What that has must be written again elsewhere
-//! first, and if it dies nobody else can say whether anything was left. So such a group ends, dead or alive, once an audit has found
-//! nothing named in it. The same goes for one with parity that has lost more than m of its disks, as long as their slots have no
-//! other homes.
+//! A group is empty when all its disks list no shards at the epoch at which it was closed. After
+//! such a listing a disk rejects writes with older epochs (R12), and no write starts in a closed
+//! group, so the group stays empty (D2).
+//!
+//! A group without parity dates from a single-disk cluster. If its only disk dies, no other disk
+//! can show that it was empty. It is therefore removed only after an audit has found no references
+//! to it. The same applies to a group that has lost more than m disks, until their slots are
+//! reassigned.
 
 use crate::data::audit::Auditor;
 use crate::data::emptiness::is_empty;
@@ -20,10 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// A look has every home go through all of its shards, once for each group: between two there is so many times as much rest.
+/// A check makes every disk scan its index once per group, so the pause after it is this multiple
+/// of its duration.
 const REST_TIMES: u32 = 3;
 
-/// Looks for them, where this node leads the root.
+/// The root leader's worker that removes empty groups.
 pub(crate) struct EmptyGroups {
     pub(crate) host: Host,
     pub(crate) client: Client,
@@ -51,7 +54,7 @@ impl Worker for EmptyGroups {
 impl EmptyGroups {
     async fn look(&self) -> Result<(), Failure> {
         let map = self.client.map();
-        // of this node: who leads the root does the audits
+        // The local report suffices, because the root leader runs the audits.
         let report = self.auditor.report();
         let left = |group: &PlacementGroup| report.as_ref()?.left_in(group);
         let closed: Vec<&PlacementGroup> =
@@ -62,7 +65,8 @@ impl EmptyGroups {
         if closed.is_empty() || !is_known().await? {
             return Ok(());
         }
-        // after a restoration the map may name homes of long ago: that they have nothing does not say that nothing is there
+        // After a restore the map may assign slots to their former disks, so empty disks prove
+        // nothing.
         if self.client.holds().await?.recovery().is_some() {
             return Ok(());
         }
@@ -82,7 +86,8 @@ impl EmptyGroups {
     }
 }
 
-/// `left`: how many extents the last audit has found named in it, if it was closed then.
+/// Whether a group is a candidate for removal. `left` is its extent count from the last audit, if
+/// it was closed then.
 fn may_end(group: &PlacementGroup, left: Option<u64>) -> bool {
     !group.open && group.moving.is_none() && (group.profile.parity > 0 || left == Some(0))
 }
@@ -114,7 +119,8 @@ mod tests {
         PlacementGroup { id: PgId(2), profile, epoch: Epoch(4), homes, moving: None, open: false }
     }
 
-    /// Whether a closed group is found empty in which so much is named, and whose homes answer so. `None`: one is lost.
+    /// Whether a closed group with `left` references and these disk replies is found empty. `None`
+    /// stands for a dead disk.
     async fn ends(profile: Profile, left: Option<u64>, answers: &[Option<Answer>]) -> bool {
         let mut map = two_disk_nodes(&["a", "b", "c"]);
         let homes = [10, 20, 30].map(DiskId);
@@ -129,7 +135,7 @@ mod tests {
         may_end(&group, left) && is_empty(&map, &group, left, list).await
     }
 
-    /// What a home may answer that has nothing, and that one which may have something.
+    /// The reply of an empty disk, and the replies that leave a doubt.
     fn answers() -> (Answer, [Answer; 4]) {
         let page = |shards| Ok(ShardsListed::Page { shards, next: None });
         let (away, late, out) =
@@ -178,7 +184,7 @@ mod tests {
         }
     }
 
-    /// What is found on a disk that looks at ten extents a page and has 35 of other groups, and perhaps one of this.
+    /// Lists a disk with ten extents per page, 35 extents of other groups, and optionally `own`.
     async fn is_found_empty(own: Option<u64>) -> bool {
         let (disk, group, slot) = (DiskId(1), PgId(2), Slot(3));
         let ask = ListShards { disk, group, slot, epoch: Epoch(4), after: None, limit: 1 };

@@ -1,14 +1,15 @@
-//! Data moves by itself: the node that leads the root declares disks dead that have been away for long, and lets slots
-//! begin to move, the most urgent first. The copying is done by the nodes to which slots move
-//! (`ashlar_node`), and each of them tells the root when a slot has arrived.
+//! Schedules data movement. The root leader declares disks dead after a long time offline, and
+//! starts slot moves, the most urgent first. The destination node copies the shards (`ashlar_node`)
+//! and reports completion to the root.
 //!
-//! Nothing is stored here: what has begun stands in the map, and what is to begin is computed from it and the slots' sizes
-//! (`ashlar_placement::schedule`). Two nodes that both believe that they lead do no harm: the root judges each step by
-//! the epoch from which it was decided.
+//! This worker persists nothing. Running moves are in the cluster map, and the next ones are
+//! computed from the map and the slot sizes (`ashlar_placement::schedule`). Two nodes that both act
+//! as leader are harmless, because the root validates each step against the epoch it was based on.
 //!
-//! A disk is away when its node does not say that it has it. A dead disk is not read, so it is not declared
-//! dead automatically if a group would become unreadable, or if the failure looks like a network or power outage: a
-//! whole zone, or more than a quarter of all disks across several failure domains.
+//! A disk is offline when its node does not report it. A dead disk is not read, so a disk is not
+//! declared dead automatically if a group would become unreadable, or if the failure looks like a
+//! network or power outage: a whole zone, or more than a quarter of all disks across several
+//! failure domains.
 
 use crate::data::audit::Auditor;
 use crate::data::last_space;
@@ -32,16 +33,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Each slot that begins to move, or has arrived, makes another map, which every node reads while clients wait for it. So those
-/// of a round move together, and then there is rest.
+/// The start and the end of a move each create a new map, which every node fetches while clients
+/// wait. Moves therefore start together, in rounds.
 const ROUND_EVERY: Duration = Duration::from_millis(500);
-/// During a rebuild, or while small slots move: each slot that has arrived makes room for another one.
+/// The round interval during a rebuild or while small slots move, when each finished move lets
+/// another start.
 const URGENT_ROUND_EVERY: Duration = Duration::from_millis(100);
-/// Moves that begin in one round: each is an entry of the root.
+/// The most moves started per round. Each is an entry in the root's log.
 const BEGUN_AT_ONCE: usize = 64;
-/// While clients go first a round begins one move, and rests for this divided by the thousandths that they leave to moves:
-/// half a second at most. What a small slot costs is its two maps, which no limit in bytes holds back; one that takes
-/// minutes loses nothing by it.
+/// Under the adaptive throttle, a round starts one move and then pauses for this time divided by
+/// the per-mille share left to moves, at most [`ROUND_EVERY`]. The cost of a small slot is its two
+/// map changes, which no byte limit restrains. For a large slot the pause is negligible.
 const REST_AT_A_THOUSANDTH: Duration = Duration::from_secs(64);
 /// A disk moves enough small slots at once to add up to this size, so that it does not idle between rounds.
 const BATCH_BYTES: u64 = 128 << 20;
@@ -50,7 +52,8 @@ const BATCH_FACTOR_MAX: u64 = 4;
 /// How long a round waits for a map that shows which slots have arrived.
 const MAP_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// What nodes have last said of their disks, what is paused, the scheduled removals, and the previous plan.
+/// The scheduler's view of the cluster: disk reports, pauses, scheduled removals and the previous
+/// plan.
 struct Known<'a>(&'a Client, &'a Work, Vec<Removal>, &'a Planning);
 
 impl Reach for Known<'_> {
@@ -91,7 +94,8 @@ impl Reach for Known<'_> {
     }
 }
 
-/// What could move if the disks that have been away for long never came back. What is paused is not held up by them.
+/// A view in which the long-offline disks never return and all others work. It ignores pauses, so
+/// it shows which moves only those disks block.
 struct Left<'a> {
     client: &'a Client,
     away: &'a BTreeSet<DiskId>,
@@ -120,7 +124,7 @@ impl Reach for Left<'_> {
     }
 }
 
-/// Lets data move, where this node leads the root.
+/// The root leader's worker that updates disk states and starts slot moves.
 pub(crate) struct Mover {
     pub(crate) host: Host,
     pub(crate) client: Client,
@@ -128,9 +132,9 @@ pub(crate) struct Mover {
     pub(crate) limits: MoveLimits,
     pub(crate) settings: Settings,
     pub(crate) work: Work,
-    /// A disk that has taken no writes, or failed to read, for so long is suspect.
+    /// A disk that rejects writes or fails reads for this long becomes suspect.
     pub(crate) suspect_after: Duration,
-    /// A disk that has been away for so long is dead.
+    /// A disk that is offline for this long is declared dead.
     pub(crate) dead_after: Duration,
 }
 
@@ -182,7 +186,7 @@ impl Worker for Mover {
 }
 
 impl Mover {
-    /// Disks that take no writes, or fail to read, become suspect, and those that are well again are used again.
+    /// Marks failing disks as suspect, and returns recovered ones to service.
     async fn judge_writes(&self, writes: &mut Writes, now: Monotonic) {
         let map = self.client.map();
         let said = |disk| self.client.takes_writes(disk);
@@ -198,7 +202,8 @@ impl Mover {
         }
     }
 
-    /// Declares disks dead that have been away for long. Where that may not be, new disks are used without them.
+    /// Declares long-offline disks dead. If that is not allowed, puts new disks into use without
+    /// them.
     async fn judge_away(
         &self,
         arrivals: &Arrivals,
@@ -213,7 +218,7 @@ impl Mover {
         if away.is_empty() {
             return;
         }
-        // of this node: who leads the root does the audits
+        // The local report suffices, because the root leader runs the audits.
         let report = self.auditor.report();
         let is_paused = |margin| self.work.is_paused(WorkKind::Rebuild, margin);
         let disks = match is_rebuild_held(&map, &away, &is_paused) {
@@ -236,8 +241,9 @@ impl Mover {
         }
     }
 
-    /// New disks get slots of the groups that there are before they get others (`Duties::place`). Where all that is left of that waits
-    /// for disks that may never come back, new extents need not: too few homes of the old groups may be left to take any (L1).
+    /// Creates groups for new disks when all remaining rebalancing waits for offline disks.
+    /// Normally new disks first receive slots of existing groups, but those groups may have too few
+    /// working disks to accept writes (L1).
     async fn place_beside(&self, map: &ClusterMap, away: &BTreeSet<DiskId>, sizes: &SlotSizes) {
         let left = Left { client: &self.client, away, sizes };
         let Some(diff) = extend_beside(map, &self.settings, &left) else { return };
@@ -253,7 +259,7 @@ impl Mover {
         }
     }
 
-    /// Begins what may begin; tells how long to rest then.
+    /// Starts the moves that can start, and returns the delay until the next round.
     async fn begin_moves(&self, beginnings: &mut Beginnings, planning: &mut Planning) -> Duration {
         let started = self.host.clock.now();
         let map = self.recent_map().await;
@@ -347,7 +353,8 @@ impl Mover {
         disks
     }
 
-    /// They matter only while some group has more slots than there are healthy disks.
+    /// The scheduled removals. They matter only while a group has more slots than there are healthy
+    /// disks.
     async fn removals(&self, map: &ClusterMap) -> Vec<Removal> {
         let healthy = map.disks.values().filter(|disk| disk.state == DiskState::Healthy).count();
         if map.groups.values().all(|group| group.homes.len() <= healthy) {
@@ -364,12 +371,12 @@ impl Mover {
         self.client.map()
     }
 
-    /// Whether any has begun.
+    /// Starts all moves concurrently, and returns whether any has started.
     async fn begin_all(&self, steps: &[SlotMove]) -> bool {
         join_all(steps.iter().map(|step| self.begin(*step))).await.iter().any(Result::is_ok)
     }
 
-    /// The first that the root takes: one that it refuses keeps no other waiting (L1).
+    /// Starts the first move that the root accepts, so a rejected move blocks no other (L1).
     async fn begin_one(&self, steps: &[SlotMove]) -> bool {
         for step in steps {
             match self.begin(*step).await {
@@ -403,8 +410,8 @@ fn batch_limits(base: MoveLimits, slot_bytes: u64, per_mille: Option<u32>) -> Mo
     MoveLimits { to_a_disk: base.to_a_disk * factor, from_a_disk: base.from_a_disk * factor }
 }
 
-/// The time behind a single move, where clients leave moves so many thousandths. `None`: a rebuild is running, and
-/// rebuilds do not yield.
+/// The delay after a single move, given the per-mille share that clients leave to moves. `None`
+/// during a rebuild, which is not throttled.
 fn rest_for_clients(
     jobs: &[Job],
     is_paused: &dyn Fn(&Job) -> bool,
@@ -414,7 +421,7 @@ fn rest_for_clients(
     (!is_rebuilding(jobs, is_paused)).then_some(rest)
 }
 
-/// The time between a round that has these jobs and the next one.
+/// The delay after an unthrottled round with these jobs.
 fn rest_behind(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool, slot_bytes: u64) -> Duration {
     let is_running = |job: &Job| job.held_up.is_none() && !is_paused(job);
     let arrive_soon = slot_bytes < BATCH_BYTES && jobs.iter().any(is_running);
@@ -422,13 +429,13 @@ fn rest_behind(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool, slot_bytes: u64) 
 }
 
 fn is_rebuilding(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool) -> bool {
-    // what nothing holds up moves, or begins to just now: a small slot has arrived before the next round would see it
+    // An unblocked job counts as running, because a small slot can finish between two rounds.
     let is_urgent = |job: &Job| job.cause.kind == WorkKind::Rebuild && job.held_up.is_none();
     jobs.iter().any(|job| is_urgent(job) && !is_paused(job))
 }
 
-/// Since when this node has seen each disk on the map: one that has just come was not away before, though its node has not yet
-/// answered a ping.
+/// When this node first saw each disk in the map. A new disk's time offline counts from then, since
+/// its node may not have answered a ping yet.
 #[derive(Debug, Default)]
 struct Arrivals(BTreeMap<DiskId, Monotonic>);
 
@@ -445,7 +452,7 @@ impl Arrivals {
     }
 }
 
-/// The disks whose nodes have not said for so long that they have them.
+/// The disks that are still read but have not been reported for `dead_after`.
 fn away(
     map: &ClusterMap,
     seen: &dyn Fn(DiskId) -> Monotonic,
@@ -456,8 +463,8 @@ fn away(
     map.disks.values().filter(is_away).map(|disk| disk.id).collect()
 }
 
-/// Whether an operator has all of it stand still that would be rebuilt if these disks were dead. Then they may as well come back, as
-/// from a node that is down for some hours on purpose.
+/// Whether every rebuild that the death of these disks would cause is paused. If so they are left
+/// to return, for example after planned maintenance.
 fn is_rebuild_held(
     map: &ClusterMap,
     away: &BTreeSet<DiskId>,
@@ -478,7 +485,7 @@ fn is_rebuild_held(
     margins.all(is_paused)
 }
 
-/// Those of the disks that are away that may be declared dead without an operator.
+/// The offline disks that may be declared dead without an operator.
 fn losable(
     map: &ClusterMap,
     away: &BTreeSet<DiskId>,
@@ -492,9 +499,8 @@ fn losable(
     scattered_failures(map, away).into_iter().filter(|disk| !is_needed(*disk)).collect()
 }
 
-/// The groups that can be read now, if the disks that are away come back, and could not be read without them. One without
-/// parity to which nothing new is written stands back once nothing is `left` in it: of a cluster that has grown such
-/// groups are the remains, and what they have is written again elsewhere, but not at once.
+/// The groups that are readable with the `away` disks but not without them. A closed group without
+/// parity is exempt once `left` shows that all its extents have been re-encoded.
 pub(crate) fn broken_groups<'a>(
     map: &'a ClusterMap,
     away: &'a BTreeSet<DiskId>,
@@ -509,8 +515,9 @@ pub(crate) fn broken_groups<'a>(
     })
 }
 
-/// How many slots of a group can be read without some disks: at home, and with what is where a lost one moves. That is a part of it
-/// at first; where too few homes are left, it is what can still be read.
+/// The number of readable slots without the `away` disks: first on assigned disks only, then also
+/// on move destinations. A destination has only part of a slot, but that may be the only readable
+/// data.
 fn slots_read(map: &ClusterMap, group: &PlacementGroup, away: &BTreeSet<DiskId>) -> [usize; 2] {
     let is_there = |disk: DiskId| map.is_read(disk) && !away.contains(&disk);
     let at_home = group.homes.iter().filter(|home| is_there(**home)).count();
@@ -518,7 +525,7 @@ fn slots_read(map: &ClusterMap, group: &PlacementGroup, away: &BTreeSet<DiskId>)
     [at_home, anywhere]
 }
 
-/// Whether nothing new comes to a group, and each of its disks is needed for what it has.
+/// Whether a group is closed and has no parity, as those left from a single-disk cluster are.
 pub(crate) fn is_remains(group: &PlacementGroup) -> bool {
     !group.open && group.profile.parity == 0
 }
@@ -536,7 +543,7 @@ mod tests {
         lost_with(map, away, None)
     }
 
-    /// Where so many extents were counted in each group, if any were.
+    /// The losable disks, if the audit counted `left` extents in each group.
     fn lost_with(map: &ClusterMap, away: &[u128], left: Option<u64>) -> Vec<u128> {
         let away = away.iter().map(|&id| DiskId(id)).collect();
         losable(map, &away, &|_| left).into_iter().map(|id| id.0).collect()
@@ -548,7 +555,8 @@ mod tests {
 
     const DEAD_AFTER: Duration = Duration::from_secs(60);
 
-    /// What a leader finds away that looks now, and whose pings were answered last at this time.
+    /// The number of offline disks that a leader finds at `now`, if pings were last answered at
+    /// `answered`.
     fn found(watch: &mut Watch, answered: u64, now: u64) -> usize {
         let map = cluster(&["a", "a", "b", "b"]);
         let Some(since) = watch.look(at(now), true) else { return 0 };
@@ -597,14 +605,14 @@ mod tests {
         for now in 1..=100 {
             assert_eq!(found(&mut watch, now, now), 0, "all answer");
         }
-        // it goes on behind an hour: the last answers that it has seen are as old, and no ping was sent since
+        // The leader resumes after an hour's stall, during which it sent no pings.
         for now in 3700..3760 {
             assert_eq!(found(&mut watch, 100, now), 0, "at {now}");
         }
         assert_eq!(found(&mut watch, 100, 3761), 8, "now it has watched them being away");
     }
 
-    /// Its node may not have answered a ping before the next look.
+    /// The disk's node may not answer a ping before the next check.
     #[test]
     fn l1_a_disk_that_has_just_come_was_not_away_before() {
         let (mut map, mut arrivals) = (cluster(&["a", "a", "b", "b"]), Arrivals::default());
@@ -664,7 +672,8 @@ mod tests {
         assert_eq!(lost(&map, &[30, 60]), [60]);
     }
 
-    /// L1: a node was down for an hour, for which its operator had paused the rebuild. It came back, and all of its disks were dead.
+    /// L1: an operator who pauses rebuilds for maintenance must not find the node's disks dead
+    /// afterwards.
     #[test]
     fn l1_disks_that_are_away_are_not_declared_dead_while_their_rebuild_is_paused() {
         let mut map = cluster(&["a", "a", "b", "b", "c", "c"]);
@@ -710,7 +719,7 @@ mod tests {
         assert_eq!(lost(&map, &[11, 20]), NONE, "there is one zone now: these are two nodes");
     }
 
-    /// L1: a zone that was emptied and switched off kept lost disks of all others from being rebuilt.
+    /// L1: an emptied, powered-off zone must not block the rebuild of disks in other zones.
     #[test]
     fn l1_what_was_emptied_and_is_away_keeps_no_other_disk_from_being_declared_dead() {
         for emptied in [DiskState::Draining, DiskState::Suspect] {
@@ -725,7 +734,7 @@ mod tests {
         }
     }
 
-    /// L1: the last disk of a node that is used is lost, and the other one was emptied, because it had failed before.
+    /// L1: a node loses its last disk in use. Its other disk failed earlier and was emptied.
     #[test]
     fn l1_an_emptied_disk_that_is_there_stands_for_the_rest_of_its_zone() {
         let mut map = cluster(&["a", "b", "c"]);
@@ -747,7 +756,8 @@ mod tests {
         assert_eq!(lost(&map, &[11, 21]), NONE, "what is lost already counts as hurt elsewhere");
     }
 
-    /// Two disks were lost, the second one before all of the first was rebuilt: what had been is all that can still be read.
+    /// A second disk is lost during the first one's rebuild, so only the rebuilt shards are
+    /// readable.
     #[test]
     fn d2_nothing_is_declared_dead_that_has_what_is_left_of_a_group() {
         let mut map = cluster(&["a", "a", "a", "a", "a"]);

@@ -355,8 +355,8 @@ async fn recode(
     Ok(bytes)
 }
 
-/// Whether an extent cannot be written again because of itself: what is lost, or damaged beyond its code, says nothing of the
-/// others, and is met again by each walk.
+/// Whether a failure is specific to one extent. A lost or corrupt extent fails in every scan and
+/// says nothing about the others, so it does not count towards [`FAILURES_MAX`].
 fn is_its_own(failure: &Failure) -> bool {
     matches!(failure, Failure::Lost { .. } | Failure::Corrupt { .. })
 }
@@ -380,7 +380,7 @@ mod tests {
         });
         assert!(is_its_own(&Failure::Lost { extent: extent.clone(), readable: 1 }));
         assert!(is_its_own(&Failure::Corrupt { extent }));
-        // all that come behind it need such homes, too
+        // Later extents need the same disks.
         let reason = "no group has all of its homes now".to_owned();
         assert!(!is_its_own(&Failure::Unavailable { reason }));
     }

@@ -1,9 +1,10 @@
-//! Repair of what was acknowledged short: the node that leads a range rebuilds the slots that its extents miss, the
-//! worst first, as soon as their homes take writes again.
+//! Repairs degraded extents. A range's leader rebuilds their missing shards once the assigned disks
+//! accept writes, starting with the lowest fault tolerance.
 //!
-//! Each extent is one job of its own: read, encode, write, commit by compare-and-set. Whoever is killed in the middle
-//! leaves the entry in the repair index, and the next leader begins it anew; two that repair the same write the same
-//! bytes, and the range takes one (D4). What cannot be repaired now stays in the index, and is met once a round.
+//! Each extent is repaired separately: read, encode, write, then commit by compare-and-set. A crash
+//! leaves the entry in the repair index, and the next leader starts again. Two concurrent repairs
+//! write the same bytes, and the range accepts only one (D4). An extent that cannot be repaired yet
+//! stays in the index and is tried once per round.
 
 use crate::data::per_disk;
 use crate::worker::range_scope::{LedRange, PerRange, RangeWorker};
@@ -20,12 +21,12 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Between two rounds. It doubles up to [`ROUND_EVERY_MAX`] while nothing can be done.
+/// The interval between rounds. It doubles up to [`ROUND_EVERY_MAX`] while there is no progress.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUND_EVERY_MAX: Duration = Duration::from_secs(16);
-/// Extents of one page.
+/// The page size for reading the repair index.
 const PAGE_EXTENTS: u32 = 200;
-/// What this duty is called where its work is shown.
+/// The worker's name in the list of jobs.
 const NAME: &str = "repair";
 
 /// Repairs in the ranges that this node leads.
@@ -37,15 +38,15 @@ pub(crate) struct Repairer {
     progress: Mutex<(Job, Meter)>,
 }
 
-/// What became of an extent that misses shards.
+/// The outcome of an attempt to repair an extent.
 enum Repair {
-    /// It misses nothing any more.
+    /// All missing shards were rebuilt.
     Whole,
-    /// It has ended, or is named otherwise by now.
+    /// The extent was deleted or changed meanwhile.
     Overtaken,
-    /// It misses fewer, and has to wait for the others; why.
+    /// Some shards were rebuilt. The others must wait, for this reason.
     InPart(String),
-    /// It has to wait; why.
+    /// The extent must wait, for this reason.
     Waits(String),
     /// Repair is paused, or another node leads the range now.
     Skipped,
@@ -159,7 +160,7 @@ impl Repairer {
         self.client.map().groups.get(&extent.pg)?.written(extent.missing.iter().next()?)
     }
 
-    /// Which it is, its length, and what became of it.
+    /// Returns the extent's id, its length and the outcome.
     async fn repair(&self, range: LedRange<'_>, missing: MissingExtent) -> (ExtentId, u64, Repair) {
         let (id, length) = (missing.extent.id, missing.extent.length);
         (id, length, self.try_to_repair(range, missing).await)
@@ -203,21 +204,21 @@ impl Repairer {
     }
 }
 
-/// How many more shards it can lose.
+/// The number of further shards that the extent can lose.
 fn margin(extent: &Extent) -> Margin {
     let parity = u32::from(extent.profile.parity);
     u8::try_from(parity.saturating_sub(extent.missing.count())).ok()
 }
 
-/// Where an extent stands in the index of a range.
+/// An extent's sort key in the repair index.
 type Place = (Margin, ExtentId);
 
 fn place(extent: &Extent) -> Place {
     (margin(extent), extent.id)
 }
 
-/// Whether a round meets this place for the first time; `met`: how far it has come. If the extent behind which a page was to begin
-/// is gone, deleted mostly, the range begins anew: what the round has met is passed over then, and not tried again.
+/// Whether `place` is after `met`, the round's position, which it then advances. A range restarts
+/// the listing if the extent at the cursor has left the index, and a round must not retry extents.
 fn is_new(met: &mut Option<Place>, place: Place) -> bool {
     let is_new = met.is_none_or(|met| met < place);
     if is_new {
@@ -226,8 +227,8 @@ fn is_new(met: &mut Option<Place>, place: Place) -> bool {
     is_new
 }
 
-/// Behind which extent of the index the next page begins: the last one that is still where it was. Behind one that is gone a
-/// range would begin anew, with all that waits: what is lost for good stands first, and takes longest to be given up.
+/// The cursor for the next page: the last listed extent that has not moved in the index. Any other
+/// would restart the listing at the lost extents, which sort first and are the slowest to fail.
 fn next_after(
     listed: &[ExtentId],
     gone: &BTreeSet<ExtentId>,
@@ -242,8 +243,8 @@ mod tests {
     use ashlar_types::SessionId;
     use std::collections::BTreeMap;
 
-    /// What a round tries, and how often, in an index of a hundred of which each seventh cannot be repaired. `meanwhile`: what
-    /// clients do before the next page is asked for, behind this extent.
+    /// Counts a round's attempts per extent, for 100 extents of which every seventh is
+    /// unrepairable. `meanwhile` changes the index before each page, given the cursor.
     fn tried(meanwhile: impl Fn(&mut Vec<ExtentId>, Option<ExtentId>)) -> BTreeMap<ExtentId, u32> {
         const PAGE: usize = 10;
         let extent = |counter| ExtentId { session: SessionId(1), counter };
@@ -252,7 +253,7 @@ mod tests {
         let mut tried = BTreeMap::<ExtentId, u32>::new();
         let (mut after, mut met) = (None::<ExtentId>, None);
         loop {
-            // as a range gives its pages
+            // Paginate as a range does.
             let last = after.and_then(|after| index.iter().position(|id| *id == after));
             let from = last.map_or(0, |last| last + 1);
             let page: Vec<ExtentId> = index[from..].iter().take(PAGE).copied().collect();

@@ -1,10 +1,11 @@
-//! Ends the gateway sessions that nobody uses: only what was written under an ended session can be audited.
+//! Ends unused gateway sessions. The audit can delete orphans only from sessions that have ended.
 //!
-//! The root is asked first which sessions are open, then each of their gateways which it uses. What a gateway does not
-//! name then, it will never use: the session was opened by a call whose answer it did not hear, or by an earlier life of
-//! it. (A boot ends the sessions of earlier lives by itself.) A gateway that has not answered for a lease is taken for
-//! dead. None of this has to be right: what makes an ended session harmless is the fence in every range, and a gateway
-//! that lives after all opens another one.
+//! The worker reads the open sessions from the root, then requests from each gateway the sessions
+//! it uses. A session that its gateway omits will never be used: either the reply that opened it
+//! was lost, or it belongs to an earlier process. (A restart also ends earlier sessions
+//! automatically.) A gateway that is unreachable for a whole lease is presumed dead.
+//!
+//! A wrong decision is safe. Every range fences ended sessions, and a live gateway opens a new one.
 
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_client::{Client, Failure, SessionsInUse};
@@ -14,14 +15,14 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Between two looks.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// Looks again and again, while this node leads the root.
+/// The root leader's worker that ends unused sessions.
 pub(crate) struct SessionEnds {
     pub(crate) host: Host,
     pub(crate) client: Client,
-    /// A gateway that has not answered for so long is taken for dead.
+    /// The lease: a gateway that is unreachable for this long is presumed dead.
     pub(crate) silent_max: Duration,
 }
 
@@ -42,7 +43,7 @@ impl Worker for SessionEnds {
     }
 }
 
-/// Those that have been silent for a lease, as this node measures it.
+/// Updates `silent`, and returns the gateways that have been unreachable for `silent_max`.
 fn dead(
     silent: &mut BTreeMap<NodeId, Monotonic>,
     gateways: &[Gateway],
@@ -59,7 +60,7 @@ fn dead(
     silent.iter().filter(over).map(|(&node, _)| node).collect()
 }
 
-/// Ends what surely nobody uses, at once: before an audit.
+/// Ends the sessions that are certainly unused, without waiting for leases. Runs before an audit.
 pub(crate) async fn end_unused(client: &Client) -> Result<(), Failure> {
     let gateways = look(client).await?;
     end(client, &gateways, &BTreeSet::new()).await;
@@ -70,14 +71,14 @@ pub(crate) async fn end_unused(client: &Client) -> Result<(), Failure> {
 struct Gateway {
     node: NodeId,
     sessions: Vec<LivingSession>,
-    /// `None`: it does not answer.
+    /// The sessions that it reports. `None` if it did not respond.
     answer: Option<SessionsInUse>,
-    /// Whether it is a member.
+    /// Whether the node is in the cluster map.
     member: bool,
 }
 
 async fn look(client: &Client) -> Result<Vec<Gateway>, Failure> {
-    // in this order: a session that is opened behind the list is judged the next time
+    // List the sessions before querying gateways, so that a newer session waits for the next check.
     let living = client.living_sessions().await?;
     let map = client.confirmed_map().await?;
     let mut by_node: BTreeMap<NodeId, Vec<LivingSession>> = BTreeMap::new();
@@ -123,7 +124,7 @@ async fn end(client: &Client, gateways: &[Gateway], dead: &BTreeSet<NodeId>) {
     }
 }
 
-/// Whether nobody uses a session any more, as far as that can be known.
+/// Whether a session appears to be unused. `dead` means that the gateway's lease has expired.
 fn is_over(gateway: &Gateway, session: &LivingSession, dead: bool) -> bool {
     match &gateway.answer {
         None => dead || !gateway.member,

@@ -1,5 +1,8 @@
-//! Which disks are suspect: their nodes have said for a while that they take no writes, or go on failing to read what they have.
-//! What they hold is read, and moves elsewhere. A disk of which its node says for as long that all is well is used again.
+//! Decides which disks are suspect.
+//!
+//! A disk becomes suspect when its node has reported write or read failures for a timeout. Its
+//! shards are still read, and are moved to other disks. It returns to service after its node has
+//! reported it healthy for the same time.
 
 use ashlar_host::Monotonic;
 use ashlar_placement::{is_one_domain, scattered_failures};
@@ -7,23 +10,23 @@ use ashlar_types::{ClusterMap, Disk, DiskId, DiskState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Whether each disk takes writes and can read them, and since when that is so.
+/// For each disk, whether its node reports it as working, and since when.
 #[derive(Debug, Default)]
 pub(crate) struct Writes(BTreeMap<DiskId, (bool, Monotonic)>);
 
-/// A disk that should be in another state.
+/// A proposed change of a disk's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Judged {
     pub(crate) disk: DiskId,
-    /// In which it was judged: an operator may have put it into another one by the time that this arrives.
+    /// The expected current state. An operator may change it before the command is applied.
     pub(crate) from: DiskState,
     pub(crate) to: DiskState,
-    /// Since when its node has said so without a break, as the root's leader has heard it.
+    /// When the root leader first received the current, uninterrupted report.
     pub(crate) since: Monotonic,
 }
 
 impl Judged {
-    /// It is so from now on: a line of the log, and a metric.
+    /// Logs and counts a committed change.
     pub(crate) fn tell(&self, map: &ClusterMap, now: Monotonic, wall_ms: u64) {
         let Self { disk, to, since, .. } = *self;
         let state = format!("{to:?}").to_lowercase();
@@ -42,8 +45,11 @@ impl Judged {
 }
 
 impl Writes {
-    /// Notes what is said now (`None`: nothing), and gives the disks that should be in another state. Suspect disks are in
-    /// one domain, or few and scattered: if more fail at once, it is hardly the disks.
+    /// Records the current reports (`None` for no report), and returns the state changes that are
+    /// due.
+    ///
+    /// Disks become suspect only if all suspects are in one failure domain, or are few and
+    /// scattered. A wider failure is unlikely to be caused by the disks.
     pub(crate) fn due(
         &mut self,
         map: &ClusterMap,
@@ -107,7 +113,7 @@ mod tests {
         Monotonic(Duration::from_secs(seconds))
     }
 
-    /// What is due when these disks take no writes and all others do.
+    /// The disks that are due for a change if only the `bad` ones reject writes.
     fn due(writes: &mut Writes, map: &ClusterMap, bad: &[u128], seconds: u64) -> Vec<u128> {
         let said = |disk: DiskId| Some(!bad.contains(&disk.0));
         let due = writes.due(map, &said, at(seconds), PATIENCE);
@@ -160,7 +166,8 @@ mod tests {
         assert_eq!(due(&mut writes, &map, &[10, 20], 11), [10, 20]);
     }
 
-    /// L1: until somebody removed it, what a disk of another zone had never left that, and new extents missed their shards there.
+    /// L1: otherwise a failing disk in another zone would keep its slots, and cause degraded
+    /// writes.
     #[test]
     fn l1_a_suspect_disk_that_was_emptied_keeps_no_other_from_being_suspect() {
         let (mut map, mut writes) = (cluster(), Writes::default());
@@ -204,7 +211,7 @@ mod tests {
         assert!(page.contains("ashlar_disks_judged_total{state=\"suspect\"} 1"), "{page}");
     }
 
-    /// What was logged.
+    /// Captures log output.
     #[derive(Clone, Default)]
     struct Log(Arc<Mutex<Vec<u8>>>);
 

@@ -1,8 +1,9 @@
-//! The profile of a bucket: what an operator asks for, what that would survive on these disks, nodes and zones, and whether
-//! it may be (`docs/adr/0030`).
+//! Shows and changes a bucket's erasure profile (`docs/adr/0030`).
 //!
-//! What survives less than the bucket has now is refused until it is accepted by name. The groups of a profile come with the
-//! command that gives it to a bucket; what the bucket holds already is written again by whoever leads its ranges (`recode`).
+//! A change is evaluated against the current disks, nodes and zones. One that lowers the fault
+//! tolerance is refused unless the operator accepts it explicitly. The command that sets the
+//! profile also creates its placement groups. Range leaders then re-encode the existing data
+//! (`recode`).
 
 mod held;
 
@@ -20,31 +21,31 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// So many different profiles buckets may have beside that of the cluster: each is a table of groups, as large as the
-/// cluster's own, that every node has in memory and that every move goes by.
+/// The most distinct profiles besides the cluster's default. Each needs a full table of groups,
+/// which every node keeps in memory and every move plan must consider.
 const PROFILES_MAX: usize = 4;
-/// While slots move the map changes all the time, and each change makes a plan old.
+/// Moving slots change the map constantly, and each change invalidates a plan.
 const ATTEMPTS: u32 = 50;
-/// How long this member may take to hear of the change itself, before it tells others.
+/// How long this node waits for the new map before it notifies the others.
 const HEAR_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A question what a bucket has, or a wish.
+/// A request to show or change a bucket's profile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskProfile {
     /// The bucket.
     pub bucket: BucketName,
-    /// `None`: it stays as it is, and what it holds is counted.
+    /// The change. `None` only counts the bucket's data by profile.
     pub wish: Option<ProfileWish>,
 }
 
-/// What a bucket is to have.
+/// A requested change of profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProfileWish {
-    /// `None`: what the cluster has.
+    /// The new profile. `None` selects the cluster's default.
     pub profile: Option<Profile>,
-    /// Only says what it would mean.
+    /// Reports the effect without making the change.
     pub dry_run: bool,
-    /// It may survive less than now.
+    /// Permits a lower fault tolerance than the current one.
     pub accept: bool,
 }
 
@@ -54,13 +55,13 @@ pub struct ProfileWish {
 pub struct Redundancy {
     /// The profile.
     pub profile: Profile,
-    /// Whether it is the bucket's own.
+    /// Whether the profile was set for this bucket, as opposed to the cluster's default.
     pub own: bool,
-    /// How many disks may be lost.
+    /// Tolerated disk failures.
     pub disks: u64,
-    /// How many nodes.
+    /// Tolerated node failures.
     pub nodes: u64,
-    /// How many zones.
+    /// Tolerated zone failures.
     pub zones: u64,
 }
 
@@ -72,18 +73,19 @@ impl Redundancy {
     }
 }
 
-/// What a question or a wish came to.
+/// The reply to an [`AskProfile`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProfileReport {
-    /// What the bucket had before.
+    /// The redundancy before the request.
     pub now: Redundancy,
-    /// What was asked for; `None`: nothing, or there are not enough disks for it.
+    /// The redundancy after the change. `None` if none was requested or the profile cannot be
+    /// placed.
     pub then: Option<Redundancy>,
-    /// Why not; empty: it may be.
+    /// The reasons for refusing the change. Empty if it is allowed.
     pub refusals: Vec<String>,
-    /// Whether it has been done.
+    /// Whether the change was made.
     pub done: bool,
-    /// What the bucket holds, by profile; empty where something was asked for.
+    /// The bucket's data by profile. Empty if a change was requested.
     pub held: Vec<HeldAs>,
 }
 
@@ -97,7 +99,7 @@ impl Versioned for ProfileReport {
     const VERSION: u8 = 1;
 }
 
-/// Answers a question, or does what was wished.
+/// Reports a bucket's profile, or changes it as requested.
 pub async fn ask(client: &Client, asked: &AskProfile) -> Result<ProfileReport, Failure> {
     let bucket = client.bucket_now(&asked.bucket).await?;
     let bucket = bucket.ok_or(Failure::Root(RootRefusal::NoSuchBucket))?;
@@ -163,7 +165,7 @@ async fn set(
         };
         match client.root(set).await {
             Ok(_) => {
-                // nodes with disks hear of it at once, all others within the second in which they ask anyway
+                // Data nodes are notified at once. The others poll the map within a second.
                 client.map_after(map.epoch, HEAR_PATIENCE).await;
                 client.tell_epoch().await;
                 return Ok(ProfileReport { done: true, ..report });
@@ -234,7 +236,7 @@ fn judge(map: &ClusterMap, bucket: BucketId, wish: ProfileWish) -> Result<Judged
     Ok(Judged { report, added })
 }
 
-/// As the root makes it: also what was closed takes extents again.
+/// The map as the root would change it: adds the groups and reopens the profile's closed ones.
 fn with_groups(map: &ClusterMap, profile: Profile, added: &[PlacementGroup]) -> ClusterMap {
     let mut map = map.clone();
     map.groups.extend(added.iter().map(|group| (group.id, group.clone())));
@@ -247,8 +249,10 @@ fn survives_less(then: &Redundancy, now: &Redundancy) -> bool {
     then.disks < now.disks || then.nodes < now.nodes || then.zones < now.zones
 }
 
-/// Nothing is declared dead without which something cannot be read any more (`moves`). So what is lost with a single node, or
-/// disk, keeps all that this one held from being rebuilt, of every bucket: that is not for one bucket to accept (L1).
+/// Refuses a profile that cannot survive one disk or node failure if the cluster's default can.
+///
+/// A disk is never declared dead while data depends on it (`moves`), so such a bucket would block
+/// the rebuild of all other buckets. `--accept` therefore does not override this (L1).
 fn holds_up_rebuilds(map: &ClusterMap, then: &Redundancy) -> Option<String> {
     let cluster = map.wide.and_then(|wide| redundancy(map, wide, false))?;
     let domain = match (then.disks, then.nodes) {
@@ -318,7 +322,7 @@ mod tests {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);
         let Judged { report, added } = asked(&map, Some(WIDE), false);
         assert_eq!(survives(report.now), [2, 2, 1]);
-        // eleven slots on six nodes: two in five of them, and four in two of the zones
+        // Eleven slots on six nodes: five nodes get two slots, and two zones get four.
         assert_eq!(survives(report.then.expect("there are twelve disks")), [3, 1, 0]);
         assert!(report.refusals[0].contains("--accept"), "{:?}", report.refusals);
         assert!(!added.is_empty());
@@ -345,10 +349,10 @@ mod tests {
             asked(&map, Some(Profile { data, parity }), true).report.refusals.join("; ")
         };
         assert!(refusals(1, 0).contains("the loss of a disk"), "{}", refusals(1, 0));
-        // nine slots on six nodes: two in some of them
+        // Nine slots on six nodes, so some nodes get two.
         assert!(refusals(8, 1).contains("the loss of a node"), "{}", refusals(8, 1));
         assert_eq!((refusals(4, 1), refusals(8, 3)), (String::new(), String::new()));
-        // where a loss is one anyway, this changes nothing
+        // A single-node cluster cannot survive a node failure under any profile.
         let alone = cluster(&["a"]);
         assert!(asked(&alone, Some(Profile::RS_1_0), true).report.refusals[0].contains("a disk"));
         assert_eq!(

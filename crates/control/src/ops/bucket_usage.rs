@@ -1,4 +1,4 @@
-//! What an operator is told of buckets: what each has, and may have.
+//! Reports the usage and quota of buckets to operators.
 
 use ashlar_client::{Client, Failure};
 use ashlar_types::{
@@ -8,28 +8,28 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How many buckets are counted at once: each is a question to every range that it has keys in.
+/// Buckets that are counted concurrently. Each count queries every range of the bucket.
 const ASKED_AT_ONCE: usize = 16;
 
-/// What a bucket has.
+/// The usage and quota of one bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketUsage {
     /// Its name.
     pub name: BucketName,
     /// Whether it keeps versions.
     pub versioning: Versioning,
-    /// What is in it; each range was counted at its own moment.
+    /// Its contents. The ranges are counted at different moments.
     pub held: BucketShare,
     /// How many bytes it may hold; `None`: there is no limit.
     pub limit: Option<u64>,
 }
 
-/// Of all buckets, by name.
+/// The usage of several buckets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketsReport {
-    /// What each has.
+    /// One entry for each bucket.
     pub buckets: Vec<BucketUsage>,
-    /// The profiles of those that have one of their own.
+    /// The profiles of the buckets that override the cluster's default.
     pub profiles: BTreeMap<BucketName, Profile>,
 }
 
@@ -41,17 +41,17 @@ impl Versioned for BucketsReport {
     const VERSION: u8 = 2;
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        // format 1 ends before the profiles: no bucket had one of its own
+        // Version 1 ends before `profiles`.
         (version == 1).then(|| decode(&[&[Self::VERSION], body, &NO_PROFILES].concat()))
     }
 }
 
-/// A wish for a quota.
+/// A request to set a bucket's quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetQuota {
     /// The bucket.
     pub bucket: BucketName,
-    /// How many bytes it may hold; `None`: as many as there is room for.
+    /// The limit in bytes. `None` removes the quota.
     pub limit: Option<u64>,
 }
 
@@ -70,7 +70,7 @@ pub async fn count(client: &Client, buckets: Vec<Bucket>) -> Result<BucketsRepor
     let own = client.map_now().await?.profiles;
     let profile = |bucket: &Bucket| Some((bucket.name.clone(), *own.get(&bucket.row.bucket)?));
     let profiles = buckets.iter().filter_map(profile).collect();
-    // one that is being deleted may be gone before it is counted
+    // A bucket that is being deleted may disappear before it is counted.
     let open = buckets.into_iter().filter(Bucket::is_open);
     let counted = futures::stream::iter(open.map(|bucket| usage(client, bucket)));
     let buckets = counted.buffered(ASKED_AT_ONCE).try_collect().await?;

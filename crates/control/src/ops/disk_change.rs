@@ -1,9 +1,11 @@
-//! Taking disks out of use, and back: what an operator asks for, what it would mean, and whether it may be.
+//! Validates an operator's request to drain, undrain, remove or lose disks, and forecasts its
+//! effect.
 //!
-//! A disk that drains is read and written as before, while its slots leave it one after the other; so draining itself
-//! endangers nothing. It is refused where it could not end well: slots without a place to go to, groups that would not
-//! survive any more what they survive now, disks without room. Two operators who drain at once may both find no fault, so
-//! it is judged once more when it has begun, and taken back if it was refused then (`carry_out`).
+//! A draining disk is still read and written while its slots move away, so draining does not itself
+//! endanger data. A drain is refused if a slot would have no destination, a group would lose its
+//! tolerance of a node or zone failure, or a destination lacks space. Two concurrent drains could
+//! both pass these checks, so `carry_out` repeats them after starting a drain and cancels it if
+//! they fail.
 
 mod carry_out;
 
@@ -21,57 +23,57 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// So long a disk has to be away before something may be given up that only it could bring back.
+/// How long a disk must be offline before data that depends on it may be given up.
 const GONE_AFTER: Duration = Duration::from_secs(300);
 
 /// Ends the remark about a disk whose device also holds a disk that stays in use.
 pub const KEEP_ATTACHED: &str = "keep the device attached";
 
-/// What is to be done with disks.
+/// The operation to perform on disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskStep {
-    /// Empty them.
+    /// Move all their slots to other disks.
     Drain,
-    /// Use them again: those that drain.
+    /// Cancel their drain.
     Undrain,
-    /// Strike them off for good: those that no group names.
+    /// Remove them permanently. No group may reference them.
     Remove,
-    /// Declare them dead: those that are away and will not come back.
+    /// Declare them dead. They must be offline.
     Lose,
-    /// The same, also where something can never be read again without them. A node of an earlier release does not understand it.
+    /// Like `Lose`, but accepts permanent data loss. Earlier releases do not support it.
     LoseAnyway,
 }
 
-/// What an operator asks for.
+/// An operator's request to change disks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeDisks {
     /// The disks.
     pub disks: Vec<DiskId>,
-    /// What is to be done with them.
+    /// The operation.
     pub step: DiskStep,
-    /// Only says what it would mean.
+    /// Reports the effect without making the change.
     pub dry_run: bool,
 }
 
-/// What it came to, or would (C7): done to all, surely not done to some, or nobody knows of some.
+/// The outcome or forecast of a change. For each disk it is applied, not applied or unknown (C7).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DisksChange {
-    /// Why not; empty: it may be.
+    /// The reasons for refusing the change. Empty if it is allowed.
     pub refusals: Vec<String>,
-    /// What to know.
+    /// Further information for the operator.
     pub remarks: Vec<String>,
     /// Slots that leave the disks.
     pub slots: u64,
-    /// What the shards in them take; what a node that does not answer has is not in it.
+    /// The size of their shards, excluding disks on unreachable nodes.
     pub bytes: u64,
-    /// How long that takes at least, at the limits that the disks have for what moves; 0: they have none.
+    /// The minimum duration at the destinations' rate limits, or 0 if they have none.
     pub seconds: u64,
-    /// Whether it has been done, to all of the disks.
+    /// Whether the change was applied to all disks.
     pub done: bool,
-    /// Where it has not been done to all: the ids of those to which it has been.
+    /// After a partial change, the ids of the changed disks.
     pub changed: Vec<String>,
-    /// The ids of those of which nobody knows whether it has been done to them: the same is to be asked again.
+    /// The ids of the disks whose outcome is unknown. The request should be repeated.
     pub unknown: Vec<String>,
 }
 
@@ -85,7 +87,7 @@ impl Versioned for DisksChange {
     const VERSION: u8 = 2;
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        // format 1 ends before the two lists: what nobody knew was a refusal then, or an error
+        // Version 1 ends before `changed` and `unknown`.
         (version == 1).then(|| decode(&[&[Self::VERSION], body, &NO_IDS, &NO_IDS].concat()))
     }
 }
@@ -93,14 +95,14 @@ impl Versioned for DisksChange {
 /// A list without entries, as it is encoded.
 const NO_IDS: [u8; 1] = [0];
 
-/// What the nodes have said.
+/// The cluster state, apart from the map, against which a change is validated.
 #[derive(Debug, Default)]
 struct Said {
-    /// Of their disks: those that answer.
+    /// The replies of the data nodes that responded.
     answers: Vec<PingReply>,
-    /// What the last audit has found, where it matters.
+    /// The last audit report, for `Lose` and `LoseAnyway`.
     report: Option<AuditReport>,
-    /// Disks that were there lately, where that matters, whether or not their nodes answer now.
+    /// The disks that were online within [`GONE_AFTER`], for `LoseAnyway`.
     lately: BTreeSet<DiskId>,
     /// The sizes of the slots, for a drain.
     sizes: SlotSizes,
@@ -108,19 +110,19 @@ struct Said {
 }
 
 impl Said {
-    /// What was left in a group that takes nothing new, if that is known.
+    /// The number of extents that remain in a closed group, if known.
     fn left_in(&self, group: &PlacementGroup) -> Option<u64> {
         self.report.as_ref()?.left_in(group)
     }
 }
 
-/// What emptying a disk would mean, by a map and by what its nodes have answered.
+/// Forecasts the drain of one disk from a map and the replies of its nodes.
 pub fn foresee_drain(map: &ClusterMap, answers: Vec<PingReply>, disk: DiskId) -> DisksChange {
     let change = ChangeDisks { disks: vec![disk], step: DiskStep::Drain, dry_run: true };
     judge(map, &Said { answers, ..Said::default() }, &change)
 }
 
-/// Judges by the map, and by what the nodes with disks say.
+/// Validates a change and forecasts its effect, without applying it.
 fn judge(map: &ClusterMap, said: &Said, change: &ChangeDisks) -> DisksChange {
     let disks: BTreeSet<DiskId> = change.disks.iter().copied().collect();
     let mut judged = DisksChange::default();
@@ -167,14 +169,15 @@ fn drains(map: &ClusterMap, disk: DiskId) -> bool {
     map.disks.get(&disk).is_some_and(|disk| disk.state == DiskState::Draining)
 }
 
-/// Disks that are not away.
+/// Refusals for the disks that are still online.
 fn served(statuses: &Statuses, disks: &BTreeSet<DiskId>) -> Vec<String> {
     let is_served = |disk: &&DiskId| statuses.0.get(disk).is_some_and(|status| !status.out);
     let served = disks.iter().filter(is_served);
     served.map(|disk| format!("disk {disk} is still online: drain it instead")).collect()
 }
 
-/// Disks that may be back soon. It costs others a copy if such a one is declared dead; but what is given up does not come back.
+/// Refusals for the disks that may return soon. Accepting data loss is irreversible, so it needs
+/// more caution than declaring a disk dead, which only costs a rebuild.
 fn expected(statuses: &Statuses, said: &Said, disks: &BTreeSet<DiskId>) -> Vec<String> {
     let mut expected = Vec::new();
     for disk in disks {
@@ -194,7 +197,7 @@ fn expected(statuses: &Statuses, said: &Said, disks: &BTreeSet<DiskId>) -> Vec<S
     expected
 }
 
-/// Why disks should rather be brought back than declared dead.
+/// A refusal if some group is unreadable without these disks.
 fn needed(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<String> {
     let left = |group: &PlacementGroup| said.left_in(group);
     let group = broken_groups(map, disks, &left).next()?;
@@ -217,7 +220,7 @@ fn needed(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<Str
     ))
 }
 
-/// What an operator accepts.
+/// Describes the data loss that the operator accepts.
 fn given_up(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<String> {
     let lost = broken_groups(map, disks, &|group| said.left_in(group)).count();
     (lost > 0).then(|| {
@@ -227,7 +230,7 @@ fn given_up(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<S
     })
 }
 
-/// What speaks against it for one disk alone.
+/// A refusal if the disk's own state or slots rule out the operation.
 fn refusal(
     map: &ClusterMap,
     disk: DiskId,
@@ -266,7 +269,7 @@ fn refusal(
     }
 }
 
-/// Groups' slots whose home it is, or that move there.
+/// The number of slots that are assigned to a disk or are moving to it.
 pub fn slots_on(map: &ClusterMap, disk: DiskId) -> usize {
     let named = |group: &PlacementGroup| {
         let arriving = group.moving.filter(|(_, to)| *to == disk).map(|_| disk);
@@ -275,7 +278,7 @@ pub fn slots_on(map: &ClusterMap, disk: DiskId) -> usize {
     map.groups.values().map(named).sum()
 }
 
-/// What the nodes say of their disks.
+/// The status of each disk, as its node reports it.
 struct Statuses(BTreeMap<DiskId, DiskStatus>);
 
 impl Statuses {
@@ -283,7 +286,7 @@ impl Statuses {
         let all = answers.iter().flat_map(|answer| &answer.disks);
         let by_id = all.filter_map(|status| {
             let id: [u8; 16] = status.disk[..].try_into().ok()?;
-            // whoever asks one that does not answer gets no more from it than if it were out
+            // A hung disk counts as out of service.
             let out = status.out || status.silent;
             Some((DiskId(u128::from_be_bytes(id)), DiskStatus { out, ..status.clone() }))
         });
@@ -295,7 +298,7 @@ impl Statuses {
         self.0.get(&disk).is_some_and(|status| status.writable && room(status) > 0)
     }
 
-    /// How long a disk takes for so many bytes at the limit that it has for moves.
+    /// The time that a disk needs to receive `bytes` at its rate limit for moves.
     fn seconds(&self, disk: DiskId, bytes: u64) -> u64 {
         let rate = self.0.get(&disk).map_or(0, |status| status.move_bytes_per_second);
         if rate == 0 { 0 } else { bytes.div_ceil(rate) }
@@ -313,7 +316,7 @@ fn forecast(
     disks: &BTreeSet<DiskId>,
     judged: &mut DisksChange,
 ) {
-    // what is being emptied already counts with it
+    // Include the disks that are already draining.
     let draining = map.disks.values().filter(|disk| disk.state == DiskState::Draining);
     let together: BTreeSet<DiskId> =
         draining.map(|disk| disk.id).chain(disks.iter().copied()).collect();
@@ -361,7 +364,7 @@ fn dangers(found: &DrainForecast) -> Vec<String> {
     dangers
 }
 
-/// What a disk may take before it is nearly full: then nothing moves to it ([`Client::takes_moves`]).
+/// The bytes that a disk can receive before it is too full for moves ([`Client::takes_moves`]).
 fn room(status: &DiskStatus) -> u64 {
     let kept = status.capacity_bytes / 1000 * u64::from(ROOM_FOR_MOVES_PER_MILLE);
     status.free_bytes.saturating_sub(kept)
@@ -384,7 +387,7 @@ fn taken(
     taken
 }
 
-/// Disks that would have to take more than they have room for.
+/// Refusals for the destinations that lack free space.
 fn narrow(map: &ClusterMap, statuses: &Statuses, taken: &BTreeMap<DiskId, u64>) -> Vec<String> {
     let is_narrow = |(&to, &needed): (&DiskId, &u64)| {
         let node = map.disks.get(&to)?.node;
@@ -398,7 +401,7 @@ fn narrow(map: &ClusterMap, statuses: &Statuses, taken: &BTreeMap<DiskId, u64>) 
     taken.iter().filter_map(is_narrow).collect()
 }
 
-/// Which margins change, in one sentence.
+/// Describes the change in fault tolerance, if any.
 fn margins(domain: &str, [before, after]: &[Survival; 2]) -> Option<String> {
     let said = |survival: &Survival| {
         let parts = survival
@@ -437,7 +440,7 @@ mod tests {
         judge(map, &said, &ChangeDisks { disks, step, dry_run: true }).refusals
     }
 
-    /// What nodes say whose disks hold so much and have so much room.
+    /// Node replies in which every disk has these sizes.
     pub(super) fn answers(map: &ClusterMap, shard_bytes: u64, free_bytes: u64) -> Vec<PingReply> {
         let status = |disk: &Disk| DiskStatus {
             disk: disk.id.0.to_be_bytes().to_vec().into(),
@@ -547,7 +550,7 @@ mod tests {
         assert!(most.len() == 1 && most[0].contains("bring one of them back"), "{most:?}");
     }
 
-    /// L1: its node has it, but drains nothing that cannot be computed from others.
+    /// L1: a hung disk cannot be drained, although its node is online.
     #[test]
     fn l1_a_disk_that_does_not_answer_its_node_may_be_declared_dead() {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);
@@ -575,7 +578,7 @@ mod tests {
         assert_eq!(served.len(), 6, "whatever is accepted: {served:?}");
     }
 
-    /// Its node may be busy for a second, or have lost its power with all others and just be back.
+    /// The disk's node may be briefly busy, or restarting after a cluster-wide power loss.
     #[test]
     fn d2_nothing_is_given_up_that_a_disk_may_soon_bring_back() {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);

@@ -1,4 +1,5 @@
-//! What goes on behind the foreground in the whole cluster, put together from what each node says (`docs/adr/0031`).
+//! Lists, pauses and resumes the cluster's background jobs (`docs/adr/0031`). The list combines the
+//! reports of all metadata and data nodes.
 
 use crate::data::audit::Auditor;
 use crate::ops::status::not_answered;
@@ -17,14 +18,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
 
-/// What one node does.
+/// One node's report of its jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeJobs {
-    /// Who says it.
+    /// The reporting node.
     node: NodeId,
-    /// Its part of each piece of work.
+    /// Its share of each job.
     jobs: Vec<Job>,
-    /// It knows which slots have to move.
+    /// Whether the report includes the plan of slot moves, which only the root leader has.
     knows_moves: bool,
 }
 
@@ -33,27 +34,27 @@ impl Versioned for NodeJobs {
     const VERSION: u8 = 1;
 }
 
-/// A piece of work of the whole cluster.
+/// A cluster-wide job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedJob {
-    /// What all nodes say of it.
+    /// The sum over all nodes.
     pub job: Job,
-    /// Why it is to be done.
+    /// The cause of the job, for display.
     pub reason: String,
 }
 
-/// What goes on in the cluster, or waits.
+/// The cluster's running and waiting jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobsReport {
     /// The most urgent first.
     pub jobs: Vec<ListedJob>,
-    /// What is paused.
+    /// The active pauses.
     pub pauses: Pauses,
     /// Cluster time, by which pauses end.
     pub time_ms: u64,
-    /// Nodes that have not answered: what they do is missing.
+    /// The nodes that did not respond. Their work is not included.
     pub silent: Vec<NodeId>,
-    /// Whether anybody has said which slots have to move.
+    /// Whether some node reported the plan of slot moves.
     pub knows_moves: bool,
 }
 
@@ -62,19 +63,19 @@ impl Versioned for JobsReport {
     const VERSION: u8 = 1;
 }
 
-/// A wish of an operator.
+/// An operator's request to pause or resume jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangePause {
-    /// Work of a kind is to stand still.
+    /// Pauses one kind of work.
     Pause {
         /// The kind.
         kind: WorkKind,
-        /// For so long; `None`: until it is resumed.
+        /// The duration. `None` pauses until resumed.
         for_seconds: Option<u64>,
-        /// Also what survives no further failure.
+        /// Also pauses work on data that tolerates no further failure.
         all: bool,
     },
-    /// It is to go on.
+    /// Resumes one kind of work.
     Resume(WorkKind),
 }
 
@@ -83,7 +84,7 @@ impl Versioned for ChangePause {
     const VERSION: u8 = 1;
 }
 
-/// What this node does.
+/// This node's [`NodeJobs`], encoded.
 pub fn own(node: NodeId, work: &Work, data: Option<&DataNode>, auditor: &Auditor) -> Vec<u8> {
     let mut jobs = work.jobs();
     jobs.extend(data.into_iter().flat_map(DataNode::jobs));
@@ -91,7 +92,7 @@ pub fn own(node: NodeId, work: &Work, data: Option<&DataNode>, auditor: &Auditor
     encode(&NodeJobs { node, jobs, knows_moves: work.is_shown(MOVES) })
 }
 
-/// Asks all nodes that have something to do.
+/// Collects the jobs of all metadata and data nodes.
 pub async fn gather(client: &Client) -> Result<JobsReport, Failure> {
     let map = client.map_now().await?;
     let works = |node: &&Node| node.roles.iter().any(|role| *role != Role::Gateway);
@@ -107,7 +108,7 @@ pub async fn gather(client: &Client) -> Result<JobsReport, Failure> {
     Ok(put_together(&map, &nodes, told, pauses, time?.now_ms))
 }
 
-/// Has work stand still, or go on. Nodes hear of it within a second or so.
+/// Pauses or resumes work. Nodes learn of the change within about a second.
 pub async fn change_pause(client: &Client, change: ChangePause) -> Result<(), Status> {
     let used = await_root_version(client, PAUSE_APPLY_VERSION)
         .await
@@ -119,7 +120,8 @@ pub async fn change_pause(client: &Client, change: ChangePause) -> Result<(), St
     }
     let changed = match change {
         ChangePause::Pause { kind, for_seconds: Some(seconds), all } => {
-            // the root counts from the last step of its time, and the next one could end a short pause at once
+            // The root counts from the last step of cluster time, so the next step could end a
+            // short pause early.
             let time = TimeNow::ask(client).await.map_err(|failure| not_answered(&failure))?;
             let span = time.counted_from_step(Duration::from_secs(seconds));
             client.pause_work(kind, Some(span), all).await
@@ -142,7 +144,7 @@ fn put_together(
     let (mut silent, mut knows_moves) = (Vec::new(), false);
     let mut jobs: BTreeMap<Cause, Job> = BTreeMap::new();
     for (node, told) in nodes.iter().zip(told) {
-        // another one may have got its address
+        // Another node may have taken over the address.
         let Some(told) = told.filter(|told| told.node == node.id) else {
             silent.push(node.id);
             continue;
@@ -152,7 +154,7 @@ fn put_together(
             jobs.entry(job.cause).or_insert_with(|| Job::new(job.cause)).join(job);
         }
     }
-    // who asks sees a pause also when there is nothing to do now
+    // List a paused kind even if it has no work.
     for kind in pauses.0.iter().map(|pause| pause.kind) {
         if !jobs.keys().any(|cause| cause.kind == kind) {
             jobs.insert(Cause::of(kind), Job::new(Cause::of(kind)));
@@ -165,7 +167,7 @@ fn put_together(
     JobsReport { jobs, pauses, time_ms, silent, knows_moves }
 }
 
-/// Why something is to be done.
+/// Describes the cause of a job.
 fn reason(map: &ClusterMap, cause: Cause) -> String {
     let disk = cause.disk.map(|id| match map.disks.get(&id) {
         Some(disk) => format!("disk {id} of {}", disk.node),
@@ -223,7 +225,7 @@ mod tests {
         let second = vec![copying, job(WorkKind::Repair, None, Some(2), 1)];
         let kind = WorkKind::Recode;
         let pauses = Pauses(vec![Pause { kind, since_ms: 1, until_ms: None, all: false }]);
-        // node 3 answers as another one
+        // Another node responds at the address of node 3.
         let told = vec![said(1, first, true), said(2, second, false), said(9, vec![], false)];
         let report = put_together(&map, &nodes, told, pauses, 5);
         let seen: Vec<_> = report

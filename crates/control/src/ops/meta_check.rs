@@ -1,5 +1,5 @@
-//! What an operator is told of the metadata plane: whether the replicas of a range have what they say, and by which versions
-//! the cluster applies.
+//! Operator reports on the metadata: the verification of a range's replicas, and the apply versions
+//! in use.
 
 use crate::ranges::raise::{Told, ask_all, relevant};
 use ashlar_client::{Client, Failure};
@@ -9,10 +9,10 @@ use ashlar_types::{
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
 
-/// How many ranges are asked at once.
+/// Ranges that are queried concurrently.
 const ASKED_AT_ONCE: usize = 8;
 
-/// What the replicas of a range have found.
+/// The verification results of a range's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeReport {
     /// The range.
@@ -22,7 +22,7 @@ pub struct RangeReport {
 }
 
 impl RangeReport {
-    /// Whether every replica has answered, and none has found anything.
+    /// Whether every replica responded and passed.
     pub fn is_right(&self) -> bool {
         let is_right = |report: &Result<ReplicaReport, String>| {
             report.as_ref().is_ok_and(ReplicaReport::is_right)
@@ -36,14 +36,14 @@ impl Versioned for RangeReport {
     const VERSION: u8 = 1;
 }
 
-/// By which versions the cluster applies, and who knows which.
+/// The apply versions that the cluster uses and that its nodes support.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionsReport {
-    /// The root's, and those to which ranges may be raised.
+    /// The root's version, and the version to which ranges may be raised.
     pub used: ApplyVersions,
     /// What the metadata nodes support, and any other node that holds back an upgrade; an error says why one has no answer.
     pub nodes: Vec<(NodeId, Result<NodeVersions, String>)>,
-    /// The ranges that apply by an earlier version than they may; an error says why it is not known.
+    /// The ranges that have not been raised yet, with their versions or the error that hides them.
     pub behind: Vec<(RangeId, Result<u32, String>)>,
 }
 
@@ -52,8 +52,8 @@ impl Versioned for VersionsReport {
     const VERSION: u8 = 1;
 }
 
-/// Has every replica of a range visit its rows, one after the other: a range is served meanwhile, and one node at a time has
-/// the work. `None`: there is no such range.
+/// Verifies the rows of each replica in turn, so that only one node at a time has the load. The
+/// range stays available. Returns `None` if it does not exist.
 pub async fn verify_range(client: &Client, range: RangeId) -> Result<Option<RangeReport>, Failure> {
     let directory = client.replicas_now().await?;
     let Some(known) = directory.ranges.into_iter().find(|one| one.range.id == range) else {
@@ -66,11 +66,12 @@ pub async fn verify_range(client: &Client, range: RangeId) -> Result<Option<Rang
     Ok(Some(RangeReport { range, replicas }))
 }
 
-/// What the cluster uses, and what its nodes know.
+/// Reports the apply versions in use and those that the nodes support.
 pub async fn versions(client: &Client) -> Result<VersionsReport, Failure> {
     let map = client.map_now().await?;
     let told = ask_all(client, &map).await;
-    // nothing was raised while one of them does not know how; as the root's leader, it would not know the question
+    // With a node that predates apply versions, nothing has been raised. As root leader it would
+    // also reject the query.
     let is_of_before = |(_, said): &Told<'_>| said.as_ref().is_ok_and(NodeVersions::is_of_before);
     let used = match told.iter().any(is_of_before) {
         true => ApplyVersions::FIRST,
@@ -95,7 +96,7 @@ async fn behind(
     (!is_there).then_some((range.id, version))
 }
 
-/// What to do about a node that does not say what it knows.
+/// Adds a remedy to the error of a node that did not report its versions.
 fn advice(node: &Node, why: &str) -> String {
     match node.incarnation {
         0 => format!("{why}. The node has never run: start it, or remove it (ashlar node remove)"),

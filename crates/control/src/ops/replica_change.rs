@@ -1,36 +1,36 @@
-//! What operators change of who holds which range, and of who is a member.
+//! Operator commands that move or drain range replicas, and remove nodes.
 //!
-//! A move that was asked for is done when the directory names the new voters and nothing of the range moves. Said again,
-//! what was done already changes nothing (C7).
+//! A move is complete when the directory lists the new voters and the range has no move in
+//! progress. Repeating a completed command changes nothing (C7).
 
 use ashlar_client::{Client, Failure};
 use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove, RootOp, RootRefusal, Versioned};
 use serde::{Deserialize, Serialize};
 
-/// What an operator asks for.
+/// An operator's request to change replicas or membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeReplicas {
-    /// A range is to be held by `to`, and not by `from` any more. Either may be missing.
+    /// Adds a replica on `to` and removes the one on `from`. Either may be omitted.
     Move {
         /// The range.
         range: RangeId,
-        /// Who holds it.
+        /// The node that gives up its replica.
         from: Option<NodeId>,
-        /// Who is to hold it.
+        /// The node that receives a replica.
         to: Option<NodeId>,
     },
-    /// Whatever moves of a range is given up: earlier releases ask so.
+    /// Cancels whichever move the range has. Earlier releases send this.
     Cancel(RangeId),
-    /// A node is to hold no range any more; or it may again.
+    /// Starts or stops moving all replicas off a node.
     Drain {
         /// The node.
         node: NodeId,
         /// Whether it is to be emptied.
         drain: bool,
     },
-    /// A node is struck off for good.
+    /// Removes a node permanently.
     RemoveNode(NodeId),
-    /// This very move is given up, and no other one that has begun since.
+    /// Cancels exactly this move, and none that began later.
     CancelMove(ReplicaMove),
 }
 
@@ -39,7 +39,7 @@ impl Versioned for ChangeReplicas {
     const VERSION: u8 = 1;
 }
 
-/// Does what was asked for, as the root judges it.
+/// Sends the request to the root, which validates it.
 pub async fn change_replicas(client: &Client, asked: &ChangeReplicas) -> Result<(), Failure> {
     match *asked {
         ChangeReplicas::CancelMove(ref step) => {
@@ -79,12 +79,12 @@ async fn find(client: &Client, range: RangeId) -> Result<RangeReplicas, Failure>
     found.ok_or(Failure::Root(RootRefusal::NoSuchRange))
 }
 
-/// Whether a move is over without having been done. What is left to do, or comes too late, the root judges.
+/// Whether the move has ended without completing. The root decides all other cases.
 fn is_given_up(known: &RangeReplicas, step: &ReplicaMove) -> bool {
     known.moving.is_none() && !is_done(known, step)
 }
 
-/// Whether a range has the voters that a move wants, and nothing of it moves.
+/// Whether the range has the voters that `step` intends, and no move in progress.
 pub fn is_done(known: &RangeReplicas, step: &ReplicaMove) -> bool {
     let voters = &known.range.voters;
     known.moving.is_none()
@@ -101,7 +101,7 @@ mod tests {
         ReplicaMove { range: RangeId(3), from: vec![NodeId(from)], to: vec![NodeId(to)] }
     }
 
-    /// After a lost answer the same is said again: it never gives up what somebody has begun since.
+    /// A retry after a lost reply must not cancel a move that began meanwhile.
     #[test]
     fn c7_a_move_that_was_given_up_is_so_when_it_is_said_again_and_another_one_goes_on() {
         let known = |voters: &[u64], moving| {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub enum SplitRange {
     /// In the middle of its objects.
     Middle(RangeId),
-    /// Before this key of a bucket, whichever range has it.
+    /// Before this key of a bucket, in whichever range holds it.
     Before {
         /// The bucket.
         bucket: BucketName,

@@ -3,7 +3,7 @@
 use ashlar_client::Failure;
 use tonic::Status;
 
-/// A failure in words that an operator can act on.
+/// Maps a refusal by the root to `FailedPrecondition`, and any other failure to `Unavailable`.
 pub fn not_answered(failure: &Failure) -> Status {
     match failure {
         Failure::Root(refusal) => Status::failed_precondition(refusal.to_string()),

@@ -1,5 +1,5 @@
-//! When a range that this node leads is to be split, and where: it has too many objects, too many bytes, or too much to do
-//! (`docs/adr/0020`).
+//! Decides whether and where to split a range that this node leads. A range is split when it
+//! exceeds a limit on objects, bytes or load (`docs/adr/0020`).
 
 use crate::ranges::splitter::{NotNow, RangeLimits, Splitter};
 use ashlar_types::{KeyPoint, RangeAnswer, RangeId, RangeQuery};
@@ -14,8 +14,8 @@ pub(crate) struct Outgrown {
 }
 
 impl RangeLimits {
-    /// Whether so much is asked of a range, in reads a second, that its neighbour would soon have to be split for it again. A split by
-    /// load leaves at least a quarter of what is too much on each side.
+    /// Whether a range's load (`pace`, in reads per second) is so high that merging it would soon
+    /// cause another split. A split by load leaves at least a quarter of the limit on each side.
     fn would_split_again(&self, pace: u32) -> bool {
         let reads_max = self.busy.reads_max;
         reads_max > 0 && u64::from(pace) > reads_max / 8
@@ -33,7 +33,8 @@ impl RangeLimits {
 }
 
 impl Splitter {
-    /// `None`: it may go on as it is, or no key would help.
+    /// The split that is due. `None` if the range is within its limits or no split point would
+    /// help.
     pub(crate) async fn outgrown(
         &self,
         range: RangeId,
@@ -55,7 +56,8 @@ impl Splitter {
         }
     }
 
-    /// Whether a range is to stay for what is asked of it, also where it is empty: most of that may be whether there is a key.
+    /// Whether a range is too busy to merge. Even an empty range can be, through lookups of absent
+    /// keys.
     pub(crate) fn is_asked_much(&self, range: RangeId) -> bool {
         self.limits.would_split_again(self.leading.meta.pace(range))
     }

@@ -1,7 +1,8 @@
-//! Merges of the ranges that this node leads (`docs/adr/0025`): a range that has been small and idle for long ends, its end is told
-//! to the root, its left neighbour takes its keys, and that is told, too.
+//! Merges small, idle ranges that this node leads into their left neighbours (`docs/adr/0025`).
 //!
-//! As with splits, all that a merge is at lies in the states of the ranges and of the root: whoever leads next goes on.
+//! A merge has four steps: the range ends, its leader reports that to the root, the left neighbour
+//! takes over its keys, and the neighbour's leader reports that too. As with splits, all progress
+//! is in the replicated state of the ranges and the root, so a new leader continues the merge.
 
 use crate::ranges::splitter::{NotNow, Splitter};
 use ashlar_meta::DueMerge;
@@ -19,7 +20,7 @@ const PACE_CHECK_EVERY: Duration = Duration::from_secs(10);
 const PENDING_MERGES_MAX: usize = 8;
 
 impl Splitter {
-    /// What is due of the merges that have begun.
+    /// Performs the next step of a merge that involves this range, if one is due.
     pub(crate) async fn merge(&self, range: RangeId) -> Result<(), NotNow> {
         match self.leading.meta.due_merge(range) {
             Some(DueMerge::TellEnd) => {
@@ -40,11 +41,12 @@ impl Splitter {
         }
     }
 
-    /// Not before the replicas of the other have left a majority of the nodes: until then those would not take the entry,
-    /// and all that comes behind it would wait.
+    /// Takes over the keys of `ended`, once its replicas are gone from a majority of this range's
+    /// voters. A voter that still has one would not accept the entry, which would block all later
+    /// entries.
     async fn join(&self, range: RangeId, ended: RangeId) -> Result<(), NotNow> {
-        // before the estate: were it read behind it, another leader could have taken the keys meanwhile, and split them off
-        // again, and this entry would name the epoch behind that, and take them once more
+        // Read the epoch before the merge state. Otherwise another leader could join the keys and
+        // split them off again in between, and this entry would join them twice.
         let base = self.epoch(range)?;
         let status = self.leading.meta.status();
         let voters = status.into_iter().find(|group| group.range == range);

@@ -1,11 +1,12 @@
-//! How much ranges have to write, now and for the last hours, as the node that leads the root hears it from their leaders.
+//! The current and recent write rate of each range, as range leaders report it to the root leader.
 //!
-//! Replicas change places only for what lasts, because each that moves is a copy of its range. So the time is cut into parts, of
-//! which each counts by itself. In a model of six nodes and 36 ranges, each of which has eight times as much to write for half an
-//! hour a day, six parts moved a replica in ten days, and one average over the same four hours moved four a day.
+//! Moving a replica copies its range, so only lasting load justifies it. The window is therefore
+//! divided into periods, each of which is evaluated separately. In a model with six nodes and 36
+//! ranges, each with eightfold load for half an hour a day, six periods moved one replica in ten
+//! days. A single average over the same four hours moved four a day.
 //!
-//! What is known is known of ranges, not of nodes: a move changes nothing of it. What a range had before a split counts for its
-//! left side; the right side waits until it has a past of its own.
+//! Rates are kept per range, so moving a replica does not invalidate them. After a split the
+//! history belongs to the left range, and the right one waits until it has its own.
 
 use ashlar_host::Monotonic;
 use ashlar_placement::LeaderNode;
@@ -13,19 +14,19 @@ use ashlar_types::{NodeId, RangeId, RangeReplicas};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Into how many parts the time is cut.
+/// The number of periods in the window.
 const PARTS: u32 = 6;
 
 /// Commands a second, by range.
 type Writes = BTreeMap<RangeId, u32>;
 
-/// What this node has heard since it leads the root.
+/// The write rates recorded since this node became root leader.
 #[derive(Debug, Default)]
 pub(crate) struct PastWrites {
     now: Writes,
-    /// The part that goes on.
+    /// The current period.
     part: Option<Part>,
-    /// Those that have ended, the oldest first.
+    /// The averages of the finished periods, oldest first.
     parts: VecDeque<Writes>,
 }
 
@@ -33,12 +34,12 @@ pub(crate) struct PastWrites {
 struct Part {
     since: Monotonic,
     looks: u64,
-    /// What was said in all looks together.
+    /// The sum of all samples, by range.
     sums: BTreeMap<RangeId, u64>,
 }
 
 impl PastWrites {
-    /// Hears what leaders say now. `lasting`: how long anything has to last; zero: nothing is kept.
+    /// Records a sample. `lasting` is the length of the window; zero keeps no history.
     pub(crate) fn look(
         &mut self,
         ranges: &[RangeReplicas],
@@ -62,12 +63,12 @@ impl PastWrites {
         }
     }
 
-    /// As it is now; empty where that is not known of all ranges.
+    /// The current rates. Empty unless all ranges have reported.
     pub(crate) fn now(&self) -> &Writes {
         &self.now
     }
 
-    /// As it is now, and was in each part of the time; nothing until that has gone by.
+    /// The current rates and those of each period. Empty until a whole window has passed.
     pub(crate) fn lasting(&self) -> Vec<&Writes> {
         if self.parts.len() < PARTS as usize {
             return Vec::new();
@@ -88,14 +89,16 @@ impl Part {
         }
     }
 
-    /// Over all looks, also those before a range was there: so both sides of a split have what the range had.
+    /// Divides by all samples, even those from before a range existed, so that a split preserves
+    /// the total.
     fn average(self) -> Writes {
         let average = |sum: u64| u32::try_from(sum / self.looks.max(1)).unwrap_or(u32::MAX);
         self.sums.into_iter().map(|(range, sum)| (range, average(sum))).collect()
     }
 }
 
-/// `None`: of some range nobody says it. It has no leader now, or one of an older release, and might have the most.
+/// The rates of all ranges. `None` if one is missing, because it has no leader or an older release
+/// leads it: that range could be the busiest.
 fn said_of_all(ranges: &[RangeReplicas], leaders: &BTreeMap<NodeId, LeaderNode>) -> Option<Writes> {
     let said = leaders.values().flat_map(|node| &node.writes);
     let said: Writes = said.map(|(&range, &writes)| (range, writes)).collect();
@@ -116,7 +119,8 @@ mod tests {
         RangeReplicas { range: RangeDescriptor { id: RangeId(id), ..root }, moving: None }
     }
 
-    /// A node that leads the root, and watches two nodes of one zone with two ranges each. Two more hold all of these.
+    /// A root leader that watches two nodes of one zone with two ranges each. Two other nodes hold
+    /// all four.
     struct Watcher {
         past: PastWrites,
         ranges: Vec<RangeReplicas>,
@@ -130,7 +134,8 @@ mod tests {
             Self { past: PastWrites::default(), ranges: ranges.into(), minute: 0 }
         }
 
-        /// Looks every minute; after how many of them replicas are to change places. `said`: of each range, in this minute.
+        /// Samples every minute, and returns the minute of the first exchange. `said` gives a
+        /// minute's rates.
         fn exchange_within(&mut self, minutes: u64, said: impl Fn(u64) -> Vec<u32>) -> Option<u64> {
             let node = |(id, zone): (u64, &str)| {
                 let (zone, state) = (zone.to_owned(), ReplicaNodeState::Well);

@@ -1,8 +1,9 @@
-//! The versions of apply are raised when every node supports them (`docs/adr/0022`).
+//! Raises the apply versions once every node supports them (`docs/adr/0022`).
 //!
-//! The node that leads the root asks all, and raises the cluster's versions by an entry that is refused if a node has joined
-//! or booted since. Then it raises the ranges, each by an entry of its own; one that it does not reach is raised by its leader,
-//! who looks for that, too. Nothing of it is kept: whoever leads next looks again.
+//! The root leader queries all nodes, then proposes an entry that raises the cluster's versions.
+//! The root rejects the entry if a node has joined or restarted since the query. Each range is then
+//! raised by an entry in its own log, proposed by the root leader or else by the range's leader.
+//! The worker keeps no state, so a new leader simply checks again.
 
 use crate::worker::leading::Leading;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
@@ -15,7 +16,7 @@ use futures::future::join_all;
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(5);
-/// How often the raise is tried with a newer epoch of the map, until all are asked again.
+/// Attempts with a newer map epoch, before all nodes are queried again.
 const RAISES_MAX: u32 = 3;
 
 /// The root's apply version. If it is below `needed` although every node supports that, as in the
@@ -34,7 +35,7 @@ pub async fn await_root_version(client: &Client, needed: u32) -> Result<u32, Fai
     Ok(needed)
 }
 
-/// Raises what may be raised.
+/// The worker that raises the apply versions of the cluster and of the ranges that this node leads.
 pub(crate) struct Raiser {
     pub(crate) client: Client,
     pub(crate) leading: Leading,
@@ -58,7 +59,7 @@ impl Worker for Raiser {
 impl Raiser {
     async fn look(&self) -> Result<(), Failure> {
         let used = self.client.apply_versions().await?;
-        // also where it holds no replica that would say so
+        // This node may have no replica from which it would learn the versions.
         self.leading.meta.note_versions(used);
         if self.leading.root() && !used.include(&self.leading.meta.known_versions()) {
             self.raise_cluster(used).await?;
@@ -87,7 +88,8 @@ impl Raiser {
             match self.client.raise_apply_versions(base, to).await {
                 Ok(()) => {
                     tracing::info!(%to, "upgraded the cluster's apply versions");
-                    // whoever asks the root what ranges know sends it to them from now on, and would wait until their leaders look
+                    // Clients now use the new version, so raise the ranges without waiting for
+                    // their leaders' next check.
                     return self.client.raise_ranges(to.ranges).await;
                 }
                 Err(Failure::Root(RootRefusal::StaleMap { .. })) => {
@@ -119,36 +121,38 @@ impl Raiser {
     }
 }
 
-/// From which epoch the raise may be tried again when the map has moved on: slots move, for instance, and whoever was asked
-/// is still all that there are. `None`: somebody has joined or started since.
+/// The epoch at which to retry after the map has changed, for example through a slot move. `None`
+/// if a node has joined, left or restarted, which invalidates the replies.
 fn base_again(asked: &ClusterMap, now: &ClusterMap) -> Option<Epoch> {
     (starts(now) == starts(asked)).then_some(now.epoch)
 }
 
-/// All nodes, and which start of each the root knows.
+/// Every node with its registered incarnation.
 fn starts(map: &ClusterMap) -> Vec<(NodeId, u64)> {
     map.nodes.values().map(|node| (node.id, node.incarnation)).collect()
 }
 
-/// A node, and what it says of its binary.
+/// A node and the versions that it reports.
 pub(crate) type Told<'a> = (&'a Node, Result<NodeVersions, String>);
 
-/// Asks every node.
+/// Requests the supported versions from every node.
 pub(crate) async fn ask_all<'a>(client: &Client, map: &'a ClusterMap) -> Vec<Told<'a>> {
     join_all(map.nodes.values().map(|node| async move { (node, client.versions_of(node).await) }))
         .await
 }
 
-/// Those that are waited for. Who has joined and never run holds nothing, and may never come: it asks for the versions when it
-/// starts, and ends if its release is too old by then. A founder may have voted before the root heard of its start.
+/// Keeps the nodes that must support a raise. A node that joined but never ran holds nothing and
+/// may never start; if it does, it exits when its release is too old. A listed voter always counts,
+/// because an initial member can vote before the root registers its start.
 fn counted<'a>(mut told: Vec<Told<'a>>, directory: &ReplicaDirectory) -> Vec<Told<'a>> {
     let holds = |node: NodeId| directory.ranges.iter().any(|one| one.names(node));
     told.retain(|(node, said)| node.incarnation > 0 || said.is_ok() || holds(node.id));
     told
 }
 
-/// What all of them know; an error says who has not said so. Only the start of a node that the root knows counts: another
-/// one may be of another release.
+/// The versions that all these nodes support, or an error naming a node that has not confirmed
+/// them. A reply counts only for the registered incarnation, since another may run a different
+/// release.
 fn common(told: &[Told<'_>]) -> Result<ApplyVersions, String> {
     let mut all: Option<ApplyVersions> = None;
     for (node, said) in told {
@@ -241,7 +245,7 @@ mod tests {
         }
     }
 
-    /// L1: a machine was admitted, and given up before its first start. Nothing later was ever used until somebody struck it off.
+    /// L1: a node that is abandoned before its first start must not block upgrades.
     #[test]
     fn l1_a_node_that_has_joined_and_never_run_holds_up_no_later_versions() {
         let range = RangeDescriptor::root(vec![NodeId(1), NodeId(3)]);

@@ -1,10 +1,13 @@
-//! Replicas of ranges move by themselves: to other nodes from one that is lost or drained, to new nodes where a range has too
-//! few, to other zones and to nodes that hold little (`docs/adr/0021`). When nothing moves, leaders are spread. When these are,
-//! replicas change places, so that all nodes have about as much to write.
+//! Places the replicas and leaders of ranges automatically (`docs/adr/0021`).
 //!
-//! Each node of the metadata plane follows the root's directory, and tells the root of moves that are done in ranges
-//! that it leads. What is to begin is decided by the node that leads the root, from who answers it; nothing of that is
-//! kept. Two that both believe that they lead do no harm: the root judges each step by the voters that it was decided from.
+//! Replicas move off lost or drained nodes, are added where a range has too few, and are balanced
+//! across zones and nodes. When no move is needed, leaders are spread. After that, replicas are
+//! exchanged to even out the write load.
+//!
+//! Every metadata node follows the root's directory and reports the completed moves of the ranges
+//! it leads. The root leader plans new moves from the nodes' replies, and persists nothing itself.
+//! Two nodes that both act as leader are harmless, because the root validates each step against the
+//! voters that it was planned from.
 
 use crate::ranges::past_writes::PastWrites;
 use crate::ranges::staged_moves::StagedMoves;
@@ -27,16 +30,17 @@ use std::time::Duration;
 
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 const PLAN_EVERY: Duration = Duration::from_secs(1);
-/// A move that takes longer is given up, and nothing goes to its target for as long. A range is split at some hundred MiB,
-/// which take a minute on a slow link.
+/// A move that takes longer is cancelled, and its target is avoided for the same time. A range has
+/// at most a few hundred MiB, which take about a minute on a slow link.
 const MOVE_PATIENCE: Duration = Duration::from_secs(600);
-/// A batch of ranges gets new leaders when none has changed for so long: longer than elections, and the starts of nodes, follow
-/// each other.
+/// Leaders are spread only after they have been stable for this long, so that a series of elections
+/// or node starts can finish first.
 const LEADERS_CALM: Duration = Duration::from_secs(5);
-/// An answer is late when it takes so many times what is usual, and this much longer: less is not worth another leader.
+/// A reply is late if it takes this multiple of the median, plus [`LATE_BY`]. A smaller delay does
+/// not justify a change of leader.
 const LATE_TIMES: u32 = 3;
 const LATE_BY: Duration = Duration::from_millis(50);
-/// Whose answers are late so many times in a row is slow, and for so long after that.
+/// After this many consecutive late replies, a node counts as slow for [`SLOW_FOR`].
 const LATE_LOOKS: u32 = 3;
 const SLOW_FOR: Duration = Duration::from_secs(30);
 
@@ -116,9 +120,10 @@ pub(crate) struct Replicator {
     pub(crate) leading: Leading,
     /// How many voters a range is to have; zero selects the default of the cluster.
     pub(crate) count: usize,
-    /// A node that has not answered for so long is lost.
+    /// A node that is unreachable for this long counts as lost.
     pub(crate) lost_after: Duration,
-    /// A node that has had more to write than others for so long gives of it; zero: none does.
+    /// A node that has more writes than others for this long gives up busy replicas. Zero disables
+    /// this.
     pub(crate) busy_after: Duration,
 }
 
@@ -189,7 +194,8 @@ impl Replicator {
             let is_any_slow = leaders.values().any(|node| node.is_slow);
             let are_spread =
                 self.spread_leaders(leaders.clone(), &nodes, &directory.ranges, is_calm).await;
-            // last of all: another leader costs nothing, another replica a copy of its range. Who is slow is to get no busy one
+            // Exchanges come last, because moving a replica copies its range while moving a leader
+            // is free. They wait while a node is slow, so that it gets no busy replica.
             if are_spread && is_calm && !is_any_slow {
                 steps = plan_exchange(&nodes, &directory.ranges, &seen.writes.lasting());
                 if steps.is_empty() {
@@ -206,8 +212,9 @@ impl Replicator {
         Ok(())
     }
 
-    /// One batch, if a node leads clearly more than its share. Who is to lead nothing is not waited for. Gives whether all are
-    /// spread.
+    /// Transfers a batch of leaderships from nodes that lead clearly more than their share, and
+    /// returns whether none was needed. Nodes that should lead nothing are relieved even if not
+    /// `is_calm`.
     async fn spread_leaders(
         &self,
         mut leaders: BTreeMap<NodeId, LeaderNode>,
@@ -254,20 +261,20 @@ impl Replicator {
     }
 }
 
-/// What the node that leads the root has seen since it leads it.
+/// The root leader's observations during its leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// When a node answered last.
+    /// The time of each node's last reply.
     answered: BTreeMap<NodeId, Monotonic>,
-    /// Since when each move is under way.
+    /// Each running move, and when it was first seen.
     moving: BTreeMap<RangeId, (ReplicaMove, Monotonic)>,
-    /// Nodes that a range did not come to, and when that was given up.
+    /// The targets of moves that timed out, and when.
     failed: BTreeMap<NodeId, Monotonic>,
-    /// What each node leads, and since when that has not changed.
+    /// The ranges that each node leads, and since when they are unchanged.
     leaders: Option<(BTreeMap<NodeId, BTreeSet<RangeId>>, Monotonic)>,
-    /// How many answers of a node in a row were late, and until when it is slow for that.
+    /// Each node's number of consecutive late replies, and until when it counts as slow.
     late: BTreeMap<NodeId, (u32, Monotonic)>,
-    /// What ranges have to write.
+    /// The write rates of the ranges.
     writes: PastWrites,
     balanced: Option<Balanced>,
     staged: StagedMoves,
@@ -312,8 +319,8 @@ impl Balanced {
 }
 
 impl Seen {
-    /// The moves that have been under way for too long. A target that answers may all the same be unable to take a range: its
-    /// disk is full, or what comes before it there does not come.
+    /// Returns the moves that have timed out, and records their targets. Even a responsive target
+    /// can be unable to take a replica, for example because its disk is full.
     fn too_long(&mut self, directory: &ReplicaDirectory, now: Monotonic) -> Vec<ReplicaMove> {
         let moving = directory.ranges.iter().filter_map(|one| one.moving.clone());
         let before = std::mem::take(&mut self.moving);
@@ -330,8 +337,8 @@ impl Seen {
         late
     }
 
-    /// Marks who has answered much later than others for a while. Of two halves the faster one is usual. What `own` asks of
-    /// itself says nothing: if it is the slow one, it finds all others alike.
+    /// Marks the nodes that repeatedly reply much later than the lower median. The local node,
+    /// `own`, is excluded: if it is the slow one, all others appear equally late.
     fn mark_slow(
         &mut self,
         leaders: &mut BTreeMap<NodeId, LeaderNode>,
@@ -352,7 +359,7 @@ impl Seen {
         }
     }
 
-    /// Whether the leaders, and who answers, have been the same for a while.
+    /// Whether the leaders and the responding nodes have been unchanged for [`LEADERS_CALM`].
     fn are_leaders_calm(&mut self, leaders: &BTreeMap<NodeId, LeaderNode>, now: Monotonic) -> bool {
         let led: BTreeMap<_, _> =
             leaders.iter().map(|(&id, node)| (id, node.leads.clone())).collect();
@@ -363,7 +370,7 @@ impl Seen {
         now - since >= LEADERS_CALM
     }
 
-    /// For a while nothing more goes to those.
+    /// Marks the targets of recently failed moves as silent, so that they receive no replicas.
     fn shun(&self, nodes: &mut BTreeMap<NodeId, ReplicaNode>, now: Monotonic) {
         for (node, when) in &self.failed {
             if let Some(node) = nodes.get_mut(node)
@@ -398,8 +405,8 @@ fn holds_metadata(node: &Node) -> bool {
     node.roles.contains(&Role::Meta)
 }
 
-/// How the nodes of the metadata plane stand. One that answered in this very round is well, unless it is short of
-/// room, as `leaders` has it; for how long the others have not is `silence`.
+/// Classifies the metadata nodes for the planner. `silence` gives the time since a node's last
+/// reply, which is zero if it replied in this round.
 fn standing(
     map: &ClusterMap,
     drained: &BTreeSet<NodeId>,
@@ -454,7 +461,7 @@ mod tests {
     #[test]
     fn who_answers_late_for_a_while_is_slow_and_for_some_time_after_that() {
         let mut seen = Seen::default();
-        // the first one asks
+        // The first node is the local one.
         let mut is_slow = |ms: [u64; 3], seconds| {
             let answers = ms
                 .map(|ms| LeaderNode { took: Duration::from_millis(ms), ..LeaderNode::default() });

@@ -1,7 +1,9 @@
-//! Splits, and merges, of the ranges that this node leads: begun where one has grown (`growth`), driven through their steps, told to the root.
+//! Drives the splits and merges of the ranges that this node leads.
 //!
-//! All that a split is at lies in the range's state, so that whoever leads next goes on where this one stopped. No
-//! range is parted while the root does not answer: until its directory has both sides, gateways do not find the right one.
+//! A split begins when a range exceeds a limit (`growth`), advances in steps, and is finally
+//! reported to the root. All progress is in the range's replicated state, so a new leader continues
+//! it. A split is not completed while the root is unreachable, because gateways cannot find the new
+//! range until the root's directory lists it.
 
 use crate::ranges::growth::Outgrown;
 use crate::ranges::splitter::{Deadlines, NotNow, Splitter};
@@ -18,23 +20,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two rounds.
+/// The interval between rounds.
 const ROUND_EVERY: Duration = Duration::from_millis(500);
 
-/// What is due in a range, each by itself. One that waits for an ended neighbour to leave its nodes goes on with its splits, and
-/// has to: it takes no keys before its last split has left nothing. What must not meet, the entries refuse.
+/// The two independent tasks of a range. A merge that waits for its neighbour must not block
+/// splits, because a range joins no keys until its last split is finished. Apply rejects
+/// conflicting entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Duty {
     Merge,
     Split,
 }
 
-/// What is being looked after.
+/// The running tasks.
 #[derive(Default)]
 pub(crate) struct Underway(BTreeSet<(RangeId, Duty)>);
 
 impl Underway {
-    /// What is to be begun in a range.
+    /// Registers and yields the tasks of a range that are not running yet.
     fn begin(&mut self, range: RangeId) -> impl Iterator<Item = Duty> {
         [Duty::Merge, Duty::Split].into_iter().filter(move |duty| self.0.insert((range, *duty)))
     }
@@ -142,7 +145,7 @@ impl Splitter {
             }
             _ => self.state(range).await?,
         };
-        // before anything else: requests for the right side go in a circle until then
+        // Report first: requests for the new range are misrouted until the root knows of it.
         if !state.untold.is_empty() && !bug!("split-reported-only-by-its-leader") {
             self.tell(range, &state).await?;
         }
@@ -154,7 +157,8 @@ impl Splitter {
             return self.tell(range, &self.state(range).await?).await;
         }
         self.let_expire(range).await?;
-        // requests wait for the keys of an ended neighbour: before this range has them, it begins no split, nor does it end
+        // Requests are waiting for an ended neighbour's keys, so join them before splitting or
+        // ending.
         if self.leading.meta.due_merge(range).is_some() {
             return Err(NotNow("a merge is in progress".to_owned()));
         }
@@ -167,8 +171,8 @@ impl Splitter {
         self.end_if_small(range, &state).await
     }
 
-    /// What has expired goes with the entries of whoever writes. Where nobody does it would stay, and the range with it, however
-    /// empty it is.
+    /// Proposes an entry if rows have expired. They are removed only when entries are applied, so
+    /// an idle range would keep them and could never be merged.
     async fn let_expire(&self, range: RangeId) -> Result<(), NotNow> {
         if self.leading.meta.has_expired(range) {
             self.execute(range, RangeOp::ReportHash).await?;
@@ -176,8 +180,8 @@ impl Splitter {
         Ok(())
     }
 
-    /// Not while the root is silent: nobody could be told where the right side is. The steps may have taken long, so it is
-    /// asked here and not before them.
+    /// Completes a prepared split if the root is reachable, so that the new range can be reported.
+    /// The check is made here because the preparation may have taken long.
     async fn part(&self, range: RangeId, split: SplitAt) -> Result<(), NotNow> {
         self.client.ranges_now().await?;
         match self.execute(range, RangeOp::Split(split.clone())).await? {
@@ -190,7 +194,7 @@ impl Splitter {
         }
     }
 
-    /// Steps until none is left.
+    /// Proposes split steps until none is left.
     async fn step(&self, range: RangeId) -> Result<(), NotNow> {
         loop {
             match self.execute(range, RangeOp::StepSplit).await? {
@@ -201,7 +205,7 @@ impl Splitter {
         }
     }
 
-    /// In the order of their epochs: the root takes no other.
+    /// Reports completed splits to the root, which accepts them only in epoch order.
     async fn tell(&self, range: RangeId, state: &SplitState) -> Result<(), NotNow> {
         for done in &state.untold {
             let child = done.right.id;
@@ -221,7 +225,7 @@ impl Splitter {
                 tracing::info!(%range, %child, by, limits = ?self.limits, "range exceeded a limit; splitting it");
                 Ok(())
             }
-            // somebody else has begun
+            // A split has already begun.
             Err(Failure::Refused(Refusal::Splitting)) => Ok(()),
             Err(failure) => Err(failure.into()),
         }
@@ -246,7 +250,7 @@ mod tests {
         let mut begun = |range| underway.begin(range).collect::<Vec<_>>();
         assert_eq!(begun(range), [Duty::Merge, Duty::Split]);
         assert_eq!((begun(range), begun(other).len()), (vec![], 2));
-        // the neighbour has not left its nodes yet
+        // The merge is still waiting for the neighbour's replicas to be removed.
         underway.end((range, Duty::Split));
         let again: Vec<_> = underway.begin(range).collect();
         assert_eq!(again, [Duty::Split]);

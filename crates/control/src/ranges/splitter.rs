@@ -15,20 +15,20 @@ use std::time::Duration;
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Splits ranges.
+/// Splits and merges the ranges that this node leads.
 pub(crate) struct Splitter {
     pub(crate) host: Host,
     pub(crate) client: Client,
     pub(crate) leading: Leading,
     /// How far a range may grow before it is split.
     pub(crate) limits: RangeLimits,
-    /// A range that has been small and idle for so long ends; zero: none does.
+    /// A range that has been small and idle for this long is merged. Zero disables merges.
     pub(crate) empty_after: Duration,
     pub(crate) ends: Ends,
 }
 
 impl Splitter {
-    /// Asks the range here, past the directory: that may not know yet what the range is now.
+    /// Queries the local leader directly, bypassing the directory, which may be stale.
     pub(crate) async fn query(
         &self,
         range: RangeId,
@@ -54,18 +54,18 @@ impl Splitter {
     }
 }
 
-/// How far a range may grow.
+/// The limits above which a range is split.
 #[derive(Debug, Clone)]
 pub struct RangeLimits {
-    /// Objects; 0: any number.
+    /// The number of objects, or 0 for no limit.
     pub objects_max: u64,
-    /// Bytes of the rows of its objects; 0: any number.
+    /// The size of the objects' rows, or 0 for no limit.
     pub bytes_max: u64,
-    /// Commands and reads.
+    /// The rates of commands and reads.
     pub busy: Busy,
 }
 
-/// Why a range does not get on now: another node leads it, or somebody does not answer.
+/// The reason why a step is deferred, such as a change of leader or an unreachable node.
 pub(crate) struct NotNow(pub(crate) String);
 
 impl From<Failure> for NotNow {
@@ -110,7 +110,7 @@ impl<T: Copy + Ord> Deadlines<T> {
     }
 }
 
-/// When small, idle ranges are to end.
+/// Schedules the attempts to merge small, idle ranges.
 #[derive(Default)]
 pub(crate) struct Ends {
     /// The time of the next attempt, and the pause after it.

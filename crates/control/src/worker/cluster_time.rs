@@ -1,10 +1,13 @@
-//! Cluster time: what expires goes by it, and by no single clock.
+//! Cluster time, which governs expiry so that no single node's clock does.
 //!
-//! Whoever leads the root asks the nodes that may hold replicas for their clocks, and advances the root's time to the median by
-//! an entry a minute: never back, and never by more than twice the time that has gone by, nor by less than half of it. So a
-//! wrong clock counts for nothing while most are right; where most jump at once, cluster time nears them at double or at half
-//! speed, and operators can see it. It never stands still, because nothing would expire then: a cluster may have been founded
-//! by clocks that were years ahead. Every node hears of the root's time, and the entries of the ranges that it leads say that.
+//! Once a minute the root leader reads the clocks of the metadata nodes, and advances the root's
+//! time towards their median. Each step is between half and twice the elapsed time. A wrong
+//! minority of clocks therefore has no effect, and if most clocks jump, cluster time converges on
+//! them at half or double speed while operators are warned.
+//!
+//! Cluster time never goes back or stops, even if the cluster was bootstrapped with clocks years
+//! ahead, because nothing would expire meanwhile. Every metadata node polls it and stamps it on the
+//! entries of the ranges that it leads.
 
 use crate::worker::leading::Leading;
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
@@ -14,24 +17,24 @@ use ashlar_types::{Node, Role};
 use futures::future::join_all;
 use std::time::Duration;
 
-/// How often the root is asked for its time.
+/// The interval at which a node polls the root's time.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// The same while none is known here: uploads are not completed in a new cluster before.
+/// The same until a time is known. A new cluster cannot complete uploads before then.
 const LOOK_EVERY_AT_START: Duration = Duration::from_millis(250);
-/// How often it is advanced.
+/// The interval at which the root leader advances the time.
 const ADVANCE_EVERY: Duration = Duration::from_secs(60);
 /// How many clocks a node asks first, and by how much they may differ from their median.
 const CLOCK_SAMPLE: usize = 7;
 const CLOCK_SPREAD_MAX: Duration = Duration::from_secs(1);
-/// Between two steps of it there is never more, as long as the root is led.
+/// The longest interval between two steps of cluster time while the root has a leader.
 pub(crate) const STEP_MAX: Duration = ADVANCE_EVERY.saturating_add(LOOK_EVERY);
-/// Where cluster time and most clocks are an hour apart, people are told.
+/// A larger difference between cluster time and the median clock is logged as a warning.
 const HOUR_MS: u64 = 3600 * 1000;
 const MINUTE_MS: u64 = 60 * 1000;
-/// Where a gateway's clock is so far from that of a client, it refuses what he has signed.
+/// A gateway rejects signed requests if its clock differs this much from the client's.
 const REFUSED_MINUTES: u64 = 15;
 
-/// Keeps cluster time.
+/// Polls cluster time on every metadata node, and advances it on the root leader.
 pub(crate) struct Timekeeper {
     pub(crate) host: Host,
     pub(crate) client: Client,
@@ -68,14 +71,14 @@ impl Worker for Timekeeper {
 }
 
 impl Timekeeper {
-    /// Whether there is a time.
+    /// Runs one poll, and returns whether the cluster has a time yet.
     async fn look(&self, state: &mut TimeState) -> Result<bool, Failure> {
         let TimeState { advanced, compared_ms, .. } = state;
         let mut known_ms = self.client.cluster_time().await?;
         let now = self.host.clock.now();
         if !self.leading.root() {
             if advanced.take().is_some() {
-                // it is for another node to see that now
+                // Reset the gauges: the new root leader reports them now.
                 tell_distance(known_ms, known_ms);
             }
         } else if known_ms == 0 || advanced.is_some_and(|since| now - since >= ADVANCE_EVERY) {
@@ -143,18 +146,18 @@ fn time_when_heard(step_ms: u64, clock_ms: u64) -> u64 {
 /// Cluster time between two of its steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeNow {
-    /// Since the last step; 0: a new cluster has none yet.
+    /// The time set by the last step, or 0 in a new cluster.
     told_ms: u64,
-    /// As the next step would say it now, at the latest.
+    /// The latest time that a step could set now.
     pub(crate) now_ms: u64,
-    /// What most clocks say.
+    /// The median clock.
     clock_ms: u64,
     /// Whether `clock_ms` was measured, and not estimated.
     is_measured: bool,
 }
 
 impl TimeNow {
-    /// Asks the root, and the clocks.
+    /// Reads the root's time and the clocks of all metadata nodes.
     pub async fn ask(client: &Client) -> Result<Self, Failure> {
         let told_ms = client.cluster_time().await?;
         Ok(Self::of(told_ms, median(&clocks(client, told_ms).await?)))
@@ -170,7 +173,8 @@ impl TimeNow {
         Ok(Self::of(told_ms, median(&clocks(client, told_ms).await?)))
     }
 
-    /// `clock_ms`: where most clocks are silent, a whole step may have gone by, if there was any.
+    /// Without a median `clock_ms`, assumes that a whole step has elapsed, unless the cluster has
+    /// no time.
     pub(crate) fn of(told_ms: u64, clock_ms: Option<u64>) -> Self {
         let latest = || if told_ms == 0 { 0 } else { told_ms.saturating_add(millis(STEP_MAX)) };
         let is_measured = clock_ms.is_some();
@@ -178,13 +182,14 @@ impl TimeNow {
         Self { told_ms, now_ms: next_time(told_ms, STEP_MAX, clock_ms), clock_ms, is_measured }
     }
 
-    /// Whether there is one: a new cluster waits for the clocks of most founders.
+    /// Whether a time is available. A new cluster waits for the clocks of most initial members.
     pub fn is_known(self) -> bool {
         self.now_ms > 0
     }
 
-    /// No later than that, nor than most clocks: dates that gateways have given by theirs are compared with it.
-    /// 0 if too few clocks answered, so that no date has passed.
+    /// The time to compare with dates that gateways assigned from their own clocks: the earlier of
+    /// the last step and the median clock. 0 if too few clocks answered, so that no date has
+    /// passed.
     pub(crate) fn for_dates(self) -> u64 {
         if self.is_measured { self.told_ms.min(self.clock_ms) } else { 0 }
     }
@@ -200,31 +205,31 @@ impl TimeNow {
         self.is_measured.then_some(self.clock_ms)
     }
 
-    /// What it will be when so much has gone by from now on. It may be far from the clocks, and be nearing them.
+    /// The expected cluster time after `span`, allowing for its convergence on the clocks.
     pub fn after(self, span: Duration) -> u64 {
         next_time(self.now_ms, span, self.clock_ms.saturating_add(millis(span)))
     }
 
-    /// What the root has to count from its last step on, so that so much goes by from now on.
+    /// The duration, counted from the root's last step, that ends `span` from now.
     pub(crate) fn counted_from_step(self, span: Duration) -> Duration {
         Duration::from_millis(self.after(span).saturating_sub(self.told_ms))
     }
 }
 
-/// Of the nodes that may hold replicas; `None`: one does not answer.
+/// The clocks of the metadata nodes, with `None` for each that does not respond.
 async fn clocks(client: &Client, known_ms: u64) -> Result<Vec<Option<u64>>, Failure> {
     let map = client.confirmed_map().await?;
     let counted = map.nodes.values().filter(|node| counts(node, known_ms));
     Ok(join_all(counted.map(|node| client.clock_of(node))).await)
 }
 
-/// Whether a node's clock counts. One that was made a member and has never run (`node join`) is not missing. But a new cluster
-/// waits for its founders: by the first of their clocks alone it would begin with whatever that says.
+/// Whether a node's clock counts. A node that joined but never ran (`node join`) does not, except
+/// before the first step: otherwise the first initial member to start would set the time alone.
 fn counts(node: &Node, known_ms: u64) -> bool {
     node.roles.contains(&Role::Meta) && (node.incarnation > 0 || known_ms == 0)
 }
 
-/// The median of the clocks, if most have answered. Of two in the middle the earlier one.
+/// The lower median of the clocks. `None` unless a majority responded.
 fn median(clocks: &[Option<u64>]) -> Option<u64> {
     let mut answered: Vec<u64> = clocks.iter().copied().flatten().collect();
     answered.sort_unstable();
@@ -240,7 +245,7 @@ fn upper_bound(clocks: &[Option<u64>]) -> Option<u64> {
     answered.get(clocks.len() / 2).copied()
 }
 
-/// What cluster time is to be. A new cluster takes over what its clocks say.
+/// The next cluster time, `gone` after `known_ms`. A new cluster adopts the median clock.
 fn next_time(known_ms: u64, gone: Duration, clock_ms: u64) -> u64 {
     if known_ms == 0 {
         return clock_ms;
@@ -269,7 +274,8 @@ fn tell_distance(clock_ms: u64, time_ms: u64) {
     }
 }
 
-/// What people are told of this node's clock; `None`: nothing. Whether it is wrong, or cluster time, the other nodes show.
+/// A readiness warning if this node's clock is far from cluster time. Only a comparison with other
+/// nodes shows which of the two is wrong.
 fn remark(clock_ms: u64, time_ms: u64) -> Option<String> {
     let minutes = clock_ms.abs_diff(time_ms) / MINUTE_MS;
     let side = if clock_ms > time_ms { "ahead of" } else { "behind" };
@@ -373,8 +379,8 @@ mod tests {
         assert!(TimeNow::of(0, Some(7)).is_known() && !TimeNow::of(0, None).is_known());
     }
 
-    /// L1: a rebuild that was paused for two hours, by a cluster that had been founded by clocks a year ahead, stood still for a
-    /// year; where cluster time was behind, it went on after one hour.
+    /// L1: a two-hour pause must neither last a year if cluster time is a year ahead, nor end after
+    /// one hour if it is behind.
     #[test]
     fn l1_two_hours_last_two_hours_however_far_cluster_time_is_from_the_clocks() {
         let year_ms = 365 * 24 * HOUR_MS;
@@ -390,7 +396,7 @@ mod tests {
         }
     }
 
-    /// D2: an upload of today was a year old, and parts that had just come were, too.
+    /// D2: otherwise a new upload and its parts would appear to be a year old.
     #[test]
     fn d2_what_gateways_have_dated_is_no_older_for_a_cluster_time_that_is_ahead() {
         assert_eq!(TimeNow::of(9_000_000, Some(1_000_000)).for_dates(), 1_000_000);

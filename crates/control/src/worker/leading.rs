@@ -1,5 +1,7 @@
-//! Which ranges this node leads now: a hint that decides who does a duty. Two nodes may both believe it, so duties go
-//! through the log and may be done twice.
+//! Reports which ranges this node leads, and so which background work it should do.
+//!
+//! This is only a hint. Two nodes can both believe that they lead, so workers must make their
+//! changes through the log and tolerate duplicates.
 
 use ashlar_client::{Client, Failure};
 use ashlar_meta::MetaNode;
@@ -10,7 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// What duties of a leader ask first.
+/// A worker's view of this node's leaderships.
 #[derive(Clone)]
 pub struct Leading {
     /// The cluster client.
@@ -27,7 +29,7 @@ impl Leading {
         self.meta.leads(RangeId::ROOT)
     }
 
-    /// The ranges of data that it leads, also such as the root's directory does not know yet.
+    /// The data ranges that this node leads, including those not yet in the root's directory.
     pub(crate) fn data_ranges(&self) -> BTreeSet<RangeId> {
         self.meta.led_ranges().into_iter().filter(|range| *range != RangeId::ROOT).collect()
     }
@@ -64,8 +66,8 @@ impl Leading {
     }
 }
 
-/// What those ranges have said that answer, and whether all do. One that has lost its quorum goes on naming its leader: that has
-/// duties in others, too, and these must not wait for it.
+/// Pairs each range with its successful reply, and returns whether all succeeded. A range without a
+/// quorum can keep its leader, and must not block that node's work in other ranges.
 pub(super) fn answered<T, E: Display>(
     ranges: Vec<RangeDescriptor>,
     answers: Vec<Result<T, E>>,
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
     use ashlar_types::{Interval, KeyPoint};
 
-    /// L1: its leader repaired nothing, and collected no garbage, in any range.
+    /// L1: otherwise its leader would stop repair and garbage collection in all ranges.
     #[test]
     fn l1_a_range_without_a_quorum_keeps_no_other_from_its_duties() {
         let range = |id| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Most rounds reuse an earlier answer. With its age, a pause takes effect in about a second.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// Asks the root what is paused, and tells all who have to know: also people.
+/// Polls the root for pauses, and passes them to the workers, the data node, metrics and readiness.
 pub(crate) struct Pauser {
     pub(crate) client: Client,
     pub(crate) work: Work,
@@ -36,7 +36,7 @@ impl Worker for Pauser {
 }
 
 impl Pauser {
-    /// `knows`: the root applies by a version that has pauses, which it never does less.
+    /// `knows` caches that the root's apply version supports pauses. Versions never decrease.
     async fn ask(&self, knows: &mut bool) -> Result<Pauses, Failure> {
         *knows = *knows || self.client.apply_versions().await?.root >= PAUSE_APPLY_VERSION;
         if *knows { self.client.recent_pauses().await } else { Ok(Pauses::default()) }
@@ -56,7 +56,7 @@ impl Pauser {
     }
 }
 
-/// What is paused, in one line; `None`: nothing.
+/// A one-line description of the pauses, if there are any.
 fn remark(pauses: &Pauses) -> Option<String> {
     let told = |pause: &Pause| match pause.until_ms {
         Some(_) => format!("{} temporarily", pause.kind),

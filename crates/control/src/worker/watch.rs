@@ -1,13 +1,15 @@
-//! How long the node that leads the root has watched the others.
+//! Tracks for how long the root leader has observed the other nodes without interruption.
+//!
+//! Timeouts that declare a node or disk lost count only from the start of that period.
 
 use ashlar_host::Monotonic;
 use std::time::Duration;
 
-/// Who has not looked for so long was stopped itself: what it has not seen meanwhile says nothing about others.
+/// A longer gap between checks means that this process was stalled, so missing replies prove
+/// nothing.
 const STANDSTILL: Duration = Duration::from_secs(10);
 
-/// Since when this node leads the root and has watched all the time: what was away before is not known here, its time
-/// begins anew.
+/// The start of the current period of leadership without a stall.
 #[derive(Debug)]
 pub(crate) struct Watch {
     looked: Monotonic,
@@ -19,7 +21,8 @@ impl Watch {
         Self { looked: now, since: None }
     }
 
-    /// Looks now. `None`: this node does not lead, or has stood still.
+    /// Records a check, and returns the start of the period. `None` after a stall or if not
+    /// leading.
     pub(crate) fn look(&mut self, now: Monotonic, leads: bool) -> Option<Monotonic> {
         let has_stood_still = now - self.looked >= STANDSTILL;
         self.looked = now;

@@ -1,8 +1,8 @@
-//! What the duties of this node do behind the foreground, and what of that stands still because an operator wants it so
-//! (`docs/adr/0031`).
+//! The background jobs of this node, and the pauses that operators have set (`docs/adr/0031`).
 //!
-//! Each duty shows its jobs here, and asks here before it goes on. The root decides what is paused; every node asks it each
-//! second. As long as a node that has just started has heard nothing, it does no such work: else a restart would end a pause.
+//! Each worker publishes its jobs here, and checks for a pause before it continues. Pauses are
+//! stored in the root, which every node polls. Until a starting node has received them it treats
+//! all work as paused, so that a restart does not end a pause.
 
 use ashlar_types::{Cause, Job, Margin, Pauses, WorkKind};
 use parking_lot::{Mutex, MutexGuard};
@@ -10,17 +10,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// What the duty is called that knows which slots have to move. It runs where the root is led.
+/// The name of the root leader's worker that plans slot moves.
 pub(crate) const MOVES: &str = "move slots";
 
-/// The jobs of each duty that has shown any, by its name.
+/// The published jobs, by worker name.
 type Shown = BTreeMap<&'static str, Vec<Job>>;
 
-/// What duties of one node do, and may do. Cheap to clone.
+/// The registry of one node's jobs and pauses. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Work {
     shown: Arc<Mutex<Shown>>,
-    /// `None`: the root has not been heard yet.
+    /// `None` until the root has responded.
     pauses: watch::Sender<Option<Pauses>>,
 }
 
@@ -29,32 +29,32 @@ impl Work {
         self.shown.lock()
     }
 
-    /// All that a duty has to do, in place of what it has shown before.
+    /// Replaces the published jobs of the worker called `duty`.
     pub fn show(&self, duty: &'static str, jobs: Vec<Job>) {
         self.shown().insert(duty, jobs);
     }
 
-    /// It is not for this node any more to know it.
+    /// Withdraws a worker's jobs, for example after a loss of leadership.
     pub(crate) fn hide(&self, duty: &'static str) {
         self.shown().remove(duty);
     }
 
-    /// Whether a duty shows what it has to do, if it has anything.
+    /// Whether a worker has published a list of jobs, even an empty one.
     pub(crate) fn is_shown(&self, duty: &'static str) -> bool {
         self.shown().contains_key(duty)
     }
 
-    /// What all duties have shown.
+    /// The published jobs of all workers.
     pub(crate) fn jobs(&self) -> Vec<Job> {
         self.shown().values().flatten().cloned().collect()
     }
 
-    /// Whether work has to stand still.
+    /// Whether work of this kind, on data with this fault tolerance, is paused.
     pub fn is_paused(&self, kind: WorkKind, margin: Margin) -> bool {
         self.pauses.borrow().as_ref().is_none_or(|pauses| pauses.hold(kind, margin))
     }
 
-    /// Waits until it is known what is paused.
+    /// Waits until the pauses have been received from the root.
     pub(crate) async fn known(&self) {
         drop(self.pauses.subscribe().wait_for(Option::is_some).await);
     }
@@ -64,12 +64,13 @@ impl Work {
     }
 }
 
-/// How much of each job there was when it was seen first: what is left now is all that a map says.
+/// The largest backlog seen for each job, in items and bytes. The map shows only the remaining
+/// work, so progress is derived from these.
 #[derive(Debug, Default)]
 pub(crate) struct Beginnings(BTreeMap<Cause, (u64, u64)>);
 
 impl Beginnings {
-    /// Fills in what is done. A job that has ended is forgotten.
+    /// Sets the progress of each job, and forgets the jobs that have ended.
     pub(crate) fn fill(&mut self, jobs: &mut [Job]) {
         self.0.retain(|cause, _| jobs.iter().any(|job| job.cause == *cause));
         for job in jobs {

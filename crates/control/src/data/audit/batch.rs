@@ -131,7 +131,7 @@ impl Batch<'_> {
         }
     }
 
-    /// Looks at a content whose extents are named by it alone: counts its shards, and tells what is lost.
+    /// Counts the shards of a content and records the lost ones. No other content owns its extents.
     async fn content(&mut self, content: &HeldContent) -> ObjectMargins {
         let mut margins = ObjectMargins::new();
         for extent in &content.extents {
@@ -167,8 +167,8 @@ impl Batch<'_> {
         self.disks.shards_of(extent)
     }
 
-    /// Tells the range of an extent which of its shards are gone, if any are. `false`: it has ended or changed since its page was
-    /// read, so that they may have been deleted with it.
+    /// Reports an extent's lost shards, if any, to its range. Returns `false` if the extent was
+    /// deleted or changed after its page was read, which may explain the absent shards.
     async fn mark_lost(&self, owner: &ExtentOwner, extent: &Extent) -> bool {
         let mut slots = self.disks.lost_of(extent);
         if slots.is_empty() {
@@ -211,7 +211,8 @@ impl Batch<'_> {
         true
     }
 
-    /// The parts count by themselves, and tell what is lost. Here only what becomes of the object is asked.
+    /// Computes the fault tolerance of a multipart object. Its shards are not counted here, because
+    /// each part also appears as an entry of its own.
     async fn parts_of(
         &mut self,
         (at, object): (&KeyPoint, ObjectId),

@@ -1,4 +1,7 @@
 //! The censuses that this node keeps for running audits, and the limits on their memory.
+//!
+//! A census lists the shards of one disk. The audit marks the referenced ones, then sweeps the
+//! rest.
 
 use super::protocol::{AuditId, CensusReply, CensusRequest, CensusStep, Token};
 use ashlar_host::{Host, Monotonic};

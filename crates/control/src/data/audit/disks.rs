@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const DISKS_AT_ONCE: usize = 32;
 
-/// What is known of one shard that an extent should have.
+/// The state of one shard of an extent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It is there.
+    /// The shard is on this disk.
     Present(DiskId),
     /// Its record says that it is missing, or its group was removed.
     Missing,
@@ -25,13 +25,13 @@ pub(super) enum Standing {
     Unreadable,
     /// Its content fails its checksum.
     Corrupt,
-    /// Its home has answered that it is not there, and its record says that it is.
+    /// The metadata lists it as present, but its assigned disk confirms that it is absent.
     Lost,
-    /// Nobody can say.
+    /// Its state cannot be determined, for example because its disk is offline.
     Unknown,
 }
 
-/// The disk that surely is the home of a slot: it is not moving, and the map knows it.
+/// The disk assigned to a slot. `None` if the slot is moving or is not in the map.
 pub(super) fn settled_home(map: &ClusterMap, pg: PgId, slot: Slot) -> Option<DiskId> {
     let group = map.groups.get(&pg)?;
     let moving = group.moving.is_some_and(|(moving, _)| moving == slot);
@@ -153,7 +153,7 @@ impl<'a> Disks<'a> {
         }
     }
 
-    /// What an extent has left.
+    /// Summarises the remaining shards of an extent.
     pub(super) fn shards_of(&self, extent: &Extent) -> Shards {
         let mut shards = Shards { needed: usize::from(extent.profile.data), ..Shards::default() };
         for slot in extent.profile.slots() {
@@ -170,23 +170,24 @@ impl<'a> Disks<'a> {
         shards
     }
 
-    /// The slots of an extent whose homes have said that they have nothing. None of them moves.
+    /// The slots of an extent whose shards are [`Standing::Lost`]. None of these slots is moving.
     pub(super) fn lost_of(&self, extent: &Extent) -> SlotSet {
         let is_lost = |slot: &Slot| self.standing(extent, *slot) == Standing::Lost;
         extent.profile.slots().filter(is_lost).collect()
     }
 
-    /// What is known of the shard of an extent in a slot.
+    /// The state of the extent's shard in `slot`.
     pub(super) fn standing(&self, extent: &Extent, slot: Slot) -> Standing {
         if extent.missing.contains(slot) || self.map.is_struck_off(extent.pg) {
-            // no disk that counts had anything of such a group, and no write to it has been accepted since
+            // A group is removed only when its live disks are empty, and accepts no writes
+            // afterwards.
             return Standing::Missing;
         }
         let Some(group) = self.map.groups.get(&extent.pg) else { return Standing::Unknown };
         let home = group.homes.get(usize::from(slot.0)).copied();
         let Some(home) = home else { return Standing::Unknown };
         if !self.map.is_read(home) {
-            // what was computed anew by now, or written since it moves, is at its next home alone
+            // Shards rebuilt or written since the move began exist only on the destination.
             let is_coming = group.target(slot).is_some_and(|to| self.map.is_read(to));
             return if is_coming { Standing::Unknown } else { Standing::OnDeadDisk };
         }
@@ -258,7 +259,8 @@ mod tests {
         }
     }
 
-    /// Whether an object of this extent is gone for good, where all disks have answered and none has surprised anybody.
+    /// Whether an object with this extent is lost, given that all disks respond and report no
+    /// faults.
     fn is_lost(map: &ClusterMap, extent: &Extent) -> bool {
         let mut disks = Disks::unasked(map);
         disks.answered = map.disks.keys().copied().collect();
@@ -267,7 +269,7 @@ mod tests {
         object.is_lost()
     }
 
-    /// A PUT that ends behind the audit by which its group was found empty.
+    /// A PUT can commit after the audit that found its group empty.
     #[test]
     fn what_is_named_in_a_group_that_was_struck_off_is_lost_and_not_unknown() {
         let map = ClusterMap { group_floor: PgId(5), ..two_disk_nodes(&["a", "b"]) };
@@ -290,7 +292,7 @@ mod tests {
         assert!(!is_lost(&map, &degraded));
     }
 
-    /// A disk is lost, and while its slot is computed elsewhere another one.
+    /// A second disk is lost while the first disk's slot is being rebuilt.
     #[test]
     fn what_may_be_rebuilt_by_now_is_not_called_lost() {
         let mut map = two_disk_nodes(&["a", "b", "c", "d"]);

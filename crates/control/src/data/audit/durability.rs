@@ -1,16 +1,16 @@
-//! How many more failures each object survives, counted from shards that are there (`docs/guarantees.md`).
+//! Computes each object's fault tolerance from the shards that exist (`docs/guarantees.md`).
 //!
-//! The margin of an extent by a domain (disk, node, zone) is the greatest number of these that may fail, whichever they
-//! are, and leave k of its shards: so the domains with the most shards are taken to fail first. That of an object is the
-//! least of its extents', and of its range's: a range of 2f+1 voters survives the loss of f of them and no more,
-//! whatever the shards allow. A shard on a node that does not answer is not there now.
+//! The *margin* of an extent in a failure domain (disk, node or zone) is the largest number of
+//! arbitrary failures that leaves k shards. The domains with the most shards are therefore assumed
+//! to fail first. An object's margin is the minimum over its extents and its metadata: a range with
+//! 2f+1 voters tolerates only f failures. Shards on unreachable nodes count as absent.
 
 use ashlar_placement::Devices;
 use ashlar_types::{ClusterMap, DiskId, ExtentId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What fails as one.
+/// A failure domain: a unit of hardware that fails as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Domain {
@@ -25,14 +25,14 @@ pub enum Domain {
 /// All domains.
 pub const DOMAINS: [Domain; 3] = [Domain::Disk, Domain::Node, Domain::Zone];
 
-/// How many failures are survived, for each domain; −1: it cannot be read now.
+/// The number of further failures tolerated in each domain. −1 means unreadable now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Margins {
-    /// Of nodes. The first field: the worst are sorted by it.
+    /// Node failures. This field is first so that margins sort by it.
     pub node: i16,
-    /// Of zones.
+    /// Zone failures.
     pub zone: i16,
-    /// Of disks.
+    /// Disk failures.
     pub disk: i16,
 }
 
@@ -40,7 +40,7 @@ impl Margins {
     pub(super) const UNREADABLE: Self = Self { node: -1, zone: -1, disk: -1 };
     const BOUNDLESS: Self = Self { node: i16::MAX, zone: i16::MAX, disk: i16::MAX };
 
-    /// That of a domain.
+    /// The margin in `domain`.
     pub fn of(&self, domain: Domain) -> i16 {
         match domain {
             Domain::Disk => self.disk,
@@ -61,9 +61,9 @@ impl Margins {
 /// Objects and their bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Count {
-    /// How many.
+    /// The number of objects.
     pub objects: u64,
-    /// How long all of them are together.
+    /// Their total size.
     pub bytes: u64,
 }
 
@@ -79,10 +79,10 @@ impl Count {
     }
 }
 
-/// By margin: how much has exactly that one.
+/// The objects and bytes at each margin.
 pub type Histogram = BTreeMap<i16, Count>;
 
-/// Where a domain's members are: which node a disk is in, and which zone a node.
+/// Maps disks to their devices and nodes, and nodes to their zones.
 pub(super) struct Places<'a> {
     map: &'a ClusterMap,
     devices: Devices,
@@ -117,11 +117,11 @@ impl<'a> Places<'a> {
         }
     }
 
-    /// The margins of what only the voters of a range hold, where these answer.
+    /// The margins of a range that has `voters` voters, of which `alive` respond.
     fn voters(&self, voters: usize, alive: &[NodeId]) -> Margins {
         let quorum = voters / 2 + 1;
         let node = margin(alive.iter().copied(), quorum);
-        // the log of a voter lies on one disk of it
+        // A voter's log is on a single disk.
         Margins {
             node,
             disk: node,
@@ -130,7 +130,8 @@ impl<'a> Places<'a> {
     }
 }
 
-/// How many of the domains in which these lie may fail, whichever they are, until fewer than `needed` are left.
+/// The number of arbitrary domain failures that leaves `needed` shards, or −1 if too few exist.
+/// `lie_in` yields the domain of each shard.
 fn margin<T: Ord>(lie_in: impl Iterator<Item = T>, needed: usize) -> i16 {
     let mut shares: BTreeMap<T, usize> = BTreeMap::new();
     lie_in.for_each(|domain| *shares.entry(domain).or_default() += 1);
@@ -202,25 +203,25 @@ impl RangeMargins {
     }
 }
 
-/// An object whose extents come one after another.
+/// Accumulates the fault tolerance of one object, an extent at a time.
 pub(super) struct ObjectMargins {
     now: Margins,
-    /// With a node stopped that holds something of it: the least of the extents that it holds something of.
+    /// For each node, the lowest node margin of the extents with a shard on it, if it were stopped.
     without: BTreeMap<NodeId, i16>,
-    /// An extent of it is gone for good: with all that may still turn up fewer than k shards.
+    /// Some extent has fewer than k shards, even counting all that may return.
     lost: bool,
     /// The extents whose loss an operator can accept.
     pub(super) lost_extents: Vec<ExtentId>,
     /// Also those that a dead disk may bring back. An accepted loss of one of them stays accepted.
     pub(super) unreadable_extents: Vec<ExtentId>,
-    /// It was deleted or overwritten while its shards were asked for.
+    /// The object was deleted or overwritten while its shards were checked.
     has_ended: bool,
 }
 
 /// The shards of an extent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Shards {
-    /// Where those are that are there.
+    /// The disks that have an intact shard.
     pub(super) present: Vec<DiskId>,
     /// How many may be there: their disks are offline, have failed, or are being changed.
     pub(super) unknown: usize,
@@ -228,7 +229,7 @@ pub(super) struct Shards {
     pub(super) unreadable: usize,
     /// How many of the absent ones a dead or returned disk may have, because a rebuild skipped them.
     pub(super) skipped: usize,
-    /// How many are enough.
+    /// The number of shards required to read the extent (k).
     pub(super) needed: usize,
 }
 
@@ -276,7 +277,7 @@ impl ObjectMargins {
         self.now.disk >= 0
     }
 
-    /// What is gone of it went with it: it counts no more.
+    /// Excludes a deleted or overwritten object from the counts: its absent shards are not a loss.
     pub(super) fn end(&mut self) {
         self.has_ended = true;
     }
@@ -303,19 +304,19 @@ impl ObjectMargins {
     }
 }
 
-/// What all objects survive.
+/// The fault tolerance of all objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Durability {
     /// All objects.
     pub all: Count,
-    /// For each domain, by margin. −1: unreadable now, the lost ones among them.
+    /// A histogram for each domain. Margin −1 counts the unreadable objects, including lost ones.
     pub by_margin: BTreeMap<Domain, Histogram>,
-    /// Gone for good. Accepted losses are in none of these counts.
+    /// Permanently lost objects. Accepted losses are in none of these counts.
     pub lost: Count,
-    /// For each node that holds something: of the objects that it holds something of, or whose metadata it votes on, how
-    /// many further nodes each survives while it is stopped.
+    /// For each node, the objects with shards or metadata on it, by their node margin if it were
+    /// stopped.
     pub with_stopped: BTreeMap<NodeId, Histogram>,
-    /// The same objects, by what they survive now.
+    /// The same objects, by their current node margin.
     pub before_stop: BTreeMap<NodeId, Histogram>,
 }
 
@@ -339,7 +340,8 @@ impl Durability {
         absorb_histograms(&mut self.before_stop, before_stop);
     }
 
-    /// Counts an object; gives what it survives, and whether it is lost. `None`: there is no such object any more.
+    /// Counts an object, and returns its margins and whether it is lost. `None` if it no longer
+    /// exists.
     pub(super) fn count(
         &mut self,
         range: &RangeMargins,
@@ -380,7 +382,7 @@ impl Durability {
         }
     }
 
-    /// What could not be read while a node is stopped and can be read now.
+    /// The objects that are readable now, but would not be with `node` stopped.
     pub fn unreadable_without(&self, node: NodeId) -> Count {
         let of = |histograms: &BTreeMap<NodeId, Histogram>| {
             histograms.get(&node).and_then(|margins| margins.get(&-1)).copied().unwrap_or_default()

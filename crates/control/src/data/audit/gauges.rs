@@ -45,7 +45,7 @@ pub(super) fn show_margins(report: &AuditReport, limit: Option<Margins>) {
     }
 }
 
-/// What stopping each node would mean, as `ashlar node can-stop` says it.
+/// Publishes the verdict of `ashlar node can-stop` for each node.
 pub(super) fn show_stops(report: &AuditReport, map: &ClusterMap) {
     let answering = report.answered.iter().copied().collect();
     for &node in map.nodes.keys() {

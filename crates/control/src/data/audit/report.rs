@@ -1,4 +1,4 @@
-//! What a pass of the audit has found.
+//! The audit report: its counts, its bounded lists of objects, and its encoding.
 
 use super::durability::{Count, Durability, Margins};
 use ashlar_types::{
@@ -7,58 +7,59 @@ use ashlar_types::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What one pass over everything has found. It is knowledge of a moment: its age is said with it.
+/// The result of one audit. It describes a past state, so it carries its age.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AuditReport {
-    /// The node that has done the pass.
+    /// The node that coordinated the audit.
     pub by: NodeId,
-    /// How long ago it ended, when this was answered.
+    /// The time from the end of the audit to this reply.
     pub age_ms: u64,
-    /// How long it took.
+    /// The duration of the audit.
     pub took_ms: u64,
-    /// The cluster map that it went by.
+    /// The epoch of the cluster map at the start.
     pub map_epoch: Epoch,
-    /// Sessions below are refused by every range since before the pass, but for those that were open.
+    /// Before the scan, every range fenced the sessions below this id, except those still open.
     pub floor: SessionId,
-    /// Ranges that were walked: all.
+    /// The number of ranges scanned. An audit covers all of them.
     pub ranges: u64,
-    /// Extents that objects and parts name.
+    /// Extents referenced by objects and parts.
     pub extents: u64,
-    /// Extents that wait for their deletion.
+    /// Extents queued for deletion.
     pub garbage: u64,
     /// Parts of open uploads, and their bytes.
     pub open_parts: Count,
-    /// Of those, the ones that are gone for good.
+    /// The parts of open uploads that are permanently lost.
     pub lost_parts: Count,
-    /// The shards of the extents that are named.
+    /// The shards of the referenced extents.
     pub shards: ShardCounts,
-    /// Extents that nothing names and whose sessions are over: they were queued for deletion.
+    /// Unreferenced extents of ended sessions that this audit queued for deletion.
     pub orphans: u64,
     /// Unreferenced extents that are kept: writes in progress, and orphans that may not be deleted yet.
     pub unnamed: u64,
-    /// Shards on disks that are not their home.
+    /// Shards on a disk other than their assigned one.
     pub strays: u64,
-    /// Disks that have not answered, or not to the end.
+    /// Disks that did not respond for all or part of the audit.
     pub silent: Vec<SilentDisk>,
-    /// Nodes that have answered.
+    /// Nodes that responded.
     pub answered: Vec<NodeId>,
     /// Nodes without which some range has no majority.
     pub without_majority: Vec<NodeId>,
     /// Groups of shards that the audit skipped. Only older releases skip any.
     pub cells_left: u64,
-    /// What survives what.
+    /// The fault tolerance of all objects.
     pub durability: Durability,
-    /// Objects that are gone for good: all of them, or as many as fit into a report.
+    /// Permanently lost objects, as many as fit into a report.
     pub lost: Vec<ObjectStanding>,
-    /// Those that survive least.
+    /// The objects with the lowest fault tolerance.
     pub worst: Vec<ObjectStanding>,
-    /// Groups that take nothing new, and how many extents objects and parts name in each: they are written again
-    /// elsewhere, and it never grows.
+    /// The number of referenced extents in each closed group. It only falls, as they are re-encoded
+    /// into other groups.
     pub closed: BTreeMap<PgId, u64>,
 }
 
 impl AuditReport {
-    /// The extents that were named in a group that takes nothing new; `None`: it was open then, or is not known.
+    /// The number of referenced extents in a closed group. `None` if the group is open, or was open
+    /// or unknown during the audit.
     pub fn left_in(&self, group: &PlacementGroup) -> Option<u64> {
         self.closed.get(&group.id).copied().filter(|_| !group.open)
     }
@@ -109,43 +110,43 @@ impl Versioned for AuditReport {
     const VERSION: u8 = 2;
 
     fn decode_old(version: u8, body: &[u8]) -> Option<Result<Self, DecodeError>> {
-        // format 1 ends before `closed`: of no group was it known how much is left in it
+        // Version 1 ends before `closed`.
         (version == 1).then(|| decode(&[&[Self::VERSION], body, &NO_ENTRIES].concat()))
     }
 }
 
-/// The shards that the metadata names, each counted once.
+/// The referenced shards by state. Each is counted once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ShardCounts {
-    /// Where they belong.
+    /// Present on their assigned disks.
     pub found: u64,
-    /// Missing: their records say so, and they wait for repair; or their disk is dead, or their group struck off.
+    /// Recorded as missing and awaiting repair, on a dead disk, or in a removed group.
     pub missing: u64,
-    /// Surely gone, although their records named them: from now on these call them missing.
+    /// Recorded as present but confirmed absent. The audit reports them to their ranges as missing.
     pub lost: u64,
-    /// There, and known to be damaged: they wait to be healed.
+    /// Present but damaged, and awaiting repair.
     pub damaged: u64,
-    /// Nobody answers for them, or they are being rebuilt.
+    /// On a disk that did not respond, or being rebuilt.
     pub unknown: u64,
 }
 
-/// A disk that has not answered: what it has is unknown, or some of it.
+/// A disk that did not respond, so some or all of its shards were not checked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SilentDisk {
     /// The disk's id.
     pub disk: String,
     /// Its node.
     pub node: NodeId,
-    /// Why.
+    /// The error that the request returned.
     pub reason: String,
 }
 
-/// An object, and what it survives. Sorts by what it survives.
+/// An object and its fault tolerance. The least tolerant objects sort first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectStanding {
-    /// What it survives.
+    /// Its fault tolerance.
     pub margins: Margins,
-    /// The bucket's name, or its id where it has none any more.
+    /// The bucket's name, or its id if the bucket has been deleted.
     pub bucket: String,
     /// Its key.
     pub key: String,
@@ -153,10 +154,11 @@ pub struct ObjectStanding {
     pub bytes: u64,
 }
 
-/// Names that a report may hold: nodes send it to each other within seconds. Some hundred thousand of a usual length fit.
+/// Limits the list of lost objects, so that nodes can exchange a report within seconds. It allows
+/// for a few hundred thousand keys of typical length.
 const NAMES_BYTES_MAX: usize = 16 << 20;
 
-/// Objects that are gone for good, by name.
+/// A list of lost objects, limited to [`NAMES_BYTES_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct LostObjects {
     named: Vec<ObjectStanding>,
@@ -164,7 +166,7 @@ pub(super) struct LostObjects {
 }
 
 impl LostObjects {
-    /// One more, if there is room for its name.
+    /// Adds an object unless that would exceed the limit.
     pub(super) fn add(&mut self, object: &ObjectStanding) {
         let bytes = name_bytes(object);
         if self.names_bytes + bytes <= NAMES_BYTES_MAX {
@@ -173,7 +175,7 @@ impl LostObjects {
         }
     }
 
-    /// Those that found room.
+    /// The objects that fit.
     pub(super) fn named(self) -> Vec<ObjectStanding> {
         self.named
     }
@@ -188,7 +190,7 @@ mod tests {
     use super::*;
     use ashlar_types::encode;
 
-    /// Whoever has lost a part of a cluster has to bring them back from elsewhere, or to delete them.
+    /// An operator needs the keys to restore or delete the lost objects.
     #[test]
     fn a_hundred_thousand_lost_objects_are_named_and_not_more_than_a_report_may_hold() {
         let margins = Margins { node: -1, zone: -1, disk: -1 };
@@ -201,7 +203,7 @@ mod tests {
         assert!((10_000..20_000).contains(&many.named().len()));
     }
 
-    /// What a node of format 1 says that has found nothing.
+    /// An empty report in format 1.
     const EMPTY_1: [u8; 34] = {
         let mut bytes = [0; 34];
         (bytes[0], bytes[1], bytes[2]) = (1, 7, 9);

@@ -43,7 +43,7 @@ pub(super) fn is_recent(report: &AuditReport, age_max: Duration) -> bool {
 mod tests {
     use super::*;
 
-    /// L1: with so many objects that an audit takes hours nobody could learn whether a node can be stopped.
+    /// L1: otherwise `can-stop` would be unusable on a cluster whose audit takes hours.
     #[test]
     fn l1_a_report_may_be_older_where_a_new_one_takes_long() {
         let seconds = Duration::from_secs;

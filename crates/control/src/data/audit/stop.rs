@@ -12,19 +12,19 @@ use std::collections::BTreeSet;
 
 const NO_WRITES: &str = "no placement group would take writes";
 
-/// What stopping a node would mean.
+/// Whether a node can be stopped safely.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct CanStop {
     /// The node.
     pub node: NodeId,
-    /// Why not; empty: it can be stopped.
+    /// The reasons not to stop it. Empty if it can be stopped.
     pub refusals: Vec<String>,
-    /// What to know before.
+    /// Further information for the operator.
     pub remarks: Vec<String>,
 }
 
 impl CanStop {
-    /// Judges by a report, and by the nodes that answer now.
+    /// Evaluates `node` from an audit report and the set of nodes that respond now.
     pub fn judge(
         report: &AuditReport,
         map: &ClusterMap,
@@ -74,13 +74,13 @@ impl CanStop {
         }
     }
 
-    /// Whether nothing speaks against it.
+    /// Whether there are no refusals.
     pub fn can(&self) -> bool {
         self.refusals.is_empty()
     }
 
-    /// Whether some group could not be read without a node because disks of others are away now. These may have been there at a
-    /// count that is old: only a new one says then what would be unreadable.
+    /// Whether some group needs `node` because disks of other nodes are offline. An old report may
+    /// count those disks as working, so only a new audit shows which objects would be unreadable.
     pub fn needs_new_count(overview: &Overview, node: NodeId) -> bool {
         let map = &overview.map;
         let answers = overview.nodes.iter().flat_map(|answer| &answer.disks);
@@ -97,7 +97,7 @@ impl CanStop {
     }
 }
 
-/// Shards of which nobody knows are counted as absent already; they are worth a word only where their node is meant.
+/// Unknown shards already count as absent, so they cause a refusal only if they may be on `node`.
 fn unknown(report: &AuditReport, map: &ClusterMap, node: NodeId) -> Option<String> {
     let silent = report.silent.iter().any(|silent| silent.node == node);
     let known = map.nodes.contains_key(&node) && !silent;
@@ -125,7 +125,7 @@ fn remarks(report: &AuditReport, node: NodeId) -> Vec<String> {
     remarks
 }
 
-/// Whether some group of some profile has homes enough on these nodes for a write to be acknowledged.
+/// Whether any group has enough disks on `nodes` to acknowledge a write.
 fn is_writable(report: &AuditReport, map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> bool {
     let offline: BTreeSet<DiskId> =
         report.silent.iter().filter_map(|silent| silent.disk.parse().ok()).collect();
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(gateway.refusals, ["no gateway would be left"]);
     }
 
-    /// As writers choose: a disk that is drained takes what comes, and the next home of a slot instead of a lost one.
+    /// Writers also use a draining disk, and the destination of a slot whose disk is lost.
     #[test]
     fn a_node_can_be_stopped_beside_disks_that_still_take_writes() {
         let mut map = cluster(4, 3, Profile::RS_1_2);
@@ -222,7 +222,8 @@ mod tests {
         assert_eq!(verdict.refusals, ["no placement group would take writes"]);
     }
 
-    /// L1: where a count takes hours, one of yesterday may do; and a disk may have been lost since.
+    /// L1: a day-old report may be reused if audits take hours, but a disk may have been lost
+    /// since.
     #[test]
     fn l1_a_count_of_before_a_disk_was_lost_says_of_no_node_that_it_can_be_stopped() {
         let mut map = two_disk_nodes(&["a", "b", "c", "d"]);

@@ -1,4 +1,4 @@
-//! What a bucket holds, by profile: a walk over what its ranges name, and nothing that is kept.
+//! Counts a bucket's data by erasure profile, by scanning its references. Nothing is cached.
 
 use ashlar_client::{Client, Failure};
 use ashlar_types::{
@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Extents of one page.
+/// The page size of the scan.
 const PAGE_EXTENTS: u32 = 1000;
-/// How long this member may take to hear of the map that the root has.
+/// How long to wait for this node's map to catch up with the root's.
 const MAP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a bucket holds under one profile.
+/// A bucket's data under one profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldAs {
     /// The profile.
@@ -22,17 +22,17 @@ pub struct HeldAs {
     pub extents: u64,
     /// Their bytes, as clients see them.
     pub bytes: u64,
-    /// Of the extents, those that new content would not have so: they are written again.
+    /// The extents that await re-encoding with another profile.
     pub waiting: u64,
 }
 
-/// Counts it. `map`: as the root has it.
+/// Scans all ranges of the bucket. `map` is the root's current map.
 pub(super) async fn count(
     client: &Client,
     map: &ClusterMap,
     bucket: BucketId,
 ) -> Result<Vec<HeldAs>, Failure> {
-    // what new content has is judged by the map that this member goes by
+    // `wanted_profile` uses this node's map, which must therefore be current.
     client.map_after(Epoch(map.epoch.0.saturating_sub(1)), MAP_PATIENCE).await;
     let mut held = BTreeMap::new();
     let mut at = KeyPoint::new(bucket, []);
@@ -45,7 +45,7 @@ pub(super) async fn count(
     }
 }
 
-/// Of the range that holds `at`; gives where it ends.
+/// Scans the range that holds `at`, and returns the end of that range.
 async fn count_range(
     client: &Client,
     at: &KeyPoint,
@@ -77,7 +77,7 @@ fn add(client: &Client, id: BucketId, extent: &Extent, held: &mut BTreeMap<Profi
     sum.waiting += u64::from(wanted.is_some_and(|wanted| wanted != profile));
 }
 
-/// Where to go on, past what is not the bucket's: its objects come first, then its parts.
+/// The next scan position, skipping other buckets. A range lists all objects first, then all parts.
 fn within(bucket: BucketId, next: InventoryPosition) -> Option<InventoryPosition> {
     use InventoryPosition::{
         Garbage, Object, ObjectPart, Objects, Part, Parts, Version, VersionPart,

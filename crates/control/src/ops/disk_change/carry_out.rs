@@ -1,8 +1,8 @@
-//! Carries a change of disks out, and says what has become of it: done, surely not done, or not known (C7).
+//! Applies a change of disks, and reports each disk as applied, not applied or unknown (C7).
 //!
-//! Each disk is a command of its own, one after the other, up to the first that is not known to be done. Where nobody
-//! knows, nothing is taken back: the command may still be under way, and would be applied behind what takes it back.
-//! The whole is asked again instead; what has been done is not done twice.
+//! State changes are sent one disk at a time, and stop at the first that is not confirmed. After an
+//! unknown outcome nothing is rolled back, because the command could still be applied after its
+//! rollback. The operator repeats the request instead, which is idempotent.
 
 use super::{ChangeDisks, DiskStep, DisksChange, GONE_AFTER, Said, judge, shared_device};
 use crate::data::audit::{AuditReport, Auditor};
@@ -11,19 +11,19 @@ use ashlar_placement::{Devices, SlotSizes};
 use ashlar_types::{ClusterMap, DiskId, DiskState, RootOp, RootRefusal};
 use ashlar_wire::proto::PingReply;
 
-/// While slots move a map may last no longer than it takes to read it and to send what was judged by it; not every time,
-/// since moves begin in bursts (`moves`).
+/// While slots move, the map can change before a command based on it arrives. Moves start in bursts
+/// (`moves`), so a retry can succeed.
 const LOSE_TRIES_MAX: usize = 32;
 
-/// What a change asks of the cluster.
+/// The cluster operations that a change needs. Tests supply their own.
 pub trait Cluster: Sync {
-    /// The map as the root has it now.
+    /// The root's current map.
     fn map_now(&self) -> impl Future<Output = Result<ClusterMap, Failure>> + Send;
-    /// What the nodes of this map that have disks answer now.
+    /// The replies of the map's data nodes.
     fn ping_nodes(&self, map: &ClusterMap) -> impl Future<Output = Vec<PingReply>> + Send;
-    /// What the last audit has found.
+    /// The newest audit report.
     fn last_audit(&self) -> impl Future<Output = Option<AuditReport>> + Send;
-    /// Whether the node of a disk has said lately that it has it, and that it answers ([`GONE_AFTER`]).
+    /// Whether the disk was reported as responsive within [`GONE_AFTER`].
     fn has_seen_lately(&self, disk: DiskId) -> bool;
     /// The disks that share a device.
     fn devices(&self) -> Devices {
@@ -37,7 +37,7 @@ pub trait Cluster: Sync {
     fn root(&self, op: RootOp) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// The cluster that a node is in.
+/// The real [`Cluster`], as reached from this node.
 pub struct OfNode<'a> {
     /// The cluster client.
     pub client: &'a Client,
@@ -76,7 +76,7 @@ impl Cluster for OfNode<'_> {
     }
 }
 
-/// Does it, if it may be done. After an error it surely has not been.
+/// Validates and applies a change. An error means that it was not applied.
 pub async fn change_disks(
     cluster: &impl Cluster,
     change: &ChangeDisks,
@@ -102,8 +102,8 @@ pub async fn change_disks(
     })
 }
 
-/// Waiting for the nodes' answers takes up to a second, in which slots go on moving, and the root refuses what was judged
-/// by an older map: so it is judged again by the newest one, from the same answers, and sent at once.
+/// Declares disks dead. The root rejects a command based on a stale map, and pinging the nodes
+/// takes up to a second. Each attempt therefore validates the same replies against the newest map.
 async fn lose(
     cluster: &impl Cluster,
     said: &Said,
@@ -131,7 +131,7 @@ async fn lose(
     Ok(refused)
 }
 
-/// Those that drained before go on, whatever comes of the others.
+/// Starts a drain, validates it again, and cancels it if that fails. Earlier drains are unaffected.
 async fn drain(
     cluster: &impl Cluster,
     before: &ClusterMap,
@@ -162,7 +162,7 @@ async fn drain(
     take_back(cluster, begun, again).await
 }
 
-/// They drain, and nobody could say any more whether they may.
+/// The result for disks that are draining although the second validation could not run.
 fn unjudged(mut judged: DisksChange, disks: &[DiskId], failure: &Failure) -> DisksChange {
     judged.remarks.push(format!(
         "the disks are draining, but the final safety check could not run: repeat the command ({failure})"
@@ -170,7 +170,7 @@ fn unjudged(mut judged: DisksChange, disks: &[DiskId], failure: &Failure) -> Dis
     DisksChange { changed: named(disks), ..judged }
 }
 
-/// What could not be taken back goes on draining.
+/// Restores the previous states. A disk for which that fails may continue to drain.
 async fn take_back(
     cluster: &impl Cluster,
     begun: impl Iterator<Item = (DiskId, DiskState)>,
@@ -201,7 +201,7 @@ async fn ask(cluster: &impl Cluster, map: &ClusterMap, step: DiskStep) -> Said {
         DiskStep::Lose | DiskStep::LoseAnyway => cluster.last_audit().await,
         DiskStep::Drain | DiskStep::Undrain | DiskStep::Remove => None,
     };
-    // also where their nodes do not answer now: one may be slow for a moment
+    // Include disks whose nodes do not respond now: a node may only be slow.
     let is_lately = |disk: &DiskId| step == DiskStep::LoseAnyway && cluster.has_seen_lately(*disk);
     let lately = map.disks.keys().copied().filter(is_lately).collect();
     let sizes =
@@ -226,12 +226,12 @@ async fn set_all(cluster: &impl Cluster, disks: &[DiskId], state: DiskState) -> 
     sent
 }
 
-/// What has become of commands.
+/// The outcomes of the commands sent so far.
 #[derive(Debug, Default)]
 struct Sent {
     done: Vec<DiskId>,
     unknown: Vec<DiskId>,
-    /// Why the last one is not known to be done.
+    /// The failure of the last command, if it was not confirmed.
     failure: Option<Failure>,
 }
 
@@ -271,7 +271,7 @@ mod tests {
     use parking_lot::Mutex;
     use std::collections::{BTreeMap, VecDeque};
 
-    /// What comes of a command.
+    /// The scripted outcome of a command.
     #[derive(Debug, Clone, Copy)]
     enum Fate {
         Applied,
@@ -279,9 +279,9 @@ mod tests {
         LostUnderWay,
         Refused,
         Unavailable,
-        /// Behind the beginning of a slot's move.
+        /// A slot starts moving first.
         BehindAMove,
-        /// Behind the loss of two whole nodes.
+        /// Two whole nodes are lost first.
         BehindALoss,
     }
     use Fate::{
@@ -289,7 +289,7 @@ mod tests {
         Unavailable,
     };
 
-    /// A root whose commands have these fates, one after the other; those behind them are applied.
+    /// A root that gives its commands these outcomes in order, and applies all later ones.
     struct Scripted(Mutex<(ClusterMap, VecDeque<Fate>)>);
 
     impl Scripted {
