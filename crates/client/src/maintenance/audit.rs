@@ -1,7 +1,9 @@
-//! What an audit asks of the others: the root's sessions, what gateways still use, the floor of every range, what the
-//! ranges name, what the disks hold; and what it tells the ranges of what it has found.
+//! The calls of the audit, which compares the extents that ranges reference with the shards that
+//! disks hold.
 //!
-//! Nothing here decides anything: the ranges judge again what they are told.
+//! They list open sessions, fence ended ones, read the inventories of ranges and disks, and report
+//! lost shards and orphans. Nothing is decided here: each range validates the reports that it
+//! receives.
 
 use crate::metadata::fan_out::WINDOW_RANGES;
 use crate::{Client, Failure};
@@ -22,11 +24,11 @@ use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a gateway may take to say which sessions it uses.
+/// The timeout for a gateway's list of sessions, and for a stored audit report.
 const SESSIONS_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a data node may take to go through the index of a disk.
+/// The timeout for a data node to scan the index of a disk.
 const INVENTORY_PATIENCE: Duration = Duration::from_secs(60);
-/// The sums of a large disk are more than tonic's default of 4 MiB.
+/// The digests of a large disk exceed tonic's default limit of 4 MiB.
 const INVENTORY_BYTES_MAX: usize = 256 << 20;
 
 /// A batch may have to wait for disks that time out.
@@ -43,45 +45,46 @@ pub enum AuditCall {
     Checkpoint,
 }
 
-/// Sessions that the root knows as open.
+/// The sessions that the root has recorded as open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LivingSessions {
-    /// Every session that was opened before lies below it.
+    /// Every session opened before this read has a lower id.
     pub floor: SessionId,
-    /// Those that are open, by id.
+    /// The open sessions, sorted by id.
     pub sessions: Vec<LivingSession>,
 }
 
-/// What a gateway says of its sessions.
+/// A gateway's report of the sessions that it uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionsInUse {
     /// The incarnation of the node.
     pub incarnation: u64,
-    /// Those under which something is sent, or may still be.
+    /// The sessions that may still send commands.
     pub sessions: Vec<SessionId>,
-    /// Whether one is being opened: it may be any that is not known otherwise.
+    /// Whether a session is being opened. If so, any unlisted session may also be in use.
     pub opening: bool,
 }
 
-/// What a range answers when it is told that shards of an extent are gone.
+/// A range's response to a report of lost shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LossAnswer {
-    /// They are missing from now on, and wait for repair.
+    /// The shards are now recorded as missing, and await repair.
     Missing,
-    /// The extent is named as it was seen, and has too few shards left: nothing can be rebuilt from them.
+    /// The extent is unchanged, but too few shards remain to rebuild it.
     TooFewLeft,
-    /// The extent has ended since it was seen, or is named otherwise: what is gone may have been deleted with it.
+    /// The extent has been freed or changed since it was listed, so the shards may have been
+    /// deleted legitimately.
     Changed,
 }
 
-/// A page of what a range names.
+/// A page of the extents that a range references.
 #[derive(Debug, Clone)]
 pub struct InventoryPage {
     /// The range, as it was when the page was read.
     pub range: Arc<RangeDescriptor>,
-    /// Some of it.
+    /// The entries of this page.
     pub entries: Vec<InventoryEntry>,
-    /// Where to go on; `None`: this was the end of the range.
+    /// The start of the next page; `None` at the end of the range.
     pub next: Option<InventoryPosition>,
 }
 
@@ -126,10 +129,10 @@ impl Client {
         }
     }
 
-    /// Extents of sessions below this one are not to be collected: the cluster goes on from a backup, which lacks what has
-    /// named them.
+    /// Extents of sessions below the returned id must not be collected. The cluster was restored
+    /// from a backup, which may lack the metadata that referenced them.
     pub async fn spared(&self) -> Result<SessionId, Failure> {
-        // a root of before could not be told of it, and its leader may not know the question
+        // An older root cannot store this, and its leader may not support the query.
         if self.apply_versions().await?.root < RESTORE_APPLY_VERSION {
             return Ok(SessionId(0));
         }
@@ -139,8 +142,8 @@ impl Client {
         }
     }
 
-    /// Which garbage stays on the disks for the sake of a backup. Asked after the queues were read: what was freed before
-    /// that was freed before the backup that is not among these.
+    /// The garbage that must stay on the disks for a backup. Call this after reading the garbage
+    /// queues: the entries read were then freed before any backup that the result does not cover.
     pub async fn kept_garbage(&self) -> Result<Vec<KeptFrom>, Failure> {
         if self.apply_versions().await?.root < RESTORE_APPLY_VERSION {
             return Ok(Vec::new());
@@ -151,7 +154,8 @@ impl Client {
         }
     }
 
-    /// Where the ranges are now with what they free: all of that is from before a backup that is taken after this.
+    /// The current generation of each range. Garbage up to these generations was freed before any
+    /// backup that starts after this call.
     pub async fn freed_so_far(&self) -> Result<Vec<KeptFrom>, Failure> {
         let reads = self.ranges_now().await?.into_iter().map(|range| async move {
             let at = range.interval.start;
@@ -161,28 +165,29 @@ impl Client {
         futures::stream::iter(reads).buffered(WINDOW_RANGES).try_collect().await
     }
 
-    /// From now on this stays on the disks, and what was to stay before may go.
+    /// Replaces the positions from which garbage is retained for a backup.
     pub async fn keep_garbage(&self, kept: Vec<KeptFrom>) -> Result<(), Failure> {
         self.root(RootOp::KeepGarbage(kept)).await.map(drop)
     }
 
-    /// From now on audits may collect them, and ranges delete what they have freed.
+    /// Ends the protection after a restore: audits may collect the spared extents, and ranges may
+    /// delete their garbage.
     pub async fn end_sparing(&self) -> Result<(), Failure> {
         self.root(RootOp::EndSparing).await.map(drop)
     }
 
-    /// A session is open no more. Ending it twice does no harm.
+    /// Ends a session. Idempotent.
     pub async fn end_session(&self, session: SessionId) -> Result<(), Failure> {
         self.root(RootOp::EndSession { session }).await.map(drop)
     }
 
-    /// The sessions of this client. What is not among them, and was open at the root before this was asked, is used by
-    /// nobody and never will be.
+    /// The sessions that this client uses, and whether it is opening one. Otherwise, a session of
+    /// this client that was open before the call and is not listed will never be used again.
     pub fn sessions_in_use(&self) -> (Vec<SessionId>, bool) {
         self.0.sessions_in_use()
     }
 
-    /// What a gateway says of its sessions. The error says why it is not known.
+    /// Requests a gateway's sessions.
     pub async fn sessions_of(&self, address: &str) -> Result<SessionsInUse, String> {
         let mut gateway = GatewayClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = gateway.sessions(SessionsRequest {});
@@ -197,8 +202,8 @@ impl Client {
         })
     }
 
-    /// From now on every range refuses all sessions below the floor that are not open: an entry in each of them, over
-    /// the whole key space. An error: some may not have heard of it.
+    /// Makes every range reject the sessions below the floor that are not open, with one log entry
+    /// per range. After an error, some ranges may not have applied it.
     pub async fn fence_sessions(&self, living: &LivingSessions) -> Result<(), Failure> {
         let listed: Vec<SessionId> = living.sessions.iter().map(|session| session.id).collect();
         let op = RangeOp::RaiseSessionFloor { floor: living.floor, living: listed };
@@ -206,7 +211,7 @@ impl Client {
         self.0.execute_everywhere(&all, |_| op.clone()).await
     }
 
-    /// A page of what the range names that holds `at`.
+    /// A page of the extents referenced by the range that holds `at`.
     pub async fn inventory(
         &self,
         at: &KeyPoint,
@@ -221,7 +226,7 @@ impl Client {
         }
     }
 
-    /// Asks a data node what one of its disks holds. The error says why nothing is known.
+    /// Queries a data node about the shards on one of its disks.
     pub async fn ask_disk(
         &self,
         map: &ClusterMap,
@@ -241,7 +246,7 @@ impl Client {
         decode(&reply.into_inner().body).map_err(|error| error.to_string())
     }
 
-    /// Tells the range that names an extent which of its shards are gone.
+    /// Reports lost shards of an extent to the range that references it.
     pub async fn mark_lost(&self, lost: MarkLost) -> Result<LossAnswer, Failure> {
         let at = lost.owner.at().clone();
         match self.0.execute_duty(&at, RangeOp::MarkLost(Box::new(lost))).await {
@@ -252,12 +257,12 @@ impl Client {
         }
     }
 
-    /// Tells the range that holds `at` to queue extents that nothing names.
+    /// Adds unreferenced extents to the garbage queue of the range that holds `at`.
     pub async fn queue_orphans(&self, at: &KeyPoint, orphans: Vec<Orphan>) -> Result<(), Failure> {
         self.0.execute_duty(at, RangeOp::QueueOrphans { orphans }).await.map(drop)
     }
 
-    /// The report of the last audit that another node has done, as it encodes it; `None`: it has done none.
+    /// The encoded report of another node's last audit; `None` if it has run none.
     pub async fn audit_report_of(&self, address: &str) -> Result<Option<Bytes>, String> {
         Ok(self.last_audit_of(address).await?.map(|(report, _)| report))
     }

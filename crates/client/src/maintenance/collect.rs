@@ -1,7 +1,8 @@
-//! What a collector of garbage asks of the others: the gc queue of a range, the reads that are open at the gateways,
-//! data nodes to delete, and the range to forget.
+//! The calls of the garbage collector: read a range's garbage queue, check the gateways' open
+//! reads, have data nodes delete shards, and remove the queue entries.
 //!
-//! Nothing here decides that a shard may go: the range does (D2), and each data node asks it again.
+//! Only the range decides that a shard may be deleted (D2). Each data node confirms that with the
+//! range before deleting.
 
 use crate::state::open_reads::{OpenRead, OpenReadNumbers};
 use crate::{Client, Failure};
@@ -16,28 +17,30 @@ use ashlar_wire::proto::gateway_client::GatewayClient;
 use ashlar_wire::proto::{CollectRequest, OpenReadsReply, OpenReadsRequest};
 use std::time::Duration;
 
-/// How long a gateway may take to say what it reads.
+/// The timeout for a gateway's report of its open reads.
 const OPEN_READS_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a data node may take for one request: it asks the range, then commits a batch of tombstones.
+/// The timeout for a deletion request. The data node queries the range and then commits a batch of
+/// tombstones.
 const COLLECT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A page of a gc queue.
+/// A page of a range's garbage queue.
 #[derive(Debug, Clone)]
 pub struct GarbagePage {
     /// The extents, each with the range's generation when it was freed.
     pub extents: Vec<(Extent, Generation)>,
-    /// The range's generation at the moment of this read: whatever is freed later, and was readable, has a greater one.
+    /// The range's generation at the time of this read. Any readable extent that is freed later
+    /// gets a greater one.
     pub generation: Generation,
-    /// Whether there are more.
+    /// Whether more entries follow.
     pub more: bool,
 }
 
-/// What a gateway says of its reads.
+/// A gateway's report of its open reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayReads {
-    /// The incarnation of the node: a later one has none of the reads of an earlier one.
+    /// The node's incarnation. All reads of earlier incarnations have ended.
     pub incarnation: u64,
-    /// The reads.
+    /// Bounds on the numbers of the open reads.
     pub numbers: OpenReadNumbers,
 }
 
@@ -49,7 +52,7 @@ impl GatewayReads {
 }
 
 impl Client {
-    /// Begins a read: before the range is asked where its bytes lie.
+    /// Registers a read. Call this before querying the range for the object's extents.
     pub fn open_read(&self) -> OpenRead {
         self.0.reads.open(self.0.host.clock.now())
     }
@@ -64,7 +67,7 @@ impl Client {
         self.0.reads.pins()
     }
 
-    /// A page of the gc queue of the range that holds `at`.
+    /// A page of the garbage queue of the range that holds `at`.
     pub async fn garbage(
         &self,
         at: &KeyPoint,
@@ -79,7 +82,7 @@ impl Client {
         }
     }
 
-    /// For each extent, whether the range that holds `at` has it in its gc queue.
+    /// For each extent, whether it is in the garbage queue of the range that holds `at`.
     pub async fn are_collectable(
         &self,
         at: &KeyPoint,
@@ -92,7 +95,7 @@ impl Client {
         }
     }
 
-    /// What a gateway reads. The error says why it is not known.
+    /// Requests a gateway's open reads.
     pub async fn reads_of(&self, address: &str) -> Result<GatewayReads, String> {
         let mut gateway = GatewayClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = gateway.open_reads(OpenReadsRequest {});
@@ -121,8 +124,8 @@ impl Client {
         Ok((GatewayReads::of(reads), pinned.collect()))
     }
 
-    /// Asks a data node to delete shards of extents that are in the gc queue of the range that holds `at`. The error
-    /// says why nothing is known of any of them; asking again does no harm.
+    /// Asks a data node to delete shards of extents in the garbage queue of the range that holds
+    /// `at`. After an error the outcome is unknown, and the call can safely be repeated.
     pub async fn collect_shards(
         &self,
         node: NodeId,
@@ -153,7 +156,8 @@ impl Client {
         Ok(collected.outcomes)
     }
 
-    /// Tells the range that holds `at` that nothing is left of these extents: it forgets them.
+    /// Removes extents whose shards have all been deleted from the garbage queue of the range that
+    /// holds `at`.
     pub async fn collected(&self, at: &KeyPoint, extents: Vec<ExtentId>) -> Result<(), Failure> {
         self.0.execute_duty(at, RangeOp::CollectDone { extents }).await.map(drop)
     }

@@ -1,4 +1,5 @@
-//! Reads and changes the holds, at any apply version.
+//! Reads and changes holds, which keep freed data on the disks for a backup or a recovery. For
+//! apply versions without named holds, it uses the earlier commands.
 
 use crate::{Client, Failure};
 use ashlar_types::holds::{Hold, HoldKind, HoldOp, Holds};

@@ -1,5 +1,5 @@
-//! What ends a small range, so that its left neighbour takes its keys (`docs/adr/0025`). What follows is the duty of the
-//! two ranges' leaders.
+//! Starts a merge by ending a small range, so that its left neighbour takes over its keys
+//! (`docs/adr/0025`). The leaders of the two ranges perform the remaining steps.
 
 use crate::{Client, Failure};
 use ashlar_types::{
@@ -9,7 +9,7 @@ use ashlar_types::{
 };
 
 impl Client {
-    /// How far the merges are of the range that holds `at`, and whether it could end.
+    /// The merge progress of the range that holds `at`, and whether it could be merged away.
     pub async fn merge_state(&self, at: &KeyPoint) -> Result<MergeState, Failure> {
         match self.query(at, RangeQuery::MergeState).await? {
             RangeAnswer::MergeState(state) => Ok(*state),
@@ -17,7 +17,7 @@ impl Client {
         }
     }
 
-    /// What a range has left that has ended; `None`: its keys are another's already.
+    /// The state that an ended range has left for its neighbour. `None` once the merge is complete.
     pub async fn estate_of(&self, range: RangeId) -> Result<Option<Box<Estate>>, Failure> {
         match self.root_query(RootQuery::Estate(range)).await? {
             RootAnswer::Estate(estate) => Ok(estate),
@@ -25,8 +25,8 @@ impl Client {
         }
     }
 
-    /// Ends a range that holds nothing. Requests for its keys wait until its left neighbour has taken them: so that one is
-    /// asked first whether it can.
+    /// Ends an empty range. Requests for its keys then wait until the left neighbour has taken them
+    /// over, so this first checks that the neighbour can.
     pub async fn begin_merge(&self, id: RangeId) -> Result<(), Failure> {
         self.end_range(id, false).await
     }
@@ -49,7 +49,7 @@ impl Client {
         let is_held = |range: &&RangeDescriptor| !range.voters.is_empty();
         let own = ranges.iter().find(|range| range.id == id);
         let own = own.ok_or(Failure::Root(RootRefusal::NoSuchRange))?;
-        // asked again: it has ended
+        // A repeated call: the range has already ended.
         if !is_held(&own) {
             return Ok(());
         }
@@ -71,7 +71,8 @@ impl Client {
             }
         }
         let (applied, _) = self.0.execute_duty(&own.interval.start, op).await?;
-        // it has ended, whatever comes of this (C7): its leader tells the root, too, until that has heard it
+        // The range has ended even if this command fails (C7). Its leader also reports the end
+        // until the root has recorded it.
         if let Applied::Ended(estate) = applied
             && let Err(failure) = self.root(RootOp::EndRange(estate)).await
         {

@@ -1,5 +1,5 @@
-//! What the mover of a slot asks of others: the lists of its disks, the bytes of one shard, and the root's word that the
-//! slot has moved; and where it cannot come, to take what it has, and the root's word that the slot goes elsewhere.
+//! The calls that a slot move needs: disk health, shard lists and shard reads, and the root
+//! commands that complete the move or redirect it to another disk.
 
 use crate::data::shard::{CellBody, Home, Progress, Reader, ShardCrc, ShardEnd, joined};
 use crate::{Client, Failure, ShardError};
@@ -23,61 +23,63 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
-/// A disk with less room gets no slots: what moves to it would soon have to leave again.
+/// A disk with less free space receives no slots, because they would soon have to move again.
 pub const ROOM_FOR_MOVES_PER_MILLE: u16 = 50;
-/// How long a data node may take for a page: open writes may have to end first.
+/// The timeout for a page of a shard list. The data node may have to wait for open writes first.
 const LIST_PATIENCE: Duration = Duration::from_secs(15);
-/// How long a shard may take to another disk: a megabyte a second, of the longest.
+/// The timeout for sending one shard: about 1 MB/s for the largest.
 const HAND_PATIENCE: Duration = Duration::from_secs(60);
-/// Pieces of a shard that wait for the connection.
+/// The number of pieces of a shard that are queued for the connection.
 const QUEUED_PIECES: usize = 2;
-/// Between two sends of a command of which it is not known whether it is applied.
+/// The pause before resending a command whose outcome is unknown.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Entries per page of the repair index.
 const REPAIR_PAGE: u32 = 1000;
 
 impl Client {
-    /// Asks for the map soon.
+    /// Requests an early refresh of the cluster map.
     pub fn want_map(&self) {
         self.0.want_map();
     }
 
-    /// Waits until the map is newer than this epoch, or for `patience`.
+    /// Waits until the map is newer than `epoch`, or until the timeout expires.
     pub async fn map_after(&self, epoch: Epoch, patience: Duration) {
         self.0.map_where(patience, |map| map.epoch > epoch).await;
     }
 
-    /// Tells all data nodes that there is a newer map, by pinging them.
+    /// Pings all data nodes, which tells them this client's map epoch.
     pub async fn tell_epoch(&self) {
         crate::cluster::pings::tell_all(&self.0).await;
     }
 
-    /// When the node of a disk has last said that it has it; `None`: never since this client started.
+    /// When the disk was last reported as in service. `None` if that has not happened since this
+    /// client started.
     pub fn disk_seen(&self, disk: DiskId) -> Option<Monotonic> {
         self.refresh_disk_health();
         self.0.health.seen(disk)
     }
 
-    /// Whether the node of a disk has said within this time that it has it, and that it answers.
+    /// Whether the disk was reported as in service and responsive within the last `span`.
     pub fn has_seen_within(&self, disk: DiskId, span: Duration) -> bool {
         let now = self.0.host.clock.now();
         self.0.health.answered(disk).is_some_and(|answered| now - answered < span)
     }
 
-    /// Whether shards on a disk may be asked for now.
+    /// Whether the disk is in service, so that its shards can be requested.
     pub fn is_readable(&self, disk: DiskId) -> bool {
         self.0.health.is_readable(&self.map(), disk) && self.0.health.is_served(disk)
     }
 
-    /// Whether the node of a disk says that it takes writes, and does not go on failing to read; `None`: it says nothing now.
+    /// Whether the disk is reported as writable and free of persistent read errors. `None` if there
+    /// is no current report.
     pub fn takes_writes(&self, disk: DiskId) -> Option<bool> {
         self.0.health.takes_writes(&self.map(), disk)
     }
 
-    /// Whether a slot may move to a disk now: it takes shards, and is not nearly full.
+    /// Whether a slot may move to the disk now: it is writable and not nearly full.
     pub fn takes_moves(&self, disk: DiskId) -> bool {
         let (health, map) = (&self.0.health, self.map());
-        // shards of any length are among them
+        // A slot can contain shards of any length.
         health.is_writable(&map, disk, u64::MAX)
             // A disk whose index cannot be read is out, but may still accept writes.
             && health.is_served(disk)
@@ -89,25 +91,25 @@ impl Client {
         self.0.health.free_per_mille(disk)
     }
 
-    /// Whether a slot of a group moves to a disk and has to wait, as its node has said last.
+    /// Whether the group's slot move to `disk` was last reported as stalled.
     pub fn has_to_wait(&self, group: PgId, disk: DiskId) -> bool {
         self.0.health.has_to_wait(group, disk)
     }
 
-    /// How many thousandths of their limit moves may have where clients leave them least, as the nodes that answer have said
-    /// last. `None`: all of it, everywhere.
+    /// The strongest throttling of slot moves on any online disk, in thousandths of their rate
+    /// limit. `None` if no disk throttles them.
     pub fn least_move_per_mille(&self) -> Option<u32> {
         let (health, map) = (&self.0.health, self.map());
         let there = map.disks.keys().filter(|disk| health.is_readable(&map, **disk));
         there.filter_map(|disk| health.move_per_mille(*disk)).min()
     }
 
-    /// What the shards of a disk take, as its node has said last; 0: it never has.
+    /// The space used by shards on a disk, as last reported; 0 without a report.
     pub fn held_bytes(&self, disk: DiskId) -> u64 {
         self.0.health.shard_bytes(disk)
     }
 
-    /// A page of a slot's shards on a disk. The error says why nothing is known.
+    /// A page of the list of a slot's shards on a disk.
     pub async fn list_shards(&self, ask: ListShards) -> Result<ShardsListed, String> {
         let map = self.map();
         let home = Home::of(&map, ask.disk);
@@ -120,7 +122,7 @@ impl Client {
         decode(&reply.into_inner().body).map_err(|error| error.to_string())
     }
 
-    /// The bytes of a shard at these offsets, from one disk; its node has verified them (D5).
+    /// Reads `span` of a shard from one disk. The data node verifies the bytes (D5).
     pub async fn shard_bytes(
         &self,
         disk: DiskId,
@@ -178,13 +180,13 @@ impl Client {
         }
     }
 
-    /// Tells the root that a slot has moved.
+    /// Tells the root that a slot move is complete, which assigns the slot to its target disk.
     pub async fn switch(&self, step: SlotMove) -> Result<(), Failure> {
         self.root(RootOp::Switch(step)).await.map(drop)
     }
 
-    /// Where a slot can go instead of the disk to which it moves, if it takes so many bytes: another disk, or its home. The
-    /// error says why nowhere.
+    /// Finds a new target for a moving slot of `slot_bytes`: another disk, or the one that it is
+    /// leaving. The error explains why there is none.
     pub async fn elsewhere(&self, step: SlotMove, slot_bytes: u64) -> Result<DiskId, String> {
         let used = self.apply_versions().await.map_err(|failure| failure.to_string())?;
         if used.root < TURNED_MOVES_APPLY_VERSION {
@@ -192,7 +194,8 @@ impl Client {
         }
         let (health, map) = (&self.0.health, self.map());
         let is_home = |disk| map.groups.get(&step.group).is_some_and(|g| g.homes.contains(&disk));
-        // its home has most of it; another disk that it fills up is the next one that it has to leave
+        // The slot's current disk already holds most of its data. Any other disk needs space for
+        // all of it, or the slot would have to move again.
         let takes = |disk| {
             self.takes_moves(disk) && (is_home(disk) || !health.lacks_room(disk, slot_bytes))
         };
@@ -202,8 +205,9 @@ impl Client {
         })
     }
 
-    /// Stores a shard on a disk, whether or not that is a place of its slot. Clients of that disk go first, unless some wait for
-    /// this shard to be gone (`is_urgent`).
+    /// Stores a shard on a disk, which need not be assigned to its slot. The write is throttled as
+    /// background work unless `is_urgent`, which means that clients are waiting for the shard to
+    /// leave its current disk.
     pub async fn hand_shard(
         &self,
         path: ShardPath,
@@ -228,7 +232,7 @@ impl Client {
                 let piece = piece.map_err(|error| ShardError::Broken(error.to_string()))?;
                 turn.sends(piece.len() as u64);
                 if pieces.send(piece.into()).await.is_err() {
-                    // the disk has refused, and its answer says why
+                    // The disk has refused the shard; its reply gives the reason.
                     return Ok(());
                 }
             }
@@ -247,9 +251,12 @@ impl Client {
         }
     }
 
-    /// Tells the root that a slot goes elsewhere than to the disk that says so. After an error it surely does not: once it
-    /// may have been sent, only the root's own answer is believed. That the group has changed leaves open by whom: the root
-    /// forgets its answers in time, and then judges the same command anew.
+    /// Asks the root to redirect a slot move away from its current target. Once the command may
+    /// have been sent, it is resent until the root itself answers, so the outcome is never left
+    /// unknown.
+    ///
+    /// A rejection because the group has changed does not show which command changed it: the root
+    /// eventually forgets its results, and then validates a resend as a new command.
     pub async fn turn(&self, step: SlotMove, incarnation: u64) -> Result<(), Failure> {
         let command = self.root_command(RootOp::TurnMove { step, incarnation });
         let mut is_sent = false;

@@ -1,5 +1,5 @@
-//! What begins a split, and what tells the root that it is done. The steps between are the duty of the range's leader
-//! (`docs/adr/0020`).
+//! Starts a range split, and reports its completion to the root. The range's leader performs the
+//! steps in between (`docs/adr/0020`).
 
 use crate::{Client, Failure};
 use ashlar_types::{
@@ -8,7 +8,7 @@ use ashlar_types::{
 };
 
 impl Client {
-    /// The key before which half of the objects lie of the range that holds `at`; `None`: it has fewer than two.
+    /// The median key of the range that holds `at`. `None` if it has fewer than two objects.
     pub async fn middle_of_range(&self, at: &KeyPoint) -> Result<Option<KeyPoint>, Failure> {
         match self.query(at, RangeQuery::Middle).await? {
             RangeAnswer::Middle(middle) => Ok(middle),
@@ -16,7 +16,7 @@ impl Client {
         }
     }
 
-    /// How far the splits are of the range that holds `at`, and whether it knows splits at all.
+    /// The split progress of the range that holds `at`, and whether it supports splits.
     pub async fn split_state(&self, at: &KeyPoint) -> Result<SplitState, Failure> {
         match self.query(at, RangeQuery::SplitState).await? {
             RangeAnswer::SplitState(state) => Ok(state),
@@ -24,7 +24,8 @@ impl Client {
         }
     }
 
-    /// The range that holds `at` is to end there. Its leader sees to it; what lies behind will be the range of this id.
+    /// Starts to split the range that holds `at` at that key. Returns the id of the new range,
+    /// which gets the keys from `at` on.
     pub async fn begin_split(&self, at: &KeyPoint) -> Result<RangeId, Failure> {
         let RootOutcome::Range(child) = self.root(RootOp::ReserveRange).await? else {
             return Err(Failure::other_answer("the reservation of a range's id"));
@@ -34,7 +35,7 @@ impl Client {
         Ok(child)
     }
 
-    /// Both sides of a split are in the root's directory when this returns.
+    /// Records a completed split. Both ranges are in the root's directory when this returns.
     pub async fn tell_split(&self, done: SplitDone) -> Result<(), Failure> {
         self.root(RootOp::Split(done)).await.map(|_| ())
     }

@@ -1,4 +1,5 @@
-//! Work behind the foreground: what is paused, as the root has it, and what each node says that it does.
+//! Lists, pauses and resumes background jobs. The root stores the pauses, and each node reports its
+//! own jobs.
 
 use crate::cluster::topology::SHARED_FOR;
 use crate::{Client, Failure};
@@ -9,11 +10,11 @@ use ashlar_wire::proto::operator_client::OperatorClient;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A node that says nothing for so long does not answer.
+/// The timeout for a node's list of jobs.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// What is paused. To be asked only where the root applies by a version that knows it.
+    /// The current pauses. Requires a root apply version that supports them.
     pub async fn pauses(&self) -> Result<Pauses, Failure> {
         match self.root_query(RootQuery::Pauses).await? {
             RootAnswer::Pauses(pauses) => Ok(pauses),
@@ -29,8 +30,8 @@ impl Client {
         }
     }
 
-    /// Work of a kind stands still from now on: for so long, or until it is resumed. `all`: also what survives no further
-    /// failure.
+    /// Pauses a kind of work for `span`, or until it is resumed. With `all`, the pause includes
+    /// work on data that could not survive another failure.
     pub async fn pause_work(
         &self,
         kind: WorkKind,
@@ -41,7 +42,7 @@ impl Client {
         self.change_pause(kind, RootOp::PauseWork { kind, for_ms, all }).await
     }
 
-    /// Work of a kind goes on.
+    /// Resumes a kind of work.
     pub async fn resume_work(&self, kind: WorkKind) -> Result<(), Failure> {
         self.change_pause(kind, RootOp::ResumeWork(kind)).await
     }
@@ -59,7 +60,7 @@ impl Client {
         self.root(op).await.map(drop)
     }
 
-    /// What a node says that it does, as it encodes it. The error says why that is not known.
+    /// The encoded list of a node's own jobs.
     pub async fn jobs_of(&self, address: &str) -> Result<Bytes, String> {
         let mut other = OperatorClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = other.jobs(JobsRequest { own: true });

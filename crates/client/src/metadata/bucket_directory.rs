@@ -57,7 +57,7 @@ impl Client {
         }
     }
 
-    /// The bucket with this id, as the root has it now.
+    /// Reads the bucket with this id from the root.
     pub async fn bucket_by_id(&self, id: BucketId) -> Result<Option<Bucket>, Failure> {
         self.0.fetch_bucket_by_id(id).await
     }

@@ -13,7 +13,7 @@ impl Client {
         })
     }
 
-    /// The state of their runs.
+    /// The state of a bucket's inventory runs.
     pub async fn inventory_runs(&self, bucket: &Bucket) -> Result<Runs, Failure> {
         self.bucket_setting(bucket, SettingKind::InventoryRuns).await.map(runs_in)
     }

@@ -1,8 +1,9 @@
-//! Buckets: the root's directory of them, and the walk over the ranges that deletes one.
+//! Looks up, creates and deletes buckets, and changes their versioning.
 //!
-//! A bucket that exists is remembered for a second, or for as long as the root does not answer.
-//! Absence is never remembered, and no more is a deletion that is
-//! under way. That is advice for speed only: each range judges by the epoch of its own row of the bucket.
+//! The root holds the directory of buckets. An existing bucket is cached for a second, or for as
+//! long as the root does not respond. Missing buckets and buckets that are being deleted are never
+//! served from the cache. Correctness does not depend on the cache: each range validates requests
+//! against the epoch in its own copy of the bucket's row.
 
 use super::bucket_directory::MIRROR_VERSIONS;
 use super::fan_out::keys_of;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Buckets asked for at once.
+/// The number of buckets per page.
 pub(crate) const PAGE_BUCKETS: u32 = 1000;
 /// How long a cache miss waits for an earlier one to fill the cache.
 pub(super) const MISS_WAIT: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ pub(super) const MISS_WAIT: Duration = Duration::from_secs(2);
 pub(crate) const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 impl Inner {
-    /// The bucket as the root knows it now.
+    /// Reads a bucket from the root and updates the cache.
     async fn fetch_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         let asked = self.host.clock.now();
         let RootAnswer::Bucket(bucket) = self.root_query(RootQuery::Bucket(name.clone())).await?
@@ -91,7 +92,7 @@ impl Inner {
         fetched
     }
 
-    /// The bucket of an id, as the root knows it now.
+    /// Reads the bucket with this id from the root.
     pub(super) async fn fetch_bucket_by_id(&self, id: BucketId) -> Result<Option<Bucket>, Failure> {
         if let Some(name) = self.buckets.name_of(id) {
             let bucket = self.fetch_bucket(&name).await?;
@@ -129,8 +130,9 @@ impl Inner {
         }
     }
 
-    /// Brings a range and this client to the same row of a bucket, after the range named another epoch. Gives back
-    /// the epoch to go on with; `None`: the bucket is being deleted or is gone.
+    /// Resolves a bucket epoch mismatch with the range of `at`, which has the epoch `known`. Reads
+    /// the bucket from the root, and updates the range if its row is older. Returns the epoch to
+    /// retry with, or `None` if the bucket is deleted or being deleted.
     pub(crate) async fn agree_on_bucket(
         &self,
         at: &KeyPoint,
@@ -151,7 +153,7 @@ impl Inner {
 }
 
 impl Client {
-    /// Makes a bucket. [`Failure::BucketExists`] names the one that has the name already.
+    /// Creates a bucket. If the name is taken, [`Failure::BucketExists`] holds the existing bucket.
     pub async fn create_bucket(&self, name: &BucketName, owner: &str) -> Result<Bucket, Failure> {
         self.create_bucket_with(name, owner, Vec::new()).await
     }
@@ -213,7 +215,8 @@ impl Client {
         }
     }
 
-    /// The bucket of a name: at most a second old while the root answers, and never remembered as absent.
+    /// Looks up a bucket. The result is at most a second old while the root responds. Absence is
+    /// never cached.
     pub async fn bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         match self.0.buckets.recall(name, self.0.host.clock.now()) {
             Some(bucket) if !self.0.host.random.rarely("bucket-forgotten") => Ok(Some(bucket)),
@@ -224,13 +227,14 @@ impl Client {
         }
     }
 
-    /// The bucket of a name as the root knows it now: for who was told that the remembered one is gone.
+    /// Reads a bucket from the root, bypassing the cache. Use it when a range has reported that the
+    /// cached bucket is gone.
     pub async fn bucket_now(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
         self.0.fetch_bucket(name).await
     }
 
-    /// Lets a bucket keep versions from now on, or no more. When this returns every range of it goes by that: a write that
-    /// begins later is kept, through whichever gateway (C9).
+    /// Changes a bucket's versioning state. Once this returns, every range has the new state, so it
+    /// applies to all later writes through any gateway (C9).
     pub async fn set_versioning(
         &self,
         name: &BucketName,
@@ -256,7 +260,8 @@ impl Client {
         };
         let set = RangeOp::SetBucket(bucket.row.clone());
         let told = self.for_every_range_of(bucket.row.bucket, &set).await;
-        // whoever asks again goes on where this was; a range is told by the next command, too
+        // Repeating the request completes the change. A range is also updated by the next command
+        // that meets its old row.
         let half = |failure| {
             Failure::unknown(format!(
                 "the versioning change has not reached every range; repeat the request: {failure}"
@@ -265,11 +270,12 @@ impl Client {
         told.map_err(half).map(|()| bucket)
     }
 
-    /// Deletes an empty bucket: the root announces it, every range that may have keys of it checks and refuses it from
-    /// then on, the root confirms. If a range has keys, all is taken back: `Refused(BucketNotEmpty)`.
+    /// Deletes an empty bucket. The root marks it as being deleted; each range that may hold its
+    /// keys checks that it has none and fences the bucket; the root then completes the deletion. If
+    /// a range has keys, the deletion is rolled back and fails with `Refused(BucketNotEmpty)`.
     ///
-    /// Meanwhile others are told that the bucket is being deleted. So a deletion that would be refused is not begun, unless
-    /// the objects come in between.
+    /// Other requests fail while the bucket is marked. Emptiness is therefore checked first, so
+    /// that a rollback is needed only if objects arrive in between.
     pub async fn delete_bucket(&self, name: &BucketName) -> Result<(), Failure> {
         let Some(found) = self.0.fetch_bucket(name).await? else {
             return Err(Failure::Root(RootRefusal::NoSuchBucket));
@@ -284,9 +290,10 @@ impl Client {
         self.0.buckets.forget(name);
         let bucket = found.row.bucket;
         let (fenced, done) = match found.row.state {
-            // another gateway has begun and perhaps died: every step may be repeated, so go on where it was
+            // Another gateway started this deletion and may have died. Every step is idempotent, so
+            // continue it.
             BucketState::Fenced => {
-                // not as the same command: of two clients one has deleted the bucket
+                // Use a new nonce, so that only one of two concurrent requests reports success.
                 let done = self.0.root_command(last_step(&found).op);
                 (found, done)
             }
@@ -323,12 +330,13 @@ impl Client {
         }
     }
 
-    /// Goes on with the very deletion that `seen` shows, if it is still under way: no other one is begun.
+    /// Completes the deletion that `seen` shows, if it is still in progress. Never starts a new
+    /// one.
     pub async fn finish_deletion(&self, seen: &Bucket) -> Result<(), Failure> {
         match self.0.fetch_bucket(&seen.name).await? {
             Some(now) if now.row == seen.row => {
                 match self.end_deletion(&now, &last_step(&now)).await {
-                    // that is an end too: the bucket lives on
+                    // The deletion was rolled back, which also ends it.
                     Err(Failure::Refused(Refusal::BucketNotEmpty)) => Ok(()),
                     other => other,
                 }
@@ -337,7 +345,7 @@ impl Client {
         }
     }
 
-    /// From the fences to the end, which `done` tells the root.
+    /// Fences every range, then sends `done` to the root. Rolls back if a range is not empty.
     async fn end_deletion(&self, fenced: &Bucket, done: &RootCommand) -> Result<(), Failure> {
         let name = &fenced.name;
         let (bucket, epoch) = (fenced.row.bucket, fenced.row.epoch);
@@ -347,7 +355,7 @@ impl Client {
         };
         match self.fence(bucket, epoch).await {
             Ok(()) => {
-                // the root forgets the quota with the bucket
+                // Check now, because the root drops the quota with the bucket.
                 let may_have_slices = self.0.may_have_slices(bucket).await;
                 self.0.send_root(done).await.map_err(|failure| match failure {
                     Failure::Unavailable { .. } => unfinished(failure),
@@ -366,10 +374,10 @@ impl Client {
         }
     }
 
-    /// A fence aborts the open uploads of its range, and they do not come back. So it goes up where no range is left that could
-    /// refuse the deletion.
+    /// Fences the bucket in all its ranges. A fence irreversibly aborts open uploads, so a first
+    /// pass makes every range refuse the bucket and confirm that it is empty.
     async fn fence(&self, bucket: BucketId, epoch: Epoch) -> Result<(), Failure> {
-        // a root of before does not know the question
+        // An older root does not support this query.
         let used = self.0.apply_versions().await;
         if used.is_ok_and(|used| used.ranges >= REFUSED_BUCKETS_APPLY_VERSION) {
             let refuse = RangeOp::RefuseBucket { bucket, epoch };
@@ -388,8 +396,9 @@ impl Client {
         let RootOutcome::Bucket(open) = self.0.root(roll_back).await? else {
             return Err(Failure::other_answer("rolling back a bucket deletion"));
         };
-        // the whole row: one that was not told of the bucket's versioning yet would go by its own for ever. A range that is
-        // missed here is told by the next command that meets its old row
+        // Send the whole row, or a range that missed a versioning change would keep its old state
+        // for ever. A range that is missed here is updated by the next command that meets its old
+        // row.
         self.for_every_range_of(bucket, &RangeOp::SetBucket(open.row)).await
     }
 
@@ -399,11 +408,12 @@ impl Client {
     }
 }
 
-/// The last step of a deletion. Who has begun it, and who goes on for him should he have died, send the same command: so he is
-/// told of his success also where the other was faster.
+/// The command that completes a deletion. Its nonce is deterministic, so the initiator and a
+/// background job that takes over send the same command. The initiator then sees success even if
+/// the job was faster.
 fn last_step(fenced: &Bucket) -> RootCommand {
     let (bucket, epoch) = (fenced.row.bucket, fenced.row.epoch);
-    // the id is random, and the epoch is that of this deletion
+    // The bucket id is random, and the epoch is unique to this deletion.
     let nonce = (u128::from(bucket.0) << 64) | u128::from(epoch.0);
     let op = RootOp::DeleteBucketDone { name: fenced.name.clone(), bucket, epoch };
     RootCommand { nonce, op }

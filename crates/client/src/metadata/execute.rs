@@ -1,9 +1,10 @@
-//! Commands to ranges, each of which happens at most once, and tickets: the right to one command that names what was
-//! written.
+//! Sends commands to ranges so that each is applied at most once.
 //!
-//! Every send of a command has the same session and seq until it is answered or given up. What a command would have
-//! named is abandoned under that very seq when it is given up: whichever the log orders first wins, so that neither an
-//! acknowledged object loses its extents nor a lost race leaves them for ever.
+//! Every send of a command carries the same session and sequence number (seq). A [`Ticket`] permits
+//! the one command that may reference a writer's extents. If the client gives up on that command,
+//! it abandons the extents under the same seq. The range applies whichever of the two its log
+//! orders first, so an acknowledged object never loses its extents, and those of a failed write are
+//! not leaked.
 
 use super::freeze::hold::Hold;
 use crate::cluster::call::{Answered, Attempt, Target, Unanswered, Verb};
@@ -23,26 +24,28 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often one command follows a change of its bucket's row. More would be a quarrel, not a change.
+/// The most times that one command is retried after a bucket epoch mismatch. More would indicate a
+/// conflict, not an ordinary change.
 const BUCKET_AGREEMENTS_MAX: u32 = 4;
 
-/// The right to one command that names what an [`crate::ObjectWriter`] wrote: it holds the session and the seq. Dropped
-/// unused, what was written is abandoned.
+/// Permits the one command that may reference the extents of an [`crate::ObjectWriter`], and holds
+/// its session and seq. Dropping an unused ticket abandons the extents.
 #[must_use = "written data is discarded unless a command is executed with its ticket"]
 pub struct Ticket(Option<Claim>);
 
-/// A seq, and the extents for whose end this client answers.
+/// A reserved seq, and the extents that this client must either commit or abandon under it.
 struct Claim {
     inner: Arc<Inner>,
     seq: OpenSeq,
     at: KeyPoint,
     content: Content,
-    /// `None`: nothing was sent.
+    /// `None` until the command is first sent.
     base: Option<Base>,
 }
 
-/// The index of a range as it was known before the first send of a command. A resend and an `Abandon` say the same one: with
-/// a newer one a range that has forgotten the result would take them for new (D2).
+/// A range's log index as known before the first send of a command. Resends and `Abandon` carry the
+/// same index. With a newer one, a range that has forgotten the result would treat them as new
+/// commands (D2).
 #[derive(Debug, Clone, Copy)]
 struct Base {
     range: RangeId,
@@ -50,9 +53,9 @@ struct Base {
 }
 
 impl Base {
-    /// What a send to `range` says. Where an earlier one may have reached the range that this one was a part of, the number
-    /// is of another log: then it is the least, so that a result that was forgotten on either side is never taken for
-    /// one that never was (C7).
+    /// The base index for a send to `range`. If an earlier send may have reached a different range,
+    /// the stored index belongs to another log. The result is then 0, so that a forgotten result is
+    /// never mistaken for a command that was not applied (C7).
     fn index_for(self, range: RangeId, maybe_received: bool, known: u64) -> u64 {
         match self.range == range {
             true => self.index,
@@ -64,7 +67,8 @@ impl Base {
 
 impl Ticket {
     pub(crate) fn new(inner: Arc<Inner>, seq: OpenSeq, bucket: BucketId, content: Content) -> Self {
-        // an unused ticket was never sent, so it races with nothing: any range of the bucket may collect its extents
+        // An unused ticket cannot race with a command, so any range of the bucket may collect its
+        // extents.
         let at = KeyPoint::new(bucket, []);
         Self(Some(Claim { inner, seq, at, content, base: None }))
     }
@@ -119,8 +123,9 @@ impl Claim {
         self.inner.send_command(&self.seq, &self.at, op, &mut self.base, attempt).await.map(drop)
     }
 
-    /// Until a range has taken it, or has dealt with the command itself. What no range will judge any more is left to
-    /// the audit (D3): it may be named.
+    /// Resends the `Abandon` until a range applies it or returns the original command's result. If
+    /// the range can no longer tell, the extents may be referenced, so they are left to the audit
+    /// (D3).
     async fn send_abandon(mut self) -> Result<(), Failure> {
         let (inner, seq) = (&self.inner, &self.seq);
         let content =
@@ -128,7 +133,7 @@ impl Claim {
         let mut op = RangeOp::Abandon(Abandon { at: self.at.clone(), seq: seq.seq, content });
         let was_sent = self.base.is_some();
         let mut attempt = Attempt::new(inner);
-        // what was sent under this seq before may have arrived
+        // An earlier send under this seq may have arrived.
         attempt.maybe_received = was_sent;
         loop {
             let sent = inner.host.clock.now();
@@ -141,7 +146,8 @@ impl Claim {
             };
             match refusal {
                 Refusal::OutsideRange => inner.follow_range(sent, &mut attempt).await?,
-                // nothing was sent under this seq that could have named anything: it may be judged as new
+                // No command was sent under this seq, so the range may safely treat the `Abandon`
+                // as new.
                 Refusal::Forgotten if !was_sent && base.index != reply.index => {
                     self.base = Some(Base { index: reply.index, ..base });
                 }
@@ -164,8 +170,8 @@ impl Claim {
 }
 
 impl Inner {
-    /// Sends a command once it is numbered, until it is answered. It is numbered anew where its key has gone to another
-    /// range meanwhile. Gives back also the base that it was answered for.
+    /// Sends a command under `seq` until it is answered, following its key to another range if
+    /// necessary. Returns the reply, the base that was sent, and `op` for reuse.
     async fn send_command(
         &self,
         seq: &OpenSeq,
@@ -219,7 +225,7 @@ impl Inner {
         &self,
         answered: &Answered,
     ) -> Result<(CommandReply, Arc<RangeDescriptor>), Failure> {
-        // it was proposed: an answer that cannot be read leaves its outcome open
+        // The command was proposed, so an unreadable reply leaves its outcome unknown.
         let reply: CommandReply =
             decode(&answered.body).map_err(|error| Failure::unknown(error.to_string()))?;
         let Some(range) = &answered.range else {
@@ -229,8 +235,8 @@ impl Inner {
         Ok((reply, range.clone()))
     }
 
-    /// A command that is idempotent by what it says, so that it needs no session. Gives back also the descriptor of the
-    /// range that did it.
+    /// Executes an idempotent command, which needs no session. Also returns the descriptor of the
+    /// range that applied it.
     pub(crate) fn execute_duty<'a>(
         &'a self,
         at: &'a KeyPoint,
@@ -262,7 +268,8 @@ impl Inner {
         })
     }
 
-    /// After a range said that the key is not its: reads the directory again, and waits where that is no newer.
+    /// Reloads the directory and backs off, after a range has reported that a key is outside its
+    /// interval.
     pub(crate) fn follow_range<'a>(
         &'a self,
         seen: ashlar_host::Monotonic,
@@ -280,10 +287,12 @@ impl Inner {
 }
 
 impl Client {
-    /// Executes a command exactly once, or says that its outcome is not known. `ticket` is the one under which the
-    /// content that `op` names was written; without content none is needed.
+    /// Executes a command at most once. Only [`Failure::Unknown`] leaves the outcome in doubt.
+    /// `ticket` is the one for the content that `op` references; a command without content needs
+    /// none.
     ///
-    /// The requester of [`RangeOp::Attributed`] is sent only to buckets that have a change feed or a history.
+    /// The requester of [`RangeOp::Attributed`] is sent only to buckets that have a change feed or
+    /// a history.
     pub async fn execute(
         &self,
         ticket: Option<Ticket>,
@@ -316,11 +325,14 @@ impl Client {
             },
         };
         claim.at.clone_from(at);
-        // whoever is dropped while the command is under way abandons it: it may or may not have been proposed
+        // If this future is dropped, the guard abandons the extents, whether or not the command was
+        // proposed.
         let mut guard = Ticket(Some(claim));
         let reply = self.execute_claimed(&mut guard, at, op, requester).await?;
         note_progress();
-        // apply has judged the command, and so dealt with what it named; unless another one had done the same before
+        // The state machine has processed the command and taken over its extents. Index 0 means
+        // that an identical earlier request was applied instead, so these extents must still be
+        // abandoned.
         if reply.index > 0 {
             guard.0 = None;
         }
@@ -330,14 +342,15 @@ impl Client {
         }
     }
 
-    /// Stands for a command that no request caused.
+    /// The requester for a command that no client request caused.
     fn own_requester(&self) -> Box<Requester> {
         let mut requester = Box::<Requester>::default();
         requester.time_ms = self.write_time_ms();
         requester
     }
 
-    /// What apply has made of the command. A failure: it has not judged it, or nobody knows.
+    /// Sends the command and resolves retryable rejections. Returns the final reply. An error means
+    /// that the command was not applied or that its outcome is unknown.
     fn execute_claimed<'a>(
         &'a self,
         guard: &'a mut Ticket,
@@ -368,7 +381,8 @@ impl Client {
                         (claim.seq, attempt.maybe_received) = (claim.seq.session.open_seq(), false);
                         continue;
                     }
-                    // the log does not know this one: an earlier send may still arrive, and write again what was deleted since (C6)
+                    // This reply is not in the log, so an earlier send may still be applied and
+                    // recreate an object that has since been deleted (C6).
                     Outcome::Applied(_) if reply.index == 0 && attempt.maybe_received => {
                         let why = "an identical request was applied earlier, and this one may also be applied";
                         return Err(attempt.give_up(why.to_owned()));
@@ -390,13 +404,15 @@ impl Client {
                         }
                     }
                     Refusal::Forgotten => {
-                        // a first send can only have been too far behind the range's log: it is told where that is
+                        // For a first send, this only means that the base index was too old. Retry
+                        // with the range's current index.
                         if attempt.maybe_received || base.index == reply.index {
                             return Err(attempt.give_up(Refusal::Forgotten.to_string()));
                         }
                         claim.base = Some(Base { index: reply.index, ..base });
                     }
-                    // this refusal is not remembered by the range: an earlier send may still arrive, and be applied (C7)
+                    // The range does not record this rejection, so an earlier send may still arrive
+                    // and be applied (C7).
                     Refusal::BucketEpoch { .. } if agreements == BUCKET_AGREEMENTS_MAX => {
                         return Err(attempt.give_up(
                             "the bucket changed repeatedly during the request".to_owned(),
@@ -410,11 +426,13 @@ impl Client {
                             None if attempt.maybe_received => {
                                 return Err(attempt.give_up(Refusal::BucketFenced.to_string()));
                             }
-                            // the root's word, not that of apply: what was written is still to be abandoned
+                            // The root reported this, not the range, so the extents must still be
+                            // abandoned.
                             None => return Err(Failure::Refused(Refusal::BucketFenced)),
                         }
                     }
-                    // not remembered either, and its extents are named again
+                    // This rejection is not recorded either, so the retry can reference the same
+                    // extents.
                     Refusal::NoRoom { growth, lacking } => {
                         let needed = (growth, lacking);
                         let found = inner.find_room(at, needed, sent, !had_no_room).await;

@@ -81,7 +81,8 @@ impl Inner {
     }
 }
 
-/// `cached` may be stale. `visit` returns the descriptor under which the range responded.
+/// Visits every range that holds any of `keys`, and returns the results in key order. `cached` may
+/// be stale. `visit` returns the descriptor under which the range responded.
 async fn cover<T, F>(
     keys: &Interval,
     cached: impl Fn(&KeyPoint) -> Option<Arc<RangeDescriptor>>,

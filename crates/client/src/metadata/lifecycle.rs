@@ -19,7 +19,8 @@ impl Client {
         self.send_lifecycle(batch, None).await
     }
 
-    /// The same if the bucket still has these rules; otherwise returns `false`. A snapshot after that check cancels the batch.
+    /// Like [`Self::apply_lifecycle`], if the bucket still has these rules; otherwise returns
+    /// `false`. A snapshot after that check cancels the batch.
     pub async fn apply_lifecycle_rules(
         &self,
         bucket: &Bucket,

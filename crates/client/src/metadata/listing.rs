@@ -1,8 +1,9 @@
-//! Lists of a bucket: pages that are gathered from range after range, over all that a prefix touches.
+//! Lists the objects, versions or uploads of a bucket, filling each page from consecutive ranges.
 //!
-//! A page is no snapshot: each range judges its keys when it is asked (C4). What differs between the lists is what a range
-//! is asked, and behind what the next one goes on; the walk is the same. Ranges in which all keys are rolled up already are not
-//! asked: a page costs its entries, and not what lies between them.
+//! A page is not a snapshot: each range is read at a different moment (C4). The three kinds of
+//! listing share one loop, and differ only in their query and continuation marker. Ranges that lie
+//! entirely under an already returned common prefix are skipped, so the cost of a page depends on
+//! its entries and not on the keys between them.
 
 use crate::cluster::inner::Inner;
 use crate::{Client, Failure};
@@ -13,49 +14,49 @@ use ashlar_types::{
     UNDO_VERSIONS, UploadEntry, UploadId, VersionEntry, bug, common_prefix,
 };
 
-/// A page of the open uploads of a bucket: what [`RangeQuery::ListUploads`] asks, over all ranges.
+/// A request for a page of a bucket's open uploads: [`RangeQuery::ListUploads`] across all ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListUploads {
     /// The bucket.
     pub bucket: BucketId,
     /// The bucket's configuration epoch as the caller knows it.
     pub bucket_epoch: Epoch,
-    /// Only keys that begin so.
+    /// List only keys with this prefix.
     pub prefix: Vec<u8>,
-    /// Roll up what follows the prefix to this delimiter.
+    /// Group keys into common prefixes that end at this delimiter.
     pub delimiter: Option<Vec<u8>>,
-    /// Only behind this key.
+    /// Start after this key.
     pub after_key: Vec<u8>,
-    /// And of that very key only behind this upload.
+    /// If set, also list the uploads of `after_key` that follow this one.
     pub after_upload: Option<UploadId>,
-    /// At most so many entries.
+    /// The maximum number of entries.
     pub limit: u32,
 }
 
-/// One kind of list: where it is, and what it asks of the range that comes next.
+/// One kind of listing: its current position, and its query for the next range.
 trait Listing {
-    /// What it lists.
+    /// The type of the listed entries.
     type Entry;
 
-    /// Its bucket, the prefix of its keys, and the key behind which it goes on.
+    /// The bucket, the key prefix, and the key after which the listing continues.
     fn place(&self) -> (BucketId, &[u8], &[u8]);
 
-    /// Where keys are rolled up.
+    /// The delimiter that ends a common prefix.
     fn delimiter(&self) -> Option<&[u8]>;
 
-    /// At most so many entries.
+    /// The maximum number of entries per page.
     fn limit(&self) -> u32;
 
-    /// What a range is asked: at most so many entries.
+    /// The query for at most `limit` entries from one range.
     fn query(&self, limit: u32) -> RangeQuery;
 
-    /// The entries in an answer; `None`: it answers something else.
+    /// The page in a response. `None` if the response has another type.
     fn page(answer: RangeAnswer) -> Option<PageWith<Self::Entry>>;
 
     /// The bucket epoch and the rows for a [`ListWith`] query.
     fn rows(&self) -> (Epoch, ListedRows);
 
-    /// It goes on behind this entry.
+    /// Moves the position past `last`.
     fn go_on_behind(&mut self, last: &Self::Entry);
 }
 
@@ -186,17 +187,18 @@ impl Listing for ListUploads {
 }
 
 impl Client {
-    /// A page of keys in byte order, over as many ranges as it takes (C4).
+    /// A page of keys in byte order, read from as many ranges as needed (C4).
     pub async fn list(&self, list: ListObjects) -> Result<Page<ListEntry>, Failure> {
         self.0.gather(list, &[], None).await.map(Page::without_attributes)
     }
 
-    /// A page of versions by key, then from the newest on, over as many ranges as it takes (C9).
+    /// A page of versions, ordered by key and then newest first, read from as many ranges as needed
+    /// (C9).
     pub async fn list_versions(&self, list: ListVersions) -> Result<Page<VersionEntry>, Failure> {
         self.0.gather(list, &[], None).await.map(Page::without_attributes)
     }
 
-    /// A page of open uploads by key, then by age, over as many ranges as it takes.
+    /// A page of open uploads, ordered by key and then by age, read from as many ranges as needed.
     pub async fn list_uploads(&self, list: ListUploads) -> Result<Page<UploadEntry>, Failure> {
         self.0.gather(list, &[], None).await.map(Page::without_attributes)
     }
@@ -280,7 +282,7 @@ impl Inner {
         })
     }
 
-    /// Asks one range after the other until the page is full, or no range is left.
+    /// Queries consecutive ranges until the page is full or no range is left.
     async fn gather<L: Listing>(
         &self,
         mut list: L,
@@ -292,7 +294,8 @@ impl Inner {
         loop {
             let room =
                 list.limit().saturating_sub(u32::try_from(entries.len()).unwrap_or(u32::MAX));
-            // when the page is full, one more tells whether it is the last one
+            // If the page is already full, request one more entry to learn whether it is the last
+            // page.
             let query = query(&list, room.max(1), kinds);
             let (answer, end) = match self.list_from(&at, query, past).await {
                 Err(_) if !entries.is_empty() && bug!("list-ends-at-a-silent-range") => {
@@ -332,18 +335,18 @@ fn query(list: &impl Listing, limit: u32, kinds: &[AttributeKind]) -> RangeQuery
     RangeQuery::ListWith(Box::new(ListWith { keys, rows, kinds: kinds.to_vec() }))
 }
 
-/// Before it nothing is left of the list. What lies under a common prefix that was given is passed over, however many ranges that
-/// are.
+/// The lowest key that the listing can still return. This skips all keys under an already returned
+/// common prefix, however many ranges they span.
 fn least_left(list: &impl Listing) -> KeyPoint {
     let (bucket, prefix, after) = list.place();
     match common_prefix(after, prefix, list.delimiter()) {
-        // no key has this byte, so that all with the prefix lie before it
+        // No key contains the byte 0xff, so all keys with this prefix sort before it.
         Some(given) => KeyPoint::new(bucket, [given, &[0xff]].concat()),
         None => KeyPoint::new(bucket, prefix.max(after)),
     }
 }
 
-/// Where the list goes on behind a range, if a key of it may lie there.
+/// The key at which to continue after a range that ends at `end`. `None` if no later key can match.
 fn next_start(list: &impl Listing, end: Option<KeyPoint>) -> Option<KeyPoint> {
     let (bucket, prefix, _) = list.place();
     let next = end?.max(least_left(list));

@@ -1,4 +1,5 @@
-//! A read of one range: whichever holds the key now.
+//! Sends a read to the range that currently holds a key. Retries after the range's interval, the
+//! bucket's epoch or its snapshots have changed.
 
 use crate::cluster::call::{Attempt, Target, Verb};
 use crate::cluster::deadline::note_progress;
@@ -14,11 +15,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 
-/// How often one read follows a change of its bucket's row.
+/// The most times that one read is retried after a change of the bucket.
 const BUCKET_AGREEMENTS_MAX: u32 = 4;
 
 impl Inner {
-    /// A read of the range that holds `at`, and which range that was.
+    /// Reads from the range that holds `at`, and also returns that range's descriptor.
     pub(crate) fn query<'a>(
         &'a self,
         at: &'a KeyPoint,
@@ -44,7 +45,7 @@ impl Inner {
                 }
                 let answered =
                     answered.map_err(|unanswered| Failure::unavailable(unanswered.to_string()))?;
-                // a read has no effect that could be unknown
+                // A read has no effect, so its outcome is never unknown.
                 attempt.maybe_received = false;
                 let refusal = match decode::<RangeAnswer>(&answered.body)? {
                     RangeAnswer::Refused(refusal) => refusal,
@@ -80,7 +81,8 @@ impl Inner {
 }
 
 impl Client {
-    /// A read of the range that holds `at`: it sees everything that was acknowledged before (C2).
+    /// Reads from the range that holds `at`. The read sees every write that was acknowledged before
+    /// it began (C2).
     pub async fn query(&self, at: &KeyPoint, query: RangeQuery) -> Result<RangeAnswer, Failure> {
         self.0.query(at, query).await.map(|(answer, _)| answer)
     }

@@ -1,7 +1,10 @@
-//! Quotas of buckets: who finds no room in the slice of a range gets it some (`docs/adr/0027`).
+//! Enforces bucket quotas, which are divided into one *slice* per range (`docs/adr/0027`).
 //!
-//! The root notes one step a bucket at a time, a range does it, the root learns what it came to. A step that was begun and not
-//! ended, because whoever began it is gone, is ended by the next one who comes: each part of it may be done again.
+//! A writer that finds its range's slice exhausted requests a grant from the bucket's free quota,
+//! recalling unused slices from other ranges if necessary. Each change of a slice is a *step*: the
+//! root records it, the range applies it, and the root records the result. A bucket has at most one
+//! step at a time. Each part is idempotent, so the next caller completes a step whose initiator has
+//! died.
 
 use super::fan_out::keys_of;
 use crate::cluster::inner::Inner;
@@ -14,13 +17,14 @@ use ashlar_types::{
 };
 use std::time::Duration;
 
-/// Beside what it needs a range is granted this part of what is free, so that few writes have to ask: fifty grants fill
-/// a bucket to less than a thousandth.
+/// A grant includes this fraction (1/n) of the remaining free quota, so that few writes need one.
+/// After fifty grants, less than a thousandth of the quota is left.
 const SPARE_PART: u64 = 8;
-/// Every range of the bucket is an entry of its own, and two of the root.
+/// Setting a quota takes one log entry in each range of the bucket, and two in the root for each
+/// range.
 const SET_PATIENCE: Duration = Duration::from_secs(45);
 
-/// What a bucket has in one of its ranges.
+/// A bucket's usage and slice in one range.
 struct RangeShare {
     interval: Interval,
     share: BucketShare,
@@ -32,11 +36,12 @@ fn fits(quota: &BucketQuota, bytes: u64) -> bool {
 }
 
 impl Inner {
-    /// Gets the range that holds `at` room for `growth` more bytes of a bucket, after it has refused a command that was sent at
-    /// `sent`. `false`: since then there was a moment at which the whole bucket had none.
+    /// Obtains quota for `growth` more bytes in the range of `at`, which has rejected a command
+    /// sent at `sent`. Returns `false` if the whole bucket was full at some moment since then.
     ///
-    /// What another one was granted since may do, but only the first time: it may be another range's, or used by then, and
-    /// who always relied on others would starve.
+    /// A grant that another writer has obtained since `sent` is relied on only for the first retry.
+    /// It may belong to another range or be used up, so a writer that always relied on others could
+    /// starve.
     pub(crate) async fn find_room(
         &self,
         at: &KeyPoint,
@@ -85,7 +90,7 @@ impl Inner {
             let mut shares = self.shares_of(at.bucket).await?;
             let used = shares.iter().map(|range| range.share.used()).fold(0, u64::saturating_add);
             if used.saturating_add(growth) > limit {
-                // unless something went from range to range while they were asked
+                // The sum is valid only if no quota moved between ranges while they were read.
                 let now = self.quota(at.bucket).await?;
                 if now.number == quota.number && now.limit == quota.limit {
                     return Ok(false);
@@ -97,7 +102,7 @@ impl Inner {
                 let needed = own.share.used().saturating_add(growth);
                 needed.saturating_sub(own.share.slice.unwrap_or(0))
             });
-            // the range's own comes last: what is taken there has to be granted again
+            // Recall the range's own slice last, because it has to be granted again.
             shares.retain(|range| range.share.idle() > 0);
             shares
                 .sort_by_key(|range| (range.interval.contains(at), u64::MAX - range.share.idle()));
@@ -105,7 +110,8 @@ impl Inner {
         }
     }
 
-    /// Takes what is idle from range after range, until what the range of `at` lacks is free. Gives what that is by then.
+    /// Recalls unused quota from one range after another, until the free quota covers what the
+    /// range of `at` lacks. Returns that amount, which grows if its own slice is recalled.
     async fn recall(
         &self,
         idle: &[RangeShare],
@@ -126,7 +132,7 @@ impl Inner {
         Ok(lacking)
     }
 
-    /// Has a slice changed, and gives the quota behind that. `None`: something else has changed it since it was seen.
+    /// Runs one step and returns the resulting quota. `None` if the quota has changed since `seen`.
     async fn change_slice(
         &self,
         seen: &BucketQuota,
@@ -155,7 +161,7 @@ impl Inner {
         self.settle(quota).await
     }
 
-    /// Ends what was begun, whoever began it.
+    /// Completes any pending steps, whichever client started them.
     async fn settle(&self, mut quota: BucketQuota) -> Result<BucketQuota, Failure> {
         while let Some(step) = &quota.step {
             quota = self.carry_out(step).await?;
@@ -163,7 +169,7 @@ impl Inner {
         Ok(quota)
     }
 
-    /// Has the range do a step, and tells the root. Gives the quota as it is then.
+    /// Applies a step in its range and reports the result to the root. Returns the resulting quota.
     async fn carry_out(&self, step: &SliceStep) -> Result<BucketQuota, Failure> {
         let bucket = step.at.bucket;
         let done = self.execute_duty(&step.at, RangeOp::ChangeSlice(step.clone())).await;
@@ -175,7 +181,7 @@ impl Inner {
             }
             Ok(_) => return Err(Failure::other_answer("the step of a quota")),
             Err(Failure::Refused(Refusal::StaleStep)) => return self.quota(bucket).await,
-            // it has never met the bucket
+            // The range has no row for this bucket yet.
             Err(Failure::Refused(Refusal::BucketEpoch { known })) => {
                 return match self.agree_on_bucket(&step.at, known).await? {
                     Some(_) => self.quota(bucket).await,
@@ -194,17 +200,18 @@ impl Inner {
         }
     }
 
-    /// Whether ranges may have slices of a bucket's quota. Where that is not known, they may.
+    /// Whether any range may hold a slice of the bucket's quota. Returns `true` if that cannot be
+    /// determined.
     pub(crate) async fn may_have_slices(&self, bucket: BucketId) -> bool {
-        // a root of before could not be told of a quota, and its leader may not know the question
+        // An older root has no quotas, and its leader may not support the query.
         match self.root_query(RootQuery::ApplyVersions).await {
             Ok(RootAnswer::ApplyVersions(used)) if used.root < QUOTAS.root => false,
             _ => self.quota(bucket).await.map_or(true, |quota| quota.number > 0),
         }
     }
 
-    /// A bucket is gone for good: its ranges give up their slices, so that the empty ones may end. One that does not hear of it
-    /// stays, and does no harm.
+    /// Releases the slices of a deleted bucket, so that empty ranges can be merged away. A range
+    /// that misses this merely stays.
     pub(crate) async fn end_slices(&self, bucket: BucketId) -> Result<(), Failure> {
         let end = |at: &KeyPoint| {
             let (number, change) = (LAST_SLICE_STEP, SliceChange::End);
@@ -213,7 +220,7 @@ impl Inner {
         self.execute_everywhere(&keys_of(bucket), end).await
     }
 
-    /// What a bucket has in each of its ranges, by key.
+    /// The bucket's usage and slice in each range, in key order.
     async fn shares_of(&self, bucket: BucketId) -> Result<Vec<RangeShare>, Failure> {
         let query = RangeQuery::Share { bucket };
         let shares = self.query_bucket(bucket, &query, |answer, interval| match answer {
@@ -225,7 +232,7 @@ impl Inner {
 }
 
 impl Client {
-    /// What a bucket has, in all its ranges. Each of them is asked at its own moment.
+    /// A bucket's total usage. Each range is read at a different moment.
     pub async fn usage(&self, bucket: BucketId) -> Result<BucketShare, Failure> {
         let mut total = BucketShare::default();
         for RangeShare { share, .. } in self.0.shares_of(bucket).await? {
@@ -248,8 +255,9 @@ impl Client {
         self.0.settled_quota(bucket).await.map(drop)
     }
 
-    /// Limits how many bytes a bucket may hold, or takes the limit back. When this returns every range of it goes by that (D7).
-    /// Where it has more already, it keeps that, and takes nothing that makes it larger.
+    /// Sets or removes the limit on a bucket's bytes. Once this returns, every range enforces it
+    /// (D7). A bucket that is already over the limit keeps its data, but rejects writes that would
+    /// enlarge it.
     pub async fn set_quota(
         &self,
         name: &BucketName,
@@ -260,7 +268,7 @@ impl Client {
         };
         let bucket = bucket.row.bucket;
         let setting = async {
-            // those who need room wait meanwhile
+            // Writers on this client that need more quota wait meanwhile.
             let asker = self.0.askers.of(bucket);
             let _asked = asker.lock().await;
             loop {

@@ -1,4 +1,5 @@
-//! Which nodes hold which range, as the root has it, and who leads, as the nodes say.
+//! Reads the replica directory from the root and the leadership reports from the nodes. Also starts
+//! replica moves and leadership transfers.
 
 use crate::cluster::call::Attempt;
 use crate::cluster::topology::SHARED_FOR;
@@ -16,11 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
 
-/// A node that answers nothing for so long does not answer.
+/// The timeout for a node's leadership report.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 /// The ranges of a slower node do not count as settled.
 const SETTLED_TIMEOUT: Duration = Duration::from_millis(250);
-/// Longer than a leader waits for its heir.
+/// Longer than a leader waits for its successor.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a node may take to leave the ranges that are no longer assigned to it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Where the replicas of all ranges are, and which of them move, as the root has it now.
+    /// Reads from the root where the replicas of all ranges are, and which are moving.
     pub async fn replicas_now(&self) -> Result<ReplicaDirectory, Failure> {
         self.confirmed_replicas().await.map(Arc::unwrap_or_clone)
     }
@@ -79,13 +80,14 @@ impl Client {
     /// Asks a root of an earlier release.
     async fn whole_directory(&self) -> Result<ReplicaDirectory, Failure> {
         let inner = &self.0;
-        // kept until the answer is there: another call may hear of a later state meanwhile
+        // Keep this copy until the response arrives, because a concurrent call may replace the
+        // cached one.
         let known = inner.replicas.load_full();
         let state = known.as_ref().map(|known| known.0.to_be_bytes().to_vec());
         let mut attempt = Attempt::new(inner);
         attempt.known_replicas = Some(state.unwrap_or_default().into());
         let directory = match inner.ask_root(&RootQuery::Replicas, &mut attempt).await? {
-            // of a release that does not say in which state it is
+            // This release does not report the directory's state.
             RootAnswer::Replicas(directory) => Some(directory),
             RootAnswer::ReplicasUnless { state, directory: Some(directory) } => {
                 inner.replicas.store(Some(Arc::new((state, directory.clone()))));
@@ -99,7 +101,7 @@ impl Client {
         directory.ok_or_else(|| Failure::other_answer("the replica directory"))
     }
 
-    /// A replica begins to move, decided from these voters. The range's leader sees to it.
+    /// Starts a replica move that was planned for `voters`. The range's leader carries it out.
     pub async fn begin_replica_move(
         &self,
         voters: Vec<NodeId>,
@@ -129,7 +131,7 @@ impl Client {
         }
     }
 
-    /// What the metadata role of a node leads, and may lead. `None`: it does not answer.
+    /// The ranges that a node leads and may lead. `None` if it does not respond.
     pub async fn leaders_at(&self, node: &Node) -> Option<LeaderNode> {
         let mut member = self.metadata_at(&node.address);
         let (clock, began) = (&self.0.host.clock, self.0.host.clock.now());
@@ -151,7 +153,7 @@ impl Client {
                 let of_each =
                     |said: Vec<u32>| leads.iter().copied().map(RangeId).zip(said).collect();
                 let (paces, writes) = (of_each(paces), of_each(writes));
-                // another node may have got its address
+                // Another node may now have this address.
                 (told == node.id.0).then(|| LeaderNode {
                     leads: ids(leads),
                     paces,
@@ -163,7 +165,8 @@ impl Client {
                     is_short_of_room: short_of_room,
                 })
             }
-            // of a release that does not say: it answers, and gets nothing
+            // An older release without this call. The node counts as responsive, but may lead
+            // nothing.
             Err(status) if status.code() == Code::Unimplemented => {
                 Some(LeaderNode { took, ..LeaderNode::default() })
             }
@@ -171,7 +174,7 @@ impl Client {
         }
     }
 
-    /// What all nodes of the metadata plane lead that answer now.
+    /// The leadership reports of all metadata nodes that respond.
     pub async fn leaders_now(&self) -> BTreeMap<NodeId, LeaderNode> {
         let map = self.map();
         let holders = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
@@ -206,7 +209,7 @@ impl Client {
         Some((led, unsettled))
     }
 
-    /// Has the leader of a range let another voter lead it; an error says why it did not.
+    /// Asks a range's leader to transfer leadership to another voter.
     pub async fn hand_over(&self, step: LeaderStep) -> Result<(), String> {
         let address = self.map().nodes.get(&step.from).map(|node| node.address.clone());
         let address = address.ok_or("the leader's address is unknown")?;
@@ -219,7 +222,7 @@ impl Client {
         }
     }
 
-    /// The range directory as the root has it now. Only changes are transferred.
+    /// Reads the current range directory from the root. Only changes are transferred.
     pub async fn ranges_now(&self) -> Result<Vec<RangeDescriptor>, Failure> {
         Ok(crate::cluster::topology::data_ranges(&*self.confirmed_replicas().await?))
     }

@@ -1,4 +1,4 @@
-//! Reads the site entity.
+//! Reads the site entity, the root's record of this cluster's part in site replication.
 
 use crate::{Client, Failure};
 use ashlar_types::identity::{EntityKind, Stored as _};
@@ -10,7 +10,7 @@ const VERSIONS: ApplyVersions =
     ApplyVersions { root: REPLICATION_VERSIONS.root, ..ApplyVersions::FIRST };
 
 impl Client {
-    /// The site entity as the root has it now.
+    /// Reads the current site entity from the root.
     pub async fn site(&self) -> Result<Option<Site>, Failure> {
         if !self.0.uses_versions(VERSIONS).await? {
             return Ok(None);

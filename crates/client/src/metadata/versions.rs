@@ -1,5 +1,6 @@
-//! By which versions the cluster applies what is in its logs, which of them a node knows, and whether a replica of a range
-//! has what it says.
+//! Reads and raises the cluster's apply versions, which determine the commands that its state
+//! machines accept. Also queries single nodes for their supported versions, metadata copies and
+//! clocks, and for the verification of a replica.
 
 use crate::cluster::call::Attempt;
 use crate::cluster::inner::Inner;
@@ -19,11 +20,12 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// How long a node may take to say what it knows.
+/// The timeout for a query to a single node.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
-/// A visit of every row of a range takes a second or so for each 500,000 objects, on a disk that has them cached.
+/// Verification visits every row, and takes about a second per 500,000 objects if they are cached.
 const VERIFY_PATIENCE: Duration = Duration::from_secs(600);
-/// Ranges that are told at once: a few nodes lead all of them.
+/// The number of ranges raised concurrently. It is limited because a few nodes may lead all of
+/// them.
 const TOLD_AT_ONCE: usize = 32;
 /// How often a command that needs a newer apply version checks for it.
 const RAISE_POLL: Duration = Duration::from_millis(250);
@@ -67,12 +69,13 @@ impl Client {
         self.0.await_versions(needed).await
     }
 
-    /// By which versions the cluster applies, as the root has it now.
+    /// Reads the cluster's current apply versions from the root.
     pub async fn apply_versions(&self) -> Result<ApplyVersions, Failure> {
         self.0.apply_versions().await
     }
 
-    /// The cluster applies by these from now on, decided from the map of this epoch.
+    /// Raises the cluster's apply versions. `base` is the epoch of the map on which the decision
+    /// was made.
     pub async fn raise_apply_versions(
         &self,
         base: Epoch,
@@ -88,14 +91,15 @@ impl Client {
         Ok(())
     }
 
-    /// Every range applies by this version from now on, each by an entry of its own. Only behind the root's word that they may.
+    /// Raises the apply version of every range, with one log entry each. Call this only after the
+    /// root has recorded the new version.
     pub async fn raise_ranges(&self, version: u32) -> Result<(), Failure> {
         let mut ranges = self.ranges_now().await?;
-        // one that has ended is nobody's
+        // A range without voters has been merged away.
         ranges.retain(|range| !range.voters.is_empty());
         let raised = ranges.into_iter().map(|range| self.raise_range(range, version));
         let raised = futures::stream::iter(raised).buffer_unordered(TOLD_AT_ONCE);
-        // one that refuses, or does not answer, keeps no other from being told
+        // Collect all results first, so that one failing range does not stop the others.
         raised.collect::<Vec<_>>().await.into_iter().collect()
     }
 
@@ -104,7 +108,7 @@ impl Client {
         self.0.execute_duty(&range.interval.start, op).await.map(drop)
     }
 
-    /// What the binary of a node knows; an error says why it does not answer.
+    /// The versions that a node's binary supports.
     pub async fn versions_of(&self, node: &Node) -> Result<NodeVersions, String> {
         let is_meta = node.roles.contains(&Role::Meta);
         let channel = self.0.dialer.channel(&node.address, Class::Metadata);
@@ -127,7 +131,7 @@ impl Client {
             Ok(Err(status)) => return Err(why_not(&status)),
             Err(_) => return Err("the node does not answer".to_owned()),
         };
-        // another node may have got its address
+        // Another node may now have this address.
         if said.node != node.id {
             return Err(format!("the node's address is now used by {}", said.node));
         }
@@ -162,7 +166,7 @@ impl Client {
         }
     }
 
-    /// The clock of a node, in milliseconds since 1970; `None`: it does not say.
+    /// A node's clock in milliseconds since 1970. `None` if it does not report one.
     pub async fn clock_of(&self, node: &Node) -> Option<u64> {
         let mut member = self.metadata_at(&node.address);
         let asked = member.versions(VersionsRequest {});
@@ -180,7 +184,7 @@ impl Client {
         self.0.majority_clock_ms.load(Ordering::Relaxed)
     }
 
-    /// Cluster time, in milliseconds since 1970; 0: there is none yet.
+    /// Cluster time in milliseconds since 1970; 0 if it has not been set yet.
     pub async fn cluster_time(&self) -> Result<u64, Failure> {
         match self.root_query(RootQuery::Time).await? {
             RootAnswer::Time(time_ms) => Ok(time_ms),
@@ -188,7 +192,7 @@ impl Client {
         }
     }
 
-    /// Has a node visit every row of its replica of a range.
+    /// Asks a node to verify every row of its replica of a range.
     pub async fn verify_replica(
         &self,
         node: NodeId,
