@@ -1,4 +1,5 @@
-//! Checkpoints: the index and the ends of all segments at one moment, so that recovery reads only what came later.
+//! A checkpoint records the index, the dead records and the end of every segment at one moment, so
+//! that recovery scans only later writes. The superblock references the current checkpoint.
 
 pub(crate) mod addenda;
 pub(crate) mod recovery;
@@ -19,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 const MAGIC: &[u8; 8] = b"ASHCKPT2";
-/// With a manifest instead of rows. A release that does not know it rebuilds the index from the segments.
+/// Marks a checkpoint that has a manifest instead of rows. A release that does not know this magic
+/// rebuilds the index from the segments.
 const MANIFEST_MAGIC: &[u8; 8] = b"ASHCKPT3";
 const HEAD_BYTES: usize = 64;
 const SEGMENT_BYTES: usize = 24;
@@ -27,17 +29,17 @@ const DEAD_BYTES: usize = 48;
 const DEAD_COPY: u8 = 1;
 const DEAD_TOMBSTONE: u8 = 2;
 
-/// How far a segment is covered.
+/// The part of a segment that a checkpoint covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Covered {
-    /// Everything before this is in the checkpoint. Of a segment in which nothing can come any more: its very end, so
-    /// that nobody reads what lies behind the last record.
+    /// The offset at which recovery starts to scan. For a segment that takes no more records it is
+    /// the maximum size, so that the unused tail is not read.
     pub(crate) scan_from: u64,
-    /// Where the next record goes, if nothing came after the checkpoint.
+    /// The offset of the next record at the time of the checkpoint.
     pub(crate) end: u64,
 }
 
-/// What a checkpoint says.
+/// A decoded checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Checkpoint {
     /// Records up to this sequence are reflected in it.
@@ -46,9 +48,9 @@ pub(crate) struct Checkpoint {
     pub(crate) rows: Vec<Row>,
     /// Present if the rows are in runs.
     pub(crate) manifest: Option<Manifest>,
-    /// Records that lie on the disk and count no more.
+    /// Obsolete records that are still on the disk.
     pub(crate) copies: Vec<DeadCopy>,
-    /// The tombstones over these.
+    /// The tombstones that hide those records.
     pub(crate) tombstones: Vec<(ShardKey, Tombstone)>,
 }
 
@@ -71,8 +73,9 @@ impl Checkpoint {
     }
 }
 
-/// Where a scan would have to begin now. Of large segments only the newest is ever filled, also after an open; an older one
-/// gets no more than the trailers of its open reservations. Small ones say themselves whether they are.
+/// The current scan position of each segment. Only the newest large segment takes new reservations,
+/// even after a restart; an older one receives only the trailers of its open reservations. Small
+/// segments have a flag that marks them as active.
 pub(crate) fn covered(core: &Core) -> BTreeMap<u64, Covered> {
     let segments = core.segments.lock();
     let newest = segments.values().rev().find(|segment| segment.header.class == Class::Large);
@@ -169,7 +172,7 @@ pub(crate) fn decode_row(bytes: &[u8]) -> Row {
     }
 }
 
-/// The checkpoint in `bytes`; `None`: it is damaged, of another disk, or of another format.
+/// Returns `None` if the checkpoint is damaged, belongs to another disk or has another format.
 pub(crate) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
     let body = bytes.len().checked_sub(4).filter(|&body| body >= HEAD_BYTES)?;
     let is_whole = get_u32(bytes, body) == crc32c::crc32c(&bytes[..body]);
@@ -217,7 +220,7 @@ fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(CHECKPOINT_DIR).join(format!("ckpt-{number:016x}"))
 }
 
-/// Makes a checkpoint durable, then the superblock name it, then forgets the one before. Blocks.
+/// Writes a checkpoint durably, points the superblock at it, then removes the previous one. Blocks.
 pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), StoreError> {
     let Capture { sequence, segments, graves, index, totals, first } = capture;
     let outline = Checkpoint::outline(sequence, segments, &graves);
@@ -237,16 +240,16 @@ pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), St
     *core.chain.lock() = chain;
     stored?;
     if let Err(error) = addenda::store(core, &first) {
-        // the checkpoint is there, and says enough
+        // The checkpoint is durable and sufficient for recovery.
         tracing::warn!(%error, "cannot write an incremental checkpoint: recovery will take longer");
     }
     Ok(())
 }
 
-/// One at a time: by the helper, or when that has nothing to do any more.
+/// Calls never overlap: they run on the helper thread, or while that thread has no work.
 fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreError> {
-    // not held while the image is written: that takes a second for each million shards, and a request that waited for it would
-    // say of the disk that it does not answer
+    // The lock is not held while the image is written. That takes a second per million shards, and
+    // a request that waited so long would report the disk as hung.
     let superblock = || core.superblock.lock();
     let number = superblock().now().checkpoint + 1;
     let next = path(&core.config.dir, number);
@@ -263,7 +266,7 @@ fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreErr
         .inspect_err(|error| core.poison("change the superblock of", &core.config.dir, error))?;
     core.checkpointed.fetch_max(sequence, Ordering::Release);
     let runs = core.run_paths();
-    // what stays of the one before, and of its addenda, is garbage, and no more
+    // A failed removal only leaves garbage.
     for old in disk.list(&core.config.dir.join(CHECKPOINT_DIR)).unwrap_or_default() {
         if old != next && !runs.contains(&old) {
             drop(disk.remove_file(&old));
@@ -272,8 +275,8 @@ fn store_image(core: &Core, image: Vec<u8>, clean: bool) -> Result<u64, StoreErr
     Ok(number)
 }
 
-/// After a cut. A checkpoint that was being written, or that the superblock did not name yet, is garbage; on a full disk there is
-/// no room for the next one beside it, and nobody else would ever remove it.
+/// After a crash, removes the files that the current checkpoint does not need, such as an
+/// unfinished checkpoint. On a full disk they would leave no space for the next checkpoint.
 pub(crate) fn remove_others(core: &Core) {
     let runs = core.run_paths();
     let superblock = core.superblock.lock();
@@ -287,7 +290,7 @@ pub(crate) fn remove_others(core: &Core) {
 }
 
 impl Core {
-    /// Takes note of how long a checkpoint of now would be.
+    /// Updates the estimated size of the next checkpoint.
     pub(crate) fn measure_checkpoint(&self, graves: &Graves) {
         let (index_bytes, merge_bytes) = self.index_space();
         self.merge_bytes.store(merge_bytes, Ordering::Relaxed);
@@ -299,7 +302,7 @@ impl Core {
     }
 }
 
-/// Reads the checkpoint that the superblock names.
+/// Reads checkpoint `number`. Returns `None` if it is missing or damaged.
 pub(crate) fn load(
     disk: &(dyn Disk + 'static),
     dir: &Path,
@@ -350,7 +353,7 @@ mod tests {
             tombstones: vec![(key(2), tombstone)],
         };
         assert_eq!(decode(&bytes, DiskId(3)), Some(expected));
-        // the bytes of format 1: they change only if the format does, and then these stay
+        // Format 1. Keep these bytes as a test if the format changes.
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let first = concat!(
             "415348434b505432010000000000000003000000000000000000000000000000",

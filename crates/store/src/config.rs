@@ -6,26 +6,27 @@ use std::path::PathBuf;
 /// The default of `data.reserve_bytes`. Any other value is used as it is.
 const DEFAULT_RESERVE_BYTES: u64 = 2 << 30;
 
-/// How a disk is used.
+/// The settings of one disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// Its directory: it must exist.
+    /// The disk's directory, which must exist.
     pub dir: PathBuf,
-    /// How long a small segment becomes.
+    /// The maximum size of a small segment.
     pub small_segment_bytes: u64,
-    /// How much is reserved at once for large shards.
+    /// The most space that is preallocated for one large segment, unless a single shard needs more.
     pub large_segment_bytes: u64,
-    /// What shards leave free, for tombstones and compaction: at least two small segments. Where the index is large they leave
-    /// room for its next checkpoint too.
+    /// The space that shards leave free for tombstones and compaction: at least two small segments.
+    /// With a large index they also leave space for the next checkpoint.
     pub reserve_bytes: u64,
-    /// The disk that was in the directory before: without it an empty one is not formatted.
+    /// The disk that the directory is known to hold. If set, an empty directory is an error and is
+    /// not formatted.
     pub expects: Option<DiskId>,
-    /// Whether large shards are written past the page cache, where the file system can.
+    /// Whether large shards bypass the page cache, if the file system supports that.
     pub direct_io: bool,
 }
 
 impl StoreConfig {
-    /// The defaults for a disk of its own.
+    /// The defaults for a dedicated disk.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),

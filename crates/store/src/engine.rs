@@ -47,23 +47,24 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-/// How far a disk has come. An image of before has come less far.
+/// The progress of a disk, by which a stale image of it is detected (R10).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reached {
     /// The sequence of its superblock.
     pub superblock: u64,
-    /// Its newest record that is durable.
+    /// The sequence of its newest durable record.
     pub record: u64,
 }
 
 impl Reached {
-    /// Whether both say so: the disk itself still has one of them when a write or a page of the other one is lost.
+    /// Whether this is a stale image. Both counters must be lower, because one lost write or page
+    /// can set back either counter of the real disk.
     pub(crate) fn is_behind(self, known: Self) -> bool {
         self.superblock < known.superblock && self.record < known.record
     }
 }
 
-/// What all handles and threads of a store share.
+/// The state that all handles and threads of a store share.
 pub(crate) struct Core {
     pub(crate) host: Host,
     pub(crate) config: StoreConfig,
@@ -92,7 +93,7 @@ pub(crate) struct Core {
     pub(crate) allocator: Mutex<LargeAllocator>,
     pub(crate) superblock: Mutex<SuperFile>,
     pub(crate) pool: Arc<FramePool>,
-    /// What large shards that are being written may take of it.
+    /// Limits the frames that writers of large shards hold.
     pub(crate) frames: Arc<Semaphore>,
     pub(crate) readers: Readers,
     pub(crate) recent: Mutex<RecentReads>,
@@ -106,41 +107,43 @@ pub(crate) struct Core {
     pub(crate) coalesces_writes: AtomicBool,
     /// Recycled small segments, whose names are durable.
     pub(crate) recycled: Mutex<Vec<Recycled>>,
-    /// Room of writers that gave up, for the committer.
+    /// Abandoned reservations, for the committer to free.
     pub(crate) given_up: Mutex<Vec<Condemned>>,
-    /// What the helper has done, for the committer.
+    /// The result of the helper's last reclamation, for the committer.
     pub(crate) reclaimed: Mutex<Option<Reclaimed>>,
     /// Records up to this sequence are reflected in a checkpoint that is durable.
     pub(crate) checkpointed: AtomicU64,
-    /// How long the next checkpoint will be.
+    /// The estimated size of the next checkpoint.
     pub(crate) checkpoint_bytes: AtomicU64,
-    /// News for those who were refused for want of room. `true`: there is some; `false`: nothing more is given back.
+    /// Notifies writers that were refused for lack of space: `true` to retry, `false` if no more
+    /// space can be freed.
     pub(crate) room: watch::Sender<bool>,
-    /// The places of those who wait for them.
+    /// Limits the writers that wait for space.
     pub(crate) waiters: Semaphore,
-    /// What the last small shard would have taken, if it found no room; else 0.
+    /// The size of the last small shard if it was refused for lack of space, otherwise 0.
     pub(crate) refused_bytes: AtomicU64,
-    /// What the next addendum follows; `None`: nothing can.
+    /// The chain that the next incremental checkpoint extends. `None` until a new checkpoint starts
+    /// one.
     pub(crate) chain: Mutex<Option<Chain>>,
-    /// After so much that a scan would have to read, an addendum is written.
+    /// An incremental checkpoint is due when recovery would scan this many bytes.
     pub(crate) scan_bytes_max: AtomicU64,
     pub(crate) chores: mpsc::Sender<Chore>,
     pub(crate) scrub: Mutex<Scrub>,
-    /// Held while a file of the scrub is written: an older state never replaces a newer one, and both files are replaced by way
-    /// of the same name.
+    /// Held while either scrub file is written, so that older state never replaces newer state. The
+    /// two files also share a temporary name.
     pub(crate) scrub_file: Mutex<()>,
     pub(crate) visits: Visits,
     pub(crate) activity: Activity,
     /// Held during a reservation that needs I/O. Others wait here, where their wait does not count as a hung disk operation.
     pub(crate) reserve_turn: tokio::sync::Mutex<()>,
     pub(crate) sparse: Mutex<Sparse>,
-    /// As the file system said last: nobody who asks how full the disk is waits for it.
+    /// The last measurement of the file system, so that usage queries never wait for the disk.
     pub(crate) usage: Mutex<DiskUsage>,
-    /// What of the large segment that is being filled is still free.
+    /// The free space in the active large segment.
     pub(crate) reserved_room: AtomicU64,
     pub(crate) figures: Mutex<Figures>,
     pub(crate) waker: OnceLock<mpsc::WeakSender<Message>>,
-    /// Sequences and generations.
+    /// The counter for sequences and generations.
     pub(crate) numbers: AtomicU64,
     pub(crate) acked: AtomicU64,
     pub(crate) writable: AtomicBool,
@@ -155,7 +158,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// A number that was never used on this disk, larger than all before.
+    /// A new number, greater than any used on this disk before.
     pub(crate) fn next_number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
@@ -173,7 +176,7 @@ impl Core {
         self.writable.load(Ordering::Relaxed)
     }
 
-    /// Whether a write that comes now is worth a try.
+    /// Whether the disk is writable and responsive, and passed its last write probe.
     pub(crate) fn takes_writes(&self) -> bool {
         self.is_writable()
             && self.visits.unanswered(&self.host).is_none()
@@ -185,11 +188,12 @@ impl Core {
         self.activity.track(self.host.clock.as_ref(), bytes, transfer)
     }
 
-    /// A write or sync has failed: what the kernel still has of it is unknown, so nothing is written any more.
+    /// Makes the disk read-only after a failed write or sync, because the state of the data in the
+    /// kernel is then unknown.
     pub(crate) fn poison(&self, what: &str, path: &Path, error: &dyn std::fmt::Display) {
         self.writable.store(false, Ordering::Relaxed);
         self.write_errors.fetch_add(1, Ordering::Relaxed);
-        // it tells those who wait for room
+        // The committer notifies the writers that wait for space.
         self.wake();
         let why = format!("cannot {what} {}: {error}", path.display());
         if self.failed.set(why.clone()).is_err() {
@@ -200,7 +204,7 @@ impl Core {
         tracing::error!(disk = %self.disk, why, "disk is now read-only after a write error; check or replace it");
     }
 
-    /// A write of something that is not a batch has failed: as one of a batch, unless there was only no room.
+    /// Handles a failed write outside a batch: poisons the disk unless the error is harmless.
     pub(crate) fn write_failed(&self, what: &str, path: &Path, error: &io::Error) -> StoreError {
         if !StoreError::is_harmless(error) {
             self.poison(what, path, error);
@@ -208,7 +212,7 @@ impl Core {
         StoreError::io(what, path, error)
     }
 
-    /// Asks the file system. Blocks.
+    /// Measures the file system and caches the result. Blocks.
     pub(crate) fn disk_usage(&self) -> Result<DiskUsage, StoreError> {
         let dir = &self.config.dir;
         let usage = self.host.disk.usage(dir).map_err(|e| StoreError::io("measure", dir, &e))?;
@@ -216,7 +220,7 @@ impl Core {
         Ok(usage)
     }
 
-    /// How large the file system is, as it said last.
+    /// The size of the file system, as last measured.
     pub(crate) fn capacity(&self) -> u64 {
         self.usage.lock().total_bytes
     }
@@ -226,7 +230,7 @@ impl Core {
         self.usage.lock().free_bytes.saturating_sub(self.kept_bytes())
     }
 
-    /// What small segments may still take: of the file system, and of what was recycled.
+    /// The space available to small segments: free space plus recycled files. Blocks.
     pub(crate) fn small_room(&self) -> Result<u64, StoreError> {
         Ok(self.disk_usage()?.free_bytes + self.recycled_bytes())
     }
@@ -236,9 +240,9 @@ impl Core {
         recycled.iter().map(|recycled| recycled.bytes).sum()
     }
 
-    /// Writes the superblock once more, as it is but for its sequence. Blocks.
+    /// Rewrites the superblock with the next sequence. Blocks.
     pub(crate) fn advance(&self) -> Result<Reached, StoreError> {
-        // held meanwhile: who opens the disk next must not find it changing
+        // Hold the directory lock, so that the next open cannot overlap this write.
         let lock = self.lock.lock();
         if lock.is_none() || !self.is_writable() {
             return Err(StoreError::NotWritable);
@@ -253,15 +257,15 @@ impl Core {
         Ok(Reached { superblock: superblock.now().sequence, record })
     }
 
-    /// The disk may be opened again.
+    /// Stops writes and releases the directory lock.
     pub(crate) fn release(&self) {
         self.writable.store(false, Ordering::Relaxed);
         drop(self.lock.lock().take());
     }
 
-    /// Has the committer look around: something has changed that it waits for.
+    /// Wakes the committer to check the conditions that it waits for.
     pub(crate) fn wake(&self) {
-        // a queue that is full wakes it too
+        // If the queue is full, the committer wakes anyway.
         if let Some(queue) = self.waker.get().and_then(mpsc::WeakSender::upgrade) {
             drop(queue.try_send(Message::Wake));
         }
@@ -289,7 +293,7 @@ impl Core {
         self.figures.lock()
     }
 
-    /// Only the committer changes them, with the index.
+    /// The index totals. Only the committer changes them, together with the index.
     pub(crate) fn sums(&self) -> MutexGuard<'_, Sums> {
         self.sums.lock()
     }
@@ -304,7 +308,7 @@ impl Core {
         let bytes = entry.read(&self.pool, offset, len);
         if let Err(error @ (StoreError::Corrupt | StoreError::Io(_))) = &bytes {
             let noted = self.note_damage(entry, Damage::from(error.clone()));
-            // whoever is told may do without this shard from now on: then it must not be taken for a good one later
+            // The caller may act on the loss of this shard, so the finding must survive a restart.
             if noted.is_some_and(|(_, damage)| damage == Damage::Content) {
                 self.save_scrub();
             }

@@ -1,8 +1,10 @@
-//! The bytes of format 1: superblock, segment header, record header, trailer. See `docs/formats/store.md`.
+//! Encodes format 1: superblock, segment header, record header and trailer. See
+//! `docs/formats/store.md`.
 //!
-//! Integers are little-endian and fixed. Each checksum inside a segment is CRC-32C, XORed with a seed made of the disk's
-//! id and the segment's generation: a record of a recycled segment or of another disk never reads as one of this.
-//! A record names its own offset too, so that a misdirected write, or a segment's bytes stored as a shard, is no record.
+//! Integers are fixed-width and little-endian. Each checksum inside a segment is a CRC-32C, XORed
+//! with a seed derived from the disk id and the segment's generation, so records left in a recycled
+//! file or from another disk are invalid. A record also contains its own offset, so a misdirected
+//! write, or a segment stored as shard content, is not mistaken for a record.
 
 pub(crate) mod crc;
 pub(crate) mod superblock;
@@ -14,11 +16,12 @@ use ashlar_types::{
 
 /// The format that this binary writes, and the newest that it reads.
 pub(crate) const FORMAT: u32 = 1;
-/// Batches and large records start on multiples of this: no block with acknowledged data is ever written again.
+/// Batches and large records are aligned to this, so a page with acknowledged data is never
+/// rewritten.
 pub(crate) const PAGE: u64 = 4096;
-/// Where checkpoints are.
+/// The directory of checkpoints and index runs.
 pub(crate) const CHECKPOINT_DIR: &str = "idx";
-/// The length of an entry's row.
+/// The size of an index row in a checkpoint.
 pub(crate) const ENTRY_BYTES: usize = 112;
 /// Shards shorter than this are of the small class.
 pub const SMALL_SHARD_BYTES_END: u64 = 64 * 1024;
@@ -40,7 +43,7 @@ const RECORD_VERSION: u8 = 1;
 /// One page of bytes.
 pub(crate) type Page = [u8; PAGE_BYTES];
 
-/// A number of bytes as an index into memory.
+/// Converts a byte count to `usize`.
 pub(crate) fn size(bytes: u64) -> usize {
     usize::try_from(bytes).expect("the machines this runs on have 64 bits")
 }
@@ -66,23 +69,24 @@ pub(crate) fn get_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(get(bytes, at))
 }
 
-/// What a disk says of itself.
+/// The identity and state of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Superblock {
     pub(crate) cluster: ClusterId,
     pub(crate) disk: DiskId,
     pub(crate) node: NodeId,
-    /// Raised by every open.
+    /// Incremented by every open.
     pub(crate) incarnation: u64,
-    /// Of the superblock: the valid copy with the higher one holds; it is written where the other one is.
+    /// Counts superblock writes. The valid copy with the higher sequence is current, and an update
+    /// overwrites the other.
     pub(crate) sequence: u64,
     /// The number of the newest checkpoint; 0: none.
     pub(crate) checkpoint: u64,
-    /// The disk was closed, and the checkpoint has all.
+    /// The disk was closed cleanly, so the checkpoint covers every record.
     pub(crate) clean: bool,
 }
 
-/// What a page of the superblock turned out to be.
+/// The result of decoding one copy of the superblock.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SuperPage {
     Good(Superblock),
@@ -125,7 +129,7 @@ impl Superblock {
     }
 }
 
-/// Small or large.
+/// The size class of a segment and its shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
     Small,
@@ -156,7 +160,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) disk: DiskId,
     /// Never used twice on a disk.
     pub(crate) generation: u64,
-    /// How far it may grow.
+    /// The maximum size of the segment.
     pub(crate) bytes: u64,
 }
 
@@ -192,12 +196,12 @@ fn seal_page(page: &mut Page) {
     put(page, PAGE_BYTES - 4, crc.to_le_bytes());
 }
 
-/// Whether a page is as it was sealed.
+/// Whether a page has a valid checksum.
 pub(crate) fn page_is_whole(page: &Page) -> bool {
     get_u32(page, PAGE_BYTES - 4) == crc32c::crc32c(&page[..PAGE_BYTES - 4])
 }
 
-/// What is XORed into every checksum of a segment.
+/// The value that is XORed into every checksum of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seed(u32);
 
@@ -207,20 +211,20 @@ impl Seed {
         Self(crc32c::crc32c_append(crc, &generation.to_le_bytes()))
     }
 
-    /// A checksum as it is stored; and back.
+    /// Converts a checksum to its stored form, or back.
     pub(crate) fn mask(self, crc: u32) -> u32 {
         crc ^ self.0
     }
 }
 
-/// What a record is.
+/// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A shard; in a large segment it counts only with its trailer.
+    /// A shard. In a large segment it is valid only with its trailer.
     Shard,
     /// The shard of this key is deleted.
     Tombstone,
-    /// A reservation that was given up.
+    /// An abandoned reservation.
     Pad,
     /// A shard that compaction has moved; it keeps its sequence.
     Move,
@@ -247,22 +251,23 @@ impl Kind {
     }
 }
 
-/// What stands before each record.
+/// The header that precedes each record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     pub(crate) kind: Kind,
-    /// Small: the shard's length. Large: what was announced; the true length is in the trailer.
+    /// In a large segment the length is the reserved one, and the trailer has the true length.
     pub(crate) meta: ShardMeta,
     pub(crate) generation: u64,
-    /// Small: orders the records of a disk. Large: names the reservation; the trailer has the order.
+    /// Orders the records of a disk. In a large segment it only identifies the reservation, and the
+    /// trailer has the order.
     pub(crate) sequence: u64,
-    /// Where in the segment it stands.
+    /// The offset of this header in the segment.
     pub(crate) offset: u64,
-    /// From here to the next record.
+    /// The distance to the next record.
     pub(crate) span: u64,
     /// Everything up to this sequence was durable when this was written.
     pub(crate) acked: u64,
-    /// Small: CRC-32C of the payload.
+    /// The CRC-32C of the payload, in a small segment.
     pub(crate) crc: u32,
 }
 
@@ -290,7 +295,7 @@ impl RecordHeader {
         bytes
     }
 
-    /// The header in `bytes`, if it is one of the segment of `seed` and stands at `offset` of it.
+    /// Returns `None` unless `bytes` is a valid header for this seed and offset.
     pub(crate) fn decode(bytes: &[u8], seed: Seed, offset: u64) -> Option<Self> {
         if bytes.len() < HEADER_BYTES || bytes[..4] != *RECORD_MAGIC || bytes[4] != RECORD_VERSION {
             return None;
@@ -321,7 +326,7 @@ impl RecordHeader {
     }
 }
 
-/// The room of a record of a small segment.
+/// The space that a record takes in a small segment.
 pub(crate) fn small_span(length: u64) -> u64 {
     round_up(HEADER_BYTES as u64 + length, RECORD_ALIGN)
 }
@@ -331,22 +336,22 @@ pub(crate) fn blocks(length: u64) -> u64 {
     length.div_ceil(BLOCK)
 }
 
-/// The room of the trailer of a reservation for `length` bytes.
+/// The space for the trailer of a reservation of `length` bytes.
 pub(crate) fn trailer_bytes(length: u64) -> u64 {
     round_up(TRAILER_HEAD_BYTES as u64 + 4 * blocks(length), PAGE)
 }
 
-/// The room of a reservation for `length` bytes: header page, content, trailer.
+/// The space of a reservation for `length` bytes: header page, content and trailer.
 pub(crate) fn large_span(length: u64) -> u64 {
     PAGE + round_up(length, PAGE) + trailer_bytes(length)
 }
 
-/// Where the trailer of the reservation at `offset` stands.
+/// The offset of the trailer of the reservation at `offset`.
 pub(crate) fn trailer_offset(offset: u64, reserved: u64) -> u64 {
     offset + large_span(reserved) - trailer_bytes(reserved)
 }
 
-/// What makes a large shard one: written last.
+/// The commit record of a large shard, written after its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Trailer {
     pub(crate) generation: u64,
@@ -356,7 +361,7 @@ pub(crate) struct Trailer {
     pub(crate) sequence: u64,
     /// The true length.
     pub(crate) length: u64,
-    /// Where the reservation's header stands.
+    /// The offset of the reservation's header.
     pub(crate) offset: u64,
     /// As in the record header.
     pub(crate) acked: u64,
@@ -386,7 +391,7 @@ impl Trailer {
         bytes
     }
 
-    /// The trailer of the reservation that `header` opened, if `bytes` have it whole.
+    /// Returns `None` unless `bytes` is a valid trailer of the reservation that `header` starts.
     pub(crate) fn decode(bytes: &[u8], seed: Seed, header: &RecordHeader) -> Option<Self> {
         if bytes.len() < TRAILER_HEAD_BYTES
             || bytes[..4] != *TRAILER_MAGIC
@@ -419,14 +424,14 @@ impl Trailer {
     }
 }
 
-/// Over all of the trailer but the field that holds it.
+/// Covers the whole trailer except the checksum field.
 fn trailer_crc(bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&bytes[..60]), &bytes[TRAILER_HEAD_BYTES..])
 }
 
 #[cfg(test)]
 mod tests {
-    //! The bytes of format 1: these tests change only if the format does, and then the old bytes stay.
+    //! The bytes of format 1. If the format changes, keep these as tests of the old one.
 
     use super::*;
     use ashlar_types::SessionId;

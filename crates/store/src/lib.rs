@@ -1,12 +1,14 @@
-//! The shard engine of one disk: segments, index, group commit, recovery.
+//! The storage engine of one disk: segments, index, group commit and recovery. It stores shards and
+//! knows nothing of objects.
 //!
-//! A disk is a directory. Shards shorter than 64 KiB are appended in batches to prefilled *small segments*; longer ones
-//! stream into space reserved in *large segments*. One committer a disk writes what has come in since its last round,
-//! syncs each touched segment once, and only then answers and publishes (D1). All bytes are under CRC-32C and are
-//! verified before a reader sees them (D5). A large index is on disk. After a crash it is restored from a checkpoint and
-//! the segments (D9). The byte tables are in `docs/formats/store.md`.
+//! A disk is a directory. Shards shorter than 64 KiB are appended in batches to prefilled *small
+//! segments*; longer ones stream into space reserved in *large segments*. Each disk has one
+//! *committer*, which writes the queued requests, syncs each touched segment once, and only then
+//! updates the index and replies (D1). A *helper thread* does its slow background I/O.
 //!
-//! The store knows shards, not objects.
+//! All bytes are covered by CRC-32C and verified before a reader sees them (D5). A large index is
+//! kept on disk. After a crash it is restored from a checkpoint and the segments (D9). The byte
+//! layouts are in `docs/formats/store.md`.
 
 mod checkpoint;
 mod commit;

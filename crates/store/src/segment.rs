@@ -1,4 +1,5 @@
-//! A segment: one append-only file, its header and what of it is taken.
+//! A segment is an append-only file of records, identified by a generation that is never reused.
+//! This module creates and identifies segments, and tracks their used space and live shards.
 
 pub(crate) mod bulk;
 mod chunked;
@@ -19,27 +20,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Where segments are.
+/// The directory of segments.
 pub(crate) const SEGMENT_DIR: &str = "seg";
-/// Where recycled small segments wait.
+/// The directory of recycled small segments.
 pub(crate) const FREE_DIR: &str = "free";
 
-/// What of a segment is taken.
+/// The allocation state of a segment.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     /// Where the next record goes.
     pub(crate) end: u64,
-    /// Reservations that are neither published nor given up.
+    /// The offsets of reservations that are neither published nor abandoned.
     pub(crate) open: BTreeSet<u64>,
-    /// It is a small segment, and more comes behind its end.
+    /// This is an active small segment, which is still appended to.
     pub(crate) is_filled: bool,
 }
 
-/// What somebody holds who writes into a segment.
+/// The file handles that a writer holds.
 pub(crate) struct Writing {
-    /// Through the page cache; held, so that its sync tells of all writes.
+    /// The buffered handle, kept open so that its sync reports the errors of all writes.
     _file: Arc<dyn File>,
-    /// Past it, for frames of large shards, where the file system can.
+    /// The direct I/O handle for large shards, if the file system supports it.
     pub(crate) direct: Option<Box<dyn File>>,
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
     pub(crate) seed: Seed,
     pub(crate) path: PathBuf,
-    /// Through the page cache.
+    /// The file, opened on demand.
     pub(crate) file: SegmentFile,
     taken: Mutex<Taken>,
     live_records: AtomicU64,
@@ -56,7 +57,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Makes a segment and its name durable.
+    /// Creates a segment, and syncs its header and directory entry.
     pub(crate) fn create(
         disk: &dyn Disk,
         files: &Arc<Files>,
@@ -73,7 +74,8 @@ impl Segment {
         match made {
             Ok(length) => Ok(Self::new(files.file(&path, length), path, header, PAGE)),
             Err(error) => {
-                // nothing refers to it; of what cannot be removed the next open finds that nothing is in it
+                // Nothing references the file. If it cannot be removed, the next open finds it
+                // empty.
                 drop(disk.remove_file(&path));
                 Err(match error.kind() {
                     io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::Full,
@@ -90,7 +92,8 @@ impl Segment {
         disk.sync_dir(path.parent().expect("a segment lies in a directory"))
     }
 
-    /// Takes a recycled file if there is one: its blocks are allocated, and all in it is of another generation.
+    /// Reuses a recycled file if given. Its blocks are allocated, and its old records are invalid
+    /// under the new generation.
     fn make_small(
         disk: &dyn Disk,
         config: &StoreConfig,
@@ -112,7 +115,7 @@ impl Segment {
         disk.sync_dir(&config.dir.join(FREE_DIR))
     }
 
-    /// A segment of which everything before `end` is taken.
+    /// A segment whose next record goes at `end`.
     pub(crate) fn new(file: SegmentFile, path: PathBuf, header: SegmentHeader, end: u64) -> Self {
         let seed = Seed::new(header.disk, header.generation);
         let taken = Mutex::new(Taken { end, ..Taken::default() });
@@ -120,8 +123,9 @@ impl Segment {
         Self { header, seed, path, file, taken, live_records, live_bytes }
     }
 
-    /// The header of the segment in a file, and its length; `None`: it has no header of this disk. Of a damaged header the name
-    /// and the length of the file say the same, and each record is sealed by itself: rot there hides no shard.
+    /// Reads the header and length of a segment file. Returns `None` if it is not a segment of this
+    /// disk. A damaged header is reconstructed from the file's name and length. Records have their
+    /// own checksums, so no shard is lost.
     pub(crate) fn read_header(
         disk: &dyn Disk,
         path: &Path,
@@ -145,7 +149,8 @@ impl Segment {
         }
     }
 
-    /// The same by the name and the length of the file, for a header that cannot be read. `None`: it is not called so.
+    /// Reconstructs an unreadable header from the file's name and length. Returns `None` if the
+    /// name is not that of a segment.
     pub(crate) fn header_by_name(
         disk: &dyn Disk,
         path: &Path,
@@ -156,26 +161,26 @@ impl Segment {
         Ok(named_header(path, owner, length))
     }
 
-    /// To be held while it is written into, until that is synced.
+    /// Opens the segment for writing. Hold the result until the writes are synced.
     pub(crate) fn write(&self, disk: &dyn Disk, wants_direct: bool) -> io::Result<Writing> {
         let file = self.file.open()?;
-        // a file system that cannot says so here, and the page cache does the work
+        // Without support for direct I/O this open fails, and writes use the page cache.
         let direct = wants_direct.then(|| disk.open(&self.path, OpenMode::Direct).ok()).flatten();
         Ok(Writing { _file: file, direct })
     }
 
-    /// What is taken now.
+    /// Locks the allocation state.
     pub(crate) fn taken(&self) -> MutexGuard<'_, Taken> {
         self.taken.lock()
     }
 
-    /// Whether more may come into it: it is a small one that is being filled, or has open reservations.
+    /// Whether the segment is an active small one or has open reservations.
     pub(crate) fn is_in_use(&self) -> bool {
         let taken = self.taken();
         taken.is_filled || !taken.open.is_empty()
     }
 
-    /// A shard in it is shown by the index. Only the committer calls this, and [`Segment::lose`].
+    /// Counts a shard that entered the index. Only the committer calls this and [`Segment::lose`].
     pub(crate) fn gain(&self, bytes: u64) {
         self.gain_many(1, bytes);
     }
@@ -185,25 +190,26 @@ impl Segment {
         self.live_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A shard in it is shown no more.
+    /// Counts a shard that left the index.
     pub(crate) fn lose(&self, bytes: u64) {
         let records = self.live_records.fetch_sub(1, Ordering::Relaxed);
         let before = self.live_bytes.fetch_sub(bytes, Ordering::Relaxed);
         assert!(records > 0 && before >= bytes, "only what lives in a segment can leave it");
     }
 
-    /// How many shards in it the index shows.
+    /// The number of indexed shards in the segment.
     pub(crate) fn live_records(&self) -> u64 {
         self.live_records.load(Ordering::Relaxed)
     }
 
-    /// The room of these.
+    /// The space that those shards take.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes.load(Ordering::Relaxed)
     }
 
-    /// Cuts off what is allocated behind the last record of a small segment into which nothing comes any more, if it is more than
-    /// `least`. Durably: the next checkpoint says that the segment is full, and nobody looks for that room again.
+    /// Truncates the unused tail of a closed small segment if it exceeds `least` bytes. Syncs,
+    /// because the next checkpoint records the segment as full and the tail is never examined
+    /// again.
     pub(crate) fn give_rest_back(&self, least: u64) -> io::Result<()> {
         let end = self.taken().end;
         if self.file.len()? <= end + least {
@@ -213,7 +219,7 @@ impl Segment {
         self.file.sync_data()
     }
 
-    /// The room behind what is taken.
+    /// The space left for new records.
     pub(crate) fn room(&self) -> u64 {
         self.header.bytes.saturating_sub(self.taken().end)
     }
@@ -225,10 +231,10 @@ impl std::fmt::Debug for Segment {
     }
 }
 
-/// Takes the room `from..to` of a large segment, which ends there.
+/// Extends a large segment to `to`, allocating `from..to`.
 pub(crate) fn allocate(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
     file.allocate(from, to - from).or_else(|error| match error.kind() {
-        // then room is not certain, but the length is
+        // This sets the length, but does not guarantee the space.
         io::ErrorKind::Unsupported => file.set_len(to),
         _ => Err(error),
     })
@@ -239,7 +245,7 @@ fn write_header(file: &dyn File, header: &SegmentHeader) -> io::Result<()> {
     file.sync_data()
 }
 
-/// What its file is called.
+/// The file name of a segment.
 pub(crate) fn name(class: Class, generation: u64) -> String {
     match class {
         Class::Small => format!("s-{generation:016x}.seg"),
@@ -247,13 +253,13 @@ pub(crate) fn name(class: Class, generation: u64) -> String {
     }
 }
 
-/// The header of a file by its name and its length.
+/// Derives a header from a file's name and length.
 fn named_header(path: &Path, owner: DiskId, length: u64) -> Option<(SegmentHeader, u64)> {
     let (class, generation) = path.file_name().and_then(OsStr::to_str).and_then(named)?;
     Some((SegmentHeader { class, disk: owner, generation, bytes: length }, length))
 }
 
-/// What a name says that [`name`] has made.
+/// The inverse of [`name`].
 fn named(text: &str) -> Option<(Class, u64)> {
     let (_, generation) = text.strip_suffix(".seg")?.split_once('-')?;
     let generation = u64::from_str_radix(generation, 16).ok()?;

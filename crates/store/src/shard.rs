@@ -2,21 +2,21 @@
 
 use ashlar_types::{BucketId, Epoch, ExtentId, PgId, Profile, Slot};
 
-/// Names a shard on a disk.
+/// Identifies a shard on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardKey {
     /// The extent.
     pub extent: ExtentId,
-    /// Its column.
+    /// The shard's position in the extent's erasure code.
     pub slot: Slot,
 }
 
-/// What is known of a shard.
+/// The attributes of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ShardMeta {
-    /// Its name.
+    /// The extent and slot.
     pub key: ShardKey,
-    /// The code of its extent.
+    /// The erasure code of its extent.
     pub profile: Profile,
     /// The placement group of its extent.
     pub pg: PgId,
@@ -26,12 +26,12 @@ pub struct ShardMeta {
     pub bucket: BucketId,
     /// Its length.
     pub length: u64,
-    /// The node's wall clock when it was written: shown, never compared.
+    /// The node's wall clock at the write. It is displayed, never compared.
     pub created_ms: u64,
 }
 
 impl ShardMeta {
-    /// For a tombstone over something of which only the key is known.
+    /// Placeholder attributes for a tombstone of which only the key is known.
     pub(crate) fn unknown(key: ShardKey) -> Self {
         Self {
             key,

@@ -1,4 +1,7 @@
-//! The store of one disk: what others see of it.
+//! [`Store`], the public handle of one disk: opening, formatting, reads, writes and deletions.
+//!
+//! Reads run on disk threads. Writes and deletions are queued for the committer, and return once
+//! they are durable.
 
 pub(crate) mod health;
 pub(crate) mod listing;
@@ -53,20 +56,22 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use writer::{BEGIN_PATIENCE, FRAMES_MAX, ShardWriter, Target};
 
-/// Taken while a disk is open.
+/// The file that is locked while the disk is open.
 const LOCK_NAME: &str = "ashlar.lock";
-/// Sequences of an open start behind those of all opens before, whatever of them was lost: none is used twice.
+/// The incarnation forms the high bits of a sequence, so no sequence is reused even if the records
+/// of an earlier run were lost.
 const NUMBERS_PER_INCARNATION_BITS: u32 = 40;
 /// Chores that may wait for the helper thread.
 const CHORES_MAX: usize = 64;
 /// Concurrent index reads for one deletion.
 const PREFETCHES_MAX: usize = 8;
-/// Who puts a shard waits no longer for room. Whoever asked must hear that there is none before he gives the disk up, which
-/// gateways do after ten seconds; and a new epoch waits for the writes under the older one.
+/// How long a write waits for free space. The error must reach the gateway before that gives up on
+/// the disk, after ten seconds. A new epoch also waits for the writes under the old one.
 pub const ROOM_PATIENCE: Duration = Duration::from_secs(3);
-/// Shards that wait for room, at most. None of them holds more than 64 KiB, so all take less than 32 MiB of memory.
+/// The limit on writes that wait for space. Each holds less than 64 KiB, so 32 MiB in total.
 pub(crate) const WAITERS_MAX: usize = 512;
-/// What an open cannot read is asked for once more so much later: a bad cable or controller has been reset by then.
+/// The delay before an open retries after a read error. A cable or controller has been reset by
+/// then.
 const SECOND_LOOK_AFTER: Duration = Duration::from_secs(2);
 /// A small segment holds at least two of the largest batches that its size allows.
 const SMALL_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
@@ -77,7 +82,7 @@ const STREAM_FRAMES_DEFAULT: usize = 128;
 /// 96 MiB: two of the largest reads for each of six streams.
 const STREAM_FRAMES_MAX: usize = 384;
 
-/// Whose a disk is.
+/// The cluster and node that a disk belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     /// The cluster.
@@ -89,55 +94,57 @@ pub struct Owner {
 /// How full a disk is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// All of the file system.
+    /// The size of the file system.
     pub capacity: u64,
-    /// What is left for shards, without the reserve.
+    /// The space left for shards, without the reserve.
     pub free: u64,
     /// How many shards there are.
     pub shards: u64,
-    /// Whether writes are taken: no write has failed since the open, and it is not closed.
+    /// Whether the disk accepts writes: it is open and responsive, and no write has failed.
     pub writable: bool,
-    /// Whether there is still no room for the last small shard that was refused for that. What is free is left for large ones then.
+    /// Whether the last small shard was refused and still would not fit. The remaining free space
+    /// is then usable only by large shards.
     pub refuses_small: bool,
 }
 
-/// A large shard is durable.
+/// The result of a durable write of a large shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Committed {
     /// CRC-32C of its content.
     pub crc: u32,
 }
 
-/// What the room of a disk is used for.
+/// A breakdown of a disk's space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Space {
     /// Small segments.
     pub small_segments: u64,
     /// The length of their files.
     pub small_bytes: u64,
-    /// What of it shards that are there take.
+    /// The part that live shards take.
     pub small_live_bytes: u64,
     /// Large segments.
     pub large_segments: u64,
-    /// What of them has been given out, with the holes in it.
+    /// Their allocated length, including holes.
     pub large_bytes: u64,
-    /// What of it shards that are there take.
+    /// The part that live shards take.
     pub large_live_bytes: u64,
-    /// Files that the next small segments take.
+    /// Files kept for reuse as small segments.
     pub recycled_bytes: u64,
-    /// Records that lie on the disk and count no more.
+    /// Obsolete records that are still on the disk.
     pub dead_records: u64,
     /// Tombstones that are still needed: each marks a dead record.
     pub tombstones: u64,
-    /// Room of large shards that is given back as soon as nobody reads it.
+    /// Space of large shards that is freed once its readers finish.
     pub waiting_bytes: u64,
-    /// Given back since the open.
+    /// Freed since the open.
     pub reclaimed_bytes: u64,
     /// Moved by compaction since the open.
     pub moved_bytes: u64,
 }
 
-/// The store of one disk. Cheap to clone. When all clones are gone without [`Store::close`], the next open recovers.
+/// The store of one disk. Cheap to clone. If all clones are dropped without [`Store::close`], the
+/// next open runs recovery.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) core: Arc<Core>,
@@ -153,7 +160,7 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// Whether a directory is as a new disk is: whatever a file system has by itself, and perhaps the beginning of a format.
+    /// Whether a directory holds no data: only `lost+found`, node files or an interrupted format.
     pub fn is_blank(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {
         if !disk.exists(dir) {
             return Err(StoreError::Missing(dir.to_owned()));
@@ -164,7 +171,8 @@ impl Store {
         Ok(found.iter().all(|path| is_own(path) || is_node_file(path)))
     }
 
-    /// The disk that a directory holds; `None`: none of ours. That of another cluster or node is refused, as by an open.
+    /// The id of the disk in a directory, or `None` if it has no superblock. Fails for a disk of
+    /// another cluster or node.
     pub fn held_in(
         disk: &dyn Disk,
         dir: &Path,
@@ -178,15 +186,15 @@ impl Store {
         Ok(Some(found.disk))
     }
 
-    /// Opens a disk; formats it, if its directory has none of ours. Raises the incarnation durably. It does without some pages
-    /// that cannot be read. Blocks.
+    /// Opens a disk, or formats a directory that has none, and durably increments the incarnation.
+    /// Skips a few unreadable pages. Blocks.
     pub fn open(host: &Host, config: StoreConfig, owner: Owner) -> Result<Self, StoreError> {
         Self::open_without(BAD_PAGES_MAX, host, config, owner, &BTreeMap::new())
     }
 
-    /// The same for a disk of a cluster. What cannot be read is asked for once more, a moment later, before the disk does
-    /// without it (D4). Where it is known how far disks had come, an older image of one is refused, and not changed, so that it
-    /// never catches up.
+    /// As [`Store::open`], for a disk of a cluster. After a read error it waits and retries before
+    /// it skips any page (D4). An image that is older than its entry in `known` is refused without
+    /// being modified, so that it can never catch up.
     pub async fn open_known(
         host: &Host,
         config: &StoreConfig,
@@ -212,7 +220,7 @@ impl Store {
         }
     }
 
-    /// Opens a disk without up to so many pages that cannot be read. Blocks.
+    /// Opens a disk, skipping up to `bad_pages_max` unreadable pages. Blocks.
     fn open_without(
         bad_pages_max: u64,
         host: &Host,
@@ -249,7 +257,8 @@ impl Store {
         if known.get(&before.disk).is_some_and(|known| found.is_behind(*known)) {
             return Err(StoreError::OldImage { dir, disk: before.disk });
         }
-        // a superblock whose last write was lost is older than what lies on the disk: no number is used twice all the same
+        // If the last superblock write was lost, records may have a later incarnation. Skip past
+        // it.
         let used = state.highest >> NUMBERS_PER_INCARNATION_BITS;
         superblock.update(|now| {
             now.incarnation = now.incarnation.max(used) + 1;
@@ -319,7 +328,8 @@ impl Store {
             figures: Mutex::default(),
             waker: OnceLock::new(),
             numbers: AtomicU64::new(first + 1),
-            // not yet: nothing may claim that torn records were durable before a tombstone says that they were not
+            // Must not pass the torn records before their tombstones are durable, or a later
+            // recovery would take them for acknowledged.
             acked: AtomicU64::new(if state.torn.is_empty() { first } else { state.acked }),
             writable: AtomicBool::new(true),
             failed: OnceLock::new(),
@@ -334,7 +344,7 @@ impl Store {
                 core.note_damage(&entry, Damage::Content);
             }
         }
-        // what was put again or deleted since the list was written is on it no more
+        // Drop the findings for shards that were replaced or deleted since the list was saved.
         core.prune_damage();
         let mut reclaimer = Reclaimer::new(state.graves, state.condemned);
         for segment in core.segments.lock().values() {
@@ -399,12 +409,13 @@ impl Store {
         self.core.incarnation
     }
 
-    /// Its newest record that is durable: another one whenever something was written.
+    /// The sequence of the newest durable record, which grows with each new write.
     pub fn newest_record(&self) -> u64 {
         self.core.acked()
     }
 
-    /// How far it has come. No image of before has come as far: for that its superblock is written once more, durably.
+    /// Durably rewrites the superblock and returns the disk's progress, which no earlier image has
+    /// reached.
     pub async fn advance(&self) -> Result<Reached, StoreError> {
         let core = self.core.clone();
         self.core.visits.run(&self.core.host, move || core.advance()).await?
@@ -415,13 +426,13 @@ impl Store {
         &self.core.config.dir
     }
 
-    /// What the open found.
+    /// Statistics of the recovery at open.
     pub fn recovered(&self) -> Recovered {
         self.core.recovered
     }
 
-    /// Why it is not to be relied on although it is open. It takes no writes, because one has failed, or because the disk does not
-    /// answer; or [`Store::fails_reads`]. `None`: all is well.
+    /// Why the open disk is unreliable, if it is: a failed write or probe, a hang, or
+    /// [`Store::fails_reads`].
     pub fn why_suspect(&self) -> Option<String> {
         let unanswered = || self.core.visits.unanswered(&self.core.host);
         let failed = self.core.failed.get().cloned();
@@ -432,13 +443,13 @@ impl Store {
             .or_else(|| self.core.files.bad_reads.why())
     }
 
-    /// Whether the device goes on failing to read, in many places: what it holds is to go elsewhere. Until then it takes writes,
-    /// since nothing is wrong with them, and where all is on this disk there is no elsewhere.
+    /// Whether reads keep failing in many places, so that the disk should be drained. It still
+    /// accepts writes, because they work and there may be no other disk.
     pub fn fails_reads(&self) -> bool {
         self.core.files.bad_reads.why().is_some()
     }
 
-    /// Whether the disk does not answer: what is asked of it may never end.
+    /// Whether the disk is hung, so that requests may never complete.
     pub fn is_silent(&self) -> bool {
         self.core.visits.unanswered(&self.core.host).is_some()
     }
@@ -474,7 +485,7 @@ impl Store {
         if is_shrinking { reserve / 2 } else { self.core.kept_bytes() - reserve / 16 }
     }
 
-    /// How full it is, as far as that is known: never waits for the disk.
+    /// The usage as last measured. Never waits for the disk.
     pub fn usage(&self) -> Usage {
         let facts = *self.core.usage.lock();
         let reserved = self.core.reserved_room.load(Ordering::Relaxed);
@@ -490,12 +501,12 @@ impl Store {
         }
     }
 
-    /// What the shards that are there take: never waits for the disk, nor looks at each of its segments.
+    /// The space that live shards take. Neither waits for the disk nor visits its segments.
     pub fn live_bytes(&self) -> u64 {
         self.core.sums().bytes()
     }
 
-    /// What its room is used for.
+    /// A breakdown of the disk's space.
     pub fn space(&self) -> Space {
         let figures = *self.core.figures();
         let mut space = Space {
@@ -525,14 +536,15 @@ impl Store {
         space
     }
 
-    /// Stores a shard of the small class: durable when it returns. The same content again is a success.
+    /// Stores a small shard, and returns once it is durable. Writing identical content again
+    /// succeeds.
     pub async fn put_small(&self, meta: ShardMeta, bytes: Bytes) -> Result<(), StoreError> {
         let reading = Reading::enter(&self.core);
         let known = self.core.fetch(meta.key).await?;
         self.put_over(known, reading, meta, bytes).await
     }
 
-    /// Puts a small shard again that is damaged. One that was deleted meanwhile stays deleted.
+    /// Replaces a damaged small shard. A shard that was deleted in the meantime stays deleted.
     pub async fn mend_small(&self, meta: ShardMeta, bytes: Bytes) -> Result<(), StoreError> {
         let reading = Reading::enter(&self.core);
         match self.core.fetch(meta.key).await? {
@@ -555,7 +567,8 @@ impl Store {
         let replaces = match known {
             Some(known) => self.damaged(known, reading).await?,
             None => {
-                // who waits for room must not be the reader for whom its return waits
+                // A write that waits for space must not hold a read guard, which would block
+                // reclamation.
                 drop(reading);
                 None
             }
@@ -568,7 +581,7 @@ impl Store {
         stored.map(drop)
     }
 
-    /// Starts a shard of at most `meta.length` bytes: takes room for it.
+    /// Starts a large shard of at most `meta.length` bytes, and reserves space for it.
     pub async fn begin(&self, meta: ShardMeta) -> Result<ShardWriter, StoreError> {
         let reading = Reading::enter(&self.core);
         let replaces = match self.core.fetch(meta.key).await? {
@@ -604,7 +617,7 @@ impl Store {
         if !self.core.takes_writes() {
             return Err(StoreError::NotWritable);
         }
-        // where those who have begun use all frames it is said now, and not when a part of the shard has come
+        // If all frames are in use, refuse now rather than after part of the shard has arrived.
         self.core.place_of_frame(BEGIN_PATIENCE).await.map(drop)
     }
 
@@ -619,7 +632,7 @@ impl Store {
         }
         match self.reserve(meta, header).await {
             Err(StoreError::Full) => {
-                // not for it are what is left of the small segment that is being filled, and what the next moves take
+                // Add two small segments, for the rest of the active one and for the next moves.
                 let wanted = large_span(meta.length) + 2 * self.core.config.small_segment_bytes;
                 drop(self.submit_where_room_is(|| Work::Room(wanted)).await);
                 self.reserve(meta, header).await
@@ -652,13 +665,13 @@ impl Store {
         self.core.visits.run(&self.core.host, reserve).await?
     }
 
-    /// Whether a record is damaged, or cannot be read: then its sequence, as what a new one replaces.
+    /// Returns the sequence of a record if it is damaged or unreadable, and so may be replaced.
     async fn damaged(&self, known: Entry, reading: Reading) -> Result<Option<u64>, StoreError> {
         let pool = self.core.pool.clone();
         let sequence = known.sequence;
         let core = self.core.clone();
         let is_damaged = move || {
-            // what is known need not be read: a long shard takes a busy disk seconds
+            // Skip the read if the damage is known: a long shard takes seconds on a busy disk.
             let is_damaged = core.is_listed(&known) || known.verify(&pool).is_err();
             drop(reading);
             is_damaged
@@ -706,14 +719,14 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Deletes a shard, durably. `false`: there was none.
+    /// Deletes a shard durably. Returns `false` if it did not exist.
     pub async fn delete(&self, key: ShardKey) -> Result<bool, StoreError> {
         let existed = self.submit_deletion(&[key]).await?;
         Ok(existed == [true])
     }
 
-    /// Deletes shards, durably, with one group commit for thousands of them. The answers stand in the order of the keys;
-    /// `false`: there was none (and then nothing is written). A key that comes twice is deleted once.
+    /// Deletes shards durably, thousands per group commit. Returns, in the order of `keys`, whether
+    /// each existed. Nothing is written for an absent key, and a repeated key is deleted once.
     pub async fn delete_many(&self, keys: &[ShardKey]) -> Vec<Result<bool, StoreError>> {
         let mut answers = Vec::with_capacity(keys.len());
         for some in keys.chunks(DELETE_KEYS_MAX) {
@@ -739,14 +752,14 @@ impl Store {
         self.submit(Work::Delete(keys.to_vec())).await
     }
 
-    /// Verifies the next shards: about `budget_bytes` of them, and at least one piece of one.
-    /// Who calls it, how often, decides how long a pass takes. Its position survives a restart.
+    /// Verifies about `budget_bytes` of the next shards, and at least one piece. The caller sets
+    /// the pace. The position survives a restart.
     pub async fn scrub_step(&self, budget_bytes: u64) -> ScrubStep {
         let mut step = ScrubStep::default();
         loop {
             let (core, left) = (self.core.clone(), budget_bytes - step.verified_bytes);
             let visit = self.core.visits.run(&self.core.host, move || core.scrub_visit(left));
-            // a disk that does not answer is looked at when it does
+            // A hung disk is scrubbed once it responds again.
             let Ok(Ok(next)) = visit.await else { return step };
             step.add(next);
             if step.is_pass_end || step.verified_bytes >= budget_bytes {
@@ -755,7 +768,7 @@ impl Store {
         }
     }
 
-    /// How far the scrub is.
+    /// The progress of the scrub.
     pub fn scrub_progress(&self) -> ScrubProgress {
         self.core.scrub_progress()
     }
@@ -766,28 +779,28 @@ impl Store {
         self.core.damaged()
     }
 
-    /// The slots of groups of which this disk has shards. It looks at none of these: whoever follows the cluster map asks again
-    /// with each new one.
+    /// The slots that have shards on this disk. Cheap enough to call for every new cluster map.
     pub fn slots(&self) -> BTreeSet<(PgId, Slot)> {
         self.core.sums().slots()
     }
 
-    /// Finishes what has come, writes a checkpoint and marks the disk clean. Later writes are refused.
+    /// Finishes queued writes, writes a checkpoint and marks the disk clean. Later writes are
+    /// refused.
     pub async fn close(&self) {
         let (done, closed) = oneshot::channel();
         if self.queue.send(Message::Close(done)).await.is_ok() {
-            // an error is a committer that has closed already
+            // An error means that the committer has already closed.
             drop(closed.await);
         }
     }
 
-    /// As [`Store::submit`], for what takes room. Where there is none it waits while compaction makes some, and is refused when
-    /// no more can be made: then the disk is full of what lives. So it is when too many wait already, or for too long.
+    /// As [`Store::submit`], but on a full disk waits for compaction and retries. Fails with `Full`
+    /// if no more space can be freed, too many writes are waiting, or the wait times out.
     async fn submit_where_room_is(&self, work: impl Fn() -> Work) -> Answer {
         let until = self.core.host.clock.now() + ROOM_PATIENCE;
         let mut place = None;
         loop {
-            // before it is refused: so no news is missed
+            // Subscribe first, so that no notification after the refusal is missed.
             let news = self.core.room.subscribe();
             let answer = self.submit(work()).await;
             if answer != Err(StoreError::Full) {
@@ -800,7 +813,7 @@ impl Store {
         }
     }
 
-    /// Whether somebody who was refused may try again: there is news of room, in time.
+    /// Waits until `until` for the committer to report free space. Returns whether to retry.
     async fn hears_of_room(&self, mut news: watch::Receiver<bool>, until: Monotonic) -> bool {
         let host = &self.core.host;
         let patience = until - host.clock.now();
@@ -810,13 +823,13 @@ impl Store {
         tokio::select! {
             biased;
             told = news.changed() => told.is_ok() && *news.borrow(),
-            // a node that stops lets open requests end first
+            // Shutdown waits for open requests, so end this one.
             () = host.shutdown.requested() => false,
             () = host.clock.sleep(patience) => false,
         }
     }
 
-    /// Hands work to the committer, waiting for room in its queue, and then for its answer.
+    /// Queues work for the committer, waiting if the queue is full, and returns its result.
     pub(crate) async fn submit(&self, work: Work) -> Answer {
         if self.core.visits.unanswered(&self.core.host).is_some() {
             return Err(StoreError::NotWritable);
@@ -839,7 +852,7 @@ fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn Send + Sync>, StoreError>
     })
 }
 
-/// Whether there is a superblock: a disk that does not say so has none that could be missed.
+/// Whether the superblock exists. Only `NotFound` counts as absence; other errors are returned.
 fn has_superblock(disk: &dyn Disk, dir: &Path) -> Result<bool, StoreError> {
     let path = dir.join(SUPER_NAME);
     match disk.open(&path, OpenMode::Read) {
@@ -865,7 +878,7 @@ fn is_node_file(path: &Path) -> bool {
     ["node", "node-copy", "archive"].contains(&&*name) || (has_prefix && name != SUPER_NAME)
 }
 
-/// Makes an empty directory a disk. The superblock comes last: an interrupted format is begun again.
+/// Formats an empty directory. The superblock is written last, so an interrupted format restarts.
 fn format(host: &Host, dir: &Path, owner: Owner) -> Result<(), StoreError> {
     let disk = host.disk.as_ref();
     for name in [SEGMENT_DIR, FREE_DIR, CHECKPOINT_DIR] {
@@ -888,7 +901,8 @@ fn format(host: &Host, dir: &Path, owner: Owner) -> Result<(), StoreError> {
     SuperFile::format(disk, dir, &first)
 }
 
-/// The files that wait to be small segments again. One that a cut left under both its names is that segment, still.
+/// Lists the recycled files. If a crash left a file under both its names, it is still a segment,
+/// and the recycled name is removed.
 fn recycled(
     disk: &dyn Disk,
     dir: &Path,
@@ -900,7 +914,7 @@ fn recycled(
     for path in disk.list(&free).map_err(|e| StoreError::io("list", &free, &e))? {
         let is_segment = match Segment::read_header(disk, &path, owner) {
             Ok(found) => found.is_some_and(|(header, _)| segments.contains_key(&header.generation)),
-            // nobody can tell: without this name it is still a segment, or gone
+            // Removing this name is safe either way: the file is a segment or garbage.
             Err(_) => true,
         };
         if is_segment {

@@ -1,15 +1,15 @@
-//! Addenda: what has become durable since a checkpoint, in small files, so that recovery reads these and not the segments.
+//! Incremental checkpoints: small files that list the records committed since a checkpoint.
 //!
-//! A checkpoint flushes the index and lists all dead records; an addendum has only the records that came since the last one. A scan
-//! then begins where the last addendum ends, however long ago the checkpoint was. An addendum is a shortcut and no truth:
-//! all that it says stands in the segments too, nothing is given up because of it, and whoever does not know of it reads
-//! the segments from where the checkpoint ends.
+//! A full checkpoint flushes the index and lists all dead records. An increment holds only the
+//! records since the previous increment, and recovery scans the segments from the end of the last
+//! one. Increments are only an optimisation: the segments hold the same information, no space is
+//! freed because of them, and a release that ignores them scans from the checkpoint.
 //!
-//! It says what the headers of full segments say, too: a disk has thousands, and a start need not read them. So each
-//! checkpoint gets a first addendum at once, without records.
+//! An increment also repeats the segment headers, so that startup need not read those of thousands
+//! of full segments. Each checkpoint is therefore followed at once by an increment without records.
 //!
-//! The committer gathers rows, and numbers what it hands out; the helper writes it, in that order. One that could not be
-//! written ends the chain: what comes behind a gap is not written, until there is another checkpoint.
+//! The committer collects rows and numbers the increments, and the helper thread writes them in
+//! order. A failed write ends the chain until the next checkpoint.
 
 use crate::StoreError;
 use crate::checkpoint::{Covered, covered, decode_row, encode_row};
@@ -32,59 +32,60 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const MAGIC: &[u8; 8] = b"ASHADDEN";
 const HEAD_BYTES: usize = 80;
 const SEGMENT_BYTES: usize = 48;
-/// The place of the kind in a row; a checkpoint has 0 there.
+/// The offset of the record kind in a row. A full checkpoint has 0 there.
 const KIND_AT: usize = 19;
-/// An addendum is written after so many records: some megabytes.
+/// An increment is due after this many records, which take a few megabytes.
 const RECORDS_MAX: usize = 32 * 1024;
-/// Or after so much that a scan would have to read: seconds on a slow disk.
+/// An increment is also due when recovery would scan this much: seconds on a slow disk.
 const SCAN_BYTES_MAX: u64 = 1 << 30;
-/// For a large shard a scan reads its header and its trailer: as dear as so many bytes in a row.
+/// A scan seeks to the header and the trailer of a large shard. That costs about as much as a
+/// sequential read of this size.
 const SEEK_BYTES: u64 = 1 << 20;
-/// If the chain has ended, a checkpoint is due when a scan would have to read this much.
+/// If the chain has ended, a checkpoint is due when recovery would scan this much.
 const CHECKPOINT_SCAN_BYTES: u64 = 2 << 30;
 
-/// What an addendum says of a segment.
+/// The description of a segment in an increment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Known {
     pub(crate) covered: Covered,
     pub(crate) class: Class,
-    /// How long it may become.
+    /// The maximum size.
     pub(crate) bytes: u64,
-    /// How long its file is.
+    /// The length of the file.
     pub(crate) length: u64,
 }
 
 impl Known {
-    /// Nothing can come any more: all of this is still true.
+    /// Whether the segment takes no more records, so that this description is still current.
     pub(crate) fn is_full(&self) -> bool {
         self.covered.scan_from >= self.bytes
     }
 }
 
-/// What an addendum says.
+/// A decoded incremental checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Addendum {
-    /// Records up to this sequence are in the checkpoint, in this addendum, or in one before it.
+    /// The checkpoint and the increments up to this one cover all records up to this sequence.
     pub(crate) sequence: u64,
-    /// Where a scan goes on, among others.
+    /// All segments by generation, with their scan positions.
     pub(crate) segments: BTreeMap<u64, Known>,
     pub(crate) rows: Vec<(Kind, Row)>,
 }
 
-/// What has become durable since the index was last saved. Owned by the committer.
+/// The records committed since the last checkpoint or increment. Owned by the committer.
 #[derive(Debug)]
 pub(crate) struct Changes {
     capture: u64,
     number: u64,
-    /// As they are stored.
+    /// Encoded rows.
     rows: Vec<u8>,
     scan_bytes: u64,
-    /// Since the checkpoint.
+    /// Totals since the last full checkpoint.
     all_records: usize,
     all_scan_bytes: u64,
 }
 
-/// Some of them, on their way to the disk.
+/// An increment that has yet to be written.
 #[derive(Debug)]
 pub(crate) struct Unsaved {
     capture: u64,
@@ -94,7 +95,7 @@ pub(crate) struct Unsaved {
     rows: Vec<u8>,
 }
 
-/// A checkpoint on its way to the disk, and its first addendum.
+/// A checkpoint that has yet to be written, with its first increment.
 pub(crate) struct Capture {
     pub(crate) sequence: u64,
     pub(crate) segments: BTreeMap<u64, Covered>,
@@ -105,7 +106,7 @@ pub(crate) struct Capture {
 }
 
 impl Changes {
-    /// After an open: what comes follows what there is.
+    /// Continues the chain that recovery found.
     pub(crate) fn new(core: &Core) -> Self {
         let chain = *core.chain.lock();
         Self::behind(0, chain.map_or(1, |chain| chain.next))
@@ -116,7 +117,7 @@ impl Changes {
         Self { capture, number, rows, scan_bytes: 0, all_records: 0, all_scan_bytes: 0 }
     }
 
-    /// A record is durable.
+    /// Adds a durable record.
     pub(crate) fn note(&mut self, kind: Kind, row: &Row, span: u64) {
         let at = self.rows.len();
         self.rows.resize(at + ENTRY_BYTES, 0);
@@ -135,13 +136,13 @@ impl Changes {
             || (!is_followed && self.all_scan_bytes >= CHECKPOINT_SCAN_BYTES)
     }
 
-    /// Whether an addendum is worth its cost now.
+    /// Whether an increment is due.
     pub(crate) fn need_addendum(&self, core: &Core) -> bool {
         self.rows.len() >= RECORDS_MAX * ENTRY_BYTES
             || self.scan_bytes >= core.scan_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// A checkpoint of now, which has all of this.
+    /// Captures a checkpoint of the current state and starts a new chain.
     pub(crate) fn capture(&mut self, core: &Core, graves: &Graves, index: Snapshot) -> Capture {
         let (sequence, segments, graves) = (core.acked(), covered(core), graves.snapshot());
         *self = Self::behind(self.capture + 1, 1);
@@ -155,7 +156,7 @@ impl Changes {
         }
     }
 
-    /// The next addendum. Only the committer may take one, between two batches.
+    /// Takes the next increment. Only the committer may call this, between two batches.
     pub(crate) fn take(&mut self, core: &Core) -> Unsaved {
         let (capture, number) = (self.capture, self.number);
         self.number += 1;
@@ -165,7 +166,7 @@ impl Changes {
     }
 }
 
-/// All segments as they are now.
+/// Describes all current segments.
 fn known(core: &Core) -> BTreeMap<u64, Known> {
     let covered = covered(core);
     let segments = core.segments.lock();
@@ -178,13 +179,13 @@ fn known(core: &Core) -> BTreeMap<u64, Known> {
     known.collect()
 }
 
-/// After how many bytes that a scan would read an addendum is written.
+/// The initial value of `Core::scan_bytes_max`.
 pub(crate) fn scan_bytes_max() -> AtomicU64 {
     AtomicU64::new(SCAN_BYTES_MAX)
 }
 
 impl Unsaved {
-    /// Which checkpoint of this life it belongs to.
+    /// The checkpoint that this increment follows, counted since the disk was opened.
     pub(crate) fn capture(&self) -> u64 {
         self.capture
     }
@@ -218,7 +219,7 @@ impl Unsaved {
     }
 }
 
-/// The addendum in `bytes`; `None`: it is damaged, or does not come next in this chain.
+/// Returns `None` if the increment is damaged or is not the next one in `chain`.
 fn decode(bytes: &[u8], disk: DiskId, chain: &Chain) -> Option<Addendum> {
     let body = bytes.len().checked_sub(4).filter(|&body| body >= HEAD_BYTES)?;
     let comes_next = bytes[..8] == *MAGIC
@@ -255,13 +256,14 @@ fn first_of_name(checkpoint: u64) -> String {
     format!("add-{checkpoint:016x}-")
 }
 
-/// Whether a file is an addendum to that checkpoint, and whole.
+/// Whether a file is an increment of `checkpoint`. Temporary files do not count.
 pub(crate) fn is_of(path: &Path, checkpoint: u64) -> bool {
     let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
     name.starts_with(&first_of_name(checkpoint)) && path.extension().is_none()
 }
 
-/// Makes an addendum durable, if it comes next; else the chain ends. Blocks. Only the helper calls it.
+/// Writes an increment durably if it is the next in the chain, and otherwise ends the chain. Runs
+/// on the helper thread. Blocks.
 pub(crate) fn store(core: &Core, unsaved: &Unsaved) -> Result<(), StoreError> {
     let chain = *core.chain.lock();
     let follows = |chain: &Chain| (chain.capture, chain.next) == (unsaved.capture, unsaved.number);
@@ -274,7 +276,7 @@ pub(crate) fn store(core: &Core, unsaved: &Unsaved) -> Result<(), StoreError> {
 fn store_next(core: &Core, unsaved: &Unsaved, chain: Chain) -> Result<Chain, StoreError> {
     let path = path(&core.config.dir, chain.checkpoint, chain.next);
     let bytes = unsaved.encode(core.disk, &chain);
-    // it is needed until the next checkpoint is there, which must not fail for it
+    // An increment stays until the next checkpoint is durable, so it must leave space for that.
     let checkpoint = core.checkpoint_bytes.load(Ordering::Relaxed);
     core.leave_reserve(checkpoint.saturating_add(bytes.len() as u64))?;
     let written = core.host.disk.replace(&path, &bytes);
@@ -282,7 +284,8 @@ fn store_next(core: &Core, unsaved: &Unsaved, chain: Chain) -> Result<Chain, Sto
     Ok(Chain { next: chain.next + 1, ..chain })
 }
 
-/// Reads what follows a checkpoint, up to the first one that is missing or damaged: from there on the segments are read.
+/// Reads the increments of a checkpoint, up to the first that is missing or damaged. Recovery scans
+/// the segments from there.
 pub(crate) fn load(
     disk: &(dyn Disk + 'static),
     dir: &Path,

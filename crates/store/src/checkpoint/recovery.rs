@@ -1,12 +1,17 @@
-//! Rebuilding the index: checkpoint, its addenda, then every record of the segments behind them (D9).
+//! Rebuilds the index from the checkpoint, its increments and a scan of all later records (D9).
 //!
-//! A record whose header is whole but whose content is not: behind the last sequence that is known to have been
-//! acknowledged it is a torn tail, and nobody was promised it (a tombstone says so before the disk serves, lest a later
-//! scan takes it for damage); before, it is damage: it stays in the index, so that a
-//! reader is told `Corrupt` and not `NotFound`, and repair sees it. Where no header is found the scan goes on behind it:
-//! a lost header must not hide what follows. What a scan found is synced before it counts: it may have been read from
-//! the page cache only, and a retry must not be promised what a power cut would take. Of what an earlier sync failed to
-//! write the page cache says that it is written: so that is forgotten first.
+//! A record with a valid header and invalid content is one of two things:
+//!
+//! - If it is newer than the last sequence known to be acknowledged, it is a torn write. A
+//!   tombstone is written over it, so that a later scan does not mistake it for damage.
+//! - Otherwise it is damaged. It stays in the index, so that readers get `Corrupt` instead of
+//!   `NotFound` and repair finds it.
+//!
+//! The scan continues past an invalid header, which must not hide the records after it.
+//!
+//! Each segment is dropped from the page cache before its scan, because after a failed sync the
+//! cache holds data that never reached the disk. It is synced after the scan, so that a retried
+//! write is never acknowledged on the strength of a record that a power loss could still remove.
 
 use super::addenda::{self, Addendum, Known};
 use crate::checkpoint::{self, Checkpoint, Covered};
@@ -34,8 +39,8 @@ use std::sync::Arc;
 
 /// Large segments are searched for lost headers in pieces of this size.
 const SEARCH_BYTES: u64 = 1 << 20;
-/// Pages that cannot be read and are passed over. More of them are no bad sectors, but a disk that does not work: it says
-/// of nothing that it is absent.
+/// The most unreadable pages that recovery skips. More indicate a failed device rather than bad
+/// sectors, and the open fails instead of reporting their shards as absent.
 pub(crate) const BAD_PAGES_MAX: u64 = 16;
 
 /// The state of a disk after recovery.
@@ -44,22 +49,22 @@ pub(crate) struct State {
     pub(crate) sums: Sums,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
     pub(crate) graves: Graves,
-    /// What a cut kept from being punched.
+    /// Ranges that still have to be punched.
     pub(crate) condemned: Vec<Condemned>,
-    /// Keys of records that were never acknowledged and are not whole.
+    /// The keys of incomplete records that were never acknowledged.
     pub(crate) torn: Vec<ShardKey>,
     /// Everything up to this sequence is known to have been durable.
     pub(crate) acked: u64,
-    /// The highest number that anything on the disk has.
+    /// The highest sequence or generation on the disk.
     pub(crate) highest: u64,
-    /// Shards that are not whole.
+    /// Acknowledged shards whose content is invalid.
     pub(crate) damaged: BTreeSet<ShardKey>,
     pub(crate) found: Recovered,
-    /// What an addendum may follow: a checkpoint that has all there is.
+    /// The chain that new increments extend. `None` unless the checkpoint covers every record.
     pub(crate) chain: Option<Chain>,
 }
 
-/// A record as the scan met it.
+/// A record found by the scan.
 struct Found {
     kind: Kind,
     entry: Entry,
@@ -70,14 +75,14 @@ struct Scan<'a> {
     pool: &'a Arc<FramePool>,
     records: Vec<Found>,
     acked: u64,
-    /// The highest number that was met.
+    /// The highest sequence or generation seen.
     highest: u64,
     /// Reservations that never became shards.
     abandoned: Vec<(ShardKey, Condemned)>,
     /// Zeros between and after records: holes, unused space, or reservations to which nothing was written.
     blank: Vec<Condemned>,
     scanned_bytes: u64,
-    /// So many pages that cannot be read may still be passed over.
+    /// The number of unreadable pages that may still be skipped.
     bad_pages_left: u64,
 }
 
@@ -93,7 +98,8 @@ impl From<StoreError> for Failure {
     }
 }
 
-/// Reads a disk, without up to so many pages that cannot be read.
+/// Recovers a disk, skipping up to `bad_pages_max` unreadable pages. If an index run cannot be
+/// read, falls back to a scan of all segments.
 pub(crate) fn recover(
     disk: &(dyn Disk + 'static),
     files: &Arc<Files>,
@@ -150,7 +156,7 @@ fn attempt(
     let dir = config.dir.join(SEGMENT_DIR);
     let (owner, covered) = (superblock.disk, &checkpoint.segments);
     let segments = open_segments(disk, files, &dir, owner, covered, &known, &mut bad_pages_left)?;
-    // a superblock whose last write was lost may say that a disk is clean which was used since
+    // If the last write of the superblock was lost, its clean flag may be stale.
     let is_used = |segment: &Arc<Segment>| goes_on(segment, &checkpoint.segments);
     let is_clean = says_clean && !has_rows && !segments.values().any(is_used);
     let (records, abandoned, blank) = (Vec::new(), Vec::new(), Vec::new());
@@ -177,12 +183,12 @@ fn attempt(
         scan.highest = scan.highest.max(manifest.highest_number());
     }
     let state = build(checkpoint, layers, segments, scan, is_clean);
-    // what it does not show is in the next checkpoint, before anything can follow
+    // Records found here must enter a new checkpoint before any increment follows.
     let chain = chain.filter(|_| state.found.records == 0);
     Ok(State { chain, ..state })
 }
 
-/// Finds the segments. Headers of full ones are not read where an addendum says what is in them.
+/// Opens all segments. The headers of full segments come from `known` instead of the disk.
 fn open_segments(
     disk: &(dyn Disk + 'static),
     files: &Arc<Files>,
@@ -218,11 +224,11 @@ fn open_segments(
             tracing::warn!(path = %path.display(), "skipping a file that is not a segment of this disk");
             continue;
         };
-        // one that counts as full stays full: nobody would look for what came behind that
+        // A segment recorded as full stays full, because a later recovery would not scan its tail.
         let end = covered
             .get(&header.generation)
             .map_or(PAGE, |covered| covered.end.max(covered.scan_from));
-        // nothing more is put behind a header that may be gone for good
+        // Never append to a segment whose header may be permanently unreadable.
         let end = if unreadable.is_some() { end.max(header.bytes) } else { end };
         let segment = Segment::new(files.file(&path, length), path, header, end);
         segments.insert(header.generation, Arc::new(segment));
@@ -230,8 +236,8 @@ fn open_segments(
     Ok(segments)
 }
 
-/// Whether a segment is new, or something lies where its next record was to go. One page that cannot be read says neither:
-/// then a scan has to tell.
+/// Whether a segment was created or appended to after the checkpoint. Also `true` after a read
+/// error, so that a scan decides.
 fn goes_on(segment: &Segment, covered: &BTreeMap<u64, Covered>) -> bool {
     let Some(Covered { scan_from, end }) = covered.get(&segment.header.generation).copied() else {
         return true;
@@ -246,8 +252,9 @@ fn goes_on(segment: &Segment, covered: &BTreeMap<u64, Covered>) -> bool {
     }
 }
 
-/// Only the newest large segment goes on being filled. The last shards of an older one may have been punched, headers and all,
-/// so that a scan met its end too early: it would look shorter than it is, and full of what lives before these holes.
+/// Marks all large segments except the newest as full. The last shards of an older one may have
+/// been punched with their headers. The scan then ends early, and the segment would appear shorter
+/// and denser than it is.
 fn end_older(segments: &BTreeMap<u64, Arc<Segment>>) {
     let large = segments.values().rev().filter(|segment| segment.header.class == Class::Large);
     for segment in large.skip(1) {
@@ -256,16 +263,17 @@ fn end_older(segments: &BTreeMap<u64, Arc<Segment>>) {
     }
 }
 
-/// What becomes of the records of a disk, taken in their order.
+/// Replays records in sequence order on top of a checkpoint.
 struct Builder<'a> {
     segments: &'a BTreeMap<u64, Arc<Segment>>,
     /// For an index on disk, only the shards that recovery may change.
     index: BTreeMap<ShardKey, Entry>,
     graves: Graves,
     condemned: Vec<Condemned>,
-    /// Entries of the checkpoint whose segment is gone, by key: they must have been moved or deleted since.
+    /// The sequences of checkpoint entries whose segment is missing. A later record must move or
+    /// delete each of them, or the shard is lost.
     lost: BTreeMap<ShardKey, u64>,
-    /// Entries that are not whole.
+    /// Entries whose content is invalid.
     damaged: BTreeSet<ShardKey>,
 }
 
@@ -276,7 +284,7 @@ impl<'a> Builder<'a> {
         let lost = checkpoint.rows.iter().filter(|row| !is_here(row));
         let mut builder = Self {
             segments,
-            // all at once: a map that grows by its end is half empty
+            // Built in bulk: inserting in key order would leave the tree's nodes half empty.
             index: checkpoint.rows.iter().filter_map(entry).collect(),
             graves: Graves::default(),
             condemned: Vec::new(),
@@ -291,7 +299,7 @@ impl<'a> Builder<'a> {
         builder
     }
 
-    /// The next record that the checkpoint does not show.
+    /// Applies a record that the checkpoint does not reflect.
     fn take(&mut self, Found { kind, entry, is_whole }: Found) {
         let (key, sequence) = (entry.meta.key, entry.sequence);
         let known = self.index.get(&key).map(|known| known.sequence);
@@ -305,7 +313,8 @@ impl<'a> Builder<'a> {
                 before.into_iter().for_each(|before| self.graves.add(before.dead_copy()));
             }
             let generation = entry.segment.header.generation;
-            // until the next checkpoint is durable: on a full disk that may take longer than the punching of the shard
+            // Keeps the tombstone until the next checkpoint is durable. On a full disk the shard
+            // may be punched before that.
             self.graves.add_unshown(sequence, key);
             self.graves.mark(key, Tombstone { sequence, generation });
         } else if kind == Kind::Move && newest == Some(sequence) && deleted < newest {
@@ -317,7 +326,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// A record that the checkpoint may show, at another place or at this one.
+    /// Applies a record with a sequence that the checkpoint covers. Compaction may have moved it
+    /// since.
     fn take_again(&mut self, found: Found) {
         let (key, sequence) = (found.entry.meta.key, found.entry.sequence);
         match found.kind {
@@ -333,12 +343,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// The same record, moved. One that a cut tore is none: then it is still where it was.
+    /// Applies a move. A torn copy is discarded if the original is intact.
     fn relocate(&mut self, entry: Entry, is_whole: bool) {
         let key = entry.meta.key;
         let shown = self.index.get(&key).map(Entry::place);
         if shown == Some(entry.place()) {
-            // the checkpoint has it here: a scan from an open reservation on meets what lies behind that once more
+            // Already indexed here. A scan that starts at an open reservation sees later records
+            // again.
             return;
         }
         let is_known = shown.is_some() && !self.damaged.contains(&key);
@@ -362,7 +373,7 @@ impl<'a> Builder<'a> {
         before.into_iter().for_each(|before| self.graves.add(before.dead_copy()));
     }
 
-    /// What a cut left to be punched, and who lives where.
+    /// Queues dead large records for punching, and counts the live shards of each segment.
     fn finish(&mut self) {
         for copy in self.graves.copies() {
             let segment = self.segments.get(&copy.generation).expect("a copy lies in a segment");
@@ -381,7 +392,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// The newest record of each key, without what was deleted.
+/// Builds the index: the newest record of each key that is not deleted.
 fn build(
     checkpoint: Checkpoint,
     layers: Layers,
@@ -392,10 +403,10 @@ fn build(
     let scanned_bytes = scan.scanned_bytes;
     let mut found = Recovered { clean: is_clean, scanned_bytes, ..Recovered::default() };
     let mut builder = Builder::new(&segments, &checkpoint);
-    // a shard comes before its moves, also where these have filled an older segment
+    // A shard sorts before its moves, even if they are in an older segment.
     let order = |record: &Found| (record.entry.sequence, record.kind == Kind::Move, record.place());
     scan.records.sort_by_key(order);
-    // what lies behind an open reservation is in an addendum, and is met again by the scan
+    // Records after an open reservation are found twice: in an increment and by the scan.
     scan.records.dedup_by_key(|record| (record.entry.sequence, record.place()));
     let (mut torn, acked, highest) = (Vec::new(), scan.acked, scan.highest);
     for record in scan.records {
@@ -407,7 +418,7 @@ fn build(
         if !record.is_whole && record.entry.sequence > acked {
             found.torn += 1;
             torn.push(record.entry.meta.key);
-            // nobody was promised it; a later scan must not take it for what was promised
+            // Never acknowledged. Track it as dead, so that its tombstone is kept.
             builder.graves.add(record.entry.dead_copy());
             continue;
         }
@@ -415,7 +426,7 @@ fn build(
     }
     let abandoned = scan.abandoned.len();
     for (key, condemned) in scan.abandoned {
-        // one that is shown has lost its trailer since: that is damage, and not ours to punch
+        // An indexed shard that has lost its trailer is damaged, not abandoned. Do not punch it.
         let shown = builder.index.get(&key).map(Entry::place);
         if shown != Some((condemned.segment.header.generation, condemned.from)) {
             builder.condemned.push(condemned);
@@ -463,8 +474,8 @@ impl Scan<'_> {
         records.chain(self.abandoned.iter().map(|(key, _)| *key)).collect()
     }
 
-    /// Takes the records of an addendum as if they had been met: they were durable when it was written. What lay in a
-    /// segment that has gone since would not be met either.
+    /// Adds the records of an increment without verifying them: they were durable when it was
+    /// written. Records in removed segments are skipped.
     fn addendum(&mut self, segments: &BTreeMap<u64, Arc<Segment>>, addendum: Addendum) {
         for (kind, row) in addendum.rows {
             if let Some(segment) = segments.get(&row.generation) {
@@ -491,7 +502,8 @@ impl Scan<'_> {
             .map_err(|e| StoreError::unreadable(&segment.path, &e))
     }
 
-    /// The end of the last record. Where something cannot be read, more may be there: then the very end.
+    /// Scans a small segment. Returns the end of the last record or, if a page was unreadable and
+    /// may hold records, the end of the file.
     fn small(&mut self, segment: &Arc<Segment>, from: u64) -> io::Result<u64> {
         let length = segment.file.len()?.max(from);
         let (mut bytes, bad_pages_left) = (vec![0; size(length - from)], self.bad_pages_left);
@@ -511,16 +523,17 @@ impl Scan<'_> {
             self.highest = self.highest.max(header.sequence);
             let entry = entry(segment, &header, header.meta.length, header.sequence, header.crc);
             self.records.push(Found { kind: header.kind, entry, is_whole });
-            // behind content that is not whole the next header may be anywhere
+            // After invalid content the next header may be at any aligned offset.
             at += if is_whole { size(header.span) } else { size(RECORD_ALIGN) };
-            // also of content that is damaged: a part of it may be good
+            // Include damaged content, because part of it may be intact.
             end = end.max(from + at as u64).max((offset + header.span).min(length));
         }
         let is_read = self.bad_pages_left == bad_pages_left;
         Ok(round_up(if is_read { end } else { length }, PAGE))
     }
 
-    /// The end of the last reservation. Where something behind it cannot be read a shard may be there: then the very end.
+    /// Scans a large segment. Returns the end of the last reservation or, if a later page was
+    /// unreadable and may hold a shard, the end of the segment.
     fn large(&mut self, segment: &Arc<Segment>, from: u64) -> io::Result<u64> {
         let length = segment.file.len()?;
         let (mut at, mut end, mut bad_pages_left) = (from, from, self.bad_pages_left);
@@ -558,7 +571,8 @@ impl Scan<'_> {
             _ => {}
         }
         let Some(trailer) = Trailer::decode(&bytes, segment.seed, header) else {
-            // where the trailer cannot be read nobody knows: then the room goes with the segment
+            // An unreadable trailer may be valid, so the space is freed only with the whole
+            // segment.
             if self.bad_pages_left == bad_pages_left {
                 self.abandoned.push(abandoned);
             }
@@ -567,7 +581,7 @@ impl Scan<'_> {
         self.acked = self.acked.max(trailer.acked);
         self.highest = self.highest.max(trailer.sequence);
         let entry = entry(segment, header, trailer.length, trailer.sequence, trailer.crc);
-        // what was acknowledged was synced before; the scrub looks at it. Only the tail may be torn.
+        // Acknowledged shards were synced and are left to the scrub. Only later ones can be torn.
         let is_whole = trailer.sequence <= self.acked || self.is_whole(&entry)?;
         self.records.push(Found { kind: header.kind, entry, is_whole });
         Ok(())
@@ -604,7 +618,8 @@ impl Scan<'_> {
         Ok(to)
     }
 
-    /// Reads what can be read. A page that cannot is as one of zeroes: a bad sector costs what lies there, and no disk.
+    /// Reads a range, with zeros in place of unreadable pages. A bad sector then costs only the
+    /// records in it, not the whole disk.
     fn read(&mut self, segment: &Segment, bytes: &mut [u8], at: u64) -> io::Result<()> {
         match segment.file.read_exact_at(bytes, at) {
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {}

@@ -1,7 +1,10 @@
-//! The committer of a disk: drains its queue, writes all of it, syncs each touched segment once, then answers and
-//! publishes. It alone publishes, so what it finds in the index while it judges is the truth.
+//! Group commit. The committer of a disk drains its queue, validates the jobs against the index,
+//! writes them as one batch and syncs each touched segment once. Only then does it update the index
+//! and reply (D1). No other thread changes the indexed shards, so a validation holds until the
+//! batch is published.
 //!
-//! There is no timer: while one batch syncs, the next one gathers, so batches grow with load.
+//! There is no timer: the next batch accumulates while one syncs, so batches grow with load.
+//! Between batches the committer drives compaction, reclamation and checkpoints.
 
 use super::compaction::{Compactor, Room};
 use super::prefill::Prefill;
@@ -31,15 +34,15 @@ use std::sync::atomic::Ordering;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-/// The most records of a batch, and of the queue.
+/// The record limit of a batch and of the queue.
 pub(crate) const BATCH_RECORDS_MAX: usize = 256;
-/// The most payload of a batch, and of the queue.
+/// The payload limit of a batch and of the queue.
 pub(crate) const BATCH_BYTES_MAX: u64 = 4 << 20;
-/// The most keys of one deletion: their tombstones are a quarter of a batch.
+/// The key limit of one deletion. That many tombstones fill a quarter of a batch.
 pub(crate) const DELETE_KEYS_MAX: usize = 8192;
 const ZEROES: [u8; 4096] = [0; 4096];
 
-/// What is written for a job that was found to change something.
+/// A record to be written.
 pub(crate) enum Act {
     Put {
         meta: ShardMeta,
@@ -47,7 +50,7 @@ pub(crate) enum Act {
         crc: u32,
     },
     Commit(Box<Filled>),
-    /// A tombstone; of what is deleted only the length is left out.
+    /// A tombstone, with the attributes of the deleted shard except its length.
     Bury(ShardMeta),
     /// A shard that compaction moves.
     Move {
@@ -61,25 +64,25 @@ pub(crate) enum Act {
     },
 }
 
-/// A record, and its place in the order.
+/// A record in a batch, with its sequence and, once written, its position.
 struct Item {
     act: Act,
     sequence: u64,
-    /// Of its record header.
+    /// The offset of the record header.
     offset: u64,
     segment: Option<Arc<Segment>>,
     /// The entry that it replaces or deletes.
     before: Option<Entry>,
 }
 
-/// Who is answered when the items of a batch are durable, and what.
+/// A reply that is sent when the batch is durable.
 struct Waiter {
     reply: oneshot::Sender<Answer>,
     permit: Option<OwnedSemaphorePermit>,
     answer: Vec<bool>,
 }
 
-/// What one round makes durable.
+/// The records of one group commit, and their replies.
 #[derive(Default)]
 struct Batch {
     items: Vec<Item>,
@@ -98,20 +101,20 @@ pub(crate) struct Committer {
     core: Arc<Core>,
     queue: mpsc::Receiver<Message>,
     small: SmallWriter,
-    /// For what compaction moves: it takes the place of the other one meanwhile.
+    /// The writer for compaction. It is swapped with `small` while a batch of moves is written.
     moved: SmallWriter,
     large_prefill: Prefill,
     reclaimer: Reclaimer,
     compactor: Compactor,
-    /// What came after a batch was full.
+    /// A job that did not fit into the previous batch.
     held: Option<Job>,
-    /// Deletions that wait until compaction has given room back.
+    /// Deletions that wait for compaction to free space.
     waiting: VecDeque<Job>,
-    /// What a scan would have to read.
+    /// The records that no checkpoint covers yet.
     changes: Changes,
     /// Keys of torn records that no tombstone marks yet.
     torn: Vec<ShardKey>,
-    /// The least that was refused for want of room since the last news of it.
+    /// The smallest request refused for lack of space since waiters were last notified.
     refused: Option<u64>,
     /// Times the current step of a commit.
     visit: Option<Visit>,
@@ -119,7 +122,7 @@ pub(crate) struct Committer {
 }
 
 impl Act {
-    /// The room it takes in a small segment.
+    /// The space that the record takes in a small segment.
     pub(crate) fn small_bytes(&self) -> u64 {
         match self {
             Self::Put { meta, .. } => small_span(meta.length),
@@ -129,7 +132,7 @@ impl Act {
         }
     }
 
-    /// What follows its header in a small segment.
+    /// The payload that follows the header in a small segment.
     fn content(&self) -> &[u8] {
         match self {
             Self::Put { bytes, .. } => bytes,
@@ -138,7 +141,7 @@ impl Act {
         }
     }
 
-    /// What its record says: kind, shard, and CRC of the content.
+    /// The kind, attributes and content CRC of the record.
     fn record(&self) -> (Kind, ShardMeta, u32) {
         match self {
             Self::Put { meta, crc, .. } => (Kind::Shard, *meta, *crc),
@@ -163,7 +166,7 @@ impl Act {
         }
     }
 
-    /// Compaction's: it keeps its place in the order.
+    /// The original sequence, for a record that compaction moves.
     fn kept_sequence(&self) -> Option<u64> {
         match self {
             Self::Move { entry, .. } => Some(entry.sequence),
@@ -211,8 +214,9 @@ impl Committer {
         }
     }
 
-    /// Makes durable what recovery has decided: torn records are none, and the rest is in a checkpoint. On a disk that is
-    /// too full for that the tombstones go with the first batch that finds room, and the next start takes as long.
+    /// Makes the result of recovery durable: tombstones for torn records, then a checkpoint. If the
+    /// disk is too full, the tombstones join the first batch that fits, and the next start repeats
+    /// the scan.
     pub(crate) async fn settle_recovery(&mut self, torn: &[ShardKey]) -> Result<(), StoreError> {
         self.torn = torn.to_vec();
         let mut batch = Batch::default();
@@ -246,8 +250,9 @@ impl Committer {
         self.bury_torn(batch)
     }
 
-    /// Adds a tombstone for each torn record that has none yet, and whose key is neither there nor written anew by the batch: a
-    /// tombstone that is moved is older than the torn record.
+    /// Adds a tombstone for each torn record whose key is neither indexed nor rewritten by this
+    /// batch. A moved tombstone does not count as a rewrite, because it is older than the torn
+    /// record.
     fn bury_torn(&self, batch: &mut Batch) -> Result<(), StoreError> {
         if self.torn.is_empty() {
             return Ok(());
@@ -265,7 +270,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Runs until the store is closed, or forgotten.
+    /// Runs until the store is closed or dropped.
     pub(crate) async fn run(mut self) {
         loop {
             if self.core.wants_trim.swap(false, Ordering::Relaxed) {
@@ -318,7 +323,7 @@ impl Committer {
         }
     }
 
-    /// What comes next. Waits, but where compaction can use the time.
+    /// The next message. Waits only if compaction has no work.
     async fn next(&mut self) -> Result<Message, TryRecvError> {
         if let Some(job) = self.held.take() {
             return Ok(Message::Job(job));
@@ -329,7 +334,7 @@ impl Committer {
         self.queue.recv().await.ok_or(TryRecvError::Disconnected)
     }
 
-    /// One batch: as much as has come, up to its limits, and no key twice.
+    /// Collects queued jobs up to the batch limits. A key appears at most once in a batch.
     fn gather(&mut self, first: Job) -> (Vec<Job>, Option<oneshot::Sender<()>>) {
         let mut bytes = first.work.small_bytes();
         let room = batch_room(bytes, self.small.room(), self.core.config.small_segment_bytes);
@@ -356,7 +361,7 @@ impl Committer {
         (batch, None)
     }
 
-    /// What is left in the queue when it closes.
+    /// Closes the queue and commits the remaining jobs.
     async fn drain(&mut self) {
         self.queue.close();
         loop {
@@ -377,14 +382,14 @@ impl Committer {
         self.visit = Some(self.core.visits.enter(&self.core.host));
         let jobs = self.hold_back(jobs);
         if !self.waiting.is_empty() {
-            // whoever had news for the moves that they wait for may have found the queue full
+            // The wake-up for the compaction that they wait for may have been lost to a full queue.
             self.compactor.resume();
         }
         let batch = self.judge(jobs);
         if !batch.items.is_empty() {
             let bytes = batch.items.iter().map(|item| item.act.small_bytes()).sum();
             self.compactor.give_way(bytes);
-            // a deletion that comes alone takes much more than it needs
+            // A batch takes whole pages, so a single deletion leaves mostly garbage.
             self.compactor.note(round_up(bytes, PAGE));
             self.carry_out(batch).await;
         }
@@ -398,7 +403,8 @@ impl Committer {
         }
     }
 
-    /// Has deletions wait for which there is no room yet, and gives back the others.
+    /// Defers the deletions if there is no space for their tombstones. Returns the jobs that can
+    /// run.
     fn hold_back(&mut self, jobs: Vec<Job>) -> Vec<Job> {
         let deletes = |job: &Job| matches!(job.work, Work::Delete(_));
         let bytes: u64 =
@@ -411,8 +417,8 @@ impl Committer {
         others
     }
 
-    /// What deletions may take. Where compaction can give room back, they leave what it needs for that: else they would take the
-    /// last page, and nothing would ever come back. Where it cannot, they may have all.
+    /// The space available to tombstones. While compaction can still free space, its share is
+    /// excluded: otherwise deletions could take the last page, and no space could ever be freed.
     fn room_of_deletions(&self) -> u64 {
         let may_come = self.reclaimer.is_running() || self.compactor.may_give_room(&self.core);
         if !may_come || !self.core.is_writable() {
@@ -423,7 +429,7 @@ impl Committer {
         all.saturating_sub(self.compactor.claims(&self.core)) / PAGE * PAGE
     }
 
-    /// Deletions that have waited, as far as there is room for them now.
+    /// Takes the deferred deletions that now fit.
     fn take_waiting(&mut self) -> Vec<Job> {
         if self.waiting.is_empty() {
             return Vec::new();
@@ -442,8 +448,9 @@ impl Committer {
         jobs
     }
 
-    /// Lets compaction write a batch of its own, so that nobody's answer waits for it. It goes into the segment of moves or,
-    /// where the reserve has no room for one, where clients' shards go. `is_idle`: no client has come meanwhile.
+    /// Writes one batch of moves, apart from client batches so that no reply waits for it. It goes
+    /// to the compaction segment or, if there is no space for one, to the clients' segment.
+    /// `is_idle` means that no client job is queued.
     async fn compact(&mut self, is_idle: bool) {
         if !self.compactor.has_work(&self.core) {
             return;
@@ -467,7 +474,7 @@ impl Committer {
         if is_apart {
             std::mem::swap(&mut self.small, &mut self.moved);
         } else if let Ok(Some(left)) = self.moved.end(&self.core) {
-            // after an error the disk takes no more writes, which the next one hears
+            // After an error the disk is read-only, which the next write reports.
             self.reclaimer.look_at(left, 0);
         }
         self.carry_out(batch).await;
@@ -476,10 +483,10 @@ impl Committer {
         }
     }
 
-    /// Writes a batch; when it is durable it is seen, and answered.
+    /// Writes and syncs a batch, then publishes it and replies.
     async fn carry_out(&mut self, mut batch: Batch) {
         let prepared = self.prepare(&mut batch);
-        // both: also who writes into the one hears that the disk has failed beside the other
+        // Poll both, so that a failed prefill in either segment fails this batch.
         let prefilled = self.small.poll_prefill(&self.core);
         let moved = self.moved.poll_prefill(&self.core);
         let written = match prepared.and(prefilled).and(moved) {
@@ -493,7 +500,7 @@ impl Committer {
                 self.publish(batch);
             }
             Err(error) => {
-                // where the file system has less room than it says it does not help to wait
+                // If the file system has less space than it reports, waiting does not help.
                 self.tell(error != StoreError::Full);
                 batch.give_up(&error);
                 self.compactor.give_up();
@@ -503,7 +510,7 @@ impl Committer {
         self.save_index_if_due();
     }
 
-    /// Answers what changes nothing, and gives the others their sequences.
+    /// Replies at once to jobs that fail or change nothing, and assigns sequences to the others.
     fn judge(&mut self, jobs: Vec<Job>) -> Batch {
         let takes_room = jobs.iter().any(|job| job.work.shard_room() > 0);
         let mut spare = if takes_room { self.spare() } else { 0 };
@@ -528,16 +535,16 @@ impl Committer {
         batch
     }
 
-    /// Somebody finds no room, and waits for news.
+    /// Records a refusal for lack of space, and makes compaction run.
     fn refuse(&mut self, wanted: u64) {
         self.refused = Some(self.refused.map_or(wanted, |least| least.min(wanted)));
         self.compactor.hurry(&self.core);
     }
 
-    /// Tells those who were refused when there is room for one of them, or when nobody will give any back.
+    /// Notifies refused writers when one of them fits, or when no more space can be freed.
     fn tell_refused(&mut self) {
         let Some(wanted) = self.refused else { return };
-        // a disk that takes no more writes says so to whoever tries again
+        // On a read-only disk the retry reports the error.
         if !self.core.is_writable() || self.spare() >= wanted {
             self.tell(true);
         } else if !self.reclaimer.is_busy() && !self.compactor.may_give_room(&self.core) {
@@ -550,7 +557,7 @@ impl Committer {
         self.core.room.send_replace(is_room);
     }
 
-    /// What is to be done for a piece of work, and its answer then.
+    /// Validates a job against the index. Returns the records to write and the reply.
     fn judge_one(&self, work: Work, is_full: bool) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
         let verdict = match &work {
             _ if !self.core.is_writable() => Err(StoreError::NotWritable),
@@ -568,12 +575,13 @@ impl Committer {
             }
             (Ok(true), Work::Commit(filled)) => Ok((vec![Act::Commit(filled)], Vec::new())),
             (Ok(_), Work::Delete(keys)) => self.judge_delete(&keys),
-            // a reservation that is dropped here gives its room up
+            // Dropping a reservation here releases its space.
             (verdict, _) => verdict.map(|_| (Vec::new(), Vec::new())),
         }
     }
 
-    /// Whether a shard is to be written; `false`: the same is there, or was until now.
+    /// Whether a shard must be written. `false` if identical content exists, or if the damaged
+    /// record that it replaces has been deleted.
     fn judge_shard(
         &self,
         meta: &ShardMeta,
@@ -585,13 +593,13 @@ impl Committer {
                 let is_same = known.meta.length == meta.length && known.crc == crc;
                 if is_same { Ok(false) } else { Err(StoreError::Conflict) }
             }
-            // what was to be replaced is deleted, and nobody would delete it once more
+            // Deleted during the repair. A new copy would never be deleted.
             None if replaces.is_some() => Ok(false),
             Some(_) | None => Ok(true),
         }
     }
 
-    /// Whether a record is the one that the index shows, and where it was.
+    /// Whether the index still has this record at this position.
     fn is_shown(&self, entry: &Entry) -> Result<bool, StoreError> {
         let shown = self.core.find(entry.meta.key)?;
         Ok(shown.is_some_and(|shown| {
@@ -599,9 +607,11 @@ impl Committer {
         }))
     }
 
-    /// A tombstone for each key that is there, once. One that is not there needs none: what a scan may still find of it
-    /// lies under a tombstone that stays as long as that. (So does a torn record: recovery puts one over it. What no open
-    /// could read does not: if a later one can, it is an orphan, for the audit.)
+    /// Returns a tombstone for each distinct key that exists, and which keys existed.
+    ///
+    /// An absent key needs none: any record of it on the disk, even a torn one, is already hidden
+    /// by a tombstone that outlives it. The exception is a record that no open could read. If it
+    /// becomes readable, it is an orphan, which the audit finds.
     fn judge_delete(&self, keys: &[ShardKey]) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
         let mut buried = BTreeSet::new();
         let (mut acts, mut existed) = (Vec::new(), Vec::with_capacity(keys.len()));
@@ -614,7 +624,8 @@ impl Committer {
         Ok((acts, existed))
     }
 
-    /// What small shards may still take: what is kept for tombstones, compaction and the next checkpoint is not theirs.
+    /// The space available to small shards, without the reserve for tombstones, compaction and the
+    /// next checkpoint.
     fn spare(&self) -> u64 {
         self.spare_of(self.core.small_room().unwrap_or(u64::MAX))
     }
@@ -668,7 +679,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Writes the records of the small class with one call.
+    /// Writes all small records with one system call.
     async fn write_small(
         &mut self,
         items: &mut [Item],
@@ -756,7 +767,7 @@ impl Committer {
         })
     }
 
-    /// Everything in the batch is durable: from now on it is seen.
+    /// Makes a durable batch visible in the index, then replies.
     fn publish(&mut self, mut batch: Batch) {
         for item in &batch.items {
             item.note(&mut self.changes);
@@ -797,7 +808,7 @@ impl Committer {
         }
     }
 
-    /// What is left to do for an item that is seen.
+    /// Updates the reclamation and compaction state for a published record.
     fn settle(&mut self, item: Item, era: u64) {
         if let Some(entry) = item.entry() {
             entry.unfilled(era).into_iter().for_each(|range| self.reclaimer.condemn(range));
@@ -830,11 +841,12 @@ impl Committer {
         self.changes.capture(&self.core, &self.reclaimer.graves, index)
     }
 
-    /// Keeps short what a scan after a crash would have to read. Where the helper is behind, the next batch tries again.
+    /// Starts a checkpoint or an increment if one is due, to bound the scan after a crash. If the
+    /// helper's queue is full, the next batch tries again.
     fn save_index_if_due(&mut self) {
         let is_due = self.changes.need_checkpoint(&self.core, &self.reclaimer.graves)
             || self.core.host.random.rarely("checkpoint-early");
-        // where there is no room for it now, one of the next batches finds some
+        // Without space for it now, a later batch tries again.
         let next = self.core.checkpoint_bytes.load(Ordering::Relaxed);
         let is_checkpoint = is_due && self.core.leave_reserve(next).is_ok();
         if is_due && !is_checkpoint && self.core.index.read().is_on_disk() {
@@ -864,13 +876,13 @@ impl Committer {
         })));
     }
 
-    /// Has the helper give back what nobody needs any more.
+    /// Collects the helper's results, and gives it the next space to free.
     fn reclaim(&mut self) {
         if self.reclaimer.take_results(&self.core) {
             self.compactor.resume();
         }
         let graves = &self.reclaimer.graves;
-        // one into which nothing has come yet is for the next moves
+        // Keep a segment that is still unwritten for the next moves.
         let is_over = |segment: &Segment| !is_needed(segment, graves) && segment.taken().end > PAGE;
         let left = self.moved.leave_if(is_over);
         left.into_iter().for_each(|segment| self.reclaimer.look_at(segment, 0));
@@ -883,21 +895,21 @@ impl Committer {
         figures.waiting_bytes = self.reclaimer.waiting_bytes();
     }
 
-    /// Waits until the helper has done all that it was given.
+    /// Waits until the helper has finished all queued work.
     async fn await_helper(&mut self) {
         let (done, all) = oneshot::channel();
         let last = Chore::Other(Box::new(move || done.send(()).unwrap_or_default()));
         if self.core.chores.send(last).await.is_ok() {
-            // an error is a helper that has died: it does nothing more either
+            // An error means that the helper has died, so it is idle too.
             all.await.unwrap_or_default();
         }
         self.reclaimer.take_results(&self.core);
     }
 
-    /// Leaves the disk so that the next open reads the checkpoint only.
+    /// Writes a final checkpoint and marks the disk clean, so that the next open needs no scan.
     async fn close(mut self, done: oneshot::Sender<()>) {
         self.queue.close();
-        // who waits for room is told that it is closed
+        // Requests that wait for space fail with `Closed`.
         self.waiting.clear();
         self.tell(true);
         let settled = self.small.await_prefill(&self.core).await;
@@ -905,7 +917,7 @@ impl Committer {
         self.core.stop_index_maintenance();
         self.await_helper().await;
         self.core.end_reservations();
-        // a disk that has failed is not clean: the next open shall look at everything
+        // A failed disk is not marked clean, so the next open runs recovery.
         if settled.is_ok() && self.core.is_writable() {
             let capture = self.capture();
             if let Err(error) = checkpoint::store(&self.core, capture, true) {
@@ -922,7 +934,7 @@ impl Committer {
 }
 
 impl Batch {
-    /// Gives these their sequences; what is moved has its own.
+    /// Appends records and assigns their sequences. Moved records keep theirs.
     fn add(&mut self, acts: Vec<Act>, core: &Core) {
         self.items.extend(acts.into_iter().map(|act| {
             let sequence = act.kept_sequence().unwrap_or_else(|| core.next_number());
@@ -930,7 +942,7 @@ impl Batch {
         }));
     }
 
-    /// None of it is known to be durable.
+    /// Fails all jobs. Their records may or may not be durable.
     fn give_up(self, error: &StoreError) {
         for waiter in self.waiters {
             waiter.answer(Err(error.clone()));
@@ -941,13 +953,13 @@ impl Batch {
 impl Waiter {
     fn answer(self, answer: Answer) {
         drop(self.permit);
-        // the caller may have gone: the work is done all the same
+        // The caller may have stopped waiting.
         drop(self.reply.send(answer));
     }
 }
 
 impl Item {
-    /// Its record is durable.
+    /// Adds the durable record to the next incremental checkpoint.
     fn note(&self, changes: &mut Changes) {
         let segment = self.segment.as_ref().expect("what was written is in a segment");
         let (kind, meta, crc) = self.act.record();
@@ -979,10 +991,10 @@ impl Item {
     }
 }
 
-/// What a batch may take of a small segment when its first job takes `first`, and `left` is left in the one that is filled.
+/// The byte limit of a batch whose first job takes `first`, with `left` free in the active segment.
 fn batch_room(first: u64, left: u64, segment_bytes: u64) -> u64 {
     let most = BATCH_BYTES_MAX.min(segment_bytes / 2);
-    // one that did not fit would leave the rest of its segment unused; where none is left, there is nothing to fill
+    // A batch that does not fit would waste the rest of the segment, so stop at its end.
     if left > 0 && first <= left { most.min(left) } else { most }
 }
 
@@ -1011,7 +1023,7 @@ mod tests {
         let owner = Owner { cluster: ClusterId(1), node: NodeId(1) };
         let store = Store::open(&host, StoreConfig::new("/disk"), owner).unwrap();
         disk.set_capacity(Some(0));
-        // what the helper says goes to the store's own committer: this one never hears of it
+        // The helper wakes the store's own committer, never this one.
         let (_queue, messages) = mpsc::channel(1);
         let mut committer =
             Committer::new(store.core.clone(), messages, None, Reclaimer::default());

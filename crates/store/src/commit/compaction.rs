@@ -1,41 +1,40 @@
-//! Compaction of the small class: what still lives in segments that are mostly garbage is moved out of them; the emptied
-//! segments are then recycled like any other in which nothing lives.
+//! Compaction of small segments: copies the live records out of segments that are mostly garbage,
+//! so that those segments can be recycled.
 //!
-//! **When.** A segment is moved when so much of it is garbage that moving pays: 77 % keeps everything that is ever moved
-//! below three tenths of what is put (a segment of which a part u lives costs u for each 1 - u that it frees; 0.23 / 0.77
-//! is 0.3). Where less than a thirty-second of the file system is to spare, less is enough, the less there is: room is dearer
-//! than writes then, but each segment that waits has more garbage when its turn comes. Where less than two segments are to
-//! spare or somebody waits for room, a tenth is enough; a disk without such a segment is full of what lives. Cost and benefit
-//! choose: garbage, times age, by what must be read and written; old segments have stopped changing, in young ones more may
-//! die by itself. So less is enough for the best ones only. While these wait, no worse ones are moved in their place.
+//! **Threshold.** Compacting a segment with live fraction u writes u to free 1 - u. A threshold of
+//! 77% garbage therefore keeps compaction below 30% of client writes. When less than 1/32 of the
+//! file system is spare, the threshold falls in proportion. It is 10% when less than two segments
+//! are spare or a writer waits for space; a disk without such a segment is full.
 //!
-//! **Where.** Into a segment that nothing else fills. What is moved has outlived most of what came with it, and will outlive
-//! most of what comes now: among that it would soon lie between garbage again, and be moved once more. That segment comes out
-//! of the reserve when clients have left nothing to spare. Only where less than a quarter of the reserve and three segments are
-//! free it goes where clients' shards go: see [`Room::has_another`].
+//! **Choice.** Segments are ranked by garbage times age, divided by the bytes to read and write.
+//! Old segments have stopped changing, while young ones may still gain garbage. A lowered threshold
+//! applies only to the best-ranked segments, and worse ones are not compacted in their place.
 //!
-//! **How.** In rounds of a few segments: a survey lists what lives in them, in pieces; then the committer writes some of it
-//! at a time. A move is judged like a put, by the one thread that changes the index: a shard that was deleted or replaced
-//! since the survey is passed over. A moved record keeps its sequence. A tombstone is moved if it marks a copy elsewhere
-//! ([`crate::segment::graves`]), and dies with its segment if not.
+//! **Destination.** Moved records are long-lived. Among new writes they would soon be surrounded by
+//! garbage and moved again, so they get a segment of their own, from the reserve if necessary. They
+//! share the clients' segment only when space is very short; see [`Room::has_another`].
 //!
-//! **Room.** Moves take from the reserve, but leave a quarter of it to deletions. On a full disk a segment has to be moved
-//! whole before it gives anything back, so what else may take from the reserve leaves them half of it: that must be a
-//! segment. No round begins for which the room does not do.
+//! **Rounds.** A round chooses a few victim segments, lists their live records in steps, and moves
+//! them in batches. The committer validates each move, and skips a shard that was deleted or
+//! replaced after the listing. A moved record keeps its sequence. A tombstone is moved only if it
+//! hides a record outside its own segment ([`crate::segment::graves`]).
 //!
-//! **When it is nearly out.** A deletion that comes alone takes a page for a tombstone of 128 bytes. By the thousand they fill
-//! the reserve, and nearly all of what they fill is garbage. So where less than two segments are left beside that quarter,
-//! moves take first what gives most back for what it takes, whatever its age. That may have the quarter too, but for some
-//! pages. And deletions leave [`last_room`], and what such a round still writes, for as long as moves can give anything back:
-//! then they wait for it. What they wait for always comes. All that they have taken since the disk was full lies in segments
-//! that are nearly empty, and the last room is enough to move a whole one of these, or many short ones. After a cut this is so
-//! as before: the segments that it ended give back what is unused in them.
+//! **Space.** Compaction may use the reserve, except for a quarter that is left to deletions. A
+//! victim frees nothing until all of it is moved, so a round starts only if its whole cost fits.
+//! Other users of the reserve leave compaction half of it, which must hold a segment.
 //!
-//! **Pace.** Moves write no more than twice what clients put, and at least a little: so clients keep most of the disk, and
-//! moves keep up with what they put. Where room is short a segment may cost more than that, and clients are slowed as
-//! much. They never wait for more than one batch of moves: as much as a disk reads and writes in some milliseconds. The
-//! helper reads ahead of it, in one go: what lives lies scattered in an old segment, and a batch must not wait for one shard
-//! after another.
+//! **Nearly full disks.** A single deletion takes a page for a tombstone of 128 bytes, so many of
+//! them fill the reserve with garbage. When less than two segments are left beyond that quarter,
+//! compaction ignores age, takes the segments with the best yield, and may use all but a few pages.
+//! While it can still free space, deletions wait rather than use [`last_room`] or the space of the
+//! running round. The wait always ends: their earlier tombstones are in nearly empty segments, and
+//! that space is enough to compact one whole such segment or many short ones. This also holds after
+//! a crash, because recovery frees the unused tails of the segments that it closes.
+//!
+//! **Pace.** Under load, compaction writes at most twice as much as clients, or four times when
+//! space is short, and always a minimum. A client waits for at most one batch of moves, a few
+//! milliseconds. The helper thread reads victims ahead sequentially, so that a batch does not seek
+//! for each shard.
 
 use super::committer::Act;
 use crate::config::StoreConfig;
@@ -53,50 +52,51 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Garbage, in percent, from which a segment is moved where there is room enough.
+/// The garbage percentage at which a segment is compacted when space is plentiful.
 const GARBAGE_PERCENT: u64 = 77;
-/// Each byte that is put is in the end freed as garbage, so three tenths of them pay for all moves.
+/// Every written byte eventually becomes garbage, so this bounds moves to 30% of client writes.
 const _: () = assert!((100 - GARBAGE_PERCENT) * 10 <= 3 * GARBAGE_PERCENT);
-/// Garbage from which it is moved where there is nothing to spare: it gives back a ninth of what it costs.
+/// The threshold when no space is spare. Compaction then frees a ninth of the bytes that it writes.
 const GARBAGE_PERCENT_MIN: u64 = 10;
-/// The segments of a round: one survey of the tombstones serves them all.
+/// The segments in a round. They share one pass over the tombstones.
 pub(crate) const VICTIMS_MAX: usize = 8;
-/// The same where most of them are short.
+/// The segments in a round on a nearly full disk, where most are short.
 const SHORT_VICTIMS_MAX: usize = 64;
-/// What one batch moves, at most: about what a disk reads and writes in a millisecond.
+/// The size limit of a batch of moves: about a millisecond of I/O.
 const MOVE_BYTES_MAX: u64 = 256 * 1024;
-/// The same where room is short.
+/// The same limit when space is short.
 const MOVE_BYTES_SHORT_MAX: u64 = 1024 * 1024;
-/// As so much counts a batch of clients, however little they put.
+/// For pacing, a client batch counts as at least this many bytes.
 const PUT_BYTES_MIN: u64 = 32 * 1024;
-/// Room is short where less than such a part of the file system is to spare.
+/// Space is short when the spare space is below the capacity divided by this.
 const SPARE_PART: u64 = 32;
-/// So many segments are as good as nothing: clients begin the next one, and moves do.
+/// This many spare segments count as none, because clients and compaction each start one.
 const SPARE_SEGMENTS: u64 = 2;
-/// What the room for the last moves has beside its part of a segment: for the ends of batches, and headers.
+/// The pages that [`last_room`] adds for batch padding and headers.
 const LAST_PAGES: u64 = 8;
-/// A segment that is shorter than such a part of what it may become is as good as garbage: many would be a file each.
+/// A file shorter than the segment size divided by this counts its missing length as garbage, so
+/// that short files do not accumulate.
 const SHORT_PART: u64 = 4;
-/// The entries that one step of a survey looks at: about a millisecond.
+/// The entries that one step of a survey visits: about a millisecond of work.
 const SURVEY_ENTRIES: usize = 16 * 1024;
 
-/// So much of a segment the helper reads at once: some milliseconds, so that a prefill does not wait for long.
+/// The size of one read-ahead. It takes a few milliseconds, so it does not hold up a prefill.
 const AHEAD_BYTES: u64 = 8 << 20;
 
 #[derive(Debug)]
 enum Stage {
-    /// The shards from this generation and offset on are still to be looked at.
+    /// Listing the shards, from this generation and offset.
     Shards((u64, u64)),
-    /// Then the tombstones.
+    /// Listing the tombstones, after this key.
     Tombstones(Option<ShardKey>),
-    /// Then all that was found is moved.
+    /// Moving the listed records.
     Moving,
 }
 
 #[derive(Debug)]
 struct Round {
     aim: Aim,
-    /// What it still writes, at most.
+    /// An upper bound on the bytes that the round has yet to write.
     costs: u64,
     victims: BTreeSet<u64>,
     stage: Stage,
@@ -108,66 +108,69 @@ struct Round {
 #[derive(Debug)]
 pub(crate) struct Compactor {
     round: Option<Round>,
-    /// Bytes that died or were written since segments were last chosen.
+    /// Bytes written or made obsolete since victims were last chosen.
     changed_bytes: u64,
-    /// Bytes that clients have put since the last moves.
+    /// Bytes that clients have written since the last batch of moves.
     put_bytes: u64,
     ahead: Ahead,
     /// Segments that could not be read.
     unreadable: BTreeSet<u64>,
-    /// There is no room for moves, or the next ones have not been read yet: somebody says when to go on.
+    /// Waiting for free space or for read-ahead. A write or a wake-up resumes compaction.
     is_paused: bool,
-    /// It was so when segments were last chosen.
+    /// The disk was nearly full when victims were last chosen.
     is_nearly_out: bool,
 }
 
-/// How far the segment whose shards are moved now is in the page cache.
+/// The progress of read-ahead into the page cache for the current victim.
 #[derive(Debug, Default)]
 struct Ahead {
     generation: u64,
-    /// So far the helper was told to read.
+    /// The end of the range requested from the helper.
     asked: u64,
-    /// So far it has.
+    /// The end of the range that the helper has read.
     read: Arc<AtomicU64>,
 }
 
-/// What there is for moves.
+/// The space available to compaction, in bytes.
 pub(crate) struct Room {
-    /// On the disk, with the reserve.
+    /// Free on the disk, including the reserve.
     pub(crate) free: u64,
-    /// Nobody needs it.
+    /// Free beyond the reserve and the needs of waiting writers.
     pub(crate) spare: u64,
-    /// Left in the segment that only moves fill.
+    /// Left in the compaction segment.
     pub(crate) own: u64,
-    /// Left in the one where clients' shards go.
+    /// Left in the clients' segment.
     pub(crate) shared: u64,
-    /// Allocated already: there, and where clients' shards go.
+    /// Allocated but unwritten, in the compaction segment and in the clients' segment.
     pub(crate) allocated: [u64; 2],
-    /// A segment that was emptied is about to be given back.
+    /// An emptied segment is about to be freed.
     pub(crate) awaits_segment: bool,
 }
 
 impl Room {
-    /// Whether moves may begin a segment that nothing else fills. Clients leave nothing to spare whenever moves are behind, so
-    /// that does not count. But a cut ends it, and the one that clients fill, and both may be new and allocated as a whole:
-    /// what is free then must do to move a third one, or nothing gives room back any more.
+    /// Whether compaction may start a segment of its own.
+    ///
+    /// This ignores `spare`, which clients exhaust whenever compaction lags. A crash closes both
+    /// active segments, which may be new and fully allocated. The remaining space must then suffice
+    /// to compact a third, or no space could be freed again.
     pub(crate) fn has_another(&self, config: &StoreConfig) -> bool {
         self.free >= config.reserve_bytes / 4 + 3 * config.small_segment_bytes
     }
 
-    /// Where a batch of moves ends that begins with so much: the rest of a segment would stay unused.
+    /// The byte limit of a batch whose first record takes `first`. A batch that overran its segment
+    /// would waste the rest of it.
     fn end_of_batch(&self, first: u64, config: &StoreConfig) -> u64 {
         let is_shared = first > self.own && !self.has_another(config);
         let left = if is_shared { self.shared } else { self.own };
         if first <= left { left } else { u64::MAX }
     }
 
-    /// All that may be written yet.
+    /// All space that can still be written.
     fn all(&self) -> u64 {
         self.free + self.allocated.iter().sum::<u64>()
     }
 
-    /// What the next round may cost.
+    /// The aim and the cost limit of the next round.
     fn budget(&self, config: &StoreConfig) -> Budget {
         let segment_bytes = config.small_segment_bytes;
         let is_enough = self.left_to(Aim::Value, config) >= SPARE_SEGMENTS * segment_bytes;
@@ -175,7 +178,7 @@ impl Room {
         Budget { aim, most: self.left_to(aim, config), segment_bytes }
     }
 
-    /// What a round may take.
+    /// The space that a round with this aim may use.
     fn left_to(&self, aim: Aim, config: &StoreConfig) -> u64 {
         let others = match aim {
             Aim::Value => (config.reserve_bytes / 4).max(last_room(config)),
@@ -185,16 +188,16 @@ impl Room {
     }
 }
 
-/// What a round is for.
+/// The goal by which a round chooses its victims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Aim {
-    /// To write as little as possible in the long run: cost, benefit and age choose.
+    /// Minimise writes in the long run, by cost, benefit and age.
     Value,
-    /// To get room at once, because it is nearly out: what gives most back for what it takes.
+    /// Free space at once on a nearly full disk, by the best ratio of freed to written bytes.
     Room,
 }
 
-/// How much a round may write before it gives anything back.
+/// The bytes that a round may write before it frees any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Budget {
     aim: Aim,
@@ -203,7 +206,8 @@ struct Budget {
 }
 
 impl Budget {
-    /// What it writes, at most, to move so much: a batch ends with a page, and a segment may end before it.
+    /// An upper bound on the writes that move `lives` bytes, with the padding of batches and
+    /// segments.
     fn costs(&self, lives: u64) -> u64 {
         let batch = (self.segment_bytes / 8).min(MOVE_BYTES_MAX);
         lives + (lives / batch + 3) * PAGE
@@ -214,15 +218,15 @@ impl Budget {
     }
 }
 
-/// What deletions leave to moves: enough to win a segment back that holds nothing but tombstones, each in a page of its own.
-/// Such segments are what they fill the reserve with.
+/// The space that deletions leave to compaction. It suffices to compact a segment with one
+/// tombstone in each page, which is how single deletions fill the reserve.
 pub(crate) fn last_room(config: &StoreConfig) -> u64 {
     config.small_segment_bytes / 8 + LAST_PAGES * PAGE
 }
 
 impl Ahead {
-    /// Whether the next one to be moved has been read. The helper is told to go on when half of what it has read is used,
-    /// and wakes the committer when it has.
+    /// Whether `next` has been read ahead. Requests more when half of the window is used. The
+    /// helper wakes the committer after each read.
     fn reaches(&mut self, core: &Arc<Core>, next: Resident) -> bool {
         let Some(offset) = next.offset else { return true };
         if self.generation != next.generation {
@@ -230,11 +234,12 @@ impl Ahead {
             *self = Self { generation: next.generation, asked: offset, read };
         }
         let is_sent = self.asked >= offset + AHEAD_BYTES / 2 || self.read_on(core, offset);
-        // a helper that is behind is not waited for
+        // Do not wait for a helper whose queue is full.
         !is_sent || self.read.load(Ordering::Acquire) > offset
     }
 
-    /// `false`: the helper has too much to do. `true` at the end of the segment too.
+    /// Requests the next window. Returns `false` if it cannot be queued, and `true` at the end of
+    /// the segment.
     fn read_on(&mut self, core: &Arc<Core>, offset: u64) -> bool {
         let segments = core.segments.lock();
         let Some(segment) = segments.get(&self.generation).cloned() else { return false };
@@ -250,7 +255,7 @@ impl Ahead {
             let mut at = from;
             while at < to {
                 let length = size((to - at).min(FRAME_BYTES as u64));
-                // who moves a shard meets the error himself
+                // The move reads the shard again and reports any error.
                 drop(segment.file.read_exact_at(&mut frame[..length], at));
                 at += length as u64;
             }
@@ -269,14 +274,14 @@ impl Ahead {
 #[derive(Debug, Clone, Copy)]
 struct Candidate {
     generation: u64,
-    /// Of its file.
+    /// The length of the file.
     length: u64,
-    /// What shards could have of it.
+    /// The bytes that count as its capacity for records.
     room: u64,
     lives: u64,
-    /// It is not only tombstones that live there.
+    /// It has live shards, and not only tombstones.
     has_shards: bool,
-    /// Something that lay there counts no more.
+    /// It has dead records.
     has_dead: bool,
 }
 
@@ -295,7 +300,8 @@ impl Candidate {
         self.length.saturating_sub(self.lives) * 10 >= self.length
     }
 
-    /// What it gives for what it costs, times its age. Generations are numbers of the one counter of the disk.
+    /// Benefit divided by cost, times age. Generations come from the disk's sequence counter, so
+    /// their difference measures age.
     fn score(&self, now: u64) -> u128 {
         let age = u128::from(now.saturating_sub(self.generation)) + 1;
         u128::from(self.garbage()) * 1_024 * age / u128::from(self.room + self.lives)
@@ -304,7 +310,7 @@ impl Candidate {
 
 impl Compactor {
     pub(crate) fn new() -> Self {
-        // what an earlier life left is looked at first
+        // Evaluate the existing segments right after the open.
         let changed_bytes = u64::MAX / 2;
         let (ahead, unreadable) = (Ahead::default(), BTreeSet::new());
         let (is_paused, is_nearly_out) = (false, false);
@@ -312,7 +318,7 @@ impl Compactor {
         Self { round, changed_bytes, put_bytes, ahead, unreadable, is_paused, is_nearly_out }
     }
 
-    /// In a round, and the helper has not read yet what is moved next.
+    /// A compactor in a round that waits for read-ahead.
     #[cfg(test)]
     pub(crate) fn awaiting_helper() -> Self {
         let (victims, residents, queue) = (BTreeSet::new(), Vec::new(), VecDeque::new());
@@ -321,52 +327,53 @@ impl Compactor {
         Self { round, is_paused: true, ..Self::new() }
     }
 
-    /// Clients put so much, and go first.
+    /// Credits a client batch to the pace of compaction.
     pub(crate) fn give_way(&mut self, bytes: u64) {
         self.put_bytes = self.put_bytes.saturating_add(bytes.max(PUT_BYTES_MIN));
     }
 
-    /// So much has died or was written.
+    /// Records bytes that were written or became garbage.
     pub(crate) fn note(&mut self, bytes: u64) {
         self.changed_bytes = self.changed_bytes.saturating_add(bytes);
         self.is_paused = false;
     }
 
-    /// Something has been given back: there may be room again.
+    /// Ends a pause, because space may have been freed or read-ahead may have finished.
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
     }
 
-    /// A batch with moves was not written: what it had is found by a later survey.
+    /// Abandons the round and pauses. A later survey finds its records again.
     pub(crate) fn give_up(&mut self) {
         self.round = None;
         self.is_paused = true;
     }
 
-    /// Whether clients have put enough since the last moves for so many bytes of them.
+    /// Whether clients have written enough since the last moves to allow `bytes` more.
     fn has_turn(&self, is_short: bool, bytes: u64) -> bool {
         let (times, _) = pace(is_short);
         self.put_bytes.saturating_mul(times) >= bytes
     }
 
-    /// Somebody waits for room: it is worth a look now.
+    /// Makes the next step choose victims, for example because a writer waits for space.
     pub(crate) fn hurry(&mut self, core: &Core) {
         self.note(core.config.small_segment_bytes / 4);
     }
 
-    /// Bytes that change before segments are chosen again.
+    /// The bytes that must change before victims are chosen again.
     fn look_after(&self, core: &Core) -> u64 {
-        // the less often, the more deletions have taken in between
+        // Check more often on a nearly full disk, because deletions use up space between checks.
         core.config.small_segment_bytes / if self.is_nearly_out { 32 } else { 4 }
     }
 
-    /// What deletions have to leave now, while it may give room back.
+    /// The space that deletions must leave while compaction can still free some.
     pub(crate) fn claims(&self, core: &Core) -> u64 {
         let round = self.round.as_ref().filter(|round| round.aim == Aim::Room);
         last_room(&core.config) + round.map_or(0, |round| round.costs)
     }
 
-    /// Whether it may give room back by itself: it is at it, or has not looked since something has changed.
+    /// Whether compaction may still free space: a round is running, or victims are due to be
+    /// chosen.
     pub(crate) fn may_give_room(&self, core: &Core) -> bool {
         self.round.is_some() || (self.changed_bytes >= self.look_after(core) && !self.is_paused)
     }
@@ -377,7 +384,8 @@ impl Compactor {
         is_due && !self.is_paused && core.is_writable()
     }
 
-    /// The next moves, for a batch of their own. `is_idle`: no client waits, so that it is their turn.
+    /// Advances the round, and returns the next batch of moves, if any. With `is_idle`, no client
+    /// is waiting and the pace does not apply.
     pub(crate) fn step(
         &mut self,
         core: &Arc<Core>,
@@ -390,18 +398,19 @@ impl Compactor {
         let is_short = percent < GARBAGE_PERCENT;
         let (_, most) = pace(is_short);
         let bytes_max = most.min(segment_bytes / 8);
-        // deletions have taken what it needs: another one may need less
+        // Deletions have taken the space that this round needs. Another round may need less.
         self.round.take_if(|round| round.costs > room.left_to(round.aim, &core.config));
         if self.round.is_none() {
             let budget = room.budget(&core.config);
             self.changed_bytes = 0;
             self.is_nearly_out = budget.aim == Aim::Room;
-            // what was emptied comes back first: moves that go on meanwhile would take the last room
+            // On a nearly full disk, wait until the emptied segment is freed. More moves would take
+            // the last space.
             if !self.is_nearly_out || !room.awaits_segment {
                 self.round = choose(core, graves, &self.unreadable, percent, budget);
             }
             if self.round.is_none() && self.is_nearly_out {
-                // when something has been given back there may be one
+                // Try again when space has been freed.
                 self.hurry(core);
                 self.give_up();
             }
@@ -424,7 +433,7 @@ impl Compactor {
         self.put_bytes = 0;
         let acts = self.moves(&mut round, core, graves, bytes_max, room);
         if round.queue.is_empty() {
-            // there may be more segments than one round takes
+            // There may be more victims than fit into one round.
             self.hurry(core);
         } else {
             self.round = Some(round);
@@ -444,7 +453,7 @@ impl Compactor {
         let mut keys = BTreeSet::new();
         while let Some(&resident) = round.queue.front() {
             let key = resident.key;
-            // its turn comes when the batch with its key is through
+            // A key appears only once in a batch, so a repeated one waits for the next.
             if bytes >= bytes_max || !keys.insert(key) {
                 break;
             }
@@ -459,7 +468,7 @@ impl Compactor {
                         end = room.end_of_batch(with_it, &core.config);
                     }
                     if with_it > end {
-                        // the segment is full, and the next one begins with it
+                        // The segment is full. This record starts the next one.
                         round.queue.push_front(resident);
                         break;
                     }
@@ -479,7 +488,7 @@ impl Compactor {
 }
 
 impl Round {
-    /// Looks at some more entries. `true`: all that lives in the victims is known.
+    /// Lists more records of the victims. Returns `true` if the list was already complete.
     fn survey(&mut self, core: &Core, graves: &Graves, unreadable: &mut BTreeSet<u64>) -> bool {
         match self.stage {
             Stage::Shards(from) => {
@@ -557,21 +566,21 @@ pub(crate) fn residents(
     )
 }
 
-/// Whether moving what lives in a segment pays where there is room enough.
+/// Whether a segment is worth compacting when space is plentiful.
 pub(crate) fn is_mostly_garbage(room: u64, lives: u64) -> bool {
     room.saturating_sub(lives) * 100 >= GARBAGE_PERCENT * room
 }
 
-/// What moves leave unused at most in a segment of so much room that they fill. Where nothing has died and no more than that is
-/// unused, the segment would look the same when it was moved, and would be moved for ever.
+/// The most that compaction itself leaves unused in a segment of capacity `room`. A segment with no
+/// more waste and no dead records would look the same after a move, and would be compacted forever.
 fn unused_max(room: u64) -> u64 {
-    // behind the last batch: the next one has an eighth of a segment, and a shard more
+    // At the tail: the batch that did not fit has up to an eighth of a segment plus one shard.
     let behind = room / 8 + SMALL_SHARD_BYTES_END + 2 * PAGE;
-    // in each batch: a part of its last page, of eight at least
+    // In each batch of at least eight pages: part of the last page.
     behind + room.saturating_sub(behind) / 8
 }
 
-/// Garbage, in percent, from which a segment is moved on a disk of which so much is to spare.
+/// The garbage percentage at which a segment is compacted, given the spare space.
 fn garbage_wanted(spare: u64, capacity: u64, segment_bytes: u64) -> u64 {
     if spare < SPARE_SEGMENTS * segment_bytes {
         return GARBAGE_PERCENT_MIN;
@@ -580,12 +589,12 @@ fn garbage_wanted(spare: u64, capacity: u64, segment_bytes: u64) -> u64 {
     (GARBAGE_PERCENT * spare.min(enough) / enough).max(GARBAGE_PERCENT_MIN)
 }
 
-/// How many times as much is moved as clients put, and how much at once.
+/// The ratio of moved bytes to client bytes, and the size limit of a batch.
 fn pace(is_short: bool) -> (u64, u64) {
     if is_short { (4, MOVE_BYTES_SHORT_MAX) } else { (2, MOVE_BYTES_MAX) }
 }
 
-/// The segments of the next round. `None`: there is none.
+/// Chooses the victims of the next round, if there are any.
 fn choose(
     core: &Core,
     graves: &Graves,
@@ -601,7 +610,7 @@ fn choose(
         .filter(|segment| !segment.is_in_use())
         .filter(|segment| !unreadable.contains(&segment.header.generation))
         .map(|segment| candidate(segment, graves))
-        // one in which nothing lives goes by itself
+        // The reclaimer frees segments without live records.
         .filter(|candidate| candidate.lives > 0)
         .collect();
     drop(segments);
@@ -621,7 +630,8 @@ fn choose(
     Some(Round { aim: budget.aim, costs, victims, stage, residents, queue })
 }
 
-/// The best ones, if they have so much garbage, in percent; others only if moving them pays on any disk.
+/// Chooses by score. Only the best-ranked candidates qualify at `percent`; the others need the
+/// normal threshold.
 fn best(mut candidates: Vec<Candidate>, now: u64, percent: u64, budget: Budget) -> Vec<Candidate> {
     candidates.retain(|candidate| candidate.has_garbage(GARBAGE_PERCENT_MIN));
     candidates.sort_by_key(|candidate| std::cmp::Reverse(candidate.score(now)));
@@ -637,8 +647,8 @@ fn best(mut candidates: Vec<Candidate>, now: u64, percent: u64, budget: Budget) 
     chosen
 }
 
-/// Those that give most back for what they take: one segment of tombstones, or many short ones. None where they would not give
-/// back more than they take: so this comes to an end.
+/// Chooses by yield: one segment of tombstones, or many short ones. Chooses none unless the round
+/// frees more than it writes, so compaction terminates.
 fn cheapest(mut candidates: Vec<Candidate>, budget: Budget) -> Vec<Candidate> {
     candidates.retain(Candidate::gives_a_tenth);
     candidates.sort_by_key(|candidate| candidate.lives * 1_024 / candidate.length);
@@ -669,7 +679,7 @@ fn candidate(segment: &Arc<Segment>, graves: &Graves) -> Candidate {
     Candidate { generation, length, room, lives, has_dead, has_shards }
 }
 
-/// What is to be written for a resident; `None`: it lives there no more.
+/// The record that moves a resident, or `None` if it is no longer live at that position.
 pub(crate) fn judge(
     core: &Core,
     graves: &Graves,
@@ -795,7 +805,8 @@ mod tests {
             };
             let budget = room.budget(&config);
             assert_eq!(budget.aim, Aim::Room);
-            // a tombstone in each page; and as many segments as cuts have ended, with one or two pages each
+            // One tombstone per page, and many segments of one or two pages that crashes have
+            // closed.
             let pages = small_segment_bytes / PAGE - 1;
             let (length, lives) = (small_segment_bytes, pages * small_span(0));
             let whole = Candidate { length, lives, ..HALF };
@@ -817,7 +828,7 @@ mod tests {
     #[test]
     fn l1_a_segment_that_moves_have_filled_is_not_moved_for_what_they_have_left_unused() {
         let (generation, has_dead) = (1, false);
-        // the shortest one: it has room for two batches of these two, and no third one
+        // The shortest segment that holds two of these batches but not a third.
         let (room, batch) = ((256 << 10) - PAGE, small_span(32_500) + small_span(53_400));
         let filled = Candidate { generation, room, lives: 2 * batch, has_dead, ..HALF };
         assert!(10 * filled.garbage() > 3 * room && !filled.has_garbage(10));

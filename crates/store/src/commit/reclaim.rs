@@ -1,10 +1,16 @@
-//! Giving room back: what nobody refers to any more is punched out of its large segment; a segment in which nothing
-//! lives is recycled (small) or removed (large).
+//! Frees space: punches unreferenced ranges out of large segments, and recycles (small) or removes
+//! (large) segments without live records.
 //!
-//! The order is always: the tombstone is durable, the index no longer shows the shard, the last reader that may have
-//! seen it has left, then its bytes go, durably; and only then the copy is forgotten, so that its tombstone may go too.
-//! A cut between any two of these leaves garbage, which the next open condemns again. The committer decides; the helper
-//! thread does it, one batch at a time.
+//! The order is always:
+//!
+//! 1. The tombstone is durable.
+//! 2. The shard leaves the index.
+//! 3. The last reader that may have looked it up finishes.
+//! 4. Its bytes are durably removed.
+//! 5. The dead record is forgotten, which releases its tombstone.
+//!
+//! A crash between two steps leaves only garbage, which the next open queues again. The committer
+//! decides, and the helper thread does the I/O, one batch at a time.
 
 use crate::ShardKey;
 use crate::device::chores::Chore;
@@ -22,7 +28,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// So many recycled small segments are kept; further ones are removed.
+/// The number of small segments kept for reuse. Further ones are removed.
 const RECYCLED_MAX: usize = 4;
 
 /// Work for the helper.
@@ -32,18 +38,18 @@ struct Order {
     punches: BTreeMap<u64, Vec<Condemned>>,
 }
 
-/// What is dead, and what is to be done about it. Owned by the committer.
+/// Tracks dead records and the space that waits to be freed. Owned by the committer.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
     pub(crate) graves: Graves,
     condemned: Vec<Condemned>,
-    /// Segments in which perhaps nothing lives any more, and the era in which that came to be.
+    /// Segments that may be empty, each with the last reader era that can still see its records.
     emptied: BTreeMap<u64, (Arc<Segment>, u64)>,
-    /// The helper has an order.
+    /// The helper is working on an order.
     is_running: bool,
-    /// Something could go if nobody read any more.
+    /// Some space waits only for readers to finish.
     awaits_readers: bool,
-    /// Among it a whole segment.
+    /// That space includes a whole segment.
     is_segment_read: bool,
 }
 
@@ -52,7 +58,7 @@ impl Reclaimer {
         Self { graves, condemned, ..Self::default() }
     }
 
-    /// An entry is in the index no more, or no more as it was.
+    /// Records that an entry was deleted, replaced or moved.
     pub(crate) fn add(&mut self, entry: &Entry, era: u64) {
         let copy = entry.dead_copy();
         self.graves.add(copy);
@@ -64,42 +70,42 @@ impl Reclaimer {
         self.look_at(segment, era);
     }
 
-    /// A tombstone is durable, and what it marks has been added.
+    /// Records a durable tombstone. The deleted entry must have been passed to [`Self::add`].
     pub(crate) fn mark(&mut self, key: ShardKey, sequence: u64, segment: &Arc<Segment>) {
         self.graves.add_unshown(sequence, key);
         self.mark_again(key, sequence, segment);
     }
 
-    /// A tombstone was moved.
+    /// Records the position of a tombstone, for example after a move.
     pub(crate) fn mark_again(&mut self, key: ShardKey, sequence: u64, segment: &Arc<Segment>) {
         let generation = segment.header.generation;
         self.graves.mark(key, Tombstone { sequence, generation });
-        // perhaps no shard ever comes there: then none is missed when the tombstones are needed no more
+        // A segment with only tombstones never loses a shard, so nothing else would queue it.
         self.look_at(segment.clone(), 0);
     }
 
-    /// A range that no record needs any more.
+    /// Queues an unreferenced range for punching.
     pub(crate) fn condemn(&mut self, condemned: Condemned) {
         self.condemned.push(condemned);
     }
 
-    /// Perhaps nothing lives in this segment any more.
+    /// Queues a segment that may have become empty.
     pub(crate) fn look_at(&mut self, segment: Arc<Segment>, era: u64) {
         let (_, known) = self.emptied.entry(segment.header.generation).or_insert((segment, era));
         *known = era.max(*known);
     }
 
-    /// Whether room is about to be given back.
+    /// Whether space is about to be freed.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_running || self.awaits_readers
     }
 
-    /// Whether the helper is giving some back now.
+    /// Whether the helper is freeing space now.
     pub(crate) fn is_running(&self) -> bool {
         self.is_running
     }
 
-    /// Whether a segment that was emptied may be about to go.
+    /// Whether an emptied segment may be about to be freed.
     pub(crate) fn awaits_segment(&self) -> bool {
         self.is_running || self.is_segment_read
     }
@@ -109,7 +115,7 @@ impl Reclaimer {
         self.condemned.iter().map(|condemned| condemned.to - condemned.from).sum()
     }
 
-    /// Takes what the helper has done. `false`: nothing since the last time.
+    /// Applies the result of the helper's last order. Returns `false` if there is none.
     pub(crate) fn take_results(&mut self, core: &Core) -> bool {
         let done = core.reclaimed.lock().take();
         let Some(done) = done else { return false };
@@ -150,7 +156,7 @@ impl Reclaimer {
             helper.carry_out(order);
             helper.after_reclaim();
         }));
-        // only a helper that has died takes nothing: then all of this is found again by the next open
+        // If the helper does not accept the order, the next open finds this garbage again.
         self.is_running = core.chores.try_send(chore).is_ok();
     }
 
@@ -168,7 +174,8 @@ impl Reclaimer {
                 }
                 awaits_readers = true;
             }
-            // what keeps a tombstone may go at any time; a shard that goes is told of again
+            // Keep watching a segment with only tombstones, which may be released at any time. One
+            // with shards is queued again when it loses a shard.
             segment.live_records() == 0
         });
         (self.awaits_readers, self.is_segment_read) = (awaits_readers, awaits_readers);
@@ -197,13 +204,13 @@ impl Reclaimer {
     }
 }
 
-/// Whether a shard lives in a segment, or a tombstone keeps it.
+/// Whether a segment has a live shard or a tombstone that is still needed.
 pub(crate) fn is_needed(segment: &Segment, graves: &Graves) -> bool {
     segment.live_records() > 0 || graves.needed_in(segment.header.generation) > 0
 }
 
 impl Core {
-    /// What the helper does. Blocks.
+    /// Carries out an order on the helper thread. Blocks.
     fn carry_out(&self, order: Order) {
         let mut done = Reclaimed::default();
         for segment in order.gone {
@@ -237,7 +244,7 @@ impl Core {
         self.wake();
     }
 
-    /// Takes the file of a segment away, durably; how long it was.
+    /// Durably recycles or removes a segment's file, and returns its length.
     fn remove(&self, segment: &Segment) -> io::Result<u64> {
         let (disk, dir) = (self.host.disk.as_ref(), &self.config.dir);
         let bytes = segment.file.len()?;
@@ -258,7 +265,8 @@ impl Core {
     }
 }
 
-/// Through a file handle of its own: an error of this sync is then not taken away from a batch's sync.
+/// Uses its own file handle, so that this sync cannot consume an error that a batch's sync must
+/// see.
 fn punch(disk: &dyn Disk, path: &Path, ranges: &[Condemned]) -> io::Result<()> {
     let file = disk.open(path, OpenMode::ReadWrite)?;
     for range in ranges {

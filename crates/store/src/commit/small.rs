@@ -1,8 +1,10 @@
-//! Appending batches to small segments: prefilled ahead of the writer, so that a batch changes no file system metadata.
+//! Appends batches to small segments. The helper thread prefills a segment with zeros ahead of the
+//! writer, so that a batch changes no file system metadata.
 //!
-//! Who owns what: the writer writes before `prefilled`, the running prefill behind it. Where the writer has outrun it,
-//! it waits for the prefill, and then writes into fresh space itself: slower, never wrong. One that has not begun is not
-//! waited for, and never begins: the helper may be writing a checkpoint, which takes seconds.
+//! The writer owns the bytes before `prefilled`, and the running prefill those after it. A writer
+//! that catches up waits for the prefill and then extends the file itself, which is only slower. A
+//! prefill that has not started is cancelled instead, because the helper may be busy with a
+//! checkpoint for seconds.
 
 use super::compaction::is_mostly_garbage;
 use crate::StoreError;
@@ -15,36 +17,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
-/// Prefilled at once: long enough to be worth a sync, short enough to be done in some milliseconds.
+/// The size of one prefill: worth a sync, yet done in a few milliseconds.
 const PREFILL_BYTES: u64 = 4 << 20;
 /// Prefilling starts when less than this is left: about one full batch.
 const PREFILL_BELOW: u64 = 4 << 20;
-/// What stays unused at the end of a segment is given back if it is more than such a part of it.
+/// The unused tail of a segment is freed if it exceeds the segment size divided by this.
 const REST_PART: u64 = 64;
 
-/// A small segment that is being filled. Owned by the committer.
+/// The writer of an active small segment. Owned by the committer.
 ///
-/// What is taken of it never ends behind `prefilled`, however short its file is: a segment that a cut has left counts as full,
-/// and may be no longer than its last record.
+/// The segment's end never exceeds `prefilled`, even if the file is shorter: a segment that a crash
+/// closed counts as full, but its file may end with its last record.
 pub(crate) struct SmallWriter {
     active: Option<Arc<Segment>>,
-    /// Its file is held while it is filled.
+    /// Keeps the file open while the segment is active.
     writing: Option<Writing>,
     prefilled: u64,
     running: Option<Running>,
 }
 
-/// A prefill that the helper was told of.
+/// A prefill that was sent to the helper.
 struct Running {
     to: u64,
     done: oneshot::Receiver<io::Result<()>>,
-    /// Taken by the helper when it begins, or by the writer, who does not wait then.
+    /// Set by the helper when it starts, or by the writer to cancel. The first to set it wins.
     turn: Arc<AtomicBool>,
     is_overtaken: bool,
 }
 
 impl SmallWriter {
-    /// Goes on in `active`, as far as there is room in it.
+    /// Continues to append to `active`, if given.
     pub(crate) fn new(active: Option<Arc<Segment>>) -> Self {
         let prefilled = active.as_ref().map_or(0, |segment| {
             let mut taken = segment.taken();
@@ -54,7 +56,7 @@ impl SmallWriter {
         Self { active, writing: None, prefilled, running: None }
     }
 
-    /// Ends the segment here, if it is as asked: what comes goes into another one.
+    /// Closes and returns the active segment if `is_over` holds. The next batch starts a new one.
     pub(crate) fn leave_if(
         &mut self,
         is_over: impl FnOnce(&Segment) -> bool,
@@ -65,11 +67,11 @@ impl SmallWriter {
         Some(left)
     }
 
-    /// Ends the segment, and gives back what is allocated behind its last record, if that is worth a sync.
+    /// Closes the active segment, and frees its unused tail if that is worth a sync.
     pub(crate) fn end(&mut self, core: &Core) -> Result<Option<Arc<Segment>>, StoreError> {
         let is_prefilled = self.running.as_ref().is_some_and(|running| !running.is_overtaken);
         let left = self.leave_if(|_| true);
-        // a prefill would take it again
+        // A running prefill would allocate the tail again.
         if let Some(left) = left.as_ref().filter(|_| !is_prefilled) {
             let ended = left.give_rest_back(left.header.bytes / REST_PART);
             ended.map_err(|error| core.write_failed("end", &left.path, &error))?;
@@ -93,12 +95,12 @@ impl SmallWriter {
         self.end(core)
     }
 
-    /// So much still finds room in the segment, in one batch.
+    /// The largest batch that still fits into the active segment.
     pub(crate) fn room(&self) -> u64 {
         self.active.as_ref().map_or(0, |segment| segment.room() / PAGE * PAGE)
     }
 
-    /// The room that it has taken from the file system already, also by a prefill whose end nobody has taken note of yet.
+    /// The space that is allocated but unwritten, including that of a prefill not yet polled.
     pub(crate) fn prefilled_room(&self) -> u64 {
         let Some(segment) = &self.active else { return 0 };
         let length = segment.file.len().unwrap_or(self.prefilled);
@@ -136,7 +138,7 @@ impl SmallWriter {
         Ok(())
     }
 
-    /// Writes a batch where [`SmallWriter::place`] said. Not durable by itself.
+    /// Writes a batch at the position from [`SmallWriter::place`], without a sync.
     pub(crate) async fn write(
         &mut self,
         core: &Core,
@@ -157,7 +159,7 @@ impl SmallWriter {
             if core.recycled_bytes() == 0 {
                 return Err(StoreError::Full);
             }
-            // their room counts as free, and this segment is not one of them
+            // Recycled files count as free space, so release them and retry.
             core.remove_recycled()?;
         }
         self.prefilled = self.prefilled.max(end);
@@ -165,8 +167,8 @@ impl SmallWriter {
         Ok(())
     }
 
-    /// Cuts off a batch for which the file system had no room, durably: it is then certain that nothing of it was
-    /// written, and the disk goes on.
+    /// Durably truncates a batch that ran out of space. No part of it can then reappear, so the
+    /// disk stays writable.
     fn take_back(&mut self, segment: &Segment, offset: u64) -> io::Result<()> {
         segment.file.set_len(offset)?;
         segment.file.sync_data()?;
@@ -174,7 +176,7 @@ impl SmallWriter {
         Ok(())
     }
 
-    /// Starts prefilling where little is left. To be called when a batch has been answered.
+    /// Starts a prefill if little prefilled space is left. Call it after replying to a batch.
     pub(crate) fn prefill_ahead(&mut self, core: &Core) {
         let Some(segment) = &self.active else { return };
         let end = segment.taken().end;
@@ -195,7 +197,7 @@ impl SmallWriter {
         }
     }
 
-    /// Takes the end of a prefill, if it has come.
+    /// Collects the result of a finished prefill, without waiting.
     pub(crate) fn poll_prefill(&mut self, core: &Core) -> Result<(), StoreError> {
         let Some(running) = &mut self.running else { return Ok(()) };
         let Ok(result) = running.done.try_recv() else { return Ok(()) };
@@ -204,7 +206,8 @@ impl SmallWriter {
         if is_overtaken { Ok(()) } else { self.prefill_ended(core, to, result) }
     }
 
-    /// Waits for the prefill that runs. Afterwards none writes any more.
+    /// Waits for a running prefill, or cancels one that has not started. Afterwards none is
+    /// writing.
     pub(crate) async fn await_prefill(&mut self, core: &Core) -> Result<(), StoreError> {
         let Some(running) = &mut self.running else { return Ok(()) };
         running.is_overtaken |= !running.turn.swap(true, Ordering::AcqRel);
@@ -231,10 +234,11 @@ impl SmallWriter {
                 self.prefilled = to;
                 Ok(())
             }
-            // another writer of the file system was faster: the batch meets that itself, if it must
+            // Another user of the file system took the space. The batch handles that if it is
+            // affected.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
             Err(error) => {
-                // the segment may have been left meanwhile: the disk has failed all the same
+                // The disk has failed even if the segment was closed in the meantime.
                 let path = self.active.as_ref().map_or(&core.config.dir, |segment| &segment.path);
                 core.poison("prefill", path, &error);
                 Err(StoreError::io("prefill", path, &error))

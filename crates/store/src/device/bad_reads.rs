@@ -1,11 +1,12 @@
-//! Where the device has failed to read. A bad sector costs the shards that lie there, and these are healed: it says nothing of
-//! the rest, however often it is read. Nor does a moment in which all reads fail, because a cable or a controller is reset. But
-//! of a disk that goes on failing, now here and now there, what can still be read is to go elsewhere.
+//! Decides from read errors when a device is failing and must be drained.
 //!
-//! So it is places that count, and not errors: each of them once, and some time after the one before. Only what the system says
-//! of the device makes one. Damaged content does not, nor do too many open files.
+//! A bad sector costs only its own shards, which are repaired, however often it is read. A reset of
+//! a cable or controller fails all reads, but only briefly. Neither should condemn the disk, so
+//! this counts distinct regions that fail at separate times. Only device errors count, not checksum
+//! mismatches or a lack of file descriptors.
 //!
-//! Nothing of it is kept: whoever has changed the cable opens the disk anew. If it was not the cable, more places will fail.
+//! The state is not persisted. After a cable is replaced the disk is reopened, and if the fault
+//! remains, more regions fail.
 
 use ashlar_host::{Clock, Monotonic};
 use parking_lot::Mutex;
@@ -15,24 +16,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Of so many places a disk is suspect.
+/// A disk with this many failed regions is suspect.
 pub(crate) const TOO_MANY_PLACES: usize = 10;
-/// They count for so long. The scrub reads a small part of a disk in that time: some old bad sectors here and there are not enough.
+/// How long a failed region counts. The scrub covers a small part of a disk in this time, so a few
+/// old bad sectors do not reach the limit.
 pub(crate) const COUNTS_FOR: Duration = Duration::from_secs(24 * 3600);
-/// Nothing counts that fails so soon behind the last place.
+/// A failure within this time of the last counted one is ignored.
 pub(crate) const APART: Duration = Duration::from_secs(5 * 60);
 const _: () = assert!(TOO_MANY_PLACES as u64 * APART.as_secs() < COUNTS_FOR.as_secs());
-/// What one scratch may cover.
+/// The size of a region: the area that one scratch may cover.
 const PLACE_BYTES: u64 = 16 << 20;
-/// What Linux says where a device has failed: EIO, ENXIO, ENODEV, ENODATA, EREMOTEIO.
+/// The Linux errors of a failed device: EIO, ENXIO, ENODEV, ENODATA, EREMOTEIO.
 const OF_THE_DEVICE: [i32; 5] = [5, 6, 19, 61, 121];
 
-/// The places of a disk that have failed lately.
+/// The regions of a disk that failed recently.
 pub(crate) struct BadReads {
     clock: Arc<dyn Clock>,
     places: Mutex<Vec<Place>>,
     why: OnceLock<String>,
-    /// All failed reads, wherever they were.
+    /// All failed reads, including those that do not count as a region.
     pub(crate) count: AtomicU64,
 }
 
@@ -47,7 +49,7 @@ impl BadReads {
         Self { clock, places: Mutex::default(), why: OnceLock::new(), count: AtomicU64::new(0) }
     }
 
-    /// A read of a file has failed.
+    /// Records a failed read.
     pub(crate) fn note(&self, path: &Path, offset: u64, error: &io::Error) {
         self.count.fetch_add(1, Ordering::Relaxed);
         let is_of_device = |code| OF_THE_DEVICE.contains(&code);
@@ -72,7 +74,7 @@ impl BadReads {
         drop(self.why.set(why));
     }
 
-    /// Why the disk is not to be relied on; `None`: it is.
+    /// Why the disk is considered failing, if it is.
     pub(crate) fn why(&self) -> Option<String> {
         self.why.get().cloned()
     }

@@ -1,5 +1,5 @@
-//! Frames: page-aligned buffers, which are reused: touching fresh memory costs more than erasure coding. What
-//! a moment of many slow readers has taken beyond what a busy disk needs is given back.
+//! Frames: page-aligned buffers. They are pooled, because touching fresh memory costs more than
+//! erasure coding. After a burst, idle frames beyond the needs of a busy disk are freed.
 
 use super::huge_pages::{Arena, HUGE_FRAMES};
 use super::visits::VISITORS_MAX;
@@ -9,14 +9,14 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::Arc;
 
-/// The length of a frame: large shards are written and read in such pieces. Four 64 KiB blocks: with fewer, the hop to a
-/// blocking thread is felt; with more, a slow writer holds memory for nothing.
+/// The unit in which large shards are read and written: four 64 KiB blocks. With fewer, the switch
+/// to a blocking thread is noticeable; with more, a slow writer wastes memory.
 pub(crate) const FRAME_BYTES: usize = 256 * 1024;
 const ALIGN: usize = 4096;
 /// The size of the idle frames that are kept: two for each request that may be at the disk at once.
 const IDLE_BYTES_MAX: usize = 2 * VISITORS_MAX * (FRAME_BYTES + ALIGN);
 
-/// The frames of a store that nobody uses.
+/// The idle frames of a store.
 pub(crate) struct FramePool {
     /// Used before the heap.
     arena: &'static Arena,
@@ -76,7 +76,8 @@ impl FramePool {
     }
 }
 
-/// A buffer of [`FRAME_BYTES`] or a multiple, aligned for direct I/O. Dropping it gives it back to its pool.
+/// A buffer of [`FRAME_BYTES`] or a multiple, aligned for direct I/O. It returns to its pool on
+/// drop.
 pub(crate) struct Frame {
     memory: Memory,
     pool: Arc<FramePool>,
@@ -89,7 +90,7 @@ enum Memory {
 }
 
 impl Frame {
-    /// Its first `length` bytes, as bytes that give the frame back when they are dropped.
+    /// The first `length` bytes. The frame returns to its pool when they are dropped.
     pub(crate) fn into_bytes(self, length: usize) -> Bytes {
         Bytes::from_owner(self).slice(..length)
     }

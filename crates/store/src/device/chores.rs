@@ -9,9 +9,9 @@ use tokio::sync::{mpsc, oneshot};
 
 const ZEROES_BYTES: usize = 1 << 20;
 
-/// What the helper of a disk does, so that the committer does not wait for it.
+/// Work that runs on the helper thread, so that the committer does not wait for it.
 pub(crate) enum Chore {
-    /// Writes zeroes, if nobody has taken the turn.
+    /// Writes zeros, unless the writer has cancelled by setting `turn` first.
     Prefill {
         path: PathBuf,
         from: u64,
@@ -23,7 +23,7 @@ pub(crate) enum Chore {
     Other(Box<dyn FnOnce() + Send>),
 }
 
-/// Runs chores until nobody can send any.
+/// Runs chores until all senders are dropped.
 pub(crate) async fn run_chores(host: Host, mut chores: mpsc::Receiver<Chore>) {
     while let Some(chore) = chores.recv().await {
         match chore {
@@ -35,7 +35,7 @@ pub(crate) async fn run_chores(host: Host, mut chores: mpsc::Receiver<Chore>) {
                     prefill(host.disk.as_ref(), &path, from, to)
                 };
                 host.disk_time().await;
-                // the writer may be gone, and then does not care
+                // The writer may have stopped waiting.
                 drop(done.send(written));
             }
             Chore::Other(work) => {
@@ -46,7 +46,8 @@ pub(crate) async fn run_chores(host: Host, mut chores: mpsc::Receiver<Chore>) {
     }
 }
 
-/// Through a file handle of its own: an error of this sync is then not taken away from a batch's sync.
+/// Uses its own file handle, so that this sync cannot consume an error that a batch's sync must
+/// see.
 fn prefill(disk: &dyn Disk, path: &Path, from: u64, to: u64) -> io::Result<()> {
     let file = disk.open(path, OpenMode::ReadWrite)?;
     let zeroes = vec![0; ZEROES_BYTES];

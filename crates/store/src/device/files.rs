@@ -1,8 +1,8 @@
-//! The files of segments: a disk has thousands, and a process may have only so many open. Those that were used last stay
-//! open; another one is opened when somebody reads it.
+//! A cache of open segment files. A disk has thousands of segments and descriptors are limited, so
+//! only recently used files stay open, and others are opened on demand.
 //!
-//! Who writes holds the file that [`SegmentFile::open`] gives until its sync has returned: a file that somebody holds is
-//! not closed, so that the sync tells of every write before it.
+//! A writer holds the handle from [`SegmentFile::open`] until its sync returns. A held file is
+//! never closed, so the sync reports the errors of all earlier writes.
 
 use super::bad_reads::BadReads;
 use ashlar_host::{Clock, Disk, File, OpenMode};
@@ -13,26 +13,26 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Open files of a disk that nobody holds, at most: enough for what is read again and again, and few enough for a node
-/// with dozens of disks.
+/// The limit on idle open files per disk: enough for hot segments, and low enough for a node with
+/// dozens of disks.
 pub(crate) const OPEN_MAX: usize = 512;
 
 /// All files of the segments of a disk.
 pub(crate) struct Files {
     disk: Arc<dyn Disk>,
     open_max: usize,
-    /// Those that are open, in the order in which they are looked at when there are too many.
+    /// The open files, in the order in which they are considered for eviction.
     open: Mutex<VecDeque<Weak<Slot>>>,
     pub(crate) bad_reads: BadReads,
 }
 
-/// A file that is open, or not.
+/// The cached handle of a file, if it is open.
 #[derive(Default)]
 struct Slot {
     file: Mutex<Option<Arc<dyn File>>>,
-    /// Since it was last looked at.
+    /// Used since it was last considered for eviction.
     is_used: AtomicBool,
-    /// While it is closed: nobody writes then.
+    /// The length while the file is closed, when it cannot change.
     length: AtomicU64,
 }
 
@@ -50,14 +50,14 @@ impl Files {
         Self { disk, open_max, open: Mutex::default(), bad_reads: BadReads::new(clock) }
     }
 
-    /// A file that is there, and so long. It is not opened yet.
+    /// Registers an existing file without opening it.
     pub(crate) fn file(self: &Arc<Self>, path: &Path, length: u64) -> SegmentFile {
         let (is_used, length) = (AtomicBool::new(false), AtomicU64::new(length));
         let slot = Arc::new(Slot { file: Mutex::default(), is_used, length });
         SegmentFile { files: self.clone(), path: path.to_owned(), slot, direct: Arc::default() }
     }
 
-    /// One more is open: closes those that were not used for longest, where there are too many.
+    /// Adds a newly opened file, and evicts others by the clock algorithm if there are too many.
     fn opened(&self, slot: &Arc<Slot>) {
         let mut open = self.open.lock();
         open.push_back(Arc::downgrade(slot));
@@ -85,7 +85,7 @@ impl Slot {
         self.file.lock()
     }
 
-    /// `false`: somebody holds it.
+    /// Returns `false` if the file is in use.
     fn close(&self) -> bool {
         let mut file = self.file();
         if file.as_ref().is_some_and(|file| Arc::strong_count(file) > 1) {
@@ -120,7 +120,7 @@ impl SegmentFile {
         if let Some(file) = &*slot.file() {
             return Ok(file.clone());
         }
-        // not under the lock: whoever asks for the length would wait for a disk that does not answer
+        // Opened outside the lock, so that a query of the length does not wait for a hung disk.
         let file = open()?;
         let mut open = slot.file();
         if let Some(earlier) = &*open {
@@ -132,7 +132,7 @@ impl SegmentFile {
         Ok(file)
     }
 
-    /// Where the file system has become read-only, only to be read: what is there stays there, and a write fails by itself.
+    /// Falls back to read-only mode on a read-only file system, so that shards stay readable.
     fn open_anew(&self) -> io::Result<Arc<dyn File>> {
         let disk = &self.files.disk;
         let opened = match disk.open(&self.path, OpenMode::ReadWrite) {

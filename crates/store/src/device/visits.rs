@@ -1,6 +1,9 @@
-//! Who is at the disk now. Each request there blocks a thread, and keeps it if the disk does not answer. So at most some are at one
-//! disk, in threads that nothing else has ([`ashlar_host::Tasks::at_disk`]): however many disks hang, the others go on. How long the
-//! oldest visit lasts says whether a disk answers; by then a busy one has all its visitors.
+//! Limits and times the blocking operations ("visits") on one disk.
+//!
+//! Each operation occupies a thread, indefinitely if the disk hangs. Their number per disk is
+//! therefore limited, and they run on dedicated threads ([`ashlar_host::Tasks::at_disk`]), so that
+//! hung disks cannot starve the others. The age of the oldest operation shows whether the disk
+//! responds.
 
 use crate::StoreError;
 use ashlar_host::{Host, Monotonic};
@@ -12,15 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Requests at one disk: more than make a disk faster.
+/// The limit on concurrent requests per disk. More would not increase throughput.
 pub(crate) const VISITORS_MAX: usize = 64;
-/// A visit that takes longer is no slow disk any more, but one that does not answer. Disks retry by themselves for some
-/// seconds, and a machine that is short of everything may hold a sync up for as long.
+/// A disk counts as hung when an operation takes this long. Devices retry internally for some
+/// seconds, and an overloaded machine can delay a sync for as long.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// While an operation has been running for this long, the device's queue may be full.
 pub(crate) const RESPONSIVE_WITHIN: Duration = Duration::from_millis(100);
 
-/// The visits of a disk.
+/// The running operations of a disk.
 pub(crate) struct Visits {
     permits: Arc<Semaphore>,
     running: Arc<Mutex<Running>>,
@@ -32,7 +35,7 @@ struct Running {
     since: BTreeMap<u64, Monotonic>,
 }
 
-/// Somebody is at the disk until this is dropped.
+/// A running operation, which ends when this is dropped.
 pub(crate) struct Visit {
     running: Arc<Mutex<Running>>,
     number: u64,
@@ -50,7 +53,7 @@ impl Visits {
         self.running.lock()
     }
 
-    /// One of the store's own threads goes to the disk.
+    /// Registers an operation without a permit, for a caller that already has its own thread.
     pub(crate) fn enter(&self, host: &Host) -> Visit {
         self.enter_with(host, None)
     }
@@ -76,7 +79,7 @@ impl Visits {
         self.permits.available_permits() > 0 && self.oldest(host) < RESPONSIVE_WITHIN
     }
 
-    /// For how long the disk has not answered; `None`: it does.
+    /// How long the disk has been hung, or `None` if it responds.
     pub(crate) fn unanswered(&self, host: &Host) -> Option<Duration> {
         Some(self.oldest(host)).filter(|oldest| *oldest >= ANSWER_MAX)
     }
@@ -101,7 +104,7 @@ impl Visits {
         }
     }
 
-    /// A request goes to the disk. Where too many are there it waits, but not at a disk that does not answer.
+    /// Registers a request. At the limit, waits for a permit and fails after [`ANSWER_MAX`].
     pub(crate) async fn request(&self, host: &Host) -> Result<Visit, StoreError> {
         if let Ok(permit) = self.permits.clone().try_acquire_owned() {
             return Ok(self.enter_with(host, Some(permit)));
@@ -138,7 +141,7 @@ impl Drop for Visit {
     }
 }
 
-/// What is said of a disk that does not answer.
+/// The error for a hung disk.
 pub(crate) fn no_answer(since: Duration) -> StoreError {
     StoreError::Io(format!("the disk has not responded for {} s", since.as_secs()))
 }

@@ -1,4 +1,5 @@
-//! Space in large segments: given out in order. A header is usually written together with the first content.
+//! Allocates space in large segments, sequentially. Each large shard gets a reservation for its
+//! header, content and trailer. The header is usually written together with the first content.
 
 use crate::device::activity::SYNC_BYTES;
 use crate::engine::Core;
@@ -15,8 +16,8 @@ pub(crate) const SEGMENT_STEP: u64 = 1 << 20;
 /// The size of the first large segment of a disk.
 const FIRST_SEGMENT_BYTES: u64 = 16 << 20;
 
-/// Room for one large shard. When the last holder drops it before it was settled, the room is given up: a thread that
-/// still writes into it is a holder.
+/// The space for one large shard. It is freed if the last reference is dropped before
+/// [`Reservation::settle`]. A thread that still writes to it holds a reference.
 pub(crate) struct Reservation {
     core: Arc<Core>,
     pub(crate) segment: Arc<Segment>,
@@ -35,21 +36,22 @@ pub(crate) enum HeaderWrite {
     Deferred,
 }
 
-/// Gives out space of large segments.
+/// The allocation state of the large segments.
 #[derive(Default)]
 pub(crate) struct LargeAllocator {
     /// The segment that is being filled.
     pub(crate) active: Option<Arc<Segment>>,
     /// Its files, once something was written.
     pub(crate) writing: Option<Arc<Writing>>,
-    /// The last checkpoint says where the next open goes on: nothing may come behind that.
+    /// Set on close. The final checkpoint records where the next open continues, so nothing may be
+    /// reserved after it.
     pub(crate) is_closed: bool,
     /// Compaction took the active segment from the reserve. New shards stay out until that is restored.
     pub(crate) is_borrowed: bool,
 }
 
 impl Core {
-    /// Takes room for a shard of at most `meta.length` bytes, or for one that compaction moves. Blocks.
+    /// Reserves space for a new or moved shard of at most `meta.length` bytes. Blocks.
     pub(crate) fn reserve(
         self: &Arc<Self>,
         kind: Kind,
@@ -70,7 +72,7 @@ impl Core {
         let segment = match allocator.active.clone().filter(|segment| segment.room() >= span) {
             Some(segment) => segment,
             None => {
-                // where that fails the old one stays: a shorter shard still finds room there
+                // On failure the old segment stays active, because a shorter shard may still fit.
                 let segment = match self.new_large_segment(span) {
                     Err(StoreError::Full) if kind == Kind::Move && !self.holes_free_space => {
                         allocator.is_borrowed = true;
@@ -143,15 +145,18 @@ impl Core {
         Reservation { core, segment, writing, header, header_write, is_settled }
     }
 
-    /// Gives out no more room: whoever still waits for his turn would write where the next open does.
+    /// Refuses further reservations, which would overlap those of the next open.
     pub(crate) fn end_reservations(&self) {
         self.allocator.lock().is_closed = true;
     }
 
-    /// After a cut. The segment that was being filled ends behind the last reservation that the scan met. Later ones may have
-    /// been punched, headers and all, so nobody knows how much of the rest still has blocks: all of it is given back, and
-    /// taken anew where shards may take so much; else the segment gets no more of them. One in which something cannot be read
-    /// behind there counts as full, and is left as it is: what lies there may be a shard (D4). Blocks.
+    /// After a crash, reallocates the tail of the active large segment. Blocks.
+    ///
+    /// Reservations after the last one that the scan found may have been punched with their
+    /// headers, so it is unknown how much of the tail is allocated. The tail is truncated and
+    /// allocated again; without space for that, the segment is closed. A segment with an unreadable
+    /// page in its tail counts as full and is not touched, because the page may belong to a shard
+    /// (D4).
     pub(crate) fn renew_room(&self) -> Result<(), StoreError> {
         let active = self.allocator.lock().active.clone();
         let Some(segment) = active.filter(|segment| segment.room() > 0) else { return Ok(()) };
@@ -169,7 +174,7 @@ impl Core {
             if !StoreError::is_harmless(&error) {
                 return Err(failed(error));
             }
-            // it may have got a part
+            // The allocation may have partly succeeded.
             file.set_len(end).map_err(failed)?;
             segment.taken().end = bytes;
         }
@@ -178,8 +183,9 @@ impl Core {
         Ok(())
     }
 
-    /// After a cut nothing more comes into small segments. What is allocated behind their last records is given back: else each
-    /// cut would take two segments from a full disk, and a few of them all that moves need to get any room back. Blocks.
+    /// After a crash, frees the unused tails of the small segments, which take no more records.
+    /// Otherwise each crash would cost a full disk two segments, and soon the space that compaction
+    /// needs. Blocks.
     pub(crate) fn end_small_segments(&self) -> Result<(), StoreError> {
         let segments = self.segments.lock();
         for segment in segments.values().filter(|segment| segment.header.class == Class::Small) {
@@ -199,7 +205,7 @@ impl Core {
         };
         let whole = |bytes: u64| bytes / SEGMENT_STEP * SEGMENT_STEP;
         let wanted = self.config.large_segment_bytes.min(whole(spare.min(self.growth_bytes())));
-        // what it takes is lost to small shards, also where no large one ever comes for it: so half of the room is left
+        // Preallocated space is lost to small shards even if it is never used, so leave them half.
         let wanted = if wanted > spare / 2 { whole(spare / 2) } else { wanted };
         // Compacting a full disk must be able to copy a whole segment into the reserve.
         let movable = whole(self.config.reserve_bytes / 4);
@@ -231,12 +237,12 @@ impl Core {
         allocated.min(2 * live).max(FIRST_SEGMENT_BYTES)
     }
 
-    /// What the file system has beyond what shards leave free.
+    /// The free space that shards may use.
     fn spare_bytes(&self) -> Result<u64, StoreError> {
         Ok(self.disk_usage()?.free_bytes.saturating_sub(self.shard_floor_bytes()))
     }
 
-    /// Makes a segment and enters it.
+    /// Creates and registers a segment.
     pub(crate) fn new_segment(&self, class: Class, bytes: u64) -> Result<Arc<Segment>, StoreError> {
         let header =
             SegmentHeader { class, disk: self.disk, generation: self.next_number(), bytes };
@@ -277,7 +283,7 @@ impl Reservation {
         })
     }
 
-    /// The shard is published: the room is its own.
+    /// Keeps the space, because the shard has been published.
     pub(crate) fn settle(&self) {
         self.is_settled.store(true, Ordering::Relaxed);
         self.segment.taken().open.remove(&self.header.offset);
@@ -290,7 +296,7 @@ impl Drop for Reservation {
             return;
         }
         let (from, segment) = (self.header.offset, self.segment.clone());
-        // nobody reads what was never published
+        // An unpublished shard has no readers, so era 0 will do.
         let condemned =
             Condemned { to: from + self.header.span, segment, from, copy: None, era: 0 };
         self.core.given_up.lock().push(condemned);

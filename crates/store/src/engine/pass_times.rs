@@ -1,11 +1,12 @@
-//! When passes of the scrub began: so a disk says how long ago all that lay on it has been read and verified since.
+//! The start times of scrub passes, from which a disk reports how recently all its data was
+//! verified.
 //!
-//! They have a small file of their own, which is written when a pass outlasts its first step, and when the disk is closed. The
-//! file of the scrub has no room for them, and an older release would drop a longer one with all that it lists as damaged.
-//! Such a release may run in between: it knows nothing of the times, but goes on counting passes, and by their number it is
-//! known what has become of the one that went on.
+//! They are stored in a separate file, written when a pass outlasts its first step and on close.
+//! The scrub file cannot be extended, because an older release would discard it with its list of
+//! damaged shards. Such a release ignores the times but still counts passes, so the count shows
+//! whether the recorded pass has finished.
 //!
-//! The clock is the wall clock of the node, which may jump: a time that lies in the future is not known.
+//! The times come from the wall clock, which may jump. A time in the future counts as unknown.
 
 use crate::format::{FORMAT, get, get_u32, get_u64, put};
 use ashlar_host::Disk;
@@ -20,14 +21,14 @@ const BODY_BYTES: usize = 56;
 /// When passes began, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct PassTimes {
-    /// The one that goes on; `None`: none does, or it is not known.
+    /// The start of the running pass, if there is one and it is known.
     began_ms: Option<u64>,
-    /// The last one that has ended, of those of which it is known: what lay there then has been verified since.
+    /// The latest known start of a finished pass. All data present then has been verified since.
     verified_ms: Option<u64>,
 }
 
 impl PassTimes {
-    /// What the last life left, now that so many passes have ended; a file that is not whole says nothing.
+    /// Loads the times, given the current number of finished passes. A damaged file is ignored.
     pub(crate) fn load(
         disk: &(dyn Disk + 'static),
         dir: &Path,
@@ -39,15 +40,15 @@ impl PassTimes {
         kept.map(|(times, passes_then)| times.continued(passes_then, passes)).unwrap_or_default()
     }
 
-    /// What they say after `passes` passes, if they were kept after `passes_then`.
+    /// Adjusts times that were saved after `passes_then` passes to the current count.
     fn continued(self, passes_then: u64, passes: u64) -> Self {
         match passes.cmp(&passes_then) {
             Ordering::Equal => self,
-            // the one that went on has ended: only the scrub's own file is written then
+            // The recorded pass has finished. That updates only the scrub file.
             Ordering::Greater => {
                 Self { began_ms: None, verified_ms: self.began_ms.or(self.verified_ms) }
             }
-            // that file was lost, or is older
+            // The scrub file was lost or is stale.
             Ordering::Less => Self { began_ms: None, ..self },
         }
     }
@@ -57,13 +58,13 @@ impl PassTimes {
         self.began_ms = Some(now_ms);
     }
 
-    /// It has ended. If it seems to have begun later, the clock has jumped.
+    /// Ends the pass. A start in the future means that the clock jumped, and is discarded.
     pub(crate) fn end(&mut self, now_ms: u64) {
         let began_ms = self.began_ms.take().filter(|&began_ms| began_ms <= now_ms);
         self.verified_ms = began_ms.or(self.verified_ms);
     }
 
-    /// How long ago all that lay there has been verified since; `None`: that is not known.
+    /// The time within which all data has been verified, if known.
     pub(crate) fn verified_age_ms(&self, now_ms: u64) -> Option<u64> {
         now_ms.checked_sub(self.verified_ms?)
     }
@@ -82,7 +83,8 @@ impl PassTimes {
         bytes
     }
 
-    /// The times, and how many passes had ended. What a later release appends is passed over.
+    /// Returns the times and the number of finished passes. Ignores fields that a later release
+    /// appends.
     fn decode(bytes: &[u8], disk: DiskId) -> Option<(Self, u64)> {
         let body = bytes.len().checked_sub(4).filter(|&body| body >= BODY_BYTES)?;
         let is_ours = get_u32(bytes, body) == crc32c::crc32c(&bytes[..body])

@@ -1,37 +1,37 @@
-//! What recovery, checkpoints, reclamation and compaction record in the shared state.
+//! The types in which recovery, checkpoints, reclamation and compaction share their progress.
 
 use crate::ShardKey;
 use crate::segment::graves::DeadCopy;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What an open found beside the shards.
+/// Statistics of the recovery at open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Recovered {
     /// The disk had been closed cleanly: nothing was scanned.
     pub clean: bool,
-    /// Records that the checkpoint did not show.
+    /// Records replayed on top of the checkpoint.
     pub records: u64,
-    /// Bytes that were read from small segments to find them, and room of large shards that was looked at.
+    /// Bytes read from small segments, plus the spans of the large shards that were examined.
     pub scanned_bytes: u64,
-    /// Records that were written but never acknowledged, and are not whole.
+    /// Incomplete records that were never acknowledged.
     pub torn: u64,
     /// Acknowledged records that are damaged: for repair.
     pub damaged: u64,
 }
 
-/// A checkpoint that the superblock names, and how many addenda it has.
+/// The current checkpoint, and the position in its chain of increments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chain {
-    /// Which one the committer took, of this life; 0: the life before has left it.
+    /// Counts the checkpoints captured since the open. 0 is the one found on the disk.
     pub(crate) capture: u64,
-    /// Its number and its sequence.
+    /// The number of the checkpoint.
     pub(crate) checkpoint: u64,
     pub(crate) sequence: u64,
-    /// The number of the next addendum.
+    /// The number of the next increment.
     pub(crate) next: u64,
 }
 
-/// What the helper has made durable.
+/// The space that the helper has durably freed.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimed {
     pub(crate) punched: Vec<DeadCopy>,
@@ -39,25 +39,26 @@ pub(crate) struct Reclaimed {
     pub(crate) bytes: u64,
 }
 
-/// Something that lives in a victim.
+/// A live shard or tombstone in a segment that is being compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Resident {
-    /// Of its segment.
+    /// The generation of the segment.
     pub(crate) generation: u64,
-    /// Tombstones have none, and come first.
+    /// `None` for a tombstone, so tombstones sort first.
     pub(crate) offset: Option<u64>,
     pub(crate) key: ShardKey,
 }
 
-/// What is to be moved.
+/// The state of the compaction of large segments.
 #[derive(Debug, Default)]
 pub(crate) struct Sparse {
     pub(crate) queue: VecDeque<Resident>,
-    /// Segments of which a shard could not be moved, and what lived there then: tried again when that has changed.
+    /// The live bytes of each segment in which a move failed. It is retried when that number
+    /// changes.
     pub(crate) passed_over: BTreeMap<u64, u64>,
 }
 
-/// What only the committer knows of [`crate::Space`].
+/// The fields of [`crate::Space`] that the committer maintains.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Figures {
     pub(crate) dead_records: u64,

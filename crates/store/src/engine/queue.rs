@@ -36,26 +36,26 @@ pub(crate) struct Filled {
     /// The content, if it and the header have yet to be written.
     pub(crate) content: Option<Vec<Chunk>>,
     pub(crate) replaces: Option<u64>,
-    /// Compaction moves it: what the index showed when the copy was begun. Its content is durable already.
+    /// For a move, the index entry that was copied. The content of the copy is already durable.
     pub(crate) moves: Option<Entry>,
 }
 
-/// What the committer is asked.
+/// A request to the committer.
 pub(crate) enum Work {
     /// A small shard, replacing a damaged record of that sequence.
     Put { meta: ShardMeta, bytes: Bytes, crc: u32, replaces: Option<u64> },
     /// A large shard.
     Commit(Box<Filled>),
-    /// A tombstone for each of these that is there.
+    /// Deletes those of the keys that exist.
     Delete(Vec<ShardKey>),
-    /// Nothing: refused while shards may not take so much room.
+    /// Writes nothing, but fails with `Full` unless this much space is available to shards.
     Room(u64),
 }
 
-/// What became of it; of a deletion: which of its keys were there.
+/// The result of a job. For a deletion, it lists which keys existed.
 pub(crate) type Answer = Result<Vec<bool>, StoreError>;
 
-/// Work, and who waits for it.
+/// A request and its reply channel.
 pub(crate) struct Job {
     pub(crate) work: Work,
     pub(crate) reply: oneshot::Sender<Answer>,
@@ -63,10 +63,10 @@ pub(crate) struct Job {
     pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
-/// What comes through the queue.
+/// An element of the committer's queue.
 pub(crate) enum Message {
     Job(Job),
-    /// Look around: something may be waiting.
+    /// Makes the committer check its background work.
     Wake,
     /// Write a checkpoint, mark the disk clean, end.
     Close(oneshot::Sender<()>),
@@ -88,17 +88,18 @@ impl Work {
         }
     }
 
-    /// What it takes of the room that shards may use: its own, and its row's in the next checkpoint.
+    /// The space that the request takes from the shards' share, including its row in the next
+    /// checkpoint.
     pub(crate) fn shard_room(&self) -> u64 {
         match self {
             Self::Put { meta, .. } => small_span(meta.length) + ENTRY_BYTES as u64,
             Self::Room(bytes) => *bytes,
-            // room for large shards was taken when they began
+            // Large shards already have a reservation.
             Self::Commit(_) | Self::Delete(_) => 0,
         }
     }
 
-    /// The room it takes in a small segment, at most.
+    /// An upper bound on the space that the request takes in a small segment.
     pub(crate) fn small_bytes(&self) -> u64 {
         match self {
             Self::Put { meta, .. } => small_span(meta.length),

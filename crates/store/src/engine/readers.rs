@@ -1,7 +1,9 @@
-//! Who reads: room is used again only when everybody has left who may have looked it up before it was given up.
+//! Epoch-based reclamation: space is reused only after all readers that may have looked it up have
+//! finished.
 //!
-//! Time is cut into eras. A reader enters the present one *before* it looks into the index. The committer takes an
-//! entry out of the index and *then* ends the era: whoever still may see the entry has entered that era or an older one.
+//! Time is divided into eras. A reader enters the current era *before* its index lookup. The
+//! committer removes an entry from the index and *then* ends the era. Any reader that can still see
+//! the entry is therefore in that era or an older one.
 
 use crate::engine::Core;
 use parking_lot::{Mutex, MutexGuard};
@@ -22,7 +24,8 @@ struct Eras {
 }
 
 impl Readers {
-    /// Ends the era, and names it: it is the last one whose readers may see what was given up before this call.
+    /// Ends and returns the current era: the last whose readers may see entries removed before this
+    /// call.
     pub(crate) fn end_era(&self) -> u64 {
         let mut eras = self.lock();
         eras.now += 1;
@@ -42,14 +45,14 @@ impl Readers {
     }
 }
 
-/// As long as it lives, nothing that the index shows is overwritten or punched.
+/// A guard that keeps the space of any entry looked up under it from being overwritten or punched.
 pub(crate) struct Reading {
     core: Arc<Core>,
     era: u64,
 }
 
 impl Reading {
-    /// To be called before the index is looked into.
+    /// Call this before the index lookup.
     pub(crate) fn enter(core: &Arc<Core>) -> Self {
         let mut eras = core.readers.lock();
         let era = eras.now;

@@ -1,16 +1,15 @@
-//! The scrub: every block of every shard is read and compared with its CRC, at the pace of the caller. A pass that starts
-//! with the index on disk goes in disk order, and ends by verifying the index. Other passes go in key order.
+//! The scrub reads every block of every shard and verifies its CRC, at the caller's pace. It also
+//! verifies headers and trailers, which an index rebuild needs. A pass that starts with the index
+//! on disk goes in disk order, and ends by verifying the index. Other passes go in key order.
 //!
-//! What it has found, and how far it has come, is kept in a small file, which is written when something is found, every
-//! now and then, and when the disk is closed: after a crash at most [`SAVE_BYTES`] are read twice. A damaged shard stays
-//! listed until it is replaced or deleted, one that could not be read until it can. Header and trailer are looked at too:
-//! a reader does not need them, but an index that has to be rebuilt does.
+//! Findings and the position are saved in a small file after each finding, periodically and on
+//! close, so a crash repeats at most [`SAVE_BYTES`]. A damaged shard stays listed until it is
+//! replaced or deleted, and an unreadable one until it can be read.
 //!
-//! What clients have read or written lately the system has in memory, where nothing rots. So each pass has it forget that of
-//! a segment before the first shard there is looked at: whatever is in memory then has been read from the disk since the pass
-//! began, or written.
+//! Each pass drops a segment from the page cache before it reads the first shard there. Any page
+//! cached after that was read from the device or written during the pass.
 //!
-//! When a pass began is kept beside that (`pass_times.rs`): what lay on the disk then has been verified when the pass ends.
+//! `pass_times.rs` records when passes started.
 
 use super::pass_times::{self, PassTimes};
 use super::readers::Reading;
@@ -38,40 +37,40 @@ const HEAD_BYTES: usize = 80;
 const DAMAGED_BYTES: usize = 32;
 /// Shards that are taken from the index at once.
 const BATCH_SHARDS: usize = 256;
-/// So much is verified again after a crash, at most.
+/// The most bytes that are verified again after a crash.
 const SAVE_BYTES: u64 = 256 << 20;
-/// A visit of the disk that reads on for longer ends, and the next one goes on: hundreds of small shards take a busy disk longer
-/// than any answer may, and it would count as one that gives none.
+/// The time limit of one disk operation of the scrub. Reading hundreds of small shards from a busy
+/// disk could otherwise take long enough to make the disk look hung.
 const VISIT_MAX: Duration = Duration::from_secs(1);
 const _: () = assert!(VISIT_MAX.as_secs() < ANSWER_MAX.as_secs());
 
-/// What is damaged of a shard.
+/// The damaged part of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Damage {
-    /// Its content: reading it answers [`StoreError::Corrupt`].
+    /// The content. Reads fail with [`StoreError::Corrupt`].
     Content,
-    /// Only its header: it is read as long as the index knows it, and would be lost with that.
+    /// Only the header. The shard is readable, but an index rebuild would lose it.
     Header,
-    /// Only its trailer; as the header.
+    /// Only the trailer, with the same effect as for the header.
     Trailer,
-    /// The disk answers with an error.
+    /// The device returns a read error.
     Unreadable,
 }
 
-/// What one step has done.
+/// The result of one scrub step.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ScrubStep {
-    /// What turned out to be damaged, and was not listed as that before.
+    /// Damage that was not already listed.
     pub found: Vec<(ShardKey, Damage)>,
     /// Bytes that were read and compared.
     pub verified_bytes: u64,
-    /// Shards of which the last byte was.
+    /// Shards that were verified to their end.
     pub verified_shards: u64,
-    /// All shards have been looked at; the next step begins again.
+    /// The pass is complete, and the next step starts a new one.
     pub is_pass_end: bool,
 }
 
-/// How far the scrub of a disk is.
+/// The progress of a disk's scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubProgress {
     /// Passes over all shards that were finished, ever.
@@ -82,8 +81,8 @@ pub struct ScrubProgress {
     pub pass_bytes: u64,
     /// Shards that are listed as damaged.
     pub damaged: u64,
-    /// How long ago the last finished pass began: what lay here then has been read and verified since. `None`: no pass has
-    /// ended of which that is known.
+    /// The time since the last finished pass started, if known. All data present then has been
+    /// verified since.
     pub verified_age_ms: Option<u64>,
 }
 
@@ -95,11 +94,11 @@ enum Position {
     Place(u64, u64),
 }
 
-/// Where the next step goes on.
+/// The position at which the next step continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     at: Position,
-    /// The next block of this shard; `None`: behind it.
+    /// The next block of this shard, or `None` if the shard is finished.
     block: Option<u64>,
 }
 
@@ -110,7 +109,7 @@ struct Damaged {
     damage: Damage,
 }
 
-/// What the scrub of a disk knows.
+/// The scrub state of a disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Scrub {
     passes: u64,
@@ -122,7 +121,8 @@ pub(crate) struct Scrub {
     unsaved_bytes: u64,
     /// In a file of its own.
     times: PassTimes,
-    /// The segments that this pass has come to, by their generations. After a restart they are met once more.
+    /// The generations of the segments that this pass has dropped from the page cache. Not
+    /// persisted.
     met: BTreeSet<u64>,
 }
 
@@ -148,7 +148,7 @@ impl Damage {
 }
 
 impl ScrubStep {
-    /// This went on where it had ended.
+    /// Adds the result of the following step.
     pub(crate) fn add(&mut self, next: Self) {
         self.found.extend(next.found);
         self.verified_bytes += next.verified_bytes;
@@ -167,7 +167,7 @@ impl From<StoreError> for Damage {
 }
 
 impl Scrub {
-    /// What the last life left; a file that is not whole says nothing.
+    /// Loads the saved state. A damaged file is ignored.
     pub(crate) fn load(disk: &(dyn Disk + 'static), dir: &Path, owner: DiskId) -> Self {
         let bytes = disk.read(&dir.join(FILE_NAME)).unwrap_or_default();
         let scrub = Self::decode(&bytes, owner).unwrap_or_default();
@@ -240,7 +240,7 @@ impl Scrub {
         Some(Self { passes, pass_bytes, cursor, damaged, ..Self::default() })
     }
 
-    /// The pass that goes on, and where. If that is at its beginning, it begins now.
+    /// Returns the number and position of the current pass, and records the start of a new one.
     fn go_on(&mut self, now_ms: u64) -> (u64, Option<Cursor>) {
         if self.cursor.is_none() {
             self.times.begin(now_ms);
@@ -248,8 +248,8 @@ impl Scrub {
         (self.passes, self.cursor)
     }
 
-    /// This pass goes on there. A step that is late, because another one has ended its pass meanwhile, says nothing of the
-    /// next: that would leave out all before.
+    /// Moves the cursor. A late step of a pass that has already ended is ignored, or the next pass
+    /// would skip all shards before its position.
     fn advance(&mut self, pass: u64, cursor: Cursor, verified_bytes: u64) {
         if self.passes == pass {
             self.cursor = Some(cursor);
@@ -258,7 +258,7 @@ impl Scrub {
         }
     }
 
-    /// This pass has looked at all shards.
+    /// Ends the pass, unless a concurrent step already has.
     fn end(&mut self, pass: u64, now_ms: u64) {
         if self.passes == pass {
             self.times.end(now_ms);
@@ -275,8 +275,8 @@ impl Core {
         self.scrub.lock()
     }
 
-    /// Verifies about `budget_bytes`, or less if that takes long, and at least one piece. Blocks. Two steps at once verify the
-    /// same, and no harm is done.
+    /// Verifies about `budget_bytes` and at least one piece, but stops after [`VISIT_MAX`].
+    /// Concurrent steps only duplicate work. Blocks.
     pub(crate) fn scrub_visit(
         self: &Arc<Self>,
         budget_bytes: u64,
@@ -295,7 +295,7 @@ impl Core {
                 step.is_pass_end = true;
                 break;
             };
-            // the shard may have gone since, or have become another one
+            // The shard at the cursor may have been deleted or replaced.
             let block = cursor.filter(|cursor| cursor.at == at).and_then(|cursor| cursor.block);
             let block = block.filter(|block| *block < blocks(entry.meta.length)).unwrap_or(0);
             self.look_at_the_disk(&entry);
@@ -334,18 +334,18 @@ impl Core {
         if step.is_pass_end || !step.found.is_empty() || self.scrub().unsaved_bytes >= SAVE_BYTES {
             self.save_scrub();
         }
-        // of a short pass the next one says the same soon
+        // A pass that fits into one step is soon repeated, so its time is not worth a write.
         if begins && !step.is_pass_end {
             self.save_pass_times();
         }
         Ok(step)
     }
 
-    /// Has the system forget what it has in memory of a segment, once a pass: else that would be verified, and not the disk.
+    /// Drops a segment from the page cache once per pass, so that the scrub reads the device.
     fn look_at_the_disk(&self, entry: &Entry) {
         let is_new = self.scrub().met.insert(entry.segment.header.generation);
         if is_new {
-            // a file that cannot even be opened says so when it is read
+            // If the file cannot be opened, the read reports that.
             drop(entry.segment.file.forget_cached());
         }
     }
@@ -383,7 +383,7 @@ impl Core {
         Ok(batch)
     }
 
-    /// Lists a record as damaged, if it is still the one that the index shows. What is new of it.
+    /// Lists a record as damaged if it is still in the index. Returns the finding if it is new.
     pub(crate) fn note_damage(&self, entry: &Entry, damage: Damage) -> Option<(ShardKey, Damage)> {
         let (key, sequence) = (entry.meta.key, entry.sequence);
         let damaged = Damaged { sequence, damage };
@@ -414,7 +414,7 @@ impl Core {
         self.scrub().damaged = damaged;
     }
 
-    /// The disk has read a shard to its end.
+    /// Clears an `Unreadable` finding after the whole shard was read.
     fn note_readable(&self, entry: &Entry) {
         let mut scrub = self.scrub();
         let listed = scrub.damaged.get(&entry.meta.key);
@@ -430,12 +430,12 @@ impl Core {
         listed.is_some_and(|listed| listed.sequence == entry.sequence)
     }
 
-    /// The shards that are listed as damaged, and still there.
+    /// The shards that are listed as damaged.
     pub(crate) fn damaged(&self) -> Vec<(ShardKey, Damage)> {
         self.scrub().damaged.iter().map(|(&key, damaged)| (key, damaged.damage)).collect()
     }
 
-    /// Looks at none of them: each ping asks for it, and a disk that has died lists all that it has.
+    /// Does not visit the findings: this runs for every ping, and a dead disk lists all its shards.
     pub(crate) fn scrub_progress(&self) -> ScrubProgress {
         let now_ms = self.host.clock.wall_ms();
         let scrub = self.scrub();
@@ -451,7 +451,7 @@ impl Core {
         }
     }
 
-    /// Keeps what the scrub knows. Where that fails, it is found again.
+    /// Saves the position and findings. After a failure, a restart only repeats work.
     pub(crate) fn save_scrub(&self) {
         self.save(FILE_NAME, |scrub| {
             scrub.unsaved_bytes = 0;
@@ -459,7 +459,7 @@ impl Core {
         });
     }
 
-    /// Keeps when passes began. Where that fails, the disk says after a restart that it does not know it.
+    /// Saves the pass times. After a failure they may be unknown at the next start.
     pub(crate) fn save_pass_times(&self) {
         self.save(pass_times::FILE_NAME, |scrub| scrub.times.encode(self.disk, scrub.passes));
     }
@@ -479,7 +479,7 @@ impl Core {
     }
 }
 
-/// Verifies a small shard, or some blocks of a large one; the next block then, or `None`: that was all.
+/// Verifies a small shard, or some blocks of a large one. Returns the next block, if any.
 fn verify_piece(
     entry: &Entry,
     pool: &Arc<FramePool>,
@@ -499,13 +499,13 @@ fn verify_piece(
     if end < count {
         return Ok(Some(end));
     }
-    // last, so that damaged content is called that
+    // Checked last, so that damage to the content takes precedence.
     *bytes += HEADER_BYTES as u64;
     verify_record(entry)?;
     Ok(None)
 }
 
-/// Verifies what an index that is rebuilt needs.
+/// Verifies the header and trailer, which an index rebuild needs.
 fn verify_record(entry: &Entry) -> Result<(), Damage> {
     let (seed, file) = (entry.segment.seed, &entry.segment.file);
     let mut bytes = [0; HEADER_BYTES];

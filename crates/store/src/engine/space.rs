@@ -5,24 +5,31 @@ use crate::engine::Core;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-/// A file that the next small segment takes.
+/// The file of an emptied small segment, kept for reuse.
 #[derive(Debug)]
 pub(crate) struct Recycled {
     pub(crate) path: PathBuf,
     pub(crate) bytes: u64,
 }
 
-/// Who may take what of the room of a disk. Shards leave the reserve, and room for the next checkpoint beside what the index
-/// leaves of it: without checkpoints no tombstone ever dies, and a full disk with many shards could not write one any more.
-/// The index leaves three quarters of the reserve, moves a quarter of it, tombstones nothing. A checkpoint is about as long
-/// as tombstones over all shards: so there is room for these, too.
+/// The division of a disk's reserve.
+///
+/// | Writer | Leaves free |
+/// |---|---|
+/// | Shards | The reserve, and the next checkpoint on top of the index's floor |
+/// | Index | Three quarters of the reserve |
+/// | Compaction | A quarter of the reserve |
+/// | Tombstones | Nothing |
+///
+/// Tombstones are released only by checkpoints, so a full disk must still be able to write one. A
+/// checkpoint is about as large as tombstones for all shards, so those fit too.
 impl Core {
-    /// What shards leave free.
+    /// The space that shards must leave free.
     pub(crate) fn kept_bytes(&self) -> u64 {
         let reserve = self.config.reserve_bytes;
         let next = self.checkpoint_bytes.load(Ordering::Relaxed)
             + self.merge_bytes.load(Ordering::Relaxed);
-        // a sixteenth more than the index needs: shards are written in whole pages
+        // The extra sixteenth allows for shards being written in whole pages.
         reserve.max((self.left_by_index() + reserve / 16).saturating_add(next))
     }
 
@@ -36,7 +43,8 @@ impl Core {
         self.config.reserve_bytes / 4 * 3
     }
 
-    /// Whether something that only saves time may take so much room. What was recycled only saves time, too.
+    /// Fails with `Full` unless the index may write `bytes`. Removes recycled segments if
+    /// necessary.
     pub(crate) fn leave_reserve(&self, bytes: u64) -> Result<(), StoreError> {
         let wanted = self.left_by_index().saturating_add(bytes);
         if self.disk_usage()?.free_bytes >= wanted {
@@ -54,7 +62,7 @@ impl Core {
 
     /// Gives the recycled segments back to the file system.
     pub(crate) fn remove_recycled(&self) -> Result<(), StoreError> {
-        // not under the lock: whoever asks how full the disk is looks at them
+        // Remove them outside the lock, which usage queries also take.
         while let Some(Recycled { path, .. }) = self.take_recycled() {
             let removed = self.host.disk.remove_file(&path);
             removed.map_err(|e| self.write_failed("remove", &path, &e))?;

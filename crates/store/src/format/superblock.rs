@@ -1,4 +1,5 @@
-//! Reading and writing `ashlar.super`: two pages, of which the one with the lower sequence is overwritten.
+//! The file `ashlar.super`: two copies of the superblock, one page each. An update overwrites the
+//! older copy, so a torn write leaves the other intact.
 
 use crate::StoreError;
 use crate::format::{FORMAT, PAGE, Page, SuperPage, Superblock};
@@ -28,8 +29,8 @@ impl SuperFile {
         disk.replace(&path, &pages).map_err(|e| StoreError::writing("write", &path, dir, &e))
     }
 
-    /// Reads the superblock of a disk that has one. `may_pass`: a page that cannot be read is as one that has rotted, if the
-    /// other one is whole.
+    /// Reads the newest valid copy. With `may_pass`, one unreadable copy is tolerated if the other
+    /// is valid.
     pub(crate) fn open(disk: &dyn Disk, dir: &Path, may_pass: bool) -> Result<Self, StoreError> {
         let path = dir.join(SUPER_NAME);
         let file = disk
@@ -72,12 +73,12 @@ impl SuperFile {
         }
     }
 
-    /// What it says.
+    /// The current content.
     pub(crate) fn now(&self) -> Superblock {
         self.now
     }
 
-    /// Changes it durably.
+    /// Applies a change durably, and increments the sequence.
     pub(crate) fn update(
         &mut self,
         change: impl FnOnce(&mut Superblock),

@@ -1,4 +1,4 @@
-//! Totals of the index.
+//! Running totals of the index, so that usage queries need not visit all shards or segments.
 
 use crate::format::small_span;
 use crate::segment::entry::Entry;
@@ -6,10 +6,10 @@ use crate::{ShardKey, ShardMeta};
 use ashlar_types::{PgId, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is in the index, in sum: nobody has to look at all shards, or at all segments, to know it.
+/// Shard counts and sizes, by slot and for the whole disk.
 #[derive(Debug, Default)]
 pub(crate) struct Sums {
-    /// How many shards there are of each slot of a group.
+    /// The number of shards in each slot of each placement group.
     pub(super) slots: BTreeMap<(PgId, Slot), u64>,
     /// The sum of [`shard_bytes`] for each of these slots. It may be an estimate, so it serves only for balancing.
     pub(super) slot_bytes: BTreeMap<(PgId, Slot), u64>,
@@ -44,7 +44,7 @@ impl Sums {
         self.bytes -= span;
     }
 
-    /// The slots of which there are shards.
+    /// The slots that have shards.
     pub(crate) fn slots(&self) -> BTreeSet<(PgId, Slot)> {
         self.slots.keys().copied().collect()
     }

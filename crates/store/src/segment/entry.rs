@@ -24,23 +24,23 @@ enum Source {
     Cache,
 }
 
-/// Where a shard is.
+/// The attributes and location of a shard, with a reference to its segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
     pub(crate) meta: ShardMeta,
     pub(crate) segment: Arc<Segment>,
-    /// Of its record header.
+    /// The offset of the record header.
     pub(crate) offset: u64,
     /// The length for which its record was laid out.
     pub(crate) reserved: u64,
-    /// The newest one of a key holds.
+    /// Of the records of one key, that with the highest sequence is current.
     pub(crate) sequence: u64,
     /// CRC-32C of the whole content.
     pub(crate) crc: u32,
 }
 
 impl Entry {
-    /// All of its room.
+    /// The space that the record takes in its segment.
     pub(crate) fn span(&self) -> u64 {
         match self.segment.header.class {
             Class::Small => small_span(self.meta.length),
@@ -48,18 +48,18 @@ impl Entry {
         }
     }
 
-    /// Its segment, and its offset there.
+    /// The segment generation and offset.
     pub(crate) fn place(&self) -> (u64, u64) {
         (self.segment.header.generation, self.offset)
     }
 
-    /// Its record as one that counts no more.
+    /// Describes the record for tracking once it is obsolete.
     pub(crate) fn dead_copy(&self) -> DeadCopy {
         let generation = self.segment.header.generation;
         DeadCopy { generation, key: self.meta.key, offset: self.offset, span: self.span() }
     }
 
-    /// The room between its content and its trailer: it was reserved and not filled.
+    /// The space between content and trailer that was reserved but not used, if any.
     pub(crate) fn unfilled(&self, era: u64) -> Option<Condemned> {
         let from = self.offset + PAGE + round_up(self.meta.length, PAGE);
         let to = trailer_offset(self.offset, self.reserved);
@@ -149,7 +149,8 @@ impl Entry {
         self.check(Source::Disk, &self.read_blocks(Source::Disk, pool, from, to)?, from)
     }
 
-    /// The content of a small shard as it lies there: a damaged one is moved as it is, and stays damaged. Blocks.
+    /// Reads a small shard without verifying it, so that compaction can move a damaged one
+    /// unchanged. Blocks.
     pub(crate) fn read_unverified(&self) -> Result<Vec<u8>, StoreError> {
         self.small_content(Source::Disk)
     }
@@ -211,7 +212,7 @@ impl Entry {
         }
         match self.segment.file.read_exact_at(bytes, at) {
             Ok(()) => Ok(()),
-            // the file has become shorter than what it held
+            // The file has been truncated.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.corrupt(0)),
             Err(error) => Err(StoreError::io("read", &self.segment.path, &error)),
         }
@@ -224,7 +225,7 @@ impl Entry {
     }
 }
 
-/// An entry as it is stored: its segment by generation.
+/// The stored form of an [`Entry`], which references its segment by generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) meta: ShardMeta,
@@ -236,7 +237,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// The entry that it was, in the segment of its generation.
+    /// The entry for this row. `segment` must have the row's generation.
     pub(crate) fn entry(&self, segment: &Arc<Segment>) -> Entry {
         let Self { meta, offset, reserved, sequence, crc, .. } = *self;
         Entry { meta, segment: segment.clone(), offset, reserved, sequence, crc }
@@ -256,14 +257,14 @@ impl From<&Entry> for Row {
     }
 }
 
-/// A range of a large segment that nobody refers to any more.
+/// An unreferenced range of a large segment that waits to be punched.
 #[derive(Debug)]
 pub(crate) struct Condemned {
     pub(crate) segment: Arc<Segment>,
     pub(crate) from: u64,
     pub(crate) to: u64,
-    /// What is gone when the range is.
+    /// The dead record that punching removes, if any.
     pub(crate) copy: Option<DeadCopy>,
-    /// The last one whose readers may see it.
+    /// The last era whose readers may still access the range.
     pub(crate) era: u64,
 }

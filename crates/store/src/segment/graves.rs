@@ -1,24 +1,25 @@
-//! What lies dead on a disk: copies of records that count no more, and the tombstones over them.
+//! Tracks dead records, which are obsolete but still on the disk, and the tombstones that hide
+//! them.
 //!
-//! A scan without a checkpoint sees every record that still lies somewhere. So a tombstone has to stay as long as an
-//! older record of its key may be found, wherever that is: what a deletion left, what a move left behind, a damaged
-//! record that was replaced, a torn one that was never acknowledged. A checkpoint that was taken before the deletion
-//! shows the shard too. Each such copy is noted here when it comes to be, and forgotten only when it is durably gone.
-//! Unlike the index, all of this is in memory.
+//! Recovery without a checkpoint sees every record on the disk. A tombstone must therefore stay as
+//! long as any older record of its key can be found: the deleted shard, the source of a move, a
+//! replaced damaged record or a torn write. A checkpoint from before the deletion counts as one
+//! more copy. Each copy is tracked from the moment it becomes obsolete until it is durably gone.
+//! Unlike the index, this state is always in memory.
 
 use super::chunked::ChunkedMap;
 use crate::ShardKey;
 use std::collections::BTreeMap;
 
-/// A record that lies on the disk and counts no more.
+/// An obsolete record that is still on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DeadCopy {
-    /// Of its segment.
+    /// The generation of its segment.
     pub(crate) generation: u64,
     pub(crate) key: ShardKey,
-    /// Of its header.
+    /// The offset of its header.
     pub(crate) offset: u64,
-    /// All of its room.
+    /// The space that it takes.
     pub(crate) span: u64,
 }
 
@@ -26,7 +27,7 @@ pub(crate) struct DeadCopy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     pub(crate) sequence: u64,
-    /// Of the segment in which it lies.
+    /// The generation of its segment.
     pub(crate) generation: u64,
 }
 
@@ -36,14 +37,16 @@ struct Grave {
     tombstone: Option<Tombstone>,
 }
 
-/// All of them. A grave without copies is closed: its tombstone is needed no more.
+/// The dead records of a disk. When the last copy of a key is gone, its tombstone is released.
 #[derive(Debug, Default)]
 pub(crate) struct Graves {
     copies: ChunkedMap<DeadCopy, ()>,
-    /// Deletions by sequence that no checkpoint shows yet: the last one still has the shard, which is one more copy.
+    /// Deletions, by sequence, that no checkpoint reflects yet. The shard's row in the last
+    /// checkpoint counts as a copy.
     unshown: BTreeMap<u64, ShardKey>,
     by_key: ChunkedMap<ShardKey, Grave>,
-    /// How many tombstones a segment has of which a copy lies in another one: these keep it.
+    /// For each segment, the number of its tombstones that hide a copy outside it. They keep the
+    /// segment from being freed.
     needed: BTreeMap<u64, u64>,
 }
 
@@ -53,7 +56,7 @@ impl Graves {
         Self { copies: self.copies.clone(), by_key: self.by_key.clone(), ..Self::default() }
     }
 
-    /// A record counts no more.
+    /// Adds a record that became obsolete.
     pub(crate) fn add(&mut self, copy: DeadCopy) {
         self.change(copy.key, |graves| {
             if graves.copies.insert(copy, ()) {
@@ -62,7 +65,7 @@ impl Graves {
         });
     }
 
-    /// The copy is durably gone.
+    /// Removes a record that is durably gone.
     pub(crate) fn forget(&mut self, copy: &DeadCopy) {
         self.change(copy.key, |graves| {
             if graves.copies.remove(*copy) {
@@ -71,7 +74,8 @@ impl Graves {
         });
     }
 
-    /// A shard was deleted with this sequence. Recovery may say so twice: of a tombstone, and of one that was moved.
+    /// Adds a deletion that no checkpoint reflects yet. Idempotent, because recovery may see both a
+    /// tombstone and its moved copy.
     pub(crate) fn add_unshown(&mut self, sequence: u64, key: ShardKey) {
         self.change(key, |graves| {
             if graves.unshown.insert(sequence, key).is_none() {
@@ -80,7 +84,7 @@ impl Graves {
         });
     }
 
-    /// A checkpoint is durable that shows all up to this sequence.
+    /// Releases the deletions up to `sequence`, which a durable checkpoint now reflects.
     pub(crate) fn show(&mut self, sequence: u64) {
         while let Some(first) = self.unshown.first_entry().filter(|e| *e.key() <= sequence) {
             let key = first.remove();
@@ -102,7 +106,7 @@ impl Graves {
         }
     }
 
-    /// A segment is durably gone, and all in it.
+    /// Removes all records of a segment that is durably gone.
     pub(crate) fn forget_segment(&mut self, generation: u64) {
         let inside: Vec<DeadCopy> = self.of_segment(generation).copied().collect();
         for copy in &inside {
@@ -110,7 +114,7 @@ impl Graves {
         }
     }
 
-    /// A tombstone was written, or moved. Where no copy lies there is nothing for it to mark.
+    /// Records a written or moved tombstone, unless its key has no copies or a newer tombstone.
     pub(crate) fn mark(&mut self, key: ShardKey, tombstone: Tombstone) {
         self.change(key, |graves| {
             if let Some(grave) = graves.by_key.get(key) {
@@ -132,12 +136,12 @@ impl Graves {
         self.keeps(key).and_then(|_| self.tombstone(key))
     }
 
-    /// How many tombstones keep a segment.
+    /// The number of tombstones that keep this segment from being freed.
     pub(crate) fn needed_in(&self, generation: u64) -> u64 {
         self.needed.get(&generation).copied().unwrap_or_default()
     }
 
-    /// How many tombstones keep a segment at all.
+    /// The number of such tombstones in all segments.
     pub(crate) fn needed(&self) -> u64 {
         self.needed.values().sum()
     }
@@ -160,7 +164,7 @@ impl Graves {
         self.copies.len()
     }
 
-    /// How many dead copies and tombstones there are, at most.
+    /// An upper bound on the number of dead copies and tombstones.
     pub(crate) fn records_max(&self) -> usize {
         self.copies.len() + self.by_key.len()
     }
@@ -170,7 +174,7 @@ impl Graves {
         self.tombstones_after(None)
     }
 
-    /// As [`Graves::tombstones`], behind a key.
+    /// As [`Graves::tombstones`], starting after a key.
     pub(crate) fn tombstones_after(
         &self,
         after: Option<ShardKey>,
@@ -179,7 +183,7 @@ impl Graves {
         graves.filter_map(|&(key, grave)| grave.tombstone.map(|found| (key, found)))
     }
 
-    /// Changes one grave, and keeps the count of needed tombstones.
+    /// Applies a change to one key, and updates the counts of needed tombstones.
     fn change(&mut self, key: ShardKey, change: impl FnOnce(&mut Self)) {
         let before = self.keeps(key);
         change(self);
@@ -199,7 +203,7 @@ impl Graves {
         }
     }
 
-    /// The segment that the tombstone of a key keeps: it marks a copy that lies elsewhere.
+    /// The segment of the key's tombstone, if that tombstone hides a copy outside the segment.
     fn keeps(&self, key: ShardKey) -> Option<u64> {
         let grave = self.by_key.get(key)?;
         let Tombstone { generation, .. } = grave.tombstone?;

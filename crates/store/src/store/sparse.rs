@@ -1,18 +1,18 @@
-//! Compaction of the large class: what still lives in segments that are mostly holes is copied into the one that is being
-//! filled; emptied segments are then removed like any other in which nothing lives.
+//! Compaction of large segments: copies the live shards of mostly empty segments into the active
+//! one, so that the old files can be removed.
 //!
-//! **Why.** A hole takes no room where the file system can punch one. A file costs all the same: a start reads its header,
-//! and the last shard of a gigabyte may live for years. So the number of files is kept in proportion to what lives in
-//! them; and where nothing can be punched, this is how room comes back.
+//! **Purpose.** Punched holes take no space, but each file has a cost at startup, and the last
+//! shard in a gigabyte may live for years. Compaction keeps the number of files proportional to the
+//! live data. On file systems that cannot punch holes, it is the only way to free space.
 //!
-//! **When.** From the part of garbage on at which small segments are moved too: moves then write less than three tenths
-//! of what is put. The caller gives the pace, as for the scrub. Where holes free no space, less garbage is enough, and
-//! moves may use half of the reserve.
+//! **Threshold.** The garbage threshold is that of small segments, so moves stay below 30% of
+//! client writes. If holes free no space, it is lower, and moves may use half of the reserve. The
+//! caller sets the pace.
 //!
-//! **How.** A copy is verified while it is made, and synced *before* its trailer is written: the trailer keeps the
-//! sequence of the shard, which was acknowledged long ago, so recovery believes it without looking at the content. The
-//! committer judges the move like a put: a shard that was deleted, replaced or moved since is left alone, and the room of
-//! the copy is given up. What is listed as damaged stays where it is, until it is healed.
+//! **Safety.** A copy is verified as it is made, and synced *before* its trailer is written. The
+//! trailer keeps the shard's old, acknowledged sequence, so recovery trusts it without reading the
+//! content. The committer discards the copy if the shard was deleted, replaced or moved in the
+//! meantime. A shard listed as damaged is not moved until it is repaired.
 
 use super::writer::{BEGIN_PATIENCE, ShardWriter, Target};
 use crate::StoreError;
@@ -33,9 +33,9 @@ use std::sync::Arc;
 const PIECE_BYTES: u64 = 256 * 1024;
 
 impl Store {
-    /// Moves shards out of large segments that are mostly holes: about `budget_bytes` of them, and at least one where
-    /// there is one to be moved. Answers how many bytes it has moved; 0: there is nothing to do, or no room or time for it
-    /// now. Who calls it, how often, decides what it takes of the disk.
+    /// Moves about `budget_bytes`, and at least one shard, out of large segments that are mostly
+    /// garbage. Returns the bytes moved: 0 if there is nothing to move, or the disk is full or
+    /// busy. The caller sets the pace.
     pub async fn compact_step(&self, budget_bytes: u64) -> u64 {
         let mut moved = 0;
         while moved < budget_bytes.max(1) && self.core.takes_writes() {
@@ -70,9 +70,9 @@ impl Store {
         sparse.queue.pop_front()
     }
 
-    /// How many bytes were moved; 0: it lives there no more.
+    /// Returns the bytes moved, or 0 if the shard is no longer at that position.
     async fn move_out(&self, resident: Resident) -> Result<u64, StoreError> {
-        // where all frames are in use nothing is reserved for it
+        // Do not reserve space while all frames are in use.
         drop(self.core.place_of_frame(BEGIN_PATIENCE).await?);
         let reading = Reading::enter(&self.core);
         let place = resident.offset.map(|offset| (resident.generation, offset));
@@ -101,7 +101,7 @@ impl Store {
         Ok(entry.span())
     }
 
-    /// The copy of a shard is written. Makes it durable, and only then has the committer write its trailer.
+    /// Syncs the content of a copy, and only then has the committer write its trailer.
     pub(crate) async fn commit_move(&self, filled: Filled) -> Result<(), StoreError> {
         let is_same = filled.moves.as_ref().is_some_and(|entry| entry.crc == filled.crc);
         if !is_same {
@@ -133,7 +133,7 @@ impl Core {
         sparse.queue.retain(|resident| resident.generation != generation);
     }
 
-    /// What lives in the large segments that are worth it. Blocks.
+    /// Lists the live shards of the segments to compact. Blocks.
     fn survey_sparse(&self) -> VecDeque<Resident> {
         let list = |generation| residents(self, generation, 0, usize::MAX);
         self.choose_sparse().into_iter().filter_map(list).flatten().collect()
@@ -149,7 +149,7 @@ impl Core {
         used.saturating_sub(live) * 100 >= percent * used
     }
 
-    /// Those in which the least lives.
+    /// Chooses the sparse segments with the fewest live bytes.
     fn choose_sparse(&self) -> BTreeSet<u64> {
         let allocator = self.allocator.lock();
         let filled = allocator.active.as_ref().map(|segment| segment.header.generation);
@@ -163,7 +163,7 @@ impl Core {
                 segment.header.class == Class::Large && filled != Some(**generation)
             })
             .map(|(&generation, segment)| (segment.live_bytes(), generation, segment))
-            // one in which nothing lives goes by itself
+            // The reclaimer removes segments without live shards.
             .filter(|(lives, generation, _)| {
                 *lives > 0 && sparse.passed_over.get(generation) != Some(lives)
             })

@@ -1,8 +1,8 @@
-//! Writing a large shard: bytes gather in a frame, and a full frame is checksummed and written while the next one fills. A sender
-//! that is faster than the disk waits.
+//! Writes a large shard. Bytes collect in a frame, and a full frame is checksummed and written
+//! while the next one fills. A sender that is faster than the disk waits.
 //!
-//! A slow client keeps writers open for half an hour, and there may be thousands of them. So what is bounded is not their
-//! number, but the frames that all of them have; and one to which nothing comes soon has none, because a cell fills a frame.
+//! Slow clients may keep thousands of writers open for half an hour, so the limit is on frames, not
+//! on writers. An idle writer holds no frame, because each cell that it receives fills one.
 
 use super::write_behind::WriteBehind;
 use crate::device::buffer::FRAME_BYTES;
@@ -19,23 +19,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Frames of the large shards of one disk that are being filled or written: 128 MiB. So 256 may write as fast as they can,
-/// and more make no disk faster.
+/// The limit on frames that the writers of one disk hold: 128 MiB. It lets 256 writers run at full
+/// speed, and more would not increase throughput.
 pub(crate) const FRAMES_MAX: usize = 512;
-/// Who begins a large shard where all frames are in use waits no longer: there are other disks.
+/// How long a new large write waits for a frame. It is short, because other disks can take the
+/// shard.
 pub const BEGIN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Where the bytes go.
+/// The destination of a writer's content.
 pub(crate) enum Target {
-    /// Into a reservation, replacing a damaged record of this sequence, or moving the one that is shown.
+    /// A reservation. The shard may replace the damaged record with sequence `replaces`, or be a
+    /// copy of the entry `moves`.
     Fresh { reservation: Arc<Reservation>, replaces: Option<u64>, moves: Option<Entry> },
-    /// Into one frame, which the committer writes. Space is reserved at the commit, so that the records of a batch are adjacent.
+    /// One frame, which the committer writes. Space is reserved at the commit, so that the records
+    /// of a batch are adjacent.
     Whole,
-    /// Nowhere: the shard is there already, and only compared.
+    /// None: the shard already exists, and only its length and CRC are compared.
     Compare(Entry),
 }
 
-/// A large shard that is being written. Dropping it gives the room up.
+/// A large shard that is being written. Dropping it releases the reserved space.
 pub struct ShardWriter {
     store: Store,
     meta: ShardMeta,
@@ -44,7 +47,7 @@ pub struct ShardWriter {
     chunk: Option<Chunk>,
     /// The bytes before that frame.
     flushed: u64,
-    /// CRC-32C of these, and of each of their blocks.
+    /// The CRC-32C of the flushed bytes. `blocks` has that of each block.
     crc: u32,
     blocks: Vec<u32>,
     behind: Option<WriteBehind>,
@@ -76,12 +79,12 @@ impl ShardWriter {
         }
     }
 
-    /// How many bytes have come.
+    /// The number of bytes received.
     pub fn received(&self) -> u64 {
         self.flushed + self.chunk.as_ref().map_or(0, |chunk| chunk.length as u64)
     }
 
-    /// Takes the next bytes. Waits while the disk is behind.
+    /// Appends bytes. Waits if the disk cannot keep up.
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
         let limit = if self.is_finished { self.flushed } else { self.meta.length };
         if self.received() + bytes.len() as u64 > limit {
@@ -118,7 +121,8 @@ impl ShardWriter {
         Ok(self.crc)
     }
 
-    /// Makes the shard durable and visible, at the length that has come: it may be shorter than announced.
+    /// Makes the shard durable and visible, with the length received, which may be less than
+    /// declared.
     pub async fn commit(mut self) -> Result<Committed, StoreError> {
         let crc = self.finish().await?;
         let meta = ShardMeta { length: self.flushed, ..self.meta };
@@ -149,7 +153,7 @@ impl ShardWriter {
         if let Some(behind) = &mut self.behind {
             behind.ready().await?;
         }
-        // as long as for the disk: what has come would be lost
+        // Wait as long as for the disk itself, because a failure loses the content received so far.
         let permit = core.place_of_frame(ANSWER_MAX).await?;
         Ok(Chunk { frame: core.pool.take(), length: 0, _permit: permit })
     }
@@ -178,8 +182,8 @@ impl std::fmt::Debug for ShardWriter {
 }
 
 impl crate::engine::Core {
-    /// A place among the frames in use. Where all are taken everybody waits for his turn, but never without end: extents that
-    /// have frames on several disks might wait for each other.
+    /// Acquires a permit for one frame, in order of arrival. The wait is bounded, because extents
+    /// that hold frames on several disks could otherwise deadlock.
     pub(crate) async fn place_of_frame(
         &self,
         patience: Duration,
