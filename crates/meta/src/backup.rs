@@ -1,8 +1,9 @@
-//! A backup of the metadata: one snapshot file a range, all of one moment (`cut`), in a directory. It is read and checked
-//! without a cluster, and a cluster can go on from it.
+//! Reads, verifies and restores metadata backups, without a running cluster.
 //!
-//! Whoever goes on from it begins with all ranges on one node, as a cluster of one does; the other nodes get theirs from
-//! there (`docs/adr/0021`). What of the state must not go on as it was: `ashlar_catalog::restore_root`, `restore_range`.
+//! A backup is a directory with one snapshot file per range, all from one consistent snapshot (see
+//! `capture` and `cut`). A restore puts every range on one node, as the only voter; the others then
+//! receive their replicas from it (`docs/adr/0021`). `ashlar_catalog::restore_root` and
+//! `restore_range` adjust the state that must not continue unchanged.
 
 pub(crate) mod capture;
 pub(crate) mod cut;
@@ -35,36 +36,36 @@ use std::sync::Arc;
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// A file of it is missing, damaged or cannot be read.
+    /// A file is missing, damaged or unreadable.
     #[error("{0}")]
     File(String),
-    /// The rows of a file are not those of their own sum.
+    /// A file's rows do not match its state hash.
     #[error("the rows of {0} in this backup do not match their state hash: use another backup")]
     Rows(RangeId),
-    /// Files do not fit together.
+    /// The files come from different backups.
     #[error("{0} in this backup does not match the root range: use files from a single backup")]
     Apart(RangeId),
-    /// What it holds is not understood, or needs a later release.
+    /// The contents cannot be decoded, or need a newer release.
     #[error("cannot decode the backup: {0}")]
     Catalog(#[from] CatalogError),
-    /// The node could not hold the ranges.
+    /// The node does not have the metadata role in the backup's cluster map.
     #[error("{0} is not a metadata node in this backup: restore it on a node with the role meta")]
     NotAMember(NodeId),
-    /// It belongs elsewhere.
+    /// The backup belongs to another cluster.
     #[error("the backup belongs to cluster {found}, but this node belongs to cluster {wanted}")]
     OtherCluster {
-        /// Whose it is.
+        /// The backup's cluster.
         found: ClusterId,
-        /// Whose is wanted.
+        /// This node's cluster.
         wanted: ClusterId,
     },
-    /// Something would be lost.
+    /// The target directory already holds metadata.
     #[error("{0} already holds metadata: move it away before restoring")]
     NotEmpty(PathBuf),
-    /// The file system refused.
+    /// The target directory cannot be written.
     #[error("cannot write {0}: {1}")]
     Directory(PathBuf, io::Error),
-    /// The new log refused.
+    /// The new WAL cannot be written.
     #[error("the metadata log cannot be written: {0}")]
     Wal(#[from] WalError),
 }
@@ -84,34 +85,34 @@ impl From<io::Error> for BackupError {
 /// One range of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedRange {
-    /// The range, as it was.
+    /// The range's descriptor.
     pub range: RangeDescriptor,
-    /// The last entry that it holds.
+    /// The last included log index.
     pub applied: u64,
-    /// How many rows.
+    /// The number of rows.
     pub rows: u64,
     /// The length of its file.
     pub bytes: u64,
-    /// The sum over its rows.
+    /// The sum of its row hashes.
     pub hash: u128,
 }
 
-/// A backup, of which every byte was read and found good.
+/// The summary of a fully verified backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// Whose it is.
+    /// The cluster it was taken from.
     pub cluster: ClusterId,
-    /// The cluster map's.
+    /// The epoch of its cluster map.
     pub map_epoch: Epoch,
-    /// By which versions it is applied.
+    /// Its apply versions.
     pub versions: ApplyVersions,
-    /// The nodes that could hold it.
+    /// The nodes with the metadata role, on which it can be restored.
     pub holders: BTreeSet<NodeId>,
-    /// The root, then the others in the order of keys.
+    /// The root, then the data ranges in key order.
     pub ranges: Vec<SavedRange>,
 }
 
-/// What the file of a range is called.
+/// The file name of a range in a backup.
 pub fn saved_name(range: RangeId) -> String {
     format!("range-{}.snapshot", range.0)
 }
@@ -127,7 +128,8 @@ pub fn read_backup(disk: &dyn Disk, dir: &Path) -> Result<Saved, BackupError> {
         let is_same = |found: &RangeDescriptor| {
             (found.epoch, &found.interval) == (range.epoch, &range.interval)
         };
-        // one that has ended, and whose keys nobody has yet, is in no backup: whatever file there is, is of before
+        // No backup includes a range that has ended but is not yet merged, so its file is left from
+        // an earlier attempt.
         let has_ended = range.voters.is_empty();
         if has_ended || !file.descriptor.as_ref().is_some_and(is_same) {
             return Err(BackupError::Apart(range.id));
@@ -138,7 +140,7 @@ pub fn read_backup(disk: &dyn Disk, dir: &Path) -> Result<Saved, BackupError> {
     Ok(Saved { cluster, map_epoch, versions, holders, ranges })
 }
 
-/// The cluster map of a backup: the file of its root is enough. Blocks.
+/// Reads a backup's cluster map, for which only the root's file is needed. Blocks.
 pub fn read_saved_map(disk: &dyn Disk, dir: &Path) -> Result<Arc<ClusterMap>, BackupError> {
     let root = read_root(&open(disk, dir, RangeId::ROOT)?)?;
     Ok(Arc::clone(root.map()))
@@ -167,7 +169,7 @@ pub(crate) fn ranges_of(root: &Root) -> Vec<RangeDescriptor> {
     }
 }
 
-/// The rows of a file that `wanted` takes, in memory.
+/// Loads the rows whose keys match `wanted` into memory.
 pub(crate) fn rows_in(
     file: &SnapshotFile,
     wanted: fn(&[u8]) -> bool,
@@ -193,7 +195,7 @@ fn read_root(file: &SnapshotFile) -> Result<Root, BackupError> {
     root.ok_or_else(|| BackupError::File("the backup predates the cluster's bootstrap".to_owned()))
 }
 
-/// All rows of a backup, in memory: for tests of what lies in it.
+/// Loads all rows of a backup into memory. For tests.
 #[doc(hidden)]
 pub fn load_backup(disk: &dyn Disk, dir: &Path) -> Result<MemMap, BackupError> {
     let all = MemMap::default();
@@ -203,7 +205,7 @@ pub fn load_backup(disk: &dyn Disk, dir: &Path) -> Result<MemMap, BackupError> {
     Ok(all)
 }
 
-/// The file of a range that has all rows of a view: for tests of what becomes of such files.
+/// Encodes all rows of a view as a range's snapshot file. For tests.
 #[doc(hidden)]
 pub fn file_of(range: RangeId, view: &dyn View) -> Result<Vec<u8>, BackupError> {
     let (last, membership) = (Some(log_id(1, 7)), StoredMembership::default());
@@ -222,19 +224,21 @@ pub fn file_of(range: RangeId, view: &dyn View) -> Result<Vec<u8>, BackupError> 
 pub struct RestoreTo {
     /// This node, which will hold all ranges at first.
     pub node: NodeId,
-    /// Its cluster.
+    /// This node's cluster.
     pub cluster: ClusterId,
-    /// The directory of its metadata: empty, or not there.
+    /// The metadata directory, which must be empty or absent.
     pub dir: PathBuf,
     /// The size of a WAL file.
     pub wal_file_bytes: u64,
-    /// A cluster map that somebody has kept. Where it is newer than that of the backup, it says where the data lies.
+    /// A surviving copy of the cluster map. If newer than the backup's, it determines where the
+    /// data is.
     pub kept: Option<ClusterMap>,
-    /// The latest epoch that the cluster map is known to have come to.
+    /// The highest known epoch of the cluster map.
     pub reached: Epoch,
 }
 
-/// Makes a backup the metadata of a node that has none. It serves it when it is started. Blocks.
+/// Installs a backup as the metadata of a node that has none. The node serves it at its next start.
+/// Blocks.
 pub async fn restore(host: &Host, from: &Path, to: &RestoreTo) -> Result<Saved, BackupError> {
     restore_with_holds(host, from, to, Holds::default()).await
 }
@@ -306,7 +310,8 @@ impl<'a> Installation<'a> {
         write: impl FnOnce(&mut SnapshotWriter) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
         let Self { host, to, restoration, .. } = *self;
-        // behind all that another replica can have that somebody has left where it was: it is never elected by this one
+        // Skip past any term and index that a leftover replica could have, so that this one never
+        // elects it.
         let last =
             log_id(before.leader_id.term + restoration.lost, before.index + restoration.lost);
         let contents =
@@ -335,19 +340,19 @@ impl<'a> Installation<'a> {
     }
 }
 
-/// How far what must never repeat goes on behind a backup of a cluster whose map was at `saved` then, and has come to `reached`.
-/// It may have gone on from this very backup before: what it has counted since then, the backup does not know either.
+/// How far to advance counters that must never repeat. `saved` and `reached` are the map epochs of
+/// the backup and of the cluster. Each restore since the backup has used counter values too.
 fn lost(saved: Epoch, reached: Epoch) -> u64 {
     let [before, now] = [saved, reached].map(ClusterMap::restorations_at);
     LOST.saturating_mul(now.saturating_sub(before).saturating_add(1))
 }
 
-/// Says that a restoration was begun here and has not ended.
+/// The file that marks an unfinished restore.
 pub(crate) fn unfinished_mark(dir: &Path) -> PathBuf {
     dir.join("restoring")
 }
 
-/// Writes a range as it goes on, and makes it the newest snapshot.
+/// Writes a range, adjusted for the restore, as its newest snapshot.
 async fn restore_file(
     file: &SnapshotFile,
     target: &Installation<'_>,
@@ -372,7 +377,7 @@ fn alone(restoration: Restoration, since: LogId) -> StoredMembership {
     StoredMembership::new(Some(since), members.expect("one voter, which is a member"))
 }
 
-/// The rows of a file in their order, with changes put over them.
+/// Copies a file's rows in key order, with `changes` applied.
 fn write_over(
     file: &SnapshotFile,
     Writes(mut changes): Writes,
@@ -408,7 +413,7 @@ mod tests {
         BucketId, Estate, Generation, Interval, KeyPoint, RootBatch, RootCommand, RootOp, SessionId,
     };
 
-    /// Writes the file of a range, which has all rows of a view.
+    /// Writes all rows of a view as a range's file.
     fn write_file(disk: &(dyn Disk + 'static), range: RangeId, view: &dyn View) {
         let bytes = file_of(range, view).expect("read");
         disk.replace(&Path::new("/backup").join(saved_name(range)), &bytes).expect("written");
@@ -420,7 +425,7 @@ mod tests {
         RangeDescriptor { id: RangeId(id), epoch: Epoch(1), interval, voters: vec![NodeId(1)] }
     }
 
-    /// Its first restoration gave ids to sessions, and so to extents, that lie on the disks.
+    /// The first restore issued session ids, and hence extent ids, that exist on the disks.
     #[test]
     fn d8_what_goes_on_from_a_backup_once_more_is_behind_the_first_time() {
         let saved = Epoch(7);
@@ -432,7 +437,7 @@ mod tests {
         assert_eq!(lost(saved, Epoch(0)), LOST, "nothing is known");
     }
 
-    /// A moment that was void may have left the file of a range that has ended since.
+    /// A failed backup attempt may have left the file of a range that has since ended.
     #[test]
     fn c6_a_backup_has_no_range_that_had_ended_at_its_moment() {
         let (disk, map) = (SimDisk::new(), MemMap::default());

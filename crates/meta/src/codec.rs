@@ -1,7 +1,8 @@
-//! Bytes of log entries, votes, log ids and Raft messages.
+//! The binary encodings of log entries, votes, log ids and Raft messages.
 //!
-//! All integers are little-endian and of fixed size; the tables are in `docs/formats/raft.md`. An entry's payload is
-//! laid out once, by the proposer, and the same bytes go through the WAL and over the wire without being copied apart.
+//! All integers are fixed-size and little-endian; `docs/formats/raft.md` has the layouts. The
+//! proposer encodes an entry's payload once, and the WAL and the network carry those bytes
+//! unchanged.
 
 pub(crate) mod reread;
 
@@ -20,7 +21,7 @@ pub(crate) const STORED_VERSION: u8 = 1;
 /// The version of a Raft message.
 pub(crate) const MESSAGE_VERSION: u8 = 1;
 
-/// Bytes that are not what they should be.
+/// A decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {detail}")]
 pub(crate) struct BadBytes {
@@ -38,7 +39,7 @@ impl From<BadBytes> for std::io::Error {
     }
 }
 
-/// Reads fields, and says what was read when they run out.
+/// A cursor over encoded fields. `what` names the structure in errors.
 struct Fields {
     what: &'static str,
     bytes: Bytes,
@@ -155,7 +156,7 @@ fn put_count(to: &mut BytesMut, count: usize) {
     );
 }
 
-/// A vote, as the WAL keeps it.
+/// Encodes a vote for the WAL.
 pub(crate) fn vote_bytes(vote: &Vote) -> Bytes {
     let mut to = BytesMut::with_capacity(18);
     to.put_u8(STORED_VERSION);
@@ -171,7 +172,7 @@ pub(crate) fn read_vote(bytes: Bytes) -> Result<Vote, BadBytes> {
     fields.end().map(|()| vote)
 }
 
-/// A log id, as the WAL and the map keep it.
+/// Encodes a log id for the WAL and the key-value store.
 pub(crate) fn log_id_bytes(id: LogId) -> Bytes {
     let mut to = BytesMut::with_capacity(17);
     to.put_u8(STORED_VERSION);
@@ -204,7 +205,7 @@ pub(crate) fn batch_of(operation: &Operation) -> Bytes {
     operation.0.slice(2.min(operation.0.len())..)
 }
 
-/// The payload of an entry: what the WAL keeps and the wire carries.
+/// Encodes an entry's payload, for both the WAL and the network.
 pub(crate) fn payload_bytes(entry: &Entry) -> Bytes {
     match &entry.payload {
         EntryPayload::Blank => Bytes::from_static(&[STORED_VERSION, KIND_BLANK]),
@@ -218,7 +219,7 @@ pub(crate) fn payload_bytes(entry: &Entry) -> Bytes {
     }
 }
 
-/// The entry of a payload.
+/// Decodes an entry from its payload.
 pub(crate) fn read_entry(term: u64, index: u64, bytes: Bytes) -> Result<Entry, BadBytes> {
     let mut fields = Fields::new("log entry", bytes.clone());
     fields.version(STORED_VERSION)?;
@@ -264,7 +265,7 @@ fn membership(fields: &mut Fields) -> Result<Membership, BadBytes> {
     Membership::new(configs, nodes).map_err(|error| bad("membership", error.to_string()))
 }
 
-/// A membership and where it stands in the log, as the map and a snapshot keep it.
+/// Encodes a membership with its log id, for the key-value store and snapshots.
 pub(crate) fn stored_membership_bytes(stored: &StoredMembership) -> Bytes {
     let mut to = BytesMut::new();
     to.put_u8(STORED_VERSION);
@@ -282,14 +283,16 @@ pub(crate) fn read_stored_membership(bytes: Bytes) -> Result<StoredMembership, B
     fields.end().map(|()| StoredMembership::new(id, membership))
 }
 
-/// In a `Created` record, where version 1 has the version of the descriptor, which is never 0: the record's own follows.
+/// Marks a `Created` record that has its own version byte. In version 1 this position holds the
+/// descriptor's version, which is never 0.
 const OWN_VERSION_FOLLOWS: u8 = 0;
-/// The version of a `Created` record of a range that was a part of another.
+/// The `Created` version for a range created by a split.
 const CREATED_VERSION: u8 = 2;
-/// The version of one of a replica that has begun anew.
+/// The `Created` version for a reinitialised replica.
 const CREATED_ANEW_VERSION: u8 = 3;
 
-/// What a group began with. One that was never a part of another is written as version 1, which every binary reads.
+/// Encodes a `Created` record in the oldest version that can hold it, so that older releases can
+/// read it where possible.
 pub(crate) fn created_bytes(
     cluster: ClusterId,
     descriptor: &RangeDescriptor,
@@ -340,17 +343,17 @@ pub(crate) fn read_created(bytes: Bytes) -> Result<StoredCreated, BadBytes> {
     Ok(StoredCreated { cluster, descriptor, origin, anew_at })
 }
 
-/// Where a range comes from that was a part of another one.
+/// The split that created a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Origin {
-    /// The range that it was a part of.
+    /// The range that was split.
     pub(crate) parent: RangeId,
-    /// The parent's entry that made it: its own indices go on from there.
+    /// The parent's split entry. The child's log continues from its index.
     pub(crate) split: LogId,
-    /// The members of the parent then, and so its own.
+    /// The parent's members at the split, which the child starts with.
     pub(crate) membership: StoredMembership,
-    /// Whether the replica began with what the parent had. One that was refilled has begun at nothing; whose part it was
-    /// still says what it must not open before.
+    /// Whether the replica started with its parent's state. A resynced one started empty, but must
+    /// still wait for the parent before opening.
     pub(crate) inherited: bool,
 }
 
@@ -369,18 +372,18 @@ fn read_origin(fields: &mut Fields) -> Result<Origin, BadBytes> {
     Ok(Origin { parent, split, membership, inherited })
 }
 
-/// Who sends a message, and to whom: a message that went astray is refused, not obeyed.
+/// The sender and addressee of a message, checked so that misdirected messages are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Envelope {
     /// The cluster of the sender.
     pub(crate) cluster: ClusterId,
     /// The sender.
     pub(crate) from: u64,
-    /// The start of the sender.
+    /// The sender's boot.
     pub(crate) boot: Boot,
-    /// Whom the sender wants to reach.
+    /// The addressee.
     pub(crate) to: u64,
-    /// The start of the addressee that is meant: no other answers.
+    /// The addressee's expected boot. Any other boot refuses the message.
     pub(crate) to_boot: Boot,
 }
 
@@ -395,14 +398,14 @@ fn sealed(envelope: &Envelope, room: usize) -> BytesMut {
     to
 }
 
-/// Why a message was refused that was meant for somebody else, or by him, beside the sentence.
+/// The machine-readable reason for refusing an envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Astray {
-    /// The sender is an old image: this boot of it is known.
+    /// The sender is stale. The addressee knows this boot of it.
     Sender(Boot),
-    /// The message is meant for another boot of the addressee, which is this one.
+    /// The message names the wrong boot of the addressee. This is the current one.
     Addressee(Boot),
-    /// The addressee belongs to this life of this cluster, and the sender to another one.
+    /// The sender's cluster or restore generation differs. These are the addressee's.
     Life(ClusterId, u128),
 }
 
@@ -441,24 +444,24 @@ pub(crate) fn read_astray(bytes: Bytes) -> Result<Astray, BadBytes> {
     fields.end().map(|()| astray)
 }
 
-/// What a message asks.
+/// A request from one node to another.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     /// Entries, or a heartbeat.
     Append(AppendEntriesRequest<Types>),
     /// A vote, or (`pre`) whether it would be granted. `is_transfer` is sent in place of the request's authorizing leader.
     Vote { pre: bool, is_transfer: bool, request: VoteRequest<Types> },
-    /// "Stand for election now."
+    /// A leadership transfer: the target should campaign now.
     Transfer(TransferLeaderRequest<Types>),
-    /// A snapshot follows, of so many bytes, for what is in the log up to `last`.
+    /// The header of a snapshot of `length` bytes that covers the log up to `last`.
     Snapshot { vote: Vote, last: Option<LogId>, membership: StoredMembership, length: u64 },
-    /// "My replica is damaged: take me out", or (`emptied`) "my replica begins anew: take me in".
+    /// Remove the sender's damaged replica, or (`emptied`) add its empty one.
     Refill { emptied: bool },
-    /// "What are your state hashes behind these entries?"
+    /// A request for the state hashes at these indexes.
     Hashes(Vec<u64>),
     /// Heartbeats of several groups.
     Heartbeats(Vec<Heartbeat>),
-    /// "My incarnation has come to this while I run: my next start has a higher one."
+    /// The sender's raised incarnation, which its next boot must exceed.
     Incarnation(u64),
 }
 
@@ -469,18 +472,18 @@ pub(crate) struct Heartbeat {
     pub(crate) append: AppendEntriesRequest<Types>,
 }
 
-/// What a node answers to one that wants to be refilled.
+/// The response to a resync request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RefillAnswer {
     /// Ask the leader.
     NotLeader(Option<u64>),
-    /// Nothing is decided: ask again. Why.
+    /// Not done yet, for this reason. Retry.
     NotYet(String),
-    /// That the sender is no member is committed, under this vote, and was when this index was.
+    /// The sender's removal is committed under `vote`, at or before index `confirmed`.
     Removed { vote: Vote, confirmed: u64 },
     /// The sender is a voter.
     Voter,
-    /// The sender is no member, and is not to be one.
+    /// The sender is not a member, and is not assigned the range.
     Outside,
 }
 
@@ -558,7 +561,7 @@ pub(crate) fn message_bytes(envelope: &Envelope, message: &Message) -> Bytes {
     }
 }
 
-/// Range, vote, two log ids: a frame has room for those of a quarter of a million groups.
+/// A range id, a vote and two log ids. A frame holds about 250,000 of these.
 const HEARTBEAT_BYTES_MAX: usize = 8 + 3 * 17;
 
 fn append_bytes(envelope: &Envelope, request: &AppendEntriesRequest<Types>) -> Bytes {
@@ -683,10 +686,10 @@ fn append_result(fields: &mut Fields) -> Result<StreamAppendResult<Types>, BadBy
     }
 }
 
-/// What a heartbeat came to, and its place among those that were sent with it.
+/// A heartbeat's position in its message, and its result.
 pub(crate) type HeartbeatAnswer = (u32, StreamAppendResult<Types>);
 
-/// Answers to heartbeats of one message: those that there are by now.
+/// Encodes the results that are ready for one message of heartbeats.
 pub(crate) fn heartbeat_answers_bytes(answers: &[HeartbeatAnswer]) -> Bytes {
     let mut to = BytesMut::with_capacity(5 + 23 * answers.len());
     to.put_u8(MESSAGE_VERSION);
@@ -725,7 +728,7 @@ pub(crate) fn read_arrived(body: Bytes) -> Result<u64, BadBytes> {
     fields.end().map(|()| at)
 }
 
-/// The answer to one that wants to be refilled.
+/// Encodes the response to a resync request.
 pub(crate) fn refill_answer_bytes(answer: &RefillAnswer) -> Bytes {
     let mut to = BytesMut::with_capacity(32);
     to.put_u8(MESSAGE_VERSION);
@@ -757,7 +760,7 @@ pub(crate) fn read_refill_answer(body: Bytes) -> Result<RefillAnswer, BadBytes> 
     let answer = match fields.u8()? {
         0 => RefillAnswer::NotLeader(Some(fields.u64()?).filter(|&leader| leader != 0)),
         1 => RefillAnswer::NotYet(String::from_utf8_lossy(&fields.slice()?).into_owned()),
-        // of a peer that does not say when: whatever it will ever apply may be of before
+        // An older peer sends no index, so assume that any entry may predate the removal.
         2 => RefillAnswer::Removed { vote: fields.vote()?, confirmed: u64::MAX },
         4 => RefillAnswer::Removed { vote: fields.vote()?, confirmed: fields.u64()? },
         3 => RefillAnswer::Voter,
@@ -767,19 +770,19 @@ pub(crate) fn read_refill_answer(body: Bytes) -> Result<RefillAnswer, BadBytes> 
     fields.end().map(|()| answer)
 }
 
-/// An entry, and the state hash behind it.
+/// A log index and the state hash after it.
 pub(crate) type Mark = (u64, u128);
 
-/// What a replica says of its state.
+/// A replica's response to a request for state hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Witness {
-    /// The hashes that it remembers, of those that were asked for.
+    /// The requested hashes that it still remembers.
     pub(crate) marks: Vec<Mark>,
-    /// It has its state from another replica, and all have not agreed on it since.
+    /// Its state was copied from another replica and has not been confirmed by all voters.
     pub(crate) is_copy: bool,
 }
 
-/// What a replica says of its state.
+/// Encodes a response with state hashes.
 pub(crate) fn witness_bytes(witness: &Witness) -> Bytes {
     let Witness { marks, is_copy } = witness;
     let mut to = BytesMut::with_capacity(6 + 24 * marks.len());
@@ -970,7 +973,7 @@ mod tests {
         let beats =
             [9, 10].map(|range| Heartbeat { range: RangeId(range), append: append.clone() });
         let body = message_bytes(&envelope, &Message::Heartbeats(beats.to_vec()));
-        // behind version, cluster, sender and addressee with their boots
+        // After the version, the cluster, and the sender and addressee with their boots.
         assert_eq!(body[65..70], [7, 2, 0, 0, 0]);
         let vote = [4, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1];
         let before = [1, 3, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0];

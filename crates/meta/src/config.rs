@@ -7,32 +7,34 @@ use ashlar_types::{ApplyVersions, ClusterId, Node, NodeId};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What a node's metadata role is started with.
+/// The settings of a node's metadata role.
 #[derive(Debug, Clone)]
 pub struct MetaConfig {
     /// This node.
     pub node: NodeId,
-    /// Raised by every boot.
+    /// Raised at every start.
     pub incarnation: u64,
-    /// Where WAL, map and snapshots lie.
+    /// The directory of the WAL, the key-value store and the snapshots.
     pub dir: PathBuf,
-    /// The engine of the map.
+    /// The engine of the key-value store.
     pub engine: Engine,
     /// The size of a WAL file.
     pub wal_file_bytes: u64,
-    /// Whether a leader answers reads by its lease, without asking a quorum: only where clocks count suspend. On all nodes or on
-    /// none: a node that starts keeps what it had promised to a leader only where it knows of leases.
+    /// Whether a leader answers reads from its lease, without a quorum round. Safe only if clocks
+    /// count suspended time. Must be the same on all nodes: a restarted node honours its earlier
+    /// leases only if this is set.
     pub lease_reads: bool,
     /// Heartbeats and elections.
     pub timing: Timing,
     /// A snapshot is taken when the log since the last one has grown beyond the range's size, and beyond this. After the first
     /// snapshot, new inline content does not count, up to four times this size.
     pub snapshot_log_bytes: u64,
-    /// So much of the disk is kept for deletes, and for all else that gives room back; 0: nothing.
+    /// The disk space reserved for deletes and other operations that free space. 0 disables the
+    /// reserve.
     pub reserve_bytes: u64,
-    /// How often replicas are compared that have applied something since.
+    /// How often the state hashes of changed replicas are compared.
     pub compare_every: Duration,
-    /// By which versions it applies.
+    /// The supported and initial apply versions.
     pub versions: Versions,
 }
 
@@ -46,11 +48,12 @@ impl Default for MetaConfig {
             wal_file_bytes: 128 << 20,
             lease_reads: false,
             timing: Timing::default(),
-            // half a minute of small PUTs on two cores, and a small part of the WAL's 10 GiB for each of nine ranges
+            // About 30 s of small PUTs on two cores. Nine such logs take a small part of the WAL's
+            // 10 GiB.
             snapshot_log_bytes: 64 << 20,
-            // the map's next compaction, which writes ten tables of 64 MiB anew, and two files of the log
+            // Enough for a compaction, which rewrites ten 64 MiB tables, and two WAL files.
             reserve_bytes: 1 << 30,
-            // two small questions a range, only while it is written to
+            // Costs two small requests per range, and only while it is being written.
             compare_every: Duration::from_secs(5),
             versions: Versions::default(),
         }
@@ -74,27 +77,28 @@ impl MetaConfig {
     }
 }
 
-/// The first members of a cluster.
+/// The parameters for bootstrapping a cluster.
 #[derive(Debug, Clone)]
 pub struct Formation {
     /// A random id.
     pub cluster: ClusterId,
-    /// All first nodes.
+    /// All initial nodes.
     pub nodes: Vec<Node>,
-    /// Those that hold the metadata: one, three or five.
+    /// The nodes that hold the metadata: one, three or five.
     pub voters: Vec<NodeId>,
     /// The bucket region's name.
     pub region: String,
-    /// Into how many data ranges the keys are split at first; at least one.
+    /// The initial number of data ranges, at least one.
     pub ranges: u64,
 }
 
 /// How a node came into its cluster.
 #[derive(Debug, Clone)]
 pub enum Beginning {
-    /// It is one of the first.
+    /// It is an initial member.
     Founder(Formation),
-    /// It has joined a cluster that was there: it holds what the root's directory gives it.
+    /// It joined an existing cluster, and holds the replicas that the root's directory assigns to
+    /// it.
     Joined(ClusterId),
 }
 
@@ -114,13 +118,13 @@ impl Beginning {
     }
 }
 
-/// By which versions of apply a node can apply, and by which the ranges of a new cluster begin. A release has one of these;
-/// a test lets a node stand for another release.
+/// The apply versions that a node supports and that new ranges start with. Fixed for a release;
+/// tests override them to imitate another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Versions {
-    /// The newest ones.
+    /// The newest supported versions.
     pub known: ApplyVersions,
-    /// That of new ranges. The same on all nodes, for ever.
+    /// The initial version of a range. Must be the same on all nodes and never change.
     pub first_of_ranges: u32,
 }
 

@@ -1,12 +1,12 @@
-//! Every crash state of short scripts over all that a replica's rows are rebuilt from: its log and its snapshot file.
+//! Checks that a replica recovers from its log and snapshot after a power loss at any point (R4,
+//! R5, R8).
 //!
-//! The map is a view, and a power cut may take all of it, or any part: one test begins each life with an empty map, the
-//! other one with whatever the cut has left of its batches. A script takes entries, snapshots and purges, and starts again.
-//! For each moment of it every disk that a cut may leave is opened as a node opens it, by the consensus library's own way
-//! from storage to state. Then the map has, row by row, what it had behind the last entry that was acknowledged, or behind
-//! the one that was being written; and the replica goes on (R4, R5, R8).
+//! Short scripts append entries, take snapshots, purge and restart. At each point, the disk images
+//! that a power loss could leave are opened through openraft's normal startup. The rows must equal
+//! those after the last acknowledged entry or the entry in flight, and the replica must accept
+//! another write. One test loses the whole key-value store; the other keeps any part of it.
 //!
-//! What a cut leaves of the log alone is tried in the crate `wal`, by its `crash_states`.
+//! The `wal` crate's `crash_states` tests the log alone.
 
 use crate::codec::batch_operation;
 use crate::config::Versions;
@@ -37,7 +37,7 @@ const DIR: &str = "/meta";
 const RANGE: RangeId = RangeId(3);
 /// Two or three entries fill a file of the log.
 const LOG_FILE_BYTES: u64 = 6 << 10;
-/// In images of this many a snapshot is taken, too.
+/// One in this many recovered images also takes a snapshot.
 const SNAPSHOTS: usize = 8;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -47,7 +47,7 @@ enum Step {
     /// An entry is appended, and applied once it is durable.
     Write,
     Snapshot,
-    /// The log is given up as far as the snapshot reaches.
+    /// The log is purged up to the snapshot.
     Purge,
     /// The power is cut, and the rows are rebuilt.
     Restart,
@@ -55,9 +55,9 @@ enum Step {
 
 const STEPS: [Step; 4] = [Step::Write, Step::Snapshot, Step::Purge, Step::Restart];
 
-/// A replica in one life.
+/// A replica during one process run.
 struct Replica {
-    /// That of its map.
+    /// The engine of its key-value store.
     engine: Engine,
     log: LogStore,
     machine: Machine,
@@ -82,7 +82,7 @@ fn operation(index: u64) -> Operation {
 }
 
 impl Replica {
-    /// As a node opens it. Alone, it commits all that its log has.
+    /// Opens the replica as a node does. As the only voter, it commits its whole log.
     async fn open(disk: &SimDisk, engine: Engine) -> Self {
         let (random, tasks) = (Arc::new(SeededRandom::new(7)), Arc::new(LocalTasks));
         let host = Host { random, tasks, ..Host::real() }.with_disk(Arc::new(disk.boot()));
@@ -109,7 +109,7 @@ impl Replica {
         Self { engine, log, machine, state }
     }
 
-    /// What the map has.
+    /// All rows in the store.
     fn rows(&self) -> Rows {
         let mut rows = Rows::new();
         let scanned = self.state.map.view().scan(b"", None, &mut |key, value| {
@@ -160,16 +160,16 @@ impl Replica {
     }
 }
 
-/// The images that were looked at, and the rows that each was rebuilt to.
+/// The disk images checked so far, with the rows recovered from each.
 struct Tally {
     engine: Engine,
-    /// Of moments that leave more a sample.
+    /// A crash point with more possible images than this is sampled.
     images_a_moment: usize,
     seen: HashMap<u64, Arc<Rows>>,
 }
 
 impl Tally {
-    /// Cuts a script at every moment of its last step: what comes before that is another script.
+    /// Crashes at every point of the script's last step. Shorter scripts cover the earlier steps.
     async fn cut(&mut self, script: &[Step]) {
         let (last, before) = script.split_last().expect("a script has a step");
         let disk = SimDisk::new();
@@ -184,7 +184,7 @@ impl Tally {
         assert!(matches!(last, Step::Write) || now == known, "{script:?}: {now:?}, not {known:?}");
         let dice = SeededRandom::new(5);
         for (number, moment) in moments.iter().enumerate() {
-            // in the last one the step is over, and its entry acknowledged
+            // At the last point, the step is complete and its entry acknowledged.
             let is_over = number + 1 == moments.len();
             for set in sets_of_pieces(moment.pieces(), self.images_a_moment, &dice) {
                 let rows = self.rows_of(&moment.cut(|piece| set[piece])).await;
@@ -194,7 +194,7 @@ impl Tally {
         }
     }
 
-    /// What an image is rebuilt to; and it goes on.
+    /// Recovers the rows from an image, and checks that the replica accepts a write.
     async fn rows_of(&mut self, image: &SimDisk) -> Arc<Rows> {
         let fingerprint = image.fingerprint();
         if let Some(rows) = self.seen.get(&fingerprint) {
@@ -211,7 +211,7 @@ impl Tally {
     }
 }
 
-/// Every script of one up to so many steps.
+/// Every script of 1 to `length_max` steps.
 fn scripts(length_max: usize) -> Vec<Vec<Step>> {
     let mut scripts: Vec<Vec<Step>> = Vec::new();
     let mut longest = vec![Vec::new()];
@@ -223,7 +223,7 @@ fn scripts(length_max: usize) -> Vec<Vec<Step>> {
     scripts
 }
 
-/// Cuts every script of up to so many steps; gives how many images were looked at.
+/// Checks every script of up to `length_max` steps, and returns the number of distinct images.
 async fn cut_all(engine: Engine, length_max: usize, images_a_moment: usize) -> usize {
     let mut tally = Tally { engine, images_a_moment, seen: HashMap::new() };
     for script in scripts(length_max) {
@@ -240,8 +240,8 @@ async fn r8_a_cut_in_every_script_of_up_to_five_steps_leaves_what_the_rows_are_r
     assert!(count >= 1_600, "{count} distinct images");
 }
 
-/// None of its batches was synced, so that a cut keeps any part of them: the entry of a batch that is there is not applied
-/// again, and an installation that was cut short is.
+/// The store is not synced, so a power loss keeps any part of it. Surviving batches must not be
+/// applied again, and an interrupted installation must be repeated.
 #[tokio::test]
 async fn r8_the_rows_are_right_again_however_much_a_cut_has_left_of_the_map() {
     let count = cut_all(Engine::Journal, 3, 16).await;

@@ -1,7 +1,8 @@
-//! The sending side of Raft: one client a group and peer, all over one HTTP/2 connection a peer, and one more for snapshots.
+//! The sending side of Raft. Each group has a client per peer; they share one HTTP/2 connection per
+//! peer, plus one for snapshots.
 //!
-//! Appends go through a bidirectional stream, so that several are under way. Every exchange has a deadline; an append
-//! stream has one for each answer. Heartbeats of all groups go together (`heartbeats`).
+//! Appends are pipelined on a bidirectional stream. Every exchange has a deadline, and an append
+//! stream has one per response. The heartbeats of all groups are batched (see `heartbeats`).
 
 mod call_limits;
 mod commit_notices;
@@ -47,14 +48,14 @@ pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a snapshot in one frame.
 const SNAPSHOT_FRAME_BYTES: usize = 256 * 1024;
 
-/// An append stream on which nothing was said for so long ends: a range that nobody uses shall not hold its buffers at both
-/// ends. The next entry begins another one, which takes no round trip more.
+/// An append stream closes after this long without traffic, to free its buffers at both ends.
+/// Reopening it costs no extra round trip.
 const STREAM_IDLE: Duration = Duration::from_secs(2);
 
-/// Finds where a node is reached.
+/// Resolves a node id to its address.
 pub type Addresses = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
 
-/// What all groups of a node send with.
+/// The sending context shared by all groups on a node.
 #[derive(Clone)]
 pub(crate) struct Sender {
     pub(crate) host: Host,
@@ -65,7 +66,7 @@ pub(crate) struct Sender {
     pub(crate) boots: Arc<Boots>,
     pub(crate) heartbeats: Arc<Heartbeats>,
     pub(crate) call_limits: Arc<CallLimits>,
-    /// How long an append may wait for its answer.
+    /// The timeout for an append's response.
     pub(crate) patience: Duration,
 }
 
@@ -92,8 +93,8 @@ impl Sender {
         Envelope { cluster, from: node.0, boot, to, to_boot }
     }
 
-    /// Takes in what a refusal says of boots and lives. Whether the message may be sent again: the addressee has booted since,
-    /// or this node has just taken its life.
+    /// Learns a boot or restore generation from a refusal. Returns whether to resend: the peer has
+    /// restarted, or this node has just adopted its generation.
     pub(crate) async fn learn(&self, peer: u64, status: &Status) -> bool {
         let details = Bytes::copy_from_slice(status.details());
         match read_astray(details) {
@@ -157,12 +158,12 @@ impl Peers {
     }
 }
 
-/// One peer of one group.
+/// One group's client for one peer.
 pub(crate) struct Peer {
     sender: Sender,
     range: RangeId,
     target: u64,
-    /// It is sent nothing but heartbeats.
+    /// Whether this client sends only heartbeats.
     beats: bool,
     repeats: Arc<commit_notices::Repeats>,
     read_quorum: Arc<ReadQuorum>,
@@ -211,7 +212,8 @@ impl Peer {
         self.sender.learn(self.target, status).await
     }
 
-    /// One message, one answer, before the deadline.
+    /// Sends a message and awaits its response within `span`. Resends once after learning the
+    /// peer's boot or generation.
     async fn ask(
         &self,
         message: &Message,
@@ -264,25 +266,25 @@ impl Peer {
         Ok(answered.map(|response| response.into_inner().body))
     }
 
-    /// Asks for the state hashes behind entries: those that the peer remembers.
+    /// Requests the state hashes at `indices`. The peer returns those that it remembers.
     pub(crate) async fn ask_hashes(
         &self,
         indices: Vec<u64>,
         patience: Duration,
     ) -> Result<Witness, String> {
-        // as with a wish to be refilled
+        // The RPC type only labels errors, as in `ask_refill`.
         let asked = self.ask(&Message::Hashes(indices), RPCTypes::TransferLeader, patience).await;
         read_witness(asked.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 
-    /// Asks to be taken out of the group, or into it.
+    /// Asks the leader to remove this node from the group, or to add it if `emptied`.
     pub(crate) async fn ask_refill(
         &self,
         emptied: bool,
         patience: Duration,
     ) -> Result<RefillAnswer, String> {
         let message = Message::Refill { emptied };
-        // the library has no name for it: the word is only for its errors
+        // openraft has no RPC type for this call. The type only labels errors.
         let body = self.ask(&message, RPCTypes::TransferLeader, patience).await;
         let body = body.map_err(|error| error.to_string())?;
         read_refill_answer(body).map_err(|error| error.to_string())
@@ -300,7 +302,7 @@ impl Peer {
         read_vote_response(body).map_err(|error| NetworkError::new(&error).into())
     }
 
-    /// A heartbeat goes with those of other groups; to a peer of an earlier release, by itself.
+    /// Sends a heartbeat in a batch with other groups', or separately to an older release.
     async fn beat(&self, append: AppendEntriesRequest<Types>) -> AppendAnswer {
         let beat = Heartbeat { range: self.range, append: append.clone() };
         match self.sender.heartbeat(self.target, beat).await {
@@ -319,8 +321,8 @@ impl Peer {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        // the library sleeps its back-off inside the request stream: connecting before the first request would retry
-        // a dead peer without a pause
+        // openraft's backoff sleeps inside the request stream. Connecting before the first request
+        // would retry a dead peer without a pause.
         let mut first = input.next().await;
         if first.as_ref().is_some_and(|first| self.repeats.take(first)) {
             first = input.next().await;
@@ -361,7 +363,7 @@ impl Peer {
                 late: self.late(RPCTypes::AppendEntries, span),
             }),
             Ok(Err(status)) => {
-                // the library begins the stream again
+                // openraft reopens the stream.
                 self.learn(&status).await;
                 Err(self.refused(&status, RPCTypes::AppendEntries, span))
             }
@@ -369,7 +371,8 @@ impl Peer {
         }
     }
 
-    /// How much of a snapshot the peer has of an earlier attempt. One of an earlier release keeps nothing.
+    /// How many bytes of this snapshot the peer kept from an earlier attempt. Older releases keep
+    /// none.
     async fn arrived(&self, header: &Message) -> Result<u64, Unreachable<Types>> {
         match self.snapshot_client()?.snapshot_arrived(self.frame(header)).await {
             Ok(answer) => read_arrived(answer.into_inner().body).map_err(|bad| unreachable(&bad)),
@@ -418,7 +421,8 @@ impl Peer {
     }
 }
 
-/// The frames of a snapshot's bytes `from` some place on; a file that cannot be read ends them without the last one, and says so.
+/// Streams a snapshot from offset `from`. A read error ends the stream early and is sent to
+/// `broken`.
 fn snapshot_frames(
     peer: &Peer,
     file: Arc<SnapshotFile>,
@@ -440,7 +444,7 @@ fn snapshot_frames(
                     Some((frame, (!last).then_some((file, next, broken))))
                 }
                 Err(error) => {
-                    // whoever sends sees the error unless it has gone, and then nobody wants it
+                    // The transfer may already have been cancelled.
                     drop(broken.send(error));
                     None
                 }
@@ -461,7 +465,7 @@ fn snapshot_chunk(file: &SnapshotFile, at: u64) -> std::io::Result<(Bytes, u64)>
     Ok((body.freeze(), at + bytes.len() as u64))
 }
 
-/// How many appends of a stream wait for their answer, and since when nothing came.
+/// The number of unanswered appends on a stream, and the time of its last progress.
 struct Waiting {
     clock: Arc<dyn Clock>,
     state: Mutex<(u64, Monotonic)>,
@@ -486,13 +490,13 @@ impl Waiting {
         *state = (state.0.saturating_sub(1), self.clock.now());
     }
 
-    /// Whether an append has waited for `patience`.
+    /// Whether an append is pending and the stream has made no progress within the timeout.
     fn is_late(&self, patience: Duration) -> bool {
         let (count, since) = *self.state.lock();
         count > 0 && self.clock.now() - since >= patience
     }
 
-    /// Whether all is answered, and that for as long as `span`.
+    /// Whether no append has been pending for `span`.
     fn is_idle(&self, span: Duration) -> bool {
         let (count, since) = *self.state.lock();
         count == 0 && self.clock.now() - since >= span
@@ -536,7 +540,7 @@ impl AppendAnswers {
                         self.inbound = None;
                         return Some(Err(self.late.clone().into()));
                     }
-                    // an entry that comes at this very moment is not answered: the library sends it again
+                    // An entry that races with this gets no response, and openraft resends it.
                     if self.waiting.is_idle(STREAM_IDLE) {
                         self.repeats.note_idle();
                         self.inbound = None;
@@ -553,7 +557,7 @@ impl AppendAnswers {
             Err(status) => Err(unreachable(&status).into()),
         };
         if !matches!(result, Ok(Ok(_))) {
-            // nothing follows a refusal: the library begins another stream
+            // A refusal ends the stream, and openraft opens another.
             self.inbound = None;
         }
         Some(result)
@@ -662,7 +666,7 @@ pub(crate) mod tests {
 
     pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
-    /// What the first node of a cluster sends with, over a network in memory.
+    /// The sender of a cluster's first node, on an in-memory network.
     pub(crate) fn sender(addresses: Addresses) -> Sender {
         let host = Host::real().with_disk(Arc::new(SimDisk::new()));
         let host = host.with_network(Arc::new(MemoryNetwork::new(1 << 16)));
@@ -681,7 +685,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A peer that is not there; counts how often it was looked for.
+    /// An unreachable peer that counts its address lookups.
     fn nobody(looked_for: &Arc<AtomicU64>) -> Peer {
         let count = looked_for.clone();
         let sender = sender(Arc::new(move |_: NodeId| {
@@ -691,7 +695,7 @@ pub(crate) mod tests {
         Peers::new(sender, RangeId(1)).peer(2)
     }
 
-    /// The library sleeps its back-off inside the stream of requests: who dials before it would dial without a pause.
+    /// openraft's backoff sleeps inside the request stream, so dialling earlier would bypass it.
     #[tokio::test(start_paused = true)]
     async fn a_peer_is_not_dialled_before_there_is_something_to_send() {
         let looked_for = Arc::default();
@@ -721,7 +725,8 @@ pub(crate) mod tests {
         assert!(clock.now() - began < 2 * interval);
     }
 
-    /// What a peer has not written yet fills the window of its connection: four snapshots would hold up the entries of all groups.
+    /// Unwritten data fills the connection's flow-control window, so four snapshots would block the
+    /// entries of all groups.
     #[tokio::test(start_paused = true)]
     async fn l1_a_snapshot_has_another_connection_than_entries() {
         let sender = sender(Arc::new(|_: NodeId| Some("peer".to_owned())));

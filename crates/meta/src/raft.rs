@@ -1,7 +1,8 @@
-//! The consensus library, named here and nowhere else: the rest of the crate takes its types from this file.
+//! openraft's types and configuration. The rest of the crate imports openraft only through this
+//! module.
 //!
-//! A bump of its version begins here. What is stored or sent is never the library's own serialisation: `codec` lays
-//! out entries, votes and messages in bytes of ours.
+//! Start here when upgrading openraft. Its serialisation is never stored or sent; `codec` defines
+//! those formats.
 
 mod queue;
 mod runtime;
@@ -31,7 +32,7 @@ pub(crate) use openraft::storage::{
 };
 pub(crate) use openraft::{EntryPayload, OptionalSend, RaftNetworkV2, ReadPolicy};
 
-/// What a runtime of the library must be, and the one that it brings.
+/// openraft's runtime traits and its tokio implementation.
 pub(crate) mod rt {
     #[cfg(test)]
     pub(crate) use openraft::rt::testing::Suite;
@@ -42,7 +43,7 @@ pub(crate) mod rt {
     pub(crate) use openraft_tokio::{TokioInstant, TokioRuntime};
 }
 
-/// What the log carries for us: the bytes of a batch, with their kind in front (see `codec`).
+/// An entry's payload: an encoded batch, prefixed with a version and kind (see `codec`).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Operation(pub(crate) Bytes);
 
@@ -58,15 +59,15 @@ impl fmt::Display for Operation {
     }
 }
 
-/// What applying an entry came to: one result a command.
+/// The result of applying an entry, with one outcome per command.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) enum Results {
-    /// An entry of the library's own, or one that could not be read.
+    /// A blank, membership or undecodable entry.
     #[default]
     None,
-    /// Of a data range.
+    /// The outcomes in a data range.
     Range(Vec<ashlar_types::Outcome>),
-    /// Of the root.
+    /// The outcomes in the root.
     Root(Vec<ashlar_types::RootOutcome>),
 }
 
@@ -78,7 +79,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = openraft::EmptyNode,
         Term = u64,
-        // one leader a term (R1); the library's default allows several
+        // One leader per term (R1). openraft's default allows several.
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
         AsyncRuntime = Runtime,
 );
@@ -99,26 +100,26 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(term.into(), index)
 }
 
-/// The library's name of a member, which carries no address: addresses are the cluster map's business.
+/// openraft's description of a member. It is empty, because addresses come from the cluster map.
 pub(crate) fn peer_node() -> PeerNode {
     openraft::EmptyNode::new()
 }
 
-/// How often and how long a group waits.
+/// Raft's heartbeat and election timing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// A leader is heard at least this often.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that heard nothing for a random span between this …
+    /// The lower bound of the random election timeout.
     pub election_min: Duration,
-    /// … and this stands for election. Also the leader's lease.
+    /// The upper bound of the election timeout, and the length of the leader's lease.
     pub election_max: Duration,
 }
 
 impl Default for Timing {
-    /// A follower stands for election when the leader's lease (`election_max`) and then its own random span have passed
-    /// without a word: after 1.2 to 1.5 s, so a stall of 0.9 s deposes nobody. A leader that accepts no connections is
-    /// replaced as soon as its lease has expired.
+    /// A follower campaigns after the lease (`election_max`) plus its election timeout, or 1.2 to
+    /// 1.5 s of silence, so a stall of 0.9 s causes no election. A leader that accepts no
+    /// connections is replaced as soon as its lease has expired.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(250),
@@ -132,10 +133,10 @@ impl Default for Timing {
 const LOG_KEPT: u64 = 64;
 /// The most entries of one append: `log` also bounds its bytes.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 64;
-/// How long a snapshot may take on its way and in its installation.
+/// The timeout for sending and installing a snapshot.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(600);
 
-/// The library's configuration of a group, or why it is refused.
+/// Builds and validates openraft's configuration for a group.
 pub(crate) fn library_config(
     name: String,
     timing: Timing,
@@ -148,16 +149,16 @@ pub(crate) fn library_config(
         election_timeout_max: millis(timing.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_PATIENCE),
         max_payload_entries: APPEND_ENTRIES_MAX,
-        // a follower gets a snapshot only where the log it needs is gone
+        // Send a snapshot only if the entries that a follower needs are purged.
         replication_lag_threshold: u64::MAX / 2,
-        // by bytes, not by entries: see `keeper`
+        // `keeper` triggers snapshots by log size in bytes.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: LOG_KEPT,
         purge_batch_size: 1,
         enable_pre_vote: Some(true),
-        // a restarted leader's view may be older than what it had served
+        // A restarted leader's state may be older than reads that it has served.
         enable_leader_restore: Some(false),
-        // rings for statistics that are not built in: 150 KiB a group
+        // These buffers, 150 KiB per group, serve statistics that are not compiled in.
         log_stage_capacity: Some(1),
         backoff: Some("50ms 100ms 200ms ...500ms".to_owned()),
         ..openraft::Config::default()
@@ -169,7 +170,7 @@ pub(crate) fn library_config(
 mod tests {
     use super::*;
 
-    /// With the library's default a node could be voted for after another one in the same term.
+    /// With openraft's default, a node could vote for two candidates in one term.
     #[test]
     fn r1_of_two_nodes_in_one_term_none_comes_behind_the_other() {
         let (one, other) = (Vote::new(5, 1), Vote::new(5, 2));

@@ -1,4 +1,4 @@
-//! The consensus library's own suite over our log and state machine.
+//! Runs openraft's storage test suite against this crate's log and state machine.
 
 use crate::config::Versions;
 use crate::raft::Types;
@@ -81,7 +81,7 @@ async fn the_librarys_own_storage_suite_passes() {
     wal.close().await;
 }
 
-/// What the suite asserts it asserts here too: a wrong answer would end it with a panic, not with an error.
+/// The suite's assertions still apply: a wrong answer panics instead of returning an error.
 #[tokio::test(start_paused = true)]
 async fn r5_on_a_disk_whose_syncs_fail_the_suite_meets_errors_and_no_wrong_answer() {
     let run = async |good: Option<u64>| {

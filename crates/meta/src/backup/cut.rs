@@ -1,21 +1,23 @@
-//! A cut over all ranges, while they are used: what a backup holds. No effect lies in it without its cause.
+//! Takes a causally consistent snapshot ("cut") of all ranges for a backup, while they are in use.
 //!
-//! This protocol, with one stream per range, is used while some nodes run an older release. Otherwise see `capture`.
+//! This protocol, with one stream per range, is used while some nodes run an older release.
+//! Otherwise see `capture`.
 //!
 //! ```text
-//! who saves                     leader of each range
-//! CutStep{range}   ──────────▶  holds its answers back; a quorum confirms that it leads; takes a view
+//! coordinator                   leader of each range
+//! CutStep{range}   ──────────▶  holds replies, confirms leadership, takes a view
 //!                  ◀──────────  Held{epoch}
 //!   (all ranges have answered)
-//! CutStep          ──────────▶  answers again. Has it led since, and held back all answers until now?
+//! CutStep          ──────────▶  releases replies; checks that it led and held throughout
 //!                  ◀──────────  Kept{yes}
 //! CutStep          ──────────▶
-//!                  ◀──────────  the rows of the view, as a snapshot file
+//!                  ◀──────────  the view's rows, as a snapshot file
 //! ```
 //!
-//! Until every range has its view, nobody hears of anything that lies behind any of them; so nothing in one view was caused
-//! by what another one lacks, whichever way the word went. No entry is written for it. Answers wait for `gate::HOLD_MAX` at most:
-//! then they go, and the cut is void. Why this suffices, step by step: `docs/adr/0024`.
+//! No client learns of a write after any view until every range has taken its own. No view can
+//! therefore contain an effect whose cause another view lacks. Nothing is written to the log.
+//! Replies are held for at most `gate::HOLD_MAX`; after that the attempt fails. See
+//! `docs/adr/0024`.
 
 use crate::group::Group;
 use crate::group::gate::Held;
@@ -39,9 +41,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-/// How long a quorum may take to confirm who leads, and whoever saves to say that all ranges have their views.
+/// The timeout for confirming leadership, and for the coordinator's report that all views are
+/// taken.
 pub(crate) const STEP_PATIENCE: Duration = Duration::from_secs(5);
-/// How often whoever saves is sent something while the file of a range waits for him.
+/// The keepalive interval while a file waits for the coordinator.
 pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(60);
 /// Bytes of a file in one part.
 const PART_BYTES: usize = 256 * 1024;
@@ -49,10 +52,10 @@ const PART_BYTES: usize = 256 * 1024;
 const STEP_ROWS: usize = 256;
 /// Ends a step early. Rows of inline content do not reach it.
 const STEP_BYTES_MAX: usize = 4 << 20;
-/// Parts that are made before they are taken.
+/// The number of parts buffered ahead of the receiver.
 pub(crate) const PARTS_AHEAD: usize = 4;
 
-/// Lets answers go when it is dropped, too.
+/// Holds a group's replies until it is ended or dropped.
 pub(crate) struct Hold {
     group: Arc<Group>,
     held: Arc<Held>,
@@ -64,7 +67,7 @@ impl Hold {
         Some(Self { group: group.clone(), held })
     }
 
-    /// Whether no answer has gone since it began.
+    /// Releases the replies. Returns whether they were held throughout.
     pub(crate) fn end(self) -> bool {
         self.group.gate.end(&self.held)
     }
@@ -76,7 +79,7 @@ impl Drop for Hold {
     }
 }
 
-/// That this node leads, as a quorum has just confirmed: in which term, and up to where everything is applied.
+/// Leadership confirmed by a quorum: the term, and the index up to which everything is applied.
 pub(crate) struct Led {
     pub(crate) term: u64,
     pub(crate) index: u64,
@@ -88,12 +91,12 @@ pub(crate) async fn confirm(group: &Group) -> Result<Led, Status> {
     let answer = answer
         .map_err(|_| Status::unavailable("timed out waiting for a quorum to confirm the leader"))?;
     let read = answer.map_err(|error| Status::unavailable(error.to_string()))?;
-    // of the leader's own term, always: its first entry is committed before it confirms anything
+    // This is always the leader's own term, because it commits an entry before confirming reads.
     let id = read.log_id();
     Ok(Led { term: id.leader_id.term, index: id.index })
 }
 
-/// Serves one range to whoever saves; ends with him, or with the node.
+/// Serves one range to the coordinator, until either side stops.
 pub(crate) async fn serve(
     replicas: Arc<Replicas>,
     closed: Shutdown,
@@ -104,7 +107,7 @@ pub(crate) async fn serve(
         biased;
         () = closed.requested() => {}
         served = take_part(&replicas, steps, &parts) => if let Err(status) = served {
-            // whoever is gone needs no reason
+            // The coordinator may have disconnected.
             drop(parts.send(Err(status)).await);
         },
     }
@@ -137,7 +140,7 @@ async fn take_part(
         Status::cancelled("timed out waiting for the snapshots of the other ranges")
     })??;
     let Some(all_have) = all_have else { return Ok(()) };
-    // all have their views: from here on answers do no harm
+    // Every range has its view, so replies are safe again.
     let was_held = hold.end();
     let now = confirm(&group).await?;
     let is_whole = range == RangeId::ROOT || group.descriptor().epoch == moment.epoch;
@@ -147,18 +150,18 @@ async fn take_part(
         return Ok(());
     }
     let tasks = group.state.host.tasks.clone();
-    // it may end meanwhile, and begin anew: the view stays what it is
+    // Let the replica close if it must. The view is unaffected.
     drop(group);
-    // few files are taken at a time: what came of the others would fill their connection, and nothing would go on
+    // The coordinator reads only a few files at a time. Sending the others early would fill the
+    // connection and block those.
     if all_have.file_waits && !is_wanted(&*clock, &mut steps, parts).await? {
         return Ok(());
     }
     send_rows(&*tasks, moment.export, parts).await
 }
 
-/// Waits until whoever saves asks for the file. Where he has lost his power he never does, nor says that he is gone; and the view keeps
-/// all on the disk that is overwritten meanwhile. So he is sent a part with nothing in it now and then: that does not arrive, and
-/// the system ends the connection.
+/// Waits until the coordinator requests the file. The view pins disk space, so an empty part is
+/// sent periodically: if the coordinator has lost power, that makes the connection fail.
 async fn is_wanted(
     clock: &(dyn Clock + 'static),
     mut steps: impl Stream<Item = Result<CutStep, Status>> + Unpin,
@@ -193,14 +196,14 @@ async fn send(parts: &mpsc::Sender<Result<CutPart, Status>>, part: Part) -> Resu
     sent.map_err(|_| Status::cancelled("the backup client disconnected"))
 }
 
-/// What a range is at one moment.
+/// A view of one range, with its epoch.
 struct Moment {
     epoch: Epoch,
     export: Export,
 }
 
 impl Moment {
-    /// Holds everything up to `index`.
+    /// Takes a view that includes `index`.
     fn of(group: &Group, index: u64) -> Result<Self, Status> {
         let state = &group.state;
         let unread = |error: io::Error| Status::internal(error.to_string());
@@ -215,7 +218,7 @@ impl Moment {
     }
 }
 
-/// The rows of a range in a view, as a snapshot file, bit by bit.
+/// Encodes a range's rows in a view as a snapshot file, part by part.
 pub(crate) struct Export {
     pub(crate) view: Box<dyn View>,
     left: VecDeque<KeySpan>,
@@ -239,7 +242,7 @@ impl Export {
         })
     }
 
-    /// The next bytes; `None`: that was all.
+    /// The next part, or `None` at the end.
     pub(crate) fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.pending.is_empty() {
             while !self.has_ended && self.bytes.ready().len() < PART_BYTES {
@@ -266,7 +269,7 @@ impl Export {
             if rows < STEP_ROWS && bytes.ready().len() < STEP_BYTES_MAX {
                 return ControlFlow::Continue(());
             }
-            // the first key behind this one
+            // Resume at the smallest key after this one.
             behind = Some([key, &[0]].concat());
             ControlFlow::Break(())
         });
@@ -283,7 +286,7 @@ mod tests {
     use super::*;
     use ashlar_host::Host;
 
-    /// All that is overwritten meanwhile stays on the disk.
+    /// The view pins the disk space of all rows overwritten in the meantime.
     #[tokio::test(start_paused = true)]
     async fn l1_nobody_is_waited_for_to_ask_for_a_file_who_does_not_take_what_he_is_sent() {
         let (clock, (parts, taken)) = (Host::real().clock, mpsc::channel(1));

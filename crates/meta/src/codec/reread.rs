@@ -1,5 +1,5 @@
-//! Each reader of messages, answers and records of this crate beside its writer, in one shape: `jepsen/fuzz` gives them bytes
-//! that nobody should have sent or stored.
+//! Decode-and-encode round trips for this crate's messages and records, which `jepsen/fuzz` calls
+//! with arbitrary bytes.
 
 use crate::codec::{
     StoredCreated, append_result_bytes, arrived_bytes, astray_bytes, created_bytes,
@@ -11,10 +11,10 @@ use crate::codec::{
 };
 use bytes::Bytes;
 
-/// What is written of the value that some bytes are; `None`: they are none.
+/// Decodes the bytes and encodes the value again. Returns `None` if they are invalid.
 pub type Reread = fn(Bytes) -> Option<Bytes>;
 
-/// All of them, by what they read.
+/// Every round trip, with the name of its format.
 pub const REREAD: [(&str, Reread); 13] = [
     ("message", message),
     ("append response", append_answer),

@@ -6,21 +6,22 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long answers are held back: shorter than the time after which callers take a node for silent (1 s).
+/// The longest hold, below the 1 s after which callers consider a node unresponsive.
 const HOLD_MAX: Duration = Duration::from_millis(600);
 
-/// Where all answers of a group go through.
+/// Every reply of a group passes through its gate.
 #[derive(Default)]
 pub(crate) struct Gate(Mutex<Option<Arc<Held>>>);
 
-/// Answers are held back.
+/// A hold in progress.
 pub(crate) struct Held {
     until: Monotonic,
     ended: Shutdown,
 }
 
 impl Gate {
-    /// Waits as long as answers are held back. Whoever has waited for too long ends that, before he answers.
+    /// Waits while replies are held. A waiter that times out ends the hold before replying, so that
+    /// the backup notices.
     pub(crate) async fn pass(&self, clock: &(dyn Clock + 'static)) {
         let held = self.0.lock().clone();
         let Some(held) = held else { return };
@@ -31,7 +32,7 @@ impl Gate {
         metrics::histogram!("ashlar_raft_held_answer_seconds").record(elapsed(clock, began));
     }
 
-    /// Holds answers back from now on. `None`: somebody does already.
+    /// Starts a hold. Returns `None` if one is in progress.
     pub(crate) fn hold(&self, now: Monotonic) -> Option<Arc<Held>> {
         let mut held = self.0.lock();
         if held.is_some() {
@@ -42,7 +43,7 @@ impl Gate {
         Some(new)
     }
 
-    /// Lets answers go. `false`: they have gone before.
+    /// Releases the replies. Returns `false` if the hold had already ended.
     pub(crate) fn end(&self, held: &Arc<Held>) -> bool {
         let mut now = self.0.lock();
         let was_held = now.take_if(|now| Arc::ptr_eq(now, held)).is_some();

@@ -1,12 +1,11 @@
-//! What a range is busy with while this node leads it: how many commands and reads a second are sent to it, and for which
-//! keys.
+//! Measures a range's load on its leader, and finds a split key that divides the load.
 //!
-//! Of the last while a sample of the keys is kept, window by window. A range that was busy in all of them is to be split
-//! where the keys of *each* window lie on both sides. So one hot key is no reason to split, nor are keys that only ever
-//! grow (as names that begin with the time do), nor load that moves on: one side would get nothing of what comes next.
+//! Keys are sampled in consecutive time windows. A range that is busy in all windows is split at a
+//! key that divides the sample of *each* one. A single hot key, ascending keys such as timestamps,
+//! and a moving hot spot therefore cause no split: one side would get none of the future load.
 //!
-//! Commands and reads are judged apart: a leader answers several reads in the time of a command, and what halves the ones may
-//! leave the others where they are.
+//! Commands and reads are evaluated separately, because they differ in cost and may have different
+//! distributions.
 
 use super::pace::Pace;
 use super::recent_keys::RecentKeys;
@@ -18,23 +17,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Into how many windows the time is cut for which a range has to be busy.
+/// The number of windows into which [`Busy::lasting`] is divided.
 const WINDOWS: u32 = 6;
-/// So many keys are kept of a window: of an even split, a side has less than a quarter of them once in some ten thousand.
+/// The sample size per window. With an even split, one side gets less than a quarter of the sample
+/// about once in 10,000.
 const KEYS_MAX: usize = 64;
-/// So many rows of a page cost as much as the read of an object: a page of 1,000 takes 0.7 to 1.4 ms, a read 0.03.
+/// This many listed rows cost as much as one object read: a page of 1,000 takes 0.7 to 1.4 ms, a
+/// read 0.03 ms.
 const ROWS_A_READ: usize = 32;
-/// One leader answers so many reads in the time of a command: 62,000 a second, and 9,000 (`docs/internals/component-benchmarks.md`).
+/// A command costs as much as this many reads: a leader handles 9,000 or 62,000 per second
+/// (`docs/internals/component-benchmarks.md`).
 const READS_A_COMMAND: u64 = 7;
 
-/// When a range counts as busy.
+/// The thresholds above which a range is split for load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Busy {
-    /// It takes more commands a second; 0: none is busy by them.
+    /// Commands per second. 0 disables this threshold.
     pub commands_max: u64,
-    /// It answers more reads a second; 0: none is busy by them.
+    /// Reads per second. 0 disables this threshold.
     pub reads_max: u64,
-    /// All the time, for so long.
+    /// How long a threshold must be exceeded without interruption.
     pub lasting: Duration,
 }
 
@@ -44,7 +46,7 @@ pub(crate) struct Load {
     commands: Requests,
     reads: Requests,
     pace: Pace,
-    /// The pace of the commands alone: all replicas apply them, and only the leader answers reads.
+    /// The rate of commands alone, which burden all replicas. Reads burden only the leader.
     writes: Pace,
     pub(crate) recent_keys: RecentKeys,
     was_read: AtomicBool,
@@ -60,7 +62,7 @@ impl Load {
         self.was_read.store(false, Ordering::Relaxed);
     }
 
-    /// Commands are sent to the range.
+    /// Records commands for these keys.
     pub(crate) fn note_commands<'k>(&self, epoch: Epoch, keys: impl Iterator<Item = &'k KeyPoint>) {
         for at in keys {
             self.commands.note(epoch, at);
@@ -68,8 +70,8 @@ impl Load {
         }
     }
 
-    /// A read is sent to the range. What a page costs shows when it is there: it is noted then ([`Self::note_page`]), for the key at
-    /// which it begins, which this gives.
+    /// Records a point read. For a listing, whose cost is not yet known, returns the start key to
+    /// pass to [`Self::note_page`].
     pub(crate) fn note_read(&self, epoch: Epoch, query: &RangeQuery) -> Option<KeyPoint> {
         let (bucket, prefix, after) = match query {
             RangeQuery::Object { at, .. }
@@ -88,7 +90,7 @@ impl Load {
             }
             RangeQuery::ListWith(list) => (list.keys.bucket, &list.keys.prefix, &list.keys.after),
             RangeQuery::Search(search) => (search.bucket, &search.prefix, &search.from),
-            // the cluster's own questions: they are for the range, and not for a key
+            // Internal queries address the whole range, not a key.
             RangeQuery::Collectable { .. }
             | RangeQuery::AreCollectable { .. }
             | RangeQuery::Missing { .. }
@@ -110,7 +112,7 @@ impl Load {
         Some(KeyPoint::new(bucket, prefix.max(after).clone()))
     }
 
-    /// A page was read that begins at `start`.
+    /// Records a listing page that starts at `start`.
     pub(crate) fn note_page(&self, epoch: Epoch, start: &KeyPoint, page: &RangeAnswer) {
         let rows = match page {
             RangeAnswer::Page(page) => page.entries.len(),
@@ -125,8 +127,8 @@ impl Load {
         }
     }
 
-    /// The key before which the range is to end, because it has been busy for long. Whoever gets one has to wait as long for
-    /// the next.
+    /// The split key, if the range has been busy for long enough. Returning one restarts the
+    /// measurement.
     pub(crate) fn parting_key(
         &self,
         epoch: Epoch,
@@ -134,13 +136,13 @@ impl Load {
         busy: &Busy,
     ) -> Option<KeyPoint> {
         let Busy { commands_max, reads_max, lasting } = *busy;
-        // both, so that the windows of both go on
+        // Evaluate both, so that both advance their windows.
         let of_commands = self.commands.parting_key(epoch, now, commands_max, lasting);
         let of_reads = self.reads.parting_key(epoch, now, reads_max, lasting);
         of_commands.or(of_reads)
     }
 
-    /// Looks several times a second how much there is to do, while this node leads the range.
+    /// Updates the average rates. Called several times a second.
     pub(crate) fn look(&self, now: Monotonic, leads: bool) {
         let all = |requests: &Requests| requests.count.load(Ordering::Relaxed);
         let (commands, reads) = (all(&self.commands), all(&self.reads));
@@ -148,48 +150,48 @@ impl Load {
         self.writes.look(now, leads.then_some(commands));
     }
 
-    /// How much there is to do a second, counted in reads of an object.
+    /// The total load, in object reads per second or their equivalent.
     pub(crate) fn pace(&self) -> u32 {
         self.pace.a_second()
     }
 
-    /// How many commands it takes a second.
+    /// The commands per second.
     pub(crate) fn writes(&self) -> u32 {
         self.writes.a_second()
     }
 }
 
-/// Those of one kind.
+/// The count and key sample for one kind of request.
 #[derive(Default)]
 struct Requests {
-    /// All, since the group was opened.
+    /// The total since the group opened.
     count: AtomicU64,
-    /// As many of them came before the window that is being filled.
+    /// The total at the start of the current window.
     before: AtomicU64,
     recent: Mutex<Recent>,
 }
 
 #[derive(Default)]
 struct Recent {
-    /// Behind a split all begins anew.
+    /// Sampling restarts when the epoch changes.
     epoch: Epoch,
-    /// When the window began that is being filled; `None`: nobody has looked yet.
+    /// The start of the current window. `None` before the first evaluation.
     since: Option<Monotonic>,
-    /// Some keys of this window: each with the same chance.
+    /// A uniform sample of the current window's keys.
     keys: Vec<KeyPoint>,
-    /// Those of full ones in which the range was busy, one after the other.
+    /// The samples of the preceding consecutive busy windows.
     busy: VecDeque<Vec<KeyPoint>>,
 }
 
 impl Requests {
-    /// One more. It costs some nanoseconds; only the few whose key is kept take the lock, and a copy of it.
+    /// Counts a request. Only the few sampled ones take the lock and copy their key.
     fn note(&self, epoch: Epoch, at: &KeyPoint) {
         let count = self.count.fetch_add(1, Ordering::Relaxed) + 1;
-        // one that comes while a window begins may fall between the two
+        // A request that races with the start of a window may belong to neither.
         let number = count.saturating_sub(self.before.load(Ordering::Relaxed)).max(1);
         let place = match usize::try_from(number) {
             Ok(number) if number <= KEYS_MAX => number - 1,
-            // the newest one takes the place of any before it with the chance that each of them has had
+            // Reservoir sampling, so that every key is equally likely to be kept.
             _ => usize::try_from(xxh3_64(&number.to_le_bytes()) % number).unwrap_or(KEYS_MAX),
         };
         if place < KEYS_MAX {
@@ -235,7 +237,7 @@ impl Requests {
         at
     }
 
-    /// How many came in the one that ends.
+    /// Starts a window, and returns the request count of the previous one.
     fn begin_window(&self) -> u64 {
         let count = self.count.load(Ordering::Relaxed);
         count - self.before.swap(count, Ordering::Relaxed)
@@ -247,7 +249,7 @@ impl Requests {
 }
 
 impl Recent {
-    /// Whether `epoch` is not of before what is known here.
+    /// Whether `epoch` is current. A newer epoch resets the samples.
     fn goes_on_at(&mut self, epoch: Epoch) -> bool {
         if epoch > self.epoch {
             *self = Self { epoch, ..Self::default() };
@@ -256,7 +258,7 @@ impl Recent {
     }
 
     fn keep(&mut self, epoch: Epoch, place: usize, at: &KeyPoint) {
-        // those of an older one are refused
+        // Requests for an older epoch are refused, so they are not sampled.
         if !self.goes_on_at(epoch) {
             return;
         }
@@ -271,7 +273,7 @@ fn is_busy(count: u64, lasted: Duration, rate_max: u64) -> bool {
     rate_max > 0 && u128::from(count) * 1000 > u128::from(rate_max) * lasted.as_millis()
 }
 
-/// Where the keys of all windows have a share on both sides.
+/// A key that divides the sample of every window, if there is one.
 fn parting_key_of(windows: &VecDeque<Vec<KeyPoint>>) -> Option<KeyPoint> {
     let mut keys: Vec<&KeyPoint> = windows.iter().flatten().collect();
     keys.sort();
@@ -283,8 +285,8 @@ fn parting_key_of(windows: &VecDeque<Vec<KeyPoint>>) -> Option<KeyPoint> {
     windows.iter().all(is_parted).then(|| at.clone())
 }
 
-/// Of keys in their order, the one before which about half of them lie; `None`: no key parts them so that both sides have a
-/// share that is worth it, as where most of them are one and the same.
+/// The key that best halves the sorted `keys`. `None` if one side would get less than a quarter, as
+/// when most keys are equal.
 pub(crate) fn even_part<'k>(keys: &[&'k KeyPoint]) -> Option<&'k KeyPoint> {
     let half = keys.len() / 2;
     let middle = *keys.get(half)?;
@@ -294,7 +296,7 @@ pub(crate) fn even_part<'k>(keys: &[&'k KeyPoint]) -> Option<&'k KeyPoint> {
     keys.get(left).copied().filter(|_| are_sides(left, keys.len()))
 }
 
-/// Whether each side has a quarter at least.
+/// Whether each side has at least a quarter.
 fn are_sides(left: usize, all: usize) -> bool {
     left * 4 >= all && (all - left) * 4 >= all
 }
@@ -312,7 +314,7 @@ mod tests {
         KeyPoint::new(BucketId(1), format!("{number:06}"))
     }
 
-    /// A minute and a half, with what is noted in each second. Gives when the range is to be split, and where.
+    /// Calls `note` for each of 90 seconds. Returns the time and key of the split.
     fn split_of(load: &Load, from: u64, note: impl Fn(u64)) -> Option<(u64, KeyPoint)> {
         (0..90).find_map(|second| {
             note(second);
@@ -321,7 +323,7 @@ mod tests {
         })
     }
 
-    /// The same of commands, `rate` of them in each second; `of` says for which key the n-th one is.
+    /// As `split_of`, with `rate` commands per second. `of` gives the key of the n-th command.
     fn runs(load: &Load, from: u64, rate: u64, of: impl Fn(u64) -> u64) -> Option<(u64, KeyPoint)> {
         split_of(load, from, |second| {
             let keys: Vec<_> = (0..rate).map(|n| key(of(second * rate + n))).collect();
@@ -329,7 +331,7 @@ mod tests {
         })
     }
 
-    /// A read of an object for each of them.
+    /// Records an object read for each key.
     fn read(load: &Load, keys: impl Iterator<Item = u64>) {
         for at in keys.map(key) {
             let query = RangeQuery::Object { at, bucket_epoch: EPOCH, span: Span::All };
@@ -337,7 +339,7 @@ mod tests {
         }
     }
 
-    /// Numbers that follow each other land all over `0..1000`.
+    /// Scatters consecutive numbers over `0..1000`.
     fn scattered(number: u64) -> u64 {
         number * 7919 % 1000
     }
@@ -347,7 +349,7 @@ mod tests {
         let (after, at) = runs(&Load::default(), 0, 200, scattered).expect("it is busy");
         assert!((60..=61).contains(&after), "after {after} s");
         assert!((key(400)..key(600)).contains(&at), "{at:?}");
-        // of the load, not of the keys: nine in ten are for the last tenth of them
+        // The split halves the load, not the keys: 90% of requests go to the last 10% of keys.
         let skewed = |n| if n % 10 == 0 { scattered(n) } else { 900 + scattered(n) / 10 };
         let (_, at) = runs(&Load::default(), 0, 200, skewed).expect("it is busy");
         assert!((key(900)..key(960)).contains(&at), "{at:?}");
@@ -379,7 +381,7 @@ mod tests {
         assert_eq!(runs(&Load::default(), 0, 1000, |_| 7), None);
         let nearly = |n| if n % 10 == 0 { scattered(n) } else { 7 };
         assert_eq!(runs(&Load::default(), 0, 1000, nearly), None);
-        // two of them may be parted
+        // Two hot keys can be separated.
         let (_, at) = runs(&Load::default(), 0, 1000, |n| n % 2 * 5).expect("both are hot");
         assert_eq!(at, key(5));
     }
@@ -459,7 +461,7 @@ mod tests {
             load.note_commands(epoch, keys.iter());
             let now = Monotonic(Duration::from_secs(second + 1));
             assert_eq!(load.parting_key(epoch, now, &BUSY), None, "after {second} s");
-            // one that has not heard of the split yet: what it sends is refused
+            // Commands from a caller that has not learned of the split are refused.
             load.note_commands(EPOCH, keys.iter());
             assert_eq!(load.parting_key(EPOCH, now, &BUSY), None);
         }

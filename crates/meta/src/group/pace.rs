@@ -1,31 +1,34 @@
-//! How much a range has to do a second while this node leads it: said to whoever spreads the leaders.
+//! The average request rate of a range since this node became its leader, reported for leader
+//! balancing.
 //!
-//! An average since the node leads it. What is older than some minutes counts less and less, so that it follows the load, and load
-//! that comes and goes is no reason for another leader. It says something a few seconds behind an election: leaders are left alone
-//! for as long.
+//! Old measurements decay over minutes, so the average follows lasting changes but short bursts do
+//! not move leadership. It is meaningful a few seconds after an election, and the balancer waits
+//! that long.
 
 use ashlar_host::Monotonic;
 use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// When it is known for so long, all of that counts half from then on. In a model of three nodes and twelve ranges, each of which has a
-/// fifth more or less to do every half a minute, ranges got other leaders once in two hours; with 20 s here, fifty times an hour.
+/// When the history reaches this length, its weight is halved. In a model of three nodes and twelve
+/// ranges whose loads varied by 20% every 30 s, leaders moved once in two hours; with 20 s here, 50
+/// times an hour.
 const HALVED_AFTER: Duration = Duration::from_secs(600);
 
-/// The pace of a group.
+/// A decaying average rate.
 #[derive(Default)]
 pub(crate) struct Pace(Mutex<Past>);
 
 #[derive(Default)]
 struct Past {
-    /// When somebody looked last, and how much had been done until then.
+    /// The time of the last sample, and the total work then.
     looked: Option<(Monotonic, u64)>,
     work: u64,
     lasted: Duration,
 }
 
 impl Pace {
-    /// `done`: how much has been done until now, ever; `None`: another node leads the range.
+    /// Takes a sample. `done` is the cumulative work, or `None` if another node leads, which resets
+    /// the average.
     pub(crate) fn look(&self, now: Monotonic, done: Option<u64>) {
         let mut past = self.past();
         let Some(done) = done else {
@@ -42,7 +45,7 @@ impl Pace {
         }
     }
 
-    /// 0 where another node leads the range, or where it is not known yet.
+    /// The rate per second. 0 if another node leads or there is no measurement yet.
     pub(crate) fn a_second(&self) -> u32 {
         let past = self.past();
         let pace = u128::from(past.work) * 1000 / past.lasted.as_millis().max(1);

@@ -26,22 +26,22 @@ pub(crate) struct Replicas {
     subscribers: Subscribers,
 }
 
-/// A replica that was a part of a range which is behind the split here: its rows would be under the entries that the
-/// other has still to apply. Or one that has stopped, or did not open, and is tried again.
+/// A replica waiting to open. Either its parent has not applied the split, and would overwrite its
+/// rows, or it has failed and awaits a retry.
 #[derive(Clone)]
 pub(crate) struct Waiting {
     pub(crate) created: Created,
     pub(crate) state: Arc<State>,
-    /// It has run since the node's start, and stopped.
+    /// Whether it has run, and stopped, since the node started.
     pub(crate) has_run: bool,
-    /// How often in a row it has stopped, or did not open.
+    /// The number of consecutive stops or failures to open.
     pub(crate) failures: u32,
-    /// It is not opened before.
+    /// The earliest time to open it.
     pub(crate) until: Monotonic,
 }
 
 impl Waiting {
-    /// One that has not failed.
+    /// A replica that has not failed.
     pub(crate) fn new(created: Created, state: Arc<State>) -> Self {
         Self { created, state, has_run: false, failures: 0, until: Monotonic::default() }
     }
@@ -99,13 +99,13 @@ impl Replicas {
         std::mem::take(&mut *self.groups.write()).into_values().collect()
     }
 
-    /// Takes a group out of those that run, if it is still this one. Whatever of it still works on its rows keeps a new life
-    /// from beginning.
+    /// Unregisters `group`, unless it was already replaced. The replica cannot reopen while any
+    /// task still uses its state.
     pub(crate) fn withdraw(&self, group: &Arc<Group>) -> Option<Arc<Group>> {
         let mut groups = self.groups.write();
         let is_same = groups.get(&group.range).is_some_and(|known| Arc::ptr_eq(known, group));
         if is_same {
-            // under the lock: at no moment it looks as if it had never run
+            // Under the lock, so that the replica always appears as running or ending.
             let state = Arc::downgrade(&group.state);
             self.ending.lock().insert(group.range, state);
         }
@@ -114,7 +114,7 @@ impl Replicas {
         taken.inspect(|closed| show_leader(closed, false))
     }
 
-    /// Whether something of a group that was ended may still write its rows.
+    /// Whether a task of a closed group may still write its rows.
     pub(crate) fn is_ending(&self, range: RangeId) -> bool {
         let mut ending = self.ending.lock();
         ending.retain(|_, state| state.strong_count() > 0);
@@ -163,16 +163,16 @@ impl Replicas {
     pub(crate) fn wait_again(&self, replica: Waiting, has_ended: impl FnOnce() -> bool) {
         let range = replica.created.range();
         let mut waiting = self.waiting.lock();
-        // under the lock: whoever stops the node lets go of all that wait after it has said so
+        // Checked under the lock: shutdown sets its flag first and then clears this set.
         if !has_ended() {
             waiting.insert(range, replica);
         }
         drop(waiting);
-        // not before: until then nobody drops its rows
+        // Remove it last, because this entry keeps its rows from being deleted.
         self.ending.lock().remove(&range);
     }
 
-    /// Whether a replica has stopped, and is to begin again with the rows that it has.
+    /// Whether a replica has stopped and will restart with its current rows.
     pub(crate) fn rests(&self, range: RangeId) -> bool {
         let waiting = self.waiting.lock();
         waiting.get(&range).is_some_and(|replica| replica.has_run)
@@ -187,8 +187,8 @@ impl Replicas {
         children.map(|child| child.state.clone()).collect()
     }
 
-    /// Takes a replica out of those that wait, for it is not to be opened. What it was a part of may just be writing a snapshot of
-    /// it: until that is done it has not ended.
+    /// Cancels a replica's opening. It counts as ending while its state is in use, for example by a
+    /// parent that is writing its snapshot.
     pub(crate) fn wait_no_more(&self, range: RangeId) {
         let waited = self.waiting.lock().remove(&range);
         if let Some(Waiting { state, .. }) = waited {
@@ -197,12 +197,12 @@ impl Replicas {
         }
     }
 
-    /// The replicas that are not opened until they are refilled, or can be read.
+    /// The replicas that stay closed until they are resynced or become readable.
     pub(crate) fn damaged(&self) -> Vec<Damaged> {
         self.damaged.lock().values().cloned().collect()
     }
 
-    /// What a damaged replica waits for.
+    /// Records the progress of a damaged replica's resync.
     pub(crate) fn note_standing(&self, range: RangeId, standing: String) {
         let mut damaged = self.damaged.lock();
         let Some(replica) = damaged.get_mut(&range) else { return };
@@ -212,7 +212,7 @@ impl Replicas {
                     tracing::error!(%range, why = replica.why, standing, "the replica is damaged and waiting for a resync");
                 }
                 Reason::Comes => tracing::info!(%range, standing, "waiting to add the replica"),
-                // one that cannot be read asks others only when it leaves
+                // An unreadable replica contacts the leader only in order to leave.
                 Reason::Leaves | Reason::Unread { .. } => {
                     tracing::info!(%range, standing, "waiting to remove the replica");
                 }
@@ -270,7 +270,7 @@ fn report_changes(group: &Group, subscribers: Subscribers) {
     drop(group.host.tasks.spawn(TaskKind::Background("report leader changes"), following));
 }
 
-/// Says whether this node leads a group.
+/// Sets the gauge that shows whether this node leads a group.
 pub(crate) fn show_leader(group: &Group, leads: bool) {
     let range = group.range.0.to_string();
     metrics::gauge!("ashlar_raft_leader", "range" => range).set(f64::from(u8::from(leads)));

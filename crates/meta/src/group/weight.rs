@@ -1,31 +1,31 @@
-//! Whether the rows of a range take too many bytes.
+//! Decides when to scan a range to see whether it exceeds the size limit.
 //!
-//! How many they take *at most* is known for nothing: what the newest snapshot has, and what was applied since. Only where
-//! that is too much all rows are visited, and not again before what was found can have changed: writes that replace each
-//! other make the log longer and the range no larger, and one key alone may be too much for any range.
+//! An upper bound is available for free: the newest snapshot plus the log since. The rows are
+//! scanned only if that exceeds the limit, and not again until the answer could have changed.
+//! Overwrites grow the log but not the range, and a single oversized key cannot be split.
 
 use ashlar_types::Epoch;
 use parking_lot::Mutex;
 
-/// Less than this part of the limit is no reason to visit all rows again.
+/// The bound must change by at least `1 / STEPS` of the limit between scans.
 const STEPS: u64 = 8;
 
-/// What the last visit of a range's rows has found.
+/// The result of the last scan.
 #[derive(Default)]
 pub(crate) struct Weighed(Mutex<Option<Last>>);
 
 #[derive(Clone, Copy)]
 struct Last {
-    /// Behind a split the range has other rows.
+    /// A split or merge invalidates the result.
     epoch: Epoch,
-    /// How many bytes they had at most, as was known then.
+    /// The upper bound at the time of the scan.
     at_most: u64,
-    /// By how much that has to change before a visit could find another answer.
+    /// How much the bound must change before another scan is useful.
     until: u64,
 }
 
 impl Weighed {
-    /// Whether all rows are to be visited.
+    /// Whether a scan is due, given the upper bound `at_most`.
     pub(crate) fn is_due(&self, epoch: Epoch, at_most: u64, bytes_max: u64) -> bool {
         let last = *self.0.lock();
         bytes_max > 0
@@ -35,7 +35,7 @@ impl Weighed {
             })
     }
 
-    /// They take so many bytes.
+    /// Records a scan that found `bytes`.
     pub(crate) fn note(&self, epoch: Epoch, at_most: u64, bytes: u64, bytes_max: u64) {
         let until = bytes_max.saturating_sub(bytes).max(bytes_max / STEPS);
         *self.0.lock() = Some(Last { epoch, at_most, until });
@@ -53,11 +53,11 @@ mod tests {
         let is_due = |at_most, max| weighed.is_due(Epoch(1), at_most, max);
         assert!(!is_due(900, 0), "there is no limit");
         assert!(!is_due(MAX, MAX) && is_due(MAX + 1, MAX));
-        // most of the log replaced what was there
+        // Most of the log was overwrites.
         weighed.note(Epoch(1), 900, 500, MAX);
         assert!(!is_due(900, MAX) && !is_due(1199, MAX));
         assert!(is_due(1200, MAX), "it may have 800 by now");
-        // one key has it all: now and then is enough
+        // A single key exceeds the limit, so occasional scans suffice.
         weighed.note(Epoch(1), 1200, 1100, MAX);
         assert!(!is_due(1250, MAX) && is_due(1300, MAX));
         assert!(is_due(1100, MAX), "a snapshot was taken, and knows better");

@@ -1,26 +1,28 @@
-//! Which boot of each node this node has heard of, durably: an old image of a node, or a copy, is refused.
+//! Refuses stale images and clones of a node, by durably recording each peer's newest boot (R10).
 //!
-//! A boot is an incarnation, raised by each start, and a random number, so that two starts of one image differ. A boot of
-//! a peer is on stable storage here before its first message is answered, and before an answer of it is counted: every
-//! message names the boot that it is meant for, and only that one answers it. So once this node has counted a vote or an
-//! entry of a boot, no earlier one, and no other of the same incarnation, gets a vote or entry past it, also after a
-//! restart here.
+//! A boot is an incarnation number, raised at each start, plus a random nonce that distinguishes
+//! two starts of one image. A peer's boot is made durable before its first message is answered.
+//! Each message names the boot it is addressed to, and only that boot replies. Once this node has
+//! counted a vote or an entry from a boot, it therefore refuses older boots and others of the same
+//! incarnation, even after a restart.
 //!
-//! An image of a node that runs starts with the next incarnation, as the node itself would. So a running node raises its
-//! incarnation soon behind its start, and then about once a minute, by more than any number of starts does: first in its own
-//! directory, then it tells its peers how far it has come ([`Boots::keep_reached`]). Their messages go on to name the boot that
-//! runs; but the next one must be past that. An honest start is, whenever the node died: nothing is told that it would not find
-//! on its disk.
+//! An image of a running node would start with the next incarnation, like the node itself. A
+//! running node therefore raises its incarnation soon after starting and then about once a minute,
+//! by more than any series of starts would. It stores the value first and then announces it
+//! ([`Boots::keep_reached`]). Messages still name the running boot, but the next boot must exceed
+//! the announced value, as a genuine restart always does.
 //!
-//! A peer that was away when a node started may hear of a copy first, and refuses the node itself until its next start. The node
-//! knows by its own directory which of the two is older, as soon as it has raised its incarnation once.
+//! A peer that was offline may hear from a clone first, and then refuses the original until it
+//! restarts. Once the original has raised its incarnation, it can tell from its own directory that
+//! it is the newer one.
 //!
-//! What it cannot tell: an image that is younger than what the peer has last heard, which is a minute where they reach each
-//! other, and as long as the peer was away where not; and one that is resumed with its memory, for that is the boot that ran.
+//! # Limits
 //!
-//! What that may cost: A and B have acknowledged an entry, and C has not. B ends, and starts from an image that lacks the entry.
-//! A is lost, B elects C, and the entry is gone (R5). Or B had voted for A, and votes for C in the same term (R1). To know every
-//! image, others would have to keep how far B has come before any word of B counts: one more sync and round trip a write.
+//! An image is not detected if it is newer than the last announcement that the peer received
+//! (normally at most a minute old), or if it is resumed with its memory. Such a node can lose an
+//! acknowledged entry (R5): A and B acknowledge it, B restarts from the image, A fails, and B
+//! elects C. It can also vote twice in a term (R1). Detecting every image would cost another sync
+//! and round trip per write.
 
 use ashlar_wal::{Note, Wal, WalError};
 use parking_lot::Mutex;
@@ -29,15 +31,16 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// Ids are small. The highest key of all is taken (`life`), so it must not follow from an id, 0 included.
+/// Set in a node id to form its `reached_key`. `life` uses the key `u64::MAX`, so no small id,
+/// including 0, may map to that.
 const BEYOND_IDS: u64 = 1 << 63;
 
-/// One start of a node. The default stands for none.
+/// One start of a node. The default value means unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Boot {
-    /// Raised by each start.
+    /// Raised at each start.
     pub(crate) incarnation: u64,
-    /// Random: tells two starts of one image apart.
+    /// Distinguishes two starts of one image.
     pub(crate) nonce: u64,
 }
 
@@ -48,7 +51,7 @@ impl fmt::Display for Boot {
 }
 
 impl Boot {
-    /// Whether who knows `self` as a node's boot takes `other` for an old image of that node, or a copy.
+    /// Whether a peer that knows `self` must refuse `other` as a stale image or a clone.
     pub(crate) fn outdates(self, other: Self) -> bool {
         self.incarnation >= other.incarnation && self != other
     }
@@ -69,49 +72,50 @@ impl Boot {
 /// Why a boot is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BootRefused {
-    /// It is an old image, or a copy.
+    /// It is a stale image or a clone.
     #[error(
         "node-{peer} is registered as {known}, so {told} is refused. One of them is an old image or a copy: stop it and restart the original node"
     )]
     Outdated { peer: u64, told: Boot, known: Boot },
-    /// It could not be kept.
+    /// It could not be recorded.
     #[error("cannot record a peer's incarnation: {0}")]
     NotKept(#[from] WalError),
 }
 
-/// What a peer has said of this node: it knows another start of it, and refuses this one.
+/// A peer's refusal of this node, because it knows another boot of it.
 #[derive(Debug, Clone)]
 struct Outdated {
     why: String,
-    /// This directory has not come further than that start, and may be older.
+    /// This node's directory is no newer than that boot, so this node may be the stale one.
     is_behind: bool,
 }
 
-/// The boots.
+/// This node's boot, and the newest known boot of each peer.
 pub(crate) struct Boots {
-    /// `None`: see [`Boots::forgetful`].
+    /// `None` on a node without metadata. See [`Boots::forgetful`].
     wal: Option<Wal>,
     node: u64,
     own: Boot,
-    /// What the incarnation of this node has come to, in its own directory.
+    /// The highest incarnation stored in this node's directory.
     reached: AtomicU64,
-    /// What is on stable storage: the newest boot of each peer, and under [`reached_key`] how far that has come.
+    /// The durable records: each peer's newest boot and, under [`reached_key`], its announced
+    /// incarnation.
     known: Mutex<BTreeMap<u64, Boot>>,
-    /// Held while a boot is made durable: later ones are compared with it, not with the one before.
+    /// Held while a boot is made durable, so that later boots are compared with it.
     keeping: tokio::sync::Mutex<()>,
-    /// Why this node takes no part any more, once a peer has said so.
+    /// Set once a peer has refused this node.
     outdated: watch::Sender<Option<Outdated>>,
 }
 
 impl Boots {
-    /// Those that the WAL has noted; `own` is this start of `node`.
+    /// Loads the peers' boots from the WAL. `own` is the current boot of `node`.
     pub(crate) fn load(wal: Wal, node: u64, own: Boot) -> Self {
         let known = wal.notes().into_iter().map(|(peer, note)| (peer, Boot::of_note(note)));
         let known = known.collect();
         Self::new(Some(wal), known, node, own)
     }
 
-    /// Those of a node that holds no metadata: none yet. It counts nobody's votes, so whom it has heard need not outlive it.
+    /// For a node without metadata. It counts no votes, so its records need not be durable.
     pub(crate) fn forgetful(node: u64, own: Boot) -> Self {
         Self::new(None, BTreeMap::new(), node, own)
     }
@@ -129,23 +133,23 @@ impl Boots {
         }
     }
 
-    /// This start of this node.
+    /// This node's current boot.
     pub(crate) fn own(&self) -> Boot {
         self.own
     }
 
-    /// This node has raised its incarnation, durably.
+    /// Records that this node has durably raised its incarnation.
     pub(crate) fn note_reached(&self, reached: u64) {
         self.reached.fetch_max(reached, Ordering::Relaxed);
     }
 
-    /// The newest one that was heard of a peer.
+    /// The newest known boot of a peer.
     pub(crate) fn known(&self, peer: u64) -> Boot {
         let known = self.known.lock();
         known.get(&peer).copied().unwrap_or_default()
     }
 
-    /// Whether `boot` is the running one of `peer`. A newer one than known is on stable storage when this returns.
+    /// Accepts `boot` unless it is outdated. A newer boot is durable when this returns.
     pub(crate) async fn accept(&self, peer: u64, boot: Boot) -> Result<(), BootRefused> {
         if self.is_known(peer, boot)? {
             return Ok(());
@@ -157,8 +161,8 @@ impl Boots {
         self.keep(peer, boot).await
     }
 
-    /// The running boot of a peer has raised its incarnation to `reached`: no later one has as low a one. On stable storage
-    /// when this returns.
+    /// Durably records that a running peer has raised its incarnation to `reached`. Its next boot
+    /// must exceed that.
     pub(crate) async fn keep_reached(
         &self,
         peer: u64,
@@ -166,7 +170,8 @@ impl Boots {
         reached: u64,
     ) -> Result<(), BootRefused> {
         let _one = self.keeping.lock().await;
-        // a later one may have been heard of since the message was let in: it must not be outdated by an earlier one
+        // Check again: a newer boot may have been accepted meanwhile, and this older one must not
+        // outdate it.
         self.is_known(peer, boot)?;
         let key = reached_key(peer);
         if reached <= boot.incarnation.max(self.known(key).incarnation) {
@@ -189,7 +194,8 @@ impl Boots {
             return Ok(true);
         }
         let reached = self.known(reached_key(peer));
-        // damage to the log may have taken the note of a boot, and left how far that has come: it outdates others, not itself
+        // Log damage may have lost the boot's record but kept its announcement. That outdates other
+        // boots, but not the one that made it.
         let is_of_another = reached.nonce != told.nonce;
         let is_newest = is_of_another && reached.incarnation > running.incarnation;
         let known = if is_newest { reached } else { running };
@@ -201,7 +207,8 @@ impl Boots {
         Ok(false)
     }
 
-    /// A peer knows `boot` as this node's: then this start is over, if that one is not older.
+    /// Handles a peer's report that it knows this node as `boot`. Unless that boot is older, this
+    /// node is outdated.
     pub(crate) fn told_of_self(&self, by: u64, boot: Boot) {
         if !boot.outdates(self.own) {
             return;
@@ -213,7 +220,7 @@ impl Boots {
             "node-{by} has node-{node} registered as {boot}, but this process is {own}: {advice}"
         );
         let told = |now: &mut Option<Outdated>| {
-            // what one says of a copy must not hide what another says of the node
+            // A report that this node is stale overrides an earlier one about a clone.
             let is_news = now.as_ref().is_none_or(|known| is_behind && !known.is_behind);
             if is_news {
                 *now = Some(Outdated { why: why.clone(), is_behind });
@@ -226,17 +233,17 @@ impl Boots {
         }
     }
 
-    /// Why this node takes no part, where a peer has said that it knows another start of it.
+    /// The reason, if a peer has refused this node.
     pub(crate) fn outdated(&self) -> Option<String> {
         self.outdated.borrow().as_ref().map(|told| told.why.clone())
     }
 
-    /// Waits until a peer says so.
+    /// Waits until a peer refuses this node.
     pub(crate) async fn until_outdated(&self) -> String {
         self.until_told(|_| true).await
     }
 
-    /// Waits until one says so than whose word this directory has not come further: it may be an old image.
+    /// Waits for a refusal which shows that this node may be a stale image.
     pub(crate) async fn until_behind(&self) -> String {
         self.until_told(|told| told.is_behind).await
     }
@@ -255,11 +262,11 @@ impl Boots {
     }
 }
 
-/// It may be a copy that the peer has heard of; but as far as anybody can tell, it is this one that is old.
+/// The peer may have heard from a clone, but the evidence suggests that this node is the stale one.
 const ADVICE_BEHIND: &str = "this directory is an old image or a copy of the node and cannot rejoin the cluster. Stop this process and join as a new node with an empty directory. If this is the original node and a copy was started elsewhere, stop the copy and restart this node";
 const ADVICE_AHEAD: &str = "a copy of the node was started from an older image and registered first. Stop the copy and restart this node; until then it serves its disks but no metadata";
 
-/// Under which the WAL keeps how far the running boot of a peer has come.
+/// The WAL key for a peer's announced incarnation.
 fn reached_key(peer: u64) -> u64 {
     peer | BEYOND_IDS
 }
@@ -334,7 +341,8 @@ mod tests {
         assert_eq!(boots.accept(2, boot(1002, 4)).await, Ok(()), "and outdates no later one");
     }
 
-    /// The note of a boot is written once, and how far it has come once a minute: rot may take the first alone.
+    /// A boot is recorded once and announcements every minute, so corruption may affect only the
+    /// former.
     #[tokio::test]
     async fn l1_a_node_is_heard_also_where_rot_has_taken_the_note_of_its_boot() {
         let disk = SimDisk::new();
@@ -352,7 +360,7 @@ mod tests {
         assert!(boots.accept(2, running).await.is_err(), "the range was merged into another");
     }
 
-    /// A founding list may begin with 0.
+    /// A bootstrap list may start with node id 0.
     #[tokio::test]
     async fn l1_how_far_a_node_has_come_is_not_taken_for_a_life_of_the_cluster() {
         let disk = SimDisk::new();
@@ -372,7 +380,7 @@ mod tests {
         disk.fail_sync_after(0);
         assert!(matches!(boots.accept(2, boot(6, 1)).await, Err(BootRefused::NotKept(_))));
         assert_eq!(boots.known(2), boot(5, 1));
-        // the power goes before the sync: who was not answered is not known, and may be outdated by another
+        // Power fails before the sync. The boot was never answered, so forgetting it is safe.
         disk.cut(CutStyle::DropAll);
         let boots = open(&disk);
         assert_eq!(boots.known(2), boot(5, 1));
@@ -392,7 +400,7 @@ mod tests {
         assert!(boots.until_behind().await.contains("empty directory"));
     }
 
-    /// A peer was away when the node started, and has heard of the copy first.
+    /// A peer was offline when the node started, and heard from the clone first.
     #[tokio::test]
     async fn d4_a_node_that_has_come_further_than_its_copy_does_not_take_itself_for_old() {
         let boots = open(&SimDisk::new());

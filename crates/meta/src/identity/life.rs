@@ -1,8 +1,9 @@
-//! Which life of its cluster a node's metadata belongs to.
+//! The restore generation ("life") to which a node's metadata belongs.
 //!
-//! A cluster that goes on from a backup begins another life (`docs/adr/0024`). What a node still has of the one before would
-//! vote, lead and answer as if nothing had happened. So messages name the life of their sender, and none of another one is
-//! taken. A node that has no replica has nothing of any: it takes the life of whoever refuses it first, and keeps that.
+//! A restore from a backup starts a new generation (`docs/adr/0024`). Replicas from the previous
+//! one would still vote, lead and answer reads. Every message therefore carries its sender's
+//! generation, and others are refused. A node without replicas adopts the generation of the first
+//! peer that refuses it, and keeps it.
 
 use ashlar_host::Monotonic;
 use ashlar_types::ClusterId;
@@ -13,19 +14,20 @@ use std::time::Duration;
 
 /// Peers retry many times a second, so a mismatch is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Under which the WAL keeps it: no node has this id.
+/// The WAL key for the generation. No node has this id.
 const KEY: u64 = u64::MAX;
 
-/// What it means that a peer does not belong to the life of this node.
+/// The kinds of generation mismatch between this node and a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Meeting {
-    /// This node has nothing of any life: it takes that of the peer.
+    /// This node has no replicas, and adopts the peer's generation.
     Follows,
-    /// The peer has not heard of the restoration. What is here is what counts, and its operator must not be told to move it away.
+    /// The peer predates the restore. This node's metadata is current, so its operator must not be
+    /// told to remove it.
     PeerIsBehind,
-    /// This node has metadata of before the restoration.
+    /// This node's metadata predates the restore.
     IsBehind,
-    /// Two restorations: which one counts, the nodes cannot know.
+    /// There were two restores, and the nodes cannot tell which is intended.
     Apart,
 }
 
@@ -39,7 +41,7 @@ impl Meeting {
         }
     }
 
-    /// What is to be done; `None`: nothing.
+    /// Advice for the operator, or `None` if the mismatch resolves automatically.
     fn advice(self) -> Option<&'static str> {
         match self {
             Self::Follows => None,
@@ -54,41 +56,42 @@ impl Meeting {
     }
 }
 
-/// The life.
+/// This node's restore generation.
 pub(crate) struct Life {
-    /// `None`: this node holds no metadata, and takes the life of whoever refuses it first.
+    /// `None` on a node without metadata, which keeps the generation only in memory.
     wal: Option<Wal>,
     cluster: ClusterId,
-    /// 0: the first one, which the cluster was founded with.
+    /// A random id, or 0 if the cluster has never been restored.
     number: Mutex<u128>,
     /// When each kind of mismatch was last logged.
     logged: Mutex<BTreeMap<&'static str, Monotonic>>,
 }
 
 impl Life {
-    /// That of the replicas in a log.
+    /// Loads the generation from the WAL.
     pub(crate) fn load(wal: Wal, cluster: ClusterId) -> Self {
         let number = wal.notes().get(&KEY).map_or(0, |note| u128::from_le_bytes(*note));
         Self { wal: Some(wal), cluster, number: Mutex::new(number), logged: Mutex::default() }
     }
 
-    /// That of a node which holds no metadata.
+    /// For a node without metadata.
     pub(crate) fn of_others(cluster: ClusterId) -> Self {
         Self { wal: None, cluster, number: Mutex::default(), logged: Mutex::default() }
     }
 
-    /// Begins another one, with a log that has no replica yet.
+    /// Records a new generation in a WAL that has no replicas yet.
     pub(crate) async fn begin(wal: &Wal, number: u128) -> Result<(), WalError> {
         let note: Note = number.to_le_bytes();
         wal.note_durable(KEY, note).await
     }
 
-    /// Which one it is.
+    /// The generation's id.
     pub(crate) fn number(&self) -> u128 {
         *self.number.lock()
     }
 
-    /// What stands for the cluster in messages: in its first life its id, as it was before there could be others.
+    /// The cluster id to put in messages. Before any restore it is the plain id, as in older
+    /// releases.
     pub(crate) fn name(&self) -> ClusterId {
         ClusterId(self.cluster.0 ^ self.number())
     }
@@ -112,7 +115,8 @@ impl Life {
         is_due
     }
 
-    /// A peer belongs to another life. `true`: so does this node from now on, and the message may be sent again.
+    /// Handles a refusal by a peer of another generation. Returns `true` if this node now shares
+    /// that generation and may resend the message.
     pub(crate) async fn told_of_other(
         &self,
         peer: u64,
@@ -127,7 +131,7 @@ impl Life {
             return false;
         }
         if number == self.number() {
-            // another peer has said so since the message went out
+            // Adopted from another peer since the message was sent.
             return true;
         }
         let has_replica = self.wal.as_ref().is_some_and(has_replica);
@@ -187,7 +191,8 @@ mod tests {
         Life::load(Wal::open(&host, config).expect("opens"), CLUSTER)
     }
 
-    /// A voter that has lost its disk begins in the first life: those who are whole must not be told to begin anew.
+    /// A voter that lost its disk starts in generation 0. Intact nodes must not be told to discard
+    /// their metadata.
     #[test]
     fn d2_nobody_is_told_to_give_up_what_the_cluster_goes_on_from() {
         assert_eq!(Meeting::of(5, true, 0), Meeting::PeerIsBehind);
@@ -217,7 +222,7 @@ mod tests {
         assert_eq!(life.name(), CLUSTER);
     }
 
-    /// A node asks all voters of the root at once, and each of them refuses what it has sent in the first life.
+    /// A node contacts all root voters at once, and each refuses its generation 0 message.
     #[tokio::test]
     async fn d2_one_restoration_of_which_two_peers_tell_is_not_taken_for_two() {
         let life = Life::of_others(CLUSTER);

@@ -1,7 +1,7 @@
-//! Who is to hold which range: what the root's directory says, as this node has last heard it.
+//! This node's cached copy of the root's directory, which assigns ranges to nodes.
 //!
-//! A wish, and no truth: who votes, each group's own log says. So what is old here delays a change of the members, or
-//! makes one that is taken back; it never makes two majorities.
+//! The directory is only a target: each group's log determines its voters. A stale copy can delay a
+//! membership change or cause one that is later undone, but never creates two majorities.
 
 use ashlar_host::Monotonic;
 use ashlar_types::{KeyPoint, NodeId, RangeDescriptor, RangeId, RangeReplicas};
@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Nobody is taken out of the members by a directory that was heard longer ago.
+/// An older copy does not justify removing a member.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// The directory.
+/// The cached directory. Empty until it is first received.
 #[derive(Default)]
 pub(crate) struct Directory(Mutex<Option<Heard>>);
 
@@ -25,7 +25,7 @@ struct Heard {
 }
 
 impl Directory {
-    /// What the root says now. Returns the ranges whose record has changed.
+    /// Replaces the copy, and returns the ranges whose record has changed.
     pub(crate) fn note(&self, ranges: &[RangeReplicas], now: Monotonic) -> Vec<RangeId> {
         let ended = ranges.iter().filter(|one| one.has_ended() && !one.range.interval.is_empty());
         let ended = ended.map(|one| (one.range.interval.start.clone(), one.range.id)).collect();
@@ -43,47 +43,48 @@ impl Directory {
         self.0.lock().as_ref().map(|heard| heard.moving.clone()).unwrap_or_default()
     }
 
-    /// The root still says the same.
+    /// Records that the copy is still current.
     pub(crate) fn confirm(&self, now: Monotonic) {
         if let Some(heard) = self.0.lock().as_mut() {
             heard.when = now;
         }
     }
 
-    /// A range; `None`: it is not known, for instance because it was only just made.
+    /// A range's record, or `None` if it is unknown, as a new range may be.
     pub(crate) fn find(&self, range: RangeId) -> Option<RangeReplicas> {
         let heard = self.0.lock();
         heard.as_ref()?.ranges.get(&range).cloned()
     }
 
-    /// Who is to vote.
+    /// The target voters of a range.
     pub(crate) fn wanted(&self, range: RangeId) -> Option<Vec<NodeId>> {
         self.find(range).map(|one| one.wanted())
     }
 
-    /// Who is to vote, where that was heard so lately that others may be taken out.
+    /// The target voters, if the copy is recent enough to justify removing members.
     pub(crate) fn wanted_now(&self, range: RangeId, now: Monotonic) -> Option<Vec<NodeId>> {
         let when = self.0.lock().as_ref()?.when;
         self.wanted(range).filter(|_| now - when <= FRESH)
     }
 
-    /// Whether a node has a replica, or is to have one; `None`: the range is not known.
+    /// Whether `node` has, or is to receive, a replica. `None` if the range is unknown.
     pub(crate) fn names(&self, range: RangeId, node: NodeId) -> Option<bool> {
         self.find(range).map(|one| one.names(node))
     }
 
-    /// Whether the root, which knows all that there ever were, does not know a range. It may be new.
+    /// Whether the directory, which lists all past and present ranges, omits this one. It may be
+    /// new.
     pub(crate) fn lacks(&self, range: RangeId) -> bool {
         let heard = self.0.lock();
         heard.as_ref().is_some_and(|heard| !heard.ranges.contains_key(&range))
     }
 
-    /// Whether a range has ended: its replicas leave, and nobody need be asked.
+    /// Whether a range has ended for a merge. Its replicas then leave without consulting a leader.
     pub(crate) fn has_ended(&self, range: RangeId) -> bool {
         self.find(range).is_some_and(|one| one.has_ended())
     }
 
-    /// The range that has ended, and whose keys lie behind those of `own`: nobody has taken them yet.
+    /// The ended range that follows `own` in key order and has not been merged yet.
     pub(crate) fn ended_behind(&self, own: &RangeDescriptor) -> Option<RangeId> {
         let heard = self.0.lock();
         heard.as_ref()?.ended.get(own.interval.end.as_ref()?).copied()
@@ -93,7 +94,7 @@ impl Directory {
         self.0.lock().as_ref().map_or(0, |heard| heard.ended.len())
     }
 
-    /// Who may lead a range.
+    /// The nodes that may lead a range: its voters and the targets of a move.
     pub(crate) fn holders(&self, range: RangeId) -> Option<Vec<NodeId>> {
         let one = self.find(range)?;
         let to = one.moving.map_or_else(Vec::new, |step| step.to);

@@ -12,20 +12,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a voter may take to say whether it may lead. Commands are taken meanwhile.
+/// The timeout for a voter's answer. The range still accepts commands during this wait.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(200);
 /// A response header of `Leaders`. It is separate from `may_lead`, from which callers also learn where a node votes.
 pub(crate) const SLOW_STORE: &str = "ashlar-slow-store";
 
-/// Voters that could lead a range after this node, and whether each says that it may.
+/// The candidates for a leadership transfer, and whether each reports that it may lead.
 ///
-/// From the order to lead until somebody is elected a range takes no commands, and the library never takes the order back. So they are
-/// asked before: one that may have forgotten a vote refuses, one whose rows are wrong is not to lead, and one that is about to stop
-/// would hand over in its turn.
+/// A range accepts no commands from the transfer order until the election, and openraft cannot
+/// cancel the order. Candidates are therefore polled first, to exclude any that may have forgotten
+/// a vote, has wrong rows, or is stopping.
 pub(crate) struct Heirs(BTreeMap<u64, Option<bool>>);
 
 impl Heirs {
-    /// Asks these, of which this node is none.
+    /// Polls `voters`, which must not include this node.
     pub(crate) async fn ask(sender: &Sender, range: RangeId, voters: BTreeSet<u64>) -> Self {
         let asked = voters.into_iter().map(|voter| async move {
             let may_lead = ask_one(sender, range, voter).await;
@@ -39,7 +39,7 @@ impl Heirs {
         self.0.values().any(|may_lead| *may_lead == Some(true))
     }
 
-    /// Who is to be told to lead next; `None`: nobody may, or this node leads no more.
+    /// The next transfer target. `None` if no voter may lead, or this node no longer leads.
     pub(crate) fn best(&self, group: &Group) -> Option<u64> {
         let metrics = group.raft.metrics();
         let now = metrics.borrow_watched();
@@ -49,8 +49,8 @@ impl Heirs {
         self.choose(|voter| group.times_told(now.current_term, voter), has)
     }
 
-    /// Whoever was told to lead already, and does not, comes after the others; who says nothing, after those who may. Of equal ones
-    /// it is the one that has most of the log.
+    /// Prefers voters with fewer failed transfers, then those that confirmed they may lead, then
+    /// the longest log.
     fn choose(
         &self,
         times_told: impl Fn(u64) -> u32,
@@ -64,14 +64,15 @@ impl Heirs {
     }
 }
 
-/// Whether a voter says that it may lead a range; `None`: it is away, has a slow store, or is of a release that does not say.
+/// Whether a voter reports that it may lead a range. `None` if it is offline, has a slow store, or
+/// runs an older release.
 pub(crate) async fn ask_one(sender: &Sender, range: RangeId, voter: u64) -> Option<bool> {
     let address = (sender.addresses)(NodeId(voter))?;
     let mut member = MetadataClient::new(sender.dialer.channel(&address, Class::Metadata));
     let asked = member.leaders(LeadersRequest {});
     let answer = sender.host.clock.timeout(ANSWER_PATIENCE, asked).await.ok()?;
     let (headers, said, _) = answer.ok()?.into_parts();
-    // another node may have got its address
+    // Another node may have taken over the address.
     let may_lead = (said.node == voter).then(|| said.may_lead.contains(&range.0));
     may_lead.filter(|&may_lead| !may_lead || !headers.contains_key(SLOW_STORE))
 }

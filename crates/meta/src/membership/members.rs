@@ -1,17 +1,18 @@
-//! Who votes in the groups that this node leads: made to be what the root's directory says.
+//! Changes the membership of the ranges that this node leads to match the root's directory.
 //!
 //! ```text
-//! root                       leader of the range              node that is to hold it
-//! BeginReplicaMove ───────▶  hears of it                 ───▶ hears of it: has no replica
-//!                            answers that it is no member ◀── Refill{damaged}: as after a loss (`refill`)
-//!                            adds it as a learner         ◀── Refill{emptied}
-//!                            it has caught up: one joint change to the voters that are wanted
-//! EndReplicaMove   ◀───────  a quorum has confirmed it
+//! root                       leader of the range              target node
+//! BeginReplicaMove ───────▶  learns of the move          ───▶ learns of it; has no replica
+//!                            confirms it is no member    ◀─── Refill{damaged} (see `refill`)
+//!                            adds it as a learner        ◀─── Refill{emptied}
+//!                            once it has caught up, makes one joint change
+//! EndReplicaMove   ◀───────  a quorum has confirmed the change
 //! ```
 //!
-//! A change takes out and takes in at once, so that no majority on the way is larger than before. A leader that is to go
-//! lets another one lead first. One change at a time; whoever leads next goes on with what the members and the directory
-//! say. Why no step of it can make two majorities, or forget what was acknowledged: `docs/adr/0021`.
+//! A joint change adds and removes voters together, so no intermediate quorum is larger than
+//! before. A departing leader transfers leadership first. Changes run one at a time, and a new
+//! leader resumes from the membership and the directory. `docs/adr/0021` shows why no step can
+//! create two majorities or lose an acknowledged entry.
 
 use super::directory::Directory;
 use super::heirs::Heirs;
@@ -27,9 +28,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a leader works on a change before it says that it is not done: a quorum answers within a few heartbeats.
+/// The timeout for a membership change. A quorum normally answers within a few heartbeats.
 pub(crate) const CHANGE_PATIENCE: Duration = Duration::from_secs(3);
-/// A learner that lacks fewer entries than this has caught up: a busy range is never quite still.
+/// A replica less than this many entries behind counts as caught up, since a busy log keeps
+/// growing.
 pub(crate) const CAUGHT_UP_ENTRIES: u64 = 64;
 
 pub(crate) fn members(raft: &Raft) -> StoredMembership {
@@ -41,14 +43,15 @@ pub(crate) fn is_voter(members: &StoredMembership, node: NodeId) -> bool {
     members.membership().get_joint_config().iter().any(|voters| voters.contains(&node.0))
 }
 
-/// Whether a node is the only voter, so that nobody could mend what it lacks.
+/// Whether `node` is the only voter, so that no other replica can repair it.
 pub(crate) fn is_alone(group: &Group, node: NodeId) -> bool {
     let members = members(&group.raft);
     let voters: BTreeSet<u64> = members.membership().voter_ids().collect();
     voters == BTreeSet::from([node.0])
 }
 
-/// The leader's side: changes the members as `from` asks, and answers what is committed.
+/// The leader's side of a resync: removes `from`, or adds it if `emptied`, and reports the
+/// committed state.
 pub(crate) async fn answer(
     sender: &Sender,
     directory: &Directory,
@@ -78,7 +81,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// Whether the members, as a quorum confirms, do not have `from`: it closes then, and may be needed no more.
+/// Answers `Outside` only if a quorum confirms that `from` is not a member, because the replica
+/// then closes.
 async fn is_outside(sender: &Sender, group: &Group, from: NodeId) -> RefillAnswer {
     let asked = sender.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
     let members = match asked {
@@ -100,7 +104,7 @@ async fn change(raft: &Raft, changes: ChangeMembers, what: &str) -> Result<(), S
     changed.map(|_| ()).map_err(|error| format!("{what}: {error}"))
 }
 
-/// Ends a change that an earlier leader, or an earlier attempt, left in the middle.
+/// Completes a joint change left by an earlier leader or attempt.
 async fn finish(raft: &Raft) -> Result<(), String> {
     if is_joint(&members(raft)) {
         change(
@@ -133,7 +137,7 @@ async fn take_out(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
         )
         .await?;
     } else if now.membership().non_write_voter_ids().any(|id| id == node) {
-        // a learner that was damaged again: the leader forgets how far it had come
+        // A learner was damaged again. Removing it discards the leader's record of its progress.
         change(
             raft,
             ChangeMembers::RemoveNodes(one),
@@ -141,7 +145,7 @@ async fn take_out(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
         )
         .await?;
     }
-    // whoever removed it, and in which term: what counts is that a quorum confirms now that it is committed
+    // Any leader may have removed it, so have a quorum confirm that the removal is committed.
     let Confirmed { members, vote, index } = confirmed(raft).await?;
     if members.membership().nodes().any(|(&id, _)| id == node) || is_joint(&members) {
         return Err("the replica's removal is not confirmed yet".to_owned());
@@ -149,7 +153,7 @@ async fn take_out(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
     Ok(RefillAnswer::Removed { vote, confirmed: index })
 }
 
-/// Members that are committed, as a quorum has confirmed to this leader.
+/// A membership that a quorum has confirmed to be committed.
 struct Confirmed {
     members: StoredMembership,
     vote: Vote,
@@ -176,7 +180,7 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
     finish(raft).await?;
     let now = members(raft);
     if now.membership().voter_ids().any(|id| id == node) {
-        // one that has missed the split begins with a snapshot, too
+        // A voter that missed the split also starts from a snapshot.
         if has_nothing(raft, node) {
             renew_snapshot(group).await?;
         }
@@ -187,12 +191,12 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
     }
     let has_first_entry = raft.metrics().borrow_watched().purged.is_none();
     if !has_first_entry && group.state.newest().is_none() {
-        // what has just split off serves before it has one
+        // A new child range serves requests before it has a snapshot.
         return Err("the range's first snapshot is still being written".to_owned());
     }
     renew_snapshot(group).await?;
     if has_first_entry && !bug!("anew-from-the-first-entry") {
-        // before it is added: what a learner is being sent is not purged
+        // Purge before adding the learner, because entries being sent to it cannot be purged.
         lose_first_entry(group).await?;
         return Err("taking a snapshot to initialise the replica".to_owned());
     }
@@ -202,19 +206,22 @@ async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
     Err("the replica was added and is catching up".to_owned())
 }
 
-/// Whether this leader knows of no entry that a member has.
+/// Whether the leader knows of no entry replicated to `node`.
 fn has_nothing(raft: &Raft, node: u64) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     metrics.replication.as_ref().and_then(|progress| *progress.get(&node)?).is_none()
 }
 
-/// Asks for a snapshot with which an empty replica can begin; an error says that there is none yet.
+/// Fails until there is a snapshot from which an empty replica can start, and triggers one.
 async fn renew_snapshot(group: &Group) -> Result<(), String> {
     if group.state.needs_snapshot() {
-        // behind an older one come the entries of the last merge and of the split that followed. Where the range has taken keys
-        // and given them away again, they are another one's on that node, which would be in the way of that merge for ever (L1)
-        // it is asked twice a second, and on a full disk each try writes until no room is left
+        // After an older snapshot, the replica would replay the last merge and any later split. If
+        // the range has merged keys and split them off again, another range owns them on that node
+        // and would block the merge forever (L1).
+        //
+        // Respect the retry delay: the replica asks twice a second, and each attempt on a full disk
+        // fills it.
         if group.state.may_build() {
             group.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
         }
@@ -223,28 +230,29 @@ async fn renew_snapshot(group: &Group) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the directory gives a range to a node. Where the directory does not know the range, what the range began with counts.
+/// Whether the directory assigns the range to `node`. Falls back to the descriptor's voters for an
+/// unlisted range.
 fn is_wanted(directory: &Directory, group: &Group, node: NodeId) -> bool {
     let wanted = directory.wanted(group.range);
     wanted.unwrap_or_else(|| group.descriptor().voters.clone()).contains(&node)
 }
 
-/// What of the members is to change next.
+/// The next membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Due {
-    /// A change that an earlier leader left in the middle is to be ended.
+    /// Complete an unfinished joint change.
     End,
-    /// These come, none goes.
+    /// Add these voters, and remove none.
     Come(BTreeSet<u64>),
-    /// These vote, and no others.
+    /// Replace the voters with this set.
     Vote(BTreeSet<u64>),
-    /// A learner that is not to be a voter; or one that has nothing, and asks again.
+    /// Remove a learner that is unwanted, or is empty and must rejoin.
     Forget(u64),
-    /// This node leads and is to go: one of these leads first.
+    /// This leader is leaving: transfer leadership to one of these first.
     HandOver(BTreeSet<u64>),
 }
 
-/// The duty of every leader: a change that was left in the middle is ended, and the next one that is due is made.
+/// Starts the next due membership change in the background, if this node leads.
 pub(crate) fn tend_members(sender: &Sender, directory: &Directory, group: &Arc<Group>) {
     if group.leader() != Some(sender.node) {
         return;
@@ -277,7 +285,8 @@ async fn make(sender: &Sender, group: &Group, due: Due) -> Result<(), String> {
     change(&group.raft, changes, "membership change").await
 }
 
-/// Without the first entry, whoever has nothing gets a snapshot. The others go on with the log that is left.
+/// Works towards purging the first entry, which forces empty replicas to start from a snapshot.
+/// Other followers still use the log.
 async fn lose_first_entry(group: &Group) -> Result<(), String> {
     let raft = &group.raft;
     let has_snapshot = raft.metrics().borrow_watched().snapshot.is_some();
@@ -289,15 +298,17 @@ async fn lose_first_entry(group: &Group) -> Result<(), String> {
     triggered.map_err(|error| error.to_string())
 }
 
-/// To one of them that may lead. One that lacks the newest entry refuses, and the next turn is another one's.
+/// Transfers leadership to one of `voters`. One that lacks the last entry declines, and the next
+/// call tries another.
 async fn hand_over(sender: &Sender, group: &Group, voters: BTreeSet<u64>) -> Result<(), String> {
     let heirs = Heirs::ask(sender, group.range, voters).await;
     let heir = heirs.best(group).ok_or("no other voter can take over leadership")?;
     group.tell_to_lead(heir).await
 }
 
-/// Whether this node leads a learner that may take no snapshot as old as the newest one, which is of before a split. Not
-/// sooner: a snapshot lets the log be purged, and who is away for a moment would have to be refilled with the child.
+/// Whether this node leads a learner that needs a snapshot from after the last split. Without a
+/// learner none is taken: it would allow a purge, and a briefly offline follower would then miss
+/// the split.
 pub(crate) fn waits_for_newer(node: NodeId, group: &Group) -> bool {
     let has_learner = || members(&group.raft).membership().non_write_voter_ids().next().is_some();
     group.state.needs_snapshot() && group.leader() == Some(node) && has_learner()
@@ -308,7 +319,8 @@ fn due_change(sender: &Sender, directory: &Directory, group: &Group) -> Option<D
     let progress = metrics.replication.as_ref()?;
     let committed = metrics.local_committed.map(|id| id.index)?;
     let members = metrics.membership_config.membership();
-    // a learner that lacks the entry which made it one gives no votes yet: as a voter it might be missed for ever (L1)
+    // A learner cannot vote until it has the entry that added it. Promoting it earlier could block
+    // elections forever (L1).
     let changed = metrics.membership_config.log_id().as_ref().map(|id| id.index);
     let caught_up = |id: &u64| {
         let has = progress.get(id).copied().flatten();
@@ -338,25 +350,26 @@ fn due_change(sender: &Sender, directory: &Directory, group: &Group) -> Option<D
     .due()
 }
 
-/// What decides what is due in a group that this node leads.
+/// The inputs that determine a group's next membership change.
 struct Standing {
     own: u64,
     is_joint: bool,
     voters: BTreeSet<u64>,
     learners: BTreeSet<u64>,
-    /// Of the learners.
+    /// The learners that have caught up.
     caught_up: BTreeSet<u64>,
     wanted: BTreeSet<u64>,
-    /// Whether the log goes back to the first entry of the range.
+    /// Whether the log still has the range's first entry.
     has_first_entry: bool,
-    /// Learners that have, as far as is known, nothing.
+    /// The learners with no known replicated entry.
     empty: BTreeSet<u64>,
-    /// Whether the wish is new enough that others may go.
+    /// Whether the directory is recent enough to justify removing members.
     is_fresh: bool,
 }
 
 impl Standing {
-    /// Nobody goes before all have come that are to come: a move whose target is away takes nothing from the range.
+    /// No voter is removed until all new ones have caught up, so a move to an offline node costs no
+    /// fault tolerance.
     fn due(&self) -> Option<Due> {
         if self.is_joint {
             return Some(Due::End);
@@ -366,29 +379,31 @@ impl Standing {
         let goes = |id: &u64| !self.wanted.contains(id);
         if self.is_fresh && has_all && self.voters.iter().any(goes) && !self.wanted.is_empty() {
             let heirs: BTreeSet<u64> = self.voters.intersection(&self.wanted).copied().collect();
-            // where nobody could lead instead, the new ones come first
+            // If no remaining voter could lead, add the new ones first.
             return match (goes(&self.own), heirs.is_empty()) {
                 (true, false) => Some(Due::HandOver(heirs)),
                 (true, true) => Some(Due::Come(come)),
                 (false, _) => Some(Due::Vote(self.wanted.clone())),
             };
         }
-        // two of which one is missing survive less than the one did alone, and four no more than three
+        // Avoid even counts: two voters are less available than one, and four tolerate no more
+        // failures than three.
         let then = self.voters.len() + come.len();
         let is_odd = then % 2 == 1;
-        // by a wish of long ago it would be one more than there ever were
+        // A stale directory must not grow the group beyond its wanted size.
         let fits = self.is_fresh || then <= self.wanted.len();
         if !come.is_empty() && fits && (has_all || is_odd) {
             return Some(Due::Come(come));
         }
-        // it was added by a leader that had not the first entry; this one would begin with that, and be refused for ever
+        // An empty learner added by a leader without the first entry would be sent that entry by
+        // this one, and refuse it forever.
         let is_stuck = |id: &u64| self.has_first_entry && self.empty.contains(id);
         let is_over = |id: &&u64| (self.is_fresh && goes(id)) || is_stuck(id);
         self.learners.iter().find(is_over).map(|&learner| Due::Forget(learner))
     }
 }
 
-/// The moves of the ranges that this node leads whose members are as wanted, confirmed by a quorum: what the root may be told.
+/// The replica moves that a quorum has confirmed as complete, in ranges that this node leads.
 pub(crate) async fn settled(
     sender: &Sender,
     directory: &Directory,
@@ -406,7 +421,7 @@ pub(crate) async fn settled(
             !is_joint(members)
                 && members.membership().voter_ids().collect::<BTreeSet<_>>() == wanted
         };
-        // most of the time it is not, and nobody need be asked
+        // Check locally first, to avoid a quorum round for an unfinished move.
         if !is_wanted(&members(&group.raft)) {
             continue;
         }
@@ -457,7 +472,7 @@ mod tests {
 
     #[test]
     fn nobody_goes_before_all_have_come_nor_by_a_directory_of_long_ago() {
-        // 3 begins anew after a loss while 2 moves to 4
+        // Node 3 is resynced while the replica on 2 moves to 4.
         assert_eq!(standing(&[1, 2], &[4], &[1, 3, 4]).due(), Some(Due::Come(set([4]))));
         assert_eq!(standing(&[1, 2], &[], &[1, 3, 4]).due(), None);
         assert_eq!(standing(&[1, 2, 4], &[3], &[1, 3, 4]).due(), Some(Due::Vote(set([1, 3, 4]))));

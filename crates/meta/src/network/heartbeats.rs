@@ -1,13 +1,14 @@
-//! Heartbeats of all groups to one node travel together.
+//! Batches the heartbeats of all groups to one peer into a single call.
 //!
-//! The groups that a node leads beat at one moment (`node::beat`). The first heartbeat to a peer begins a call, and those that
-//! come before it is sent go with it. No timer is in it: reads wait for heartbeats too. Each heartbeat is answered for
-//! itself, in the call that it went with, so a group that answers late holds up no other, and no answer counts for a later
-//! heartbeat. They have a connection of their own, where no entries are in their way. A peer whose release does not know
-//! the call gets each heartbeat as before, in an append stream. Interleavings: `docs/adr/0033`.
+//! `node::beat` triggers all groups at once. The first heartbeat starts a call, and others join
+//! until it is sent. There is no timer, because reads wait for heartbeats. Each heartbeat gets its
+//! own response within its call, so a slow group delays no other, and no response counts for a
+//! later heartbeat. Calls use their own connection, to avoid queueing behind entries. A peer on an
+//! older release gets each heartbeat in an append stream. See `docs/adr/0033`.
 //!
-//! A peer sends a call's response headers without waiting for its log. While they are overdue, it gets no further heartbeats or
-//! append streams. Otherwise a leader that can send but not receive would keep its followers from electing another.
+//! A peer sends a call's response headers without waiting for its log. While they are overdue, it
+//! gets no further heartbeats or append streams. Otherwise a leader that can send but not receive
+//! would keep its followers from electing another.
 //!
 //! While a peer is healthy, a stream replaces the calls (`heartbeat_stream`).
 
@@ -27,19 +28,19 @@ use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 use tonic::{Code, Status};
 
-/// A header of answers to heartbeats: the disk of that node has less than its reserve left.
+/// A heartbeat response header: the node's free space is below its reserve.
 pub(crate) const SHORT_OF_ROOM: &str = "ashlar-short-of-room";
 /// The timeout of a call, in append timeouts. It is longer than a follower waits before it starts an election.
 pub(super) const CALL_TIMEOUT_FACTOR: u32 = 5;
 
-/// What came of a heartbeat.
+/// The result of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Heard {
     /// The peer's answer.
     Answer(StreamAppendResult<Types>),
-    /// The peer's release takes no heartbeats together: send it by itself.
+    /// The peer's release does not support batching. Send the heartbeat separately.
     Apart,
-    /// No answer, and why.
+    /// There was no response, for this reason.
     Nothing(String),
 }
 
@@ -47,14 +48,14 @@ pub(crate) enum Heard {
 #[derive(Default)]
 pub(crate) struct Heartbeats(Mutex<BTreeMap<u64, Line>>);
 
-/// The way to one peer.
+/// The heartbeat state for one peer.
 #[derive(Default)]
 struct Line {
-    /// They go with the next call, which is begun: at most one a group, and those that were given up meanwhile.
+    /// The heartbeats for the call being started: one per group, plus any cancelled ones.
     waiting: Vec<Waiting>,
-    /// This boot of the peer does not know the call. The next one may be of a later release.
+    /// A boot of the peer that lacks the batched call. Its next boot may be upgraded.
     apart: Option<Boot>,
-    /// It has said last that its disk has less than its reserve left.
+    /// Whether the peer last reported free space below its reserve.
     is_short_of_room: bool,
     /// Each call holds a receiver while its response headers are overdue.
     overdue: watch::Sender<()>,
@@ -63,7 +64,7 @@ struct Line {
 
 pub(super) struct Waiting {
     pub(super) beat: Heartbeat,
-    /// Its receiver is gone when the group has given up: then nobody wants the answer.
+    /// The receiver is dropped if the group stops waiting.
     pub(super) heard: oneshot::Sender<Heard>,
 }
 
@@ -79,7 +80,7 @@ impl Heartbeats {
     fn set_apart(&self, peer: u64, boot: Boot) {
         let mut lines = self.lines();
         let line = lines.entry(peer).or_default();
-        // with the call go the words by which it would say that it has room again
+        // Without this call, the peer could never report that it has space again.
         (line.apart, line.is_short_of_room) = (Some(boot), false);
     }
 
@@ -87,7 +88,7 @@ impl Heartbeats {
         self.lines().entry(peer).or_default().is_short_of_room = is_short;
     }
 
-    /// The peers whose disks have less than their reserve left, as they have said last.
+    /// The peers that last reported free space below their reserve.
     pub(crate) fn short_of_room(&self) -> BTreeSet<u64> {
         let lines = self.lines();
         lines.iter().filter(|(_, line)| line.is_short_of_room).map(|(&peer, _)| peer).collect()
@@ -121,7 +122,7 @@ impl Heartbeats {
         self.lines().entry(peer).or_default().stream = None;
     }
 
-    /// Whether it is the first one, so that a call has to be begun.
+    /// Queues a heartbeat. Returns `true` for the first, whose caller must start the call.
     fn add(&self, peer: u64, waiting: Waiting) -> bool {
         let mut lines = self.lines();
         let line = lines.entry(peer).or_default();
@@ -148,18 +149,19 @@ impl Sender {
         }
         let (heard, answered) = oneshot::channel();
         if self.heartbeats.add(peer, Waiting { beat, heard }) {
-            // not by this task: its group may give up, and the others shall not suffer from that
+            // Use a separate task, so that cancelling one group's heartbeat does not cancel the
+            // others.
             let calling = Box::pin(call(self.clone(), peer));
             let _calling = self.host.tasks.spawn(TaskKind::Background("heartbeats"), calling);
         }
-        // a call tells everybody how it ended, unless the node itself ends
+        // The call answers every waiter unless the node is stopping.
         answered.await.unwrap_or_else(|_| Heard::Nothing("this node is stopping".to_owned()))
     }
 }
 
 /// One call, with all heartbeats that wait for it.
 async fn call(sender: Sender, peer: u64) {
-    // groups that beat at the same moment add theirs meanwhile
+    // Lets other groups add their heartbeats.
     tokio::task::yield_now().await;
     let was_delayed = sender.heartbeats.wait_for_overdue(peer).await;
     let boot = sender.boots.known(peer);
@@ -191,7 +193,7 @@ async fn call(sender: Sender, peer: u64) {
     }
 }
 
-/// Hands out each answer as it comes, by the place of its heartbeat among `beats`.
+/// Makes the call, and delivers each response on arrival by its position in `beats`.
 async fn exchange(
     sender: &Sender,
     peer: u64,
@@ -221,7 +223,7 @@ async fn exchange(
             response.into_inner()
         }
         Err(status) => {
-            // the next heartbeats will be meant for the right boot
+            // Learn the peer's boot for the next heartbeats.
             sender.learn(peer, &status).await;
             return Err(status);
         }
@@ -268,9 +270,9 @@ pub(crate) mod tests {
     use tonic::{Request, Response, Streaming};
 
     pub(crate) const PEER: u64 = 2;
-    /// Its log is being synced for ever.
+    /// A range whose log sync never completes.
     const SLOW: RangeId = RangeId(77);
-    /// The peer has it not.
+    /// A range that the peer does not have.
     const GONE: RangeId = RangeId(78);
 
     /// A peer that follows in every range.
@@ -315,7 +317,7 @@ pub(crate) mod tests {
         async fn heartbeats(&self, request: Request<Frame>) -> Result<Response<Frames>, Status> {
             self.0.calls.fetch_add(1, Ordering::Relaxed);
             if self.0.is_of_earlier_release.load(Ordering::Relaxed) {
-                // as the generated service answers what it does not know
+                // The generated service answers unknown calls this way.
                 return Err(Status::unimplemented(""));
             }
             let (_, message) = read_message(request.into_inner().body).expect("well formed");
@@ -367,7 +369,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A follower, and what its leader sends with.
+    /// A follower, and its leader's sender.
     pub(crate) async fn pair() -> (Arc<Follower>, Sender) {
         let sender = sender(Arc::new(|_: NodeId| Some("follower".to_owned())));
         let follower = Arc::<Follower>::default();
@@ -389,7 +391,7 @@ pub(crate) mod tests {
         Heartbeat { range, append: append() }
     }
 
-    /// What the follower answers for a range, and for no other.
+    /// The follower's response, which is distinct for each range.
     fn answer_of(range: RangeId) -> Heard {
         Heard::Answer(Ok(Some(log_id(1, range.0))))
     }
@@ -416,7 +418,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Its leaders would refuse writes for want of room until it is upgraded once more.
+    /// Otherwise its leaders would reject writes for lack of space until it was upgraded again.
     #[tokio::test(start_paused = true)]
     async fn l1_a_peer_that_goes_back_to_an_earlier_release_is_not_short_of_room_for_good() {
         let (follower, sender) = pair().await;
@@ -442,7 +444,7 @@ pub(crate) mod tests {
             assert!(after >= PATIENCE, "{after:?}");
         }
         assert_eq!(follower.asked().0, 1);
-        // where no other is waited for, one that is gone is known to be at once
+        // With no slow range in the call, a missing one is reported at once.
         let began = clock.now();
         let gone = sender.heartbeat(PEER, of(GONE)).await;
         assert!(matches!(gone, Heard::Nothing(_)), "{gone:?}");

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// All awake groups that this node leads beat at one moment, until they are closed.
+/// Triggers the heartbeats of all awake groups that this node leads, until they are closed.
 pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
     let mut resigning: Option<TaskHandle> = None;
     let mut failover = Failover::default();
@@ -30,7 +30,7 @@ pub(crate) async fn run(node: Weak<Inner>, every: Duration) {
         let awake = inner.awake_groups();
         followers.beat(&inner, &awake);
         let clock = inner.host.clock.clone();
-        // a group whose queue is full silences the others for one more span at most
+        // A group with a full queue delays the others by at most one interval.
         if clock.timeout(every, beat(&inner, awake)).await.is_err() {
             tracing::debug!("heartbeat skipped: a range's queue is full");
         }
@@ -43,14 +43,15 @@ async fn beat(inner: &Inner, groups: Vec<Arc<Group>>) {
     let node = inner.node;
     let beats = groups.into_iter().map(|group| async move {
         let is_led_here = group.leader() == Some(node);
-        // whoever begins to lead is heard at once, by its first entry. Until it is seen here, the library makes it beat
+        // openraft sends a new leader's heartbeats until this loop notices it. Its first entry
+        // announces it at once.
         let config = group.raft.runtime_config();
         // Setting the switch wakes the group, even if the value is the same.
         if config.is_heartbeat_enabled() == is_led_here {
             config.heartbeat(!is_led_here);
         }
         if is_led_here {
-            // an error says that the group has stopped: then nobody is to hear it
+            // An error means that the group has stopped, and should be silent.
             drop(group.raft.trigger().heartbeat().await);
         }
     });

@@ -16,15 +16,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a founder asks for an election until its group has its first leader.
+/// How often an initial member campaigns until its group has a first leader.
 const FOUNDING_PERIOD: Duration = Duration::from_millis(50);
 const FOUNDING_PERIOD_MAX: Duration = Duration::from_secs(1);
-/// The same for what has just split off: the others open it a few milliseconds after the one that is to lead it, and requests wait.
+/// The initial retry interval after a split. The other replicas open a few milliseconds later, and
+/// requests are waiting.
 const PARTED_PERIOD: Duration = Duration::from_millis(5);
 
 impl Inner {
-    /// Each range's founder among its voters asks for an election until there is a first leader. The ranges have
-    /// different founders, so that their leaders are spread.
+    /// Has one designated voter of each range campaign until there is a first leader. The voter
+    /// differs between ranges, to spread the leaders.
     pub(super) fn elect_first_leaders(self: &Arc<Self>) {
         self.groups().into_iter().for_each(|group| self.elect_first_leader_of(group));
     }
@@ -37,7 +38,7 @@ impl Inner {
         let _electing = self.host.tasks.spawn(TaskKind::Background("first election"), task);
     }
 
-    /// Whoever leads what the range was a part of has applied the split first: it is the one to lead.
+    /// The parent's leader campaigns for the child, because it applies the split first.
     pub(super) fn elect_after_split(self: &Arc<Self>, group: Arc<Group>, origin: Option<&Origin>) {
         let parent = origin.and_then(|origin| self.group(origin.parent));
         if parent.is_some_and(|parent| parent.leader() == Some(self.node)) {
@@ -50,7 +51,7 @@ impl Inner {
         }
     }
 
-    /// Proposes the first entry of the root, once, on whichever founder leads it.
+    /// Proposes the root's first command, once, on the initial member that leads it.
     pub(super) async fn bootstrap(self: Arc<Self>, formation: Formation) {
         let ranges = first_ranges(&formation);
         let command = RootCommand {
@@ -70,11 +71,11 @@ impl Inner {
         }
     }
 
-    /// Whether the cluster exists. On the root's leader, makes it.
+    /// Whether the cluster is bootstrapped. On the root's leader, attempts the bootstrap.
     async fn is_bootstrapped(&self, command: &RootCommand) -> bool {
         let Some(root) = self.group(RangeId::ROOT) else { return true };
         if root.leader() != Some(self.node) {
-            // the leader does it; this node only watches that somebody leads it, and applied an entry of ours
+            // Only the leader proposes. Other nodes wait until its entry has been applied.
             let known =
                 root.state.reader().map(|reader| reader.root(&RootQuery::Map { newer_than: None }));
             return matches!(known, Some(Ok(answer)) if answer != RootAnswer::NotBootstrapped);
@@ -101,14 +102,14 @@ impl Inner {
 
 async fn elect_first_leader(node: Arc<Inner>, group: Arc<Group>, founder: Option<NodeId>) {
     let raft = &group.raft;
-    // a torn tail may have held a vote for another founder: who founds a range votes for itself
+    // Initialising a range votes for this node, and a torn tail may have held a vote for another.
     while !group.may_vote() {
         if node.has_ended() || group.stopped().is_some() {
             return;
         }
         node.host.clock.sleep(FOUNDING_PERIOD).await;
     }
-    // one that begins anew has a vote, and is founded by nobody
+    // A reinitialised replica has a stored vote, and must not bootstrap the range.
     let fresh = !matches!(raft.is_initialized().await, Ok(true))
         && group.state.wal.state(group.range).vote.is_none();
     let founds = fresh && founder == Some(node.node);
@@ -119,19 +120,19 @@ async fn elect_first_leader(node: Arc<Inner>, group: Arc<Group>, founder: Option
             tracing::warn!(range = %group.range, %error, "cannot bootstrap the range on this node");
         }
     }
-    // a single voter need not wait for anybody, at no start
+    // A single voter elects itself immediately, at every start.
     let alone = match raft.is_initialized().await {
         Ok(true) => members::is_alone(&group, node.node),
         _ => group.descriptor().voters.len() == 1,
     };
     if alone || founds {
-        // the other voters may still be starting
+        // The other voters may still be starting.
         elect_until_led(node, group, !alone, FOUNDING_PERIOD).await;
     }
 }
 
-/// Asks for an election until somebody leads, after longer and longer pauses. `asks_first`: whether the others are asked before
-/// the term is raised.
+/// Campaigns with backoff until there is a leader. `asks_first` runs a pre-vote before raising the
+/// term.
 async fn elect_until_led(
     node: Arc<Inner>,
     group: Arc<Group>,
@@ -145,7 +146,8 @@ async fn elect_until_led(
             return;
         }
         node.host.clock.sleep(pause).await;
-        // an election has begun, and to ask again would begin it anew: on a slow disk it takes longer than a short pause
+        // An election is running. On a slow disk it outlasts a short pause, and a retry would
+        // restart it.
         if pause < FOUNDING_PERIOD && vote() != first {
             pause = FOUNDING_PERIOD;
             node.host.clock.sleep(pause).await;

@@ -1,4 +1,4 @@
-//! Where a range is to be split that has too many bytes, or too much to do.
+//! Chooses the split key for a range that is too large or too busy.
 
 use super::inner::Inner;
 use crate::group::NotDone;
@@ -6,7 +6,8 @@ use crate::group::load::{Busy, even_part};
 use ashlar_types::{KeyPoint, RangeId};
 use std::collections::BTreeSet;
 
-/// Into so many parts the limit is cut to find where half of the bytes are.
+/// The scan records a key after every `bytes_max / MARKS` bytes. These marks are the candidate
+/// split keys.
 const MARKS: u64 = 256;
 /// An uneven split leaves at most this many marks on the left, so that a few late writes do not split it again.
 const LEFT_MARKS_MAX: usize = 240;
@@ -32,7 +33,7 @@ impl Inner {
         let (group, now) = (self.group(range)?, self.host.clock.now());
         let own = group.descriptor();
         let at = group.load.parting_key(own.epoch, now, busy)?;
-        // what is sent here need not be for a key of the range
+        // Misdirected requests may have keys outside the range.
         (own.interval.contains(&at) && own.interval.start != at).then_some(at)
     }
 

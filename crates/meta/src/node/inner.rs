@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-/// What the services and the keeper share.
+/// The state behind a `MetaNode`.
 pub(crate) struct Inner {
     pub(super) host: Host,
     pub(super) point_reads: PointReads,
@@ -32,18 +32,18 @@ pub(crate) struct Inner {
     pub(super) boots: Arc<Boots>,
     pub(super) sender: Sender,
     pub(super) snapshot_log_bytes: u64,
-    /// That of the disk on which all of it lies.
+    /// The free space on the metadata disk.
     pub(super) room: Room,
-    /// What the root's directory says.
+    /// The cached copy of the root's directory.
     pub(super) directory: Directory,
     pub(super) journal: Journal,
-    /// What opens groups.
+    /// The storage and settings with which groups are opened.
     pub(super) opening: Arc<Opening>,
-    /// Held while those that need wait no longer are opened.
+    /// Serialises opening, reinitialising and removing replicas.
     pub(super) opening_due: tokio::sync::Mutex<()>,
-    /// Held while a snapshot is read again that could not be.
+    /// Held while an unreadable snapshot is retried.
     pub(super) reading_again: tokio::sync::Mutex<()>,
-    /// Taken when the node stops: it closes with its last user.
+    /// The key-value store. Taken at shutdown, and closed when its last user drops it.
     pub(super) map: Mutex<Option<Arc<dyn OrderedMap>>>,
     pub(super) wal: Wal,
     pub(super) dir: PathBuf,
@@ -55,23 +55,23 @@ pub(crate) struct Inner {
     pub(super) leader_sessions: Mutex<BTreeMap<NodeId, Arc<Session>>>,
     /// Replicas whose state hash must be compared, even if they fall asleep first.
     pub(super) uncompared: Mutex<BTreeSet<RangeId>>,
-    /// Ranges that have ended, and for whose keys there is room here: they never come back to this node.
+    /// The ended ranges whose keys are free for a merge. They never return to this node.
     pub(super) made_room: Mutex<BTreeSet<RangeId>>,
     /// See `MetaNode::take_read_ranges`.
     pub(super) read_ranges: Mutex<BTreeSet<RangeId>>,
-    /// How often groups have stopped here by themselves.
+    /// The recent failures of each group, for the restart backoff.
     pub(super) stops: Mutex<BTreeMap<RangeId, Stops>>,
-    /// How many replicas were found since the start whose state was not that of the others.
+    /// The number of replicas found to have diverged since the node started.
     pub(super) distrusted: AtomicU64,
     /// The size of the entries that all ranges buffer for the archive.
     pub(super) archive_bytes: Arc<AtomicUsize>,
-    /// Why this release is too old.
+    /// Set if a range needs a newer release.
     pub(super) outgrown: OnceLock<String>,
-    /// It is too old.
+    /// Signals that `outgrown` is set.
     pub(super) outgrowing: Shutdown,
-    /// Nothing new is begun.
+    /// Signals that no new work may start.
     pub(super) stopping: Shutdown,
-    /// The groups end: their streams shall not hold up the port.
+    /// Signals that the groups are closing, so that their streams release the port.
     pub(super) closed: Shutdown,
 }
 
@@ -84,7 +84,7 @@ impl Inner {
         self.replicas.groups()
     }
 
-    /// `None`: the node stops.
+    /// The key-value store, or `None` once the node is stopping.
     pub(super) fn map(&self) -> Option<Arc<dyn OrderedMap>> {
         self.map.lock().clone()
     }
@@ -97,17 +97,18 @@ impl Inner {
         self.stopping.is_requested()
     }
 
-    /// Whether the node's duties are over.
+    /// Whether background work should stop.
     pub(super) fn has_ended(&self) -> bool {
         self.is_stopping() || self.host.shutdown.is_requested() || self.is_unfit()
     }
 
-    /// Whether this node takes part in no group any more, though nobody has stopped it: it is outdated, or its map is broken.
+    /// Whether this node must leave all groups although it was not stopped: peers refuse it, or its
+    /// store is corrupt.
     pub(super) fn is_unfit(&self) -> bool {
         self.boots.outdated().is_some() || self.opening.breakage.why().is_some()
     }
 
-    /// A range has been raised beyond what this release knows.
+    /// Records that a range uses an apply version that this release does not support.
     pub(super) fn note_outgrown(&self, range: RangeId, why: &str) {
         let error = MetaError::OldRelease(range, why.to_owned());
         if self.outgrown.set(error.to_string()).is_ok() {
@@ -120,7 +121,7 @@ impl Inner {
         self.opening.config.versions.known
     }
 
-    /// What this node says of its binary.
+    /// The versions that this node reports.
     pub(super) fn versions(&self) -> NodeVersions {
         NodeVersions {
             node: self.node,

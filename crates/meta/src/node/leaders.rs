@@ -1,4 +1,7 @@
-//! Who leads: what this node says of it, and how it lets another one lead that leads less.
+//! Reports which ranges this node leads or may lead, and transfers leadership.
+//!
+//! A range accepts no commands between a transfer order and the election, so the target is checked
+//! first.
 
 use super::inner::Inner;
 use crate::group::Group;
@@ -8,21 +11,21 @@ use crate::raft::WatchReceiver;
 use ashlar_types::{NodeId, RangeId};
 use std::time::Duration;
 
-/// How long a leader waits for another one when it stops.
+/// The timeout for a leadership transfer.
 const TRANSFER_PATIENCE: Duration = Duration::from_millis(1500);
-/// How long one that was told to lead may take before another one is told to.
+/// How long a target may take to become leader before the next order is sent.
 const TRANSFER_RETRY: Duration = Duration::from_millis(200);
 
 impl Inner {
-    /// The ranges that this node leads, and how much each has to do a second: all of it, counted in reads of an object, and how
-    /// many commands it takes.
+    /// The ranges that this node leads, each with its total load (in object reads per second) and
+    /// its commands per second.
     pub(crate) fn leads(&self) -> Vec<(RangeId, (u32, u32))> {
         let groups = self.groups().into_iter();
         let led = groups.filter(|group| group.leader() == Some(self.node));
         led.map(|group| (group.range, (group.load.pace(), group.load.writes()))).collect()
     }
 
-    /// Those that it may lead: not with a replica that is not to be trusted, nor when it is about to stop.
+    /// The ranges in which this node is a healthy voter and may lead. Empty while it is stopping.
     pub(crate) fn may_lead(&self) -> Vec<RangeId> {
         if self.has_ended() {
             return Vec::new();
@@ -37,16 +40,16 @@ impl Inner {
         groups.filter(|group| is_fit(group)).map(|group| group.range).collect()
     }
 
-    /// Those of which it has a replica, whether that runs or not.
+    /// The ranges that have a replica in the WAL, running or not.
     pub(crate) fn holds(&self) -> Vec<RangeId> {
         self.wal.groups()
     }
 
-    /// Lets `to` lead a range that this node leads; an error says why not. The range takes no commands from the order to
-    /// the election: so only to a voter that has nearly all of the log, and if it does not take over at once, to whoever does.
+    /// Transfers leadership to `to`, which must be a caught-up voter. If it does not take over
+    /// promptly, any other voter is tried, because the range is unavailable until one does.
     pub(crate) async fn let_lead(&self, range: RangeId, to: NodeId) -> Result<(), String> {
         let group = self.group(range).ok_or("the range is not running on this node")?;
-        // not in the middle of a change of the members
+        // Excludes concurrent membership changes.
         let _one = group.changing.try_lock().map_err(|_| "a membership change is in progress")?;
         self.check_heir(&group, to)?;
         // A voter whose reads hang still acknowledges entries.
@@ -68,7 +71,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Leadership goes to another voter that may lead; one that lacks the newest entry refuses, and is told again after the others.
+    /// Transfers leadership to any eligible voter. One that lacks the last entry declines, and is
+    /// retried after the others.
     pub(crate) async fn hand_over(&self, group: &Group) {
         if let Some(heirs) = self.heirs(group).await {
             self.hand_over_to(group, &heirs).await;
@@ -123,7 +127,7 @@ impl Inner {
     }
 
     fn check_heir(&self, group: &Group, to: NodeId) -> Result<(), String> {
-        // before the metrics are borrowed: it reads them, too
+        // `leader` reads the metrics too, so call it before borrowing them.
         let is_led_here = group.leader() == Some(self.node);
         let metrics = group.raft.metrics();
         let now = metrics.borrow_watched();

@@ -39,9 +39,10 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-/// Says that the map was synced and closed: it may be trusted under every engine.
+/// The file that marks the store as synced and closed, so that it is trustworthy with any engine.
 pub(super) const CLEAN_MARK: &str = "map.clean";
-/// A kill may meet a node while it opens its map. Two in a row are no kills: the engine does not survive a file of it.
+/// One interrupted opening may be due to a kill. Two in a row suggest a file that crashes the
+/// engine.
 const OPENINGS_MAX: usize = 2;
 
 /// A node's stores, before its groups run.
@@ -66,10 +67,10 @@ struct Opened {
     damaged: BTreeMap<RangeId, Damaged>,
 }
 
-/// The groups of a node when it starts.
+/// The replicas found or bootstrapped at startup.
 pub(super) struct Founded {
     stored: Vec<Created>,
-    /// They were founded, and are not stored any more.
+    /// The initial ranges that were bootstrapped here but are missing from the WAL.
     lost: Vec<RangeDescriptor>,
 }
 
@@ -115,7 +116,8 @@ impl Opening {
         Births { cluster, node: self.config.node, nursery: self.nursery.clone() }
     }
 
-    /// The groups that are stored. Where nothing was ever founded here, those of the formation, made durable.
+    /// Lists the stored replicas. On a node that has never bootstrapped, durably creates those of
+    /// `formation` first.
     pub(super) async fn found(&self, formation: Option<&Formation>) -> Result<Founded, MetaError> {
         let mut stored = self.stored()?;
         let lacking =
@@ -124,19 +126,21 @@ impl Opening {
             return Ok(Founded { stored, lost: Vec::new() });
         }
         let mark = founded_mark(&self.config.dir);
-        // a crash may have left some of them; the root comes last, so that with it all were there
+        // A crash may have interrupted the bootstrap. The root is created last, so it proves
+        // completion.
         let has_root = stored.iter().any(|created| created.range() == RangeId::ROOT);
         if self.host.disk.exists(&mark) || has_root {
             self.mark_founded(&mark)?;
             let mut lost = lacking.map_or_else(Vec::new, FoundingList::into_lost);
-            // what has left says so in the log
+            // A replica that left normally has a `Dropped` record.
             lost.retain(|range| !self.wal.state(range.id).dropped);
             return Ok(Founded { stored, lost });
         }
         for birth in lacking.into_iter().flat_map(FoundingList::births) {
             stored.push(birth.write(&self.wal).await?);
         }
-        // before any of them runs: what votes was founded once, and is never founded again
+        // Mark the node before any replica runs, so that one that has voted is never bootstrapped
+        // again.
         self.mark_founded(&mark)?;
         Ok(Founded { stored, lost: Vec::new() })
     }
@@ -224,7 +228,7 @@ impl Opening {
             }
             match self.open_replica(&map, &sender, &created, &mut here).await {
                 Ok(()) => {}
-                // they are the same for all groups
+                // These errors would affect every group.
                 Err(error @ (MetaError::Settings(_) | MetaError::OldRelease(..))) => {
                     futures::future::join_all(here.groups.values().map(|group| shut(group))).await;
                     return Err(error);
@@ -235,7 +239,7 @@ impl Opening {
                 Err(error @ MetaError::NoBeginning(_)) => {
                     here.damaged.insert(range, Damaged::stored(&created, error.to_string()));
                 }
-                // nothing is known to be damaged: it is read again
+                // The snapshot may be intact, so retry later.
                 Err(error) => {
                     let until = self.host.clock.now() + pause_after(1);
                     let unread = Damaged::unread(&created, error.to_string(), 1, until);
@@ -278,7 +282,7 @@ impl Opening {
         }))
     }
 
-    /// Opens a replica whose parent, if it is here, was looked at before: its group runs, or it waits.
+    /// Starts a replica or queues it to wait. Its local parent must have been handled first.
     async fn open_replica(
         &self,
         map: &Arc<dyn OrderedMap>,
@@ -308,7 +312,7 @@ impl Opening {
                 | MetaError::DamagedSnapshot(_)
                 | MetaError::OldRelease(..)),
             ) => return Err(error),
-            // a full disk, or one that fails for a moment: it is tried again
+            // The disk may be full or failing temporarily, so retry later.
             Err(error) => {
                 tracing::error!(%range, %error, "cannot open the range on this node; will retry");
                 here.waiting.insert(range, waiting);
@@ -317,8 +321,8 @@ impl Opening {
         Ok(())
     }
 
-    /// Whether what a range was a part of is past the split here, or is not here: until then they would overlap. `runs`:
-    /// the state of a range whose group runs.
+    /// Whether a range's parent is past the split or absent from this node, so that the two cannot
+    /// overlap. `runs` returns the state of a running range.
     pub(super) fn may_open(
         &self,
         origin: Option<&Origin>,
@@ -334,10 +338,12 @@ impl Opening {
         }
     }
 
-    /// A range that begins from nothing applies what it had before its splits once more, and may meet no rows of those
-    /// who have them now. They wait meanwhile, and begin again from their own snapshots and logs. One that runs was here when
-    /// the range had left: what comes back begins with a snapshot of behind their split, and applies nothing of before. One
-    /// that has run, and rests, keeps its rows too: from its snapshot it might begin before a split whose other side runs (R5).
+    /// Deletes the rows of the descendants of a range that restarts from nothing, because it will
+    /// replay writes to their keys. They wait, and are rebuilt from their own snapshots and logs.
+    ///
+    /// A running descendant keeps its rows: this range then left the node and returns with a
+    /// snapshot from after the split. So does a stopped one awaiting a restart, whose snapshot may
+    /// predate a split whose other side is running (R5).
     fn forget_descendants(
         &self,
         map: &dyn OrderedMap,
@@ -389,7 +395,7 @@ impl Opening {
             let peers = Peers::new(sender.clone(), range);
             let read_quorum = peers.read_quorum.clone();
             let raft = Raft::build(self.config.node.0, library, peers, log, machine).await;
-            // it installs and applies what is stored
+            // Building the group installs the stored snapshot and applies the committed log.
             let raft = raft.map_err(|error| unopened(&state, &error))?;
             read_quorum.follow_membership(&raft);
             let lease = self.config.lease_reads.then_some(self.config.timing.election_max);
@@ -406,10 +412,10 @@ impl Opening {
         })
     }
 
-    /// What a range has made here by a split, or what has come here beside it, says how far it was applied then: so much is
-    /// committed. Its own log says so with the next entry only. Where that never came, and the map is lost, the range would be
-    /// back before the split, and the other side would wait for it. If that side has ended meanwhile, and the leader has no more
-    /// than a snapshot that has its keys, neither would ever get on (L1).
+    /// Raises the range's recorded commit index to the last split that its local children prove was
+    /// applied. The log records a commit only with the next entry, so after losing the store the
+    /// range could fall back before the split. If the child has since ended and the leader has only
+    /// a snapshot with its keys, each would wait for the other (L1).
     async fn note_parted(&self, range: RangeId, applied: Option<LogId>) -> Result<(), MetaError> {
         let known = self.wal.state(range);
         if applied.map(|id| id.index) >= known.last.map(|(index, _)| index) {
@@ -420,16 +426,16 @@ impl Opening {
         let parted = origins.filter(|origin| origin.parent == range).map(|origin| origin.split);
         let Some(last) = parted.max() else { return Ok(()) };
         let noted = known.committed.and_then(|id| read_log_id(id).ok());
-        // a replica that begins anew has it not yet
+        // A reinitialised replica may not have that entry yet.
         if noted < Some(last) && has_had(&self.wal, range, last) {
             self.wal.submit_durable(range, Record::Committed(log_id_bytes(last))).await?;
         }
         Ok(())
     }
 
-    /// What its log goes on from is here. A range that began with its parent's state has that, or a snapshot of later, and a
-    /// vote no older than the entry that made it; one whose log was purged has a snapshot: without it, it was on its way out
-    /// when this node stopped.
+    /// Checks that the state from which the log continues exists. A child needs its inherited state
+    /// or a later snapshot, and a vote no older than the split. A purged log needs a snapshot;
+    /// without one, the replica was being removed when the node stopped.
     fn check_beginning(&self, created: &Created, state: &State) -> Result<(), MetaError> {
         let range = created.range();
         let refused = |why: String| MetaError::Group(range, why);
@@ -480,8 +486,8 @@ impl Opening {
         Ok(State::new(&self.host, map, first, snapshots, wal, self.config.versions, newest))
     }
 
-    /// Says, in the directory of the role, that a replica is not to be trusted, and why: also after a crash it takes no part
-    /// until it has begun anew.
+    /// The file that marks a replica as diverged and gives the reason. It keeps the replica offline
+    /// across restarts, until it is reinitialised.
     fn distrust_mark(&self, range: RangeId) -> PathBuf {
         self.config.dir.join(format!("distrusted-{}", range.0))
     }
@@ -502,7 +508,7 @@ impl Opening {
         marked.map_err(|error| MetaError::Directory(mark, error))
     }
 
-    /// The replica has begun anew, or is gone.
+    /// Removes that mark once the replica is reinitialised or removed.
     pub(super) fn end_distrust(&self, range: RangeId) -> Result<(), MetaError> {
         let (mark, disk) = (self.distrust_mark(range), &self.host.disk);
         if !disk.exists(&mark) {
@@ -517,7 +523,7 @@ impl Opening {
         Snapshots::new(self.host.disk.clone(), directory, range.0).among(&self.turns)
     }
 
-    /// Forgets all of a range but its log: snapshots and rows.
+    /// Deletes a range's snapshots and rows, but not its log.
     pub(super) fn forget(
         &self,
         map: &dyn OrderedMap,
@@ -528,11 +534,12 @@ impl Opening {
         snapshots.map_err(|error| MetaError::Snapshot(error.to_string()))?;
         let rows = forget_rows(map, descriptor);
         rows.map_err(|error| MetaError::Group(range, error.to_string()))?;
-        // so that a crash does not cost the other ranges their rows: without it the map would lie ahead of this log
+        // Otherwise a crash could leave the store ahead of this log, which would discard the rows
+        // of all ranges.
         map.sync().map_err(|error| MetaError::Map(error.to_string()))
     }
 
-    /// The group begins anew in the log, in one batch.
+    /// Replaces the replica's log with an empty one, in one WAL batch.
     pub(super) async fn drop_log(
         &self,
         cluster: ClusterId,
@@ -543,7 +550,8 @@ impl Opening {
         Ok(Birth::refilled(cluster, removal, own).write(&self.wal).await?)
     }
 
-    /// The map, if it may be trusted; otherwise an empty one, which snapshots and logs fill again.
+    /// Opens the store if it can be trusted, and otherwise an empty one to rebuild from snapshots
+    /// and logs.
     fn open_map(&self, stored: &[Created]) -> Result<Arc<dyn OrderedMap>, MetaError> {
         let dir = self.config.dir.join("map");
         let mark = self.config.dir.join(CLEAN_MARK);
@@ -594,8 +602,8 @@ impl Opening {
             .map_err(|error| MetaError::Map(error.to_string()))
     }
 
-    /// Says so where the map has nothing and the logs have: it was thrown away just now, or was gone, which nobody else says.
-    /// After a crash that is normal for a map that was never flushed.
+    /// Logs that an empty store is being rebuilt, which would otherwise go unnoticed. After a
+    /// crash, that is normal for a store that was never flushed.
     fn tell_of_rebuilding(&self, map: &dyn OrderedMap, stored: &[Created], has_crashed: bool) {
         let has_begun = |created: &Created| {
             let state = self.wal.state(created.range());
@@ -635,13 +643,14 @@ impl Opening {
         self.config.engine != Engine::Sled || stored.iter().map(Created::range).all(matches_hash)
     }
 
-    /// Whether the map lies nowhere ahead of its log: what is not in the log is not known to be committed.
+    /// Whether no range in the store is ahead of its log. Entries beyond the log are not known to
+    /// be committed.
     fn fits(&self, map: &dyn OrderedMap, stored: &[Created]) -> bool {
         let view = map.view();
         stored.iter().all(|created| {
             let state = self.wal.state(created.range());
             if state.health == GroupHealth::Corrupt {
-                // it begins anew, and so do its rows
+                // The replica will be reinitialised, together with its rows.
                 return true;
             }
             let purged = state.purged.and_then(|(_, id)| read_log_id(id).ok());
@@ -658,8 +667,8 @@ impl Opening {
     }
 }
 
-/// The file that says, outside of a directory of metadata, that its groups were founded: without them, it was wiped, and
-/// founds nothing.
+/// The file, outside the metadata directory, that marks the node as bootstrapped. It keeps a node
+/// whose directory was wiped from bootstrapping again.
 pub fn founded_mark(dir: &std::path::Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(".founded");
@@ -677,7 +686,7 @@ fn unusable(error: &SnapshotError) -> MetaError {
     }
 }
 
-/// Why a group does not open: its state may have been raised beyond what this binary knows.
+/// The error for a group that failed to open, distinguishing an unsupported apply version.
 fn unopened(state: &State, error: &dyn std::error::Error) -> MetaError {
     match state.outgrown() {
         Some(why) => MetaError::OldRelease(state.range, why.to_owned()),

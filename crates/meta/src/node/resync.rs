@@ -14,18 +14,18 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often a replica asks.
+/// The interval between requests.
 const PERIOD: Duration = Duration::from_millis(500);
-/// How long the answer may take.
+/// The timeout for a request.
 const ASK_PATIENCE: Duration = Duration::from_secs(4);
 const _: () = assert!(CHANGE_PATIENCE.as_secs() < ASK_PATIENCE.as_secs());
-/// A replica that has heard no leader for so long may have been taken out without knowing it, by a wish of its own that
-/// came late, or because it is to be held elsewhere: it asks. Longer than an election takes.
+/// After this long without a leader, a replica checks whether it was removed, by a move or by its
+/// own delayed request. Longer than an election.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The same for one that the directory gives to others.
+/// The same for a replica that the directory assigns to other nodes.
 const SILENCE_OF_OTHERS: Duration = Duration::from_secs(2);
 
-/// Asks for what the replicas of this node need, until the node is gone or stops.
+/// Sends the requests that this node's replicas need, until the node stops.
 pub(crate) async fn run(node: Weak<Inner>) {
     let mut all_running_at = None;
     loop {
@@ -33,7 +33,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
         if inner.has_ended() {
             return;
         }
-        // not while one of them is being opened
+        // Skipped while a replica is being opened.
         if has_closed_replica(&inner, &mut all_running_at)
             && let Ok(_one) = inner.opening_due.try_lock()
             && let Err(error) = inner.note_leaving()
@@ -70,12 +70,12 @@ fn has_closed_replica(inner: &Inner, all_running_at: &mut Option<u64>) -> bool {
     has_closed
 }
 
-/// Whether the group runs here, and its members, as this node knows them, do not have this node as a voter.
+/// Whether the running group's membership does not list this node as a voter.
 fn is_outside(inner: &Inner, group: &Group) -> bool {
     !members(&group.raft).membership().voter_ids().any(|id| id == inner.node.0)
 }
 
-/// Whether this node's replica may be no member, as far as it knows.
+/// Whether this replica has reason to suspect that it is not a member.
 fn may_be_outside(inner: &Inner, group: &Group) -> bool {
     let patience = if is_others(inner, group.range) { SILENCE_OF_OTHERS } else { SILENCE };
     is_outside(inner, group)
@@ -83,7 +83,7 @@ fn may_be_outside(inner: &Inner, group: &Group) -> bool {
         || silence(inner, group) > patience
 }
 
-/// For how long nobody has led this replica; one that takes itself for the leader: for how long no quorum has answered it.
+/// The time since this replica heard from a leader or, if it leads, from a quorum.
 pub(super) fn silence(inner: &Inner, group: &Group) -> Duration {
     if group.leader() != Some(inner.node) {
         return group.silence();
@@ -96,7 +96,7 @@ pub(super) fn silence(inner: &Inner, group: &Group) -> Duration {
     silence.min(group.contact_age(Role::Leader).unwrap_or(Duration::MAX))
 }
 
-/// Whether the directory gives a range to others. One that it does not know may be new.
+/// Whether the directory assigns a range to other nodes. An unlisted range may be new.
 fn is_others(inner: &Inner, range: RangeId) -> bool {
     inner.directory.names(range, inner.node) == Some(false)
 }
@@ -111,16 +111,19 @@ fn alarm(inner: &Inner, damaged: &[Damaged]) {
     damaged.iter().for_each(|replica| show_damaged(replica.descriptor.id, is_alarm(replica)));
 }
 
-/// The way out of the group, and the beginning of an empty one, where this node is to hold one.
+/// Has a closed replica removed from the membership, then deletes it or replaces it with an empty
+/// one.
 async fn refill(inner: &Arc<Inner>, replica: Damaged) {
     let range = replica.descriptor.id;
     let leaves = is_others(inner, range) || replica.reason == Reason::Leaves;
-    // what is new is in the log. Else the list of founders was changed, and names what was never founded
+    // A new range would be in the WAL. An unknown one that is not comes from a changed bootstrap
+    // list.
     if (leaves || inner.directory.lacks(range)) && !inner.is_stored(range) {
         return inner.forget_lacking(range);
     }
     if inner.directory.has_ended(range) {
-        // nobody counts on what it had acknowledged any more, and nobody may be left who could be asked
+        // An ended range no longer relies on this replica's acknowledgements, and may have no
+        // leader to ask.
         if let Err(error) = inner.drop_replica(&replica.descriptor).await {
             inner.replicas.note_standing(range, error.to_string());
         }
@@ -159,19 +162,20 @@ async fn refill(inner: &Arc<Inner>, replica: Damaged) {
     inner.replicas.note_standing(range, standing);
 }
 
-/// The way back into the members; or out of this node, where others are to hold the range. That it has ended shows in the
-/// members.
+/// Asks to rejoin the membership, or closes a replica that is assigned elsewhere. Success shows in
+/// the membership.
 ///
-/// It closes only when a leader says that a quorum does without it. Its own log is no proof: the entry that made it a voter
-/// may be with the others alone, and then they cannot elect a leader without it (L1).
+/// The replica closes only once a leader confirms that it is not a member. Its own log is no proof:
+/// only the others may have the entry that made it a voter, and they would need it for an election
+/// (L1).
 async fn join_or_leave(inner: &Inner, group: Arc<Group>) {
     let is_others = is_others(inner, group.range);
     if inner.directory.has_ended(group.range) {
-        // nobody elects anybody in it any more
+        // An ended range holds no more elections.
         return inner.close_to_leave(&group).await;
     }
     match ask(inner, &group.descriptor(), true).await {
-        // not for silence alone: where nobody leads, it may be one of those who are needed for an election
+        // Silence alone is not enough: a range without a leader may need this replica's vote.
         Ok(RefillAnswer::Outside) if is_others => inner.close_to_leave(&group).await,
         Err(_) if is_others && bug!("leaves-unasked") => inner.close_to_leave(&group).await,
         Ok(answer) => tracing::debug!(range = %group.range, ?answer, "resync response received"),
@@ -181,8 +185,8 @@ async fn join_or_leave(inner: &Inner, group: Arc<Group>) {
     }
 }
 
-/// The answer of whoever leads the range; an error says why there is none. Asked are those who hold it, and whoever they say
-/// leads it.
+/// Sends the request to the range's leader, trying its assigned nodes and following their
+/// redirects.
 async fn ask(
     inner: &Inner,
     descriptor: &RangeDescriptor,

@@ -48,7 +48,8 @@ impl Inner {
             RangeOp::CompleteUpload(_) | RangeOp::CompleteUploadWith(..)
         ) && !group.state.time.is_known()
         {
-            // its result is kept for some days from now (C10), and now is nowhere in a new range
+            // The result expires some days from now (C10), and a new range does not know the time
+            // yet.
             return Err(NotDone::Busy {
                 retry_after_ms: 100,
                 reason: "the cluster clock is not initialised yet".to_owned(),
@@ -228,14 +229,14 @@ impl Inner {
         if known > epoch {
             return Err(NotDone::Epoch(Some(known)));
         }
-        // this replica is behind what the caller knows: to say its own epoch would send the caller back
+        // This replica is behind the caller, so reporting its own epoch would mislead the caller.
         Err(match group.leader() {
             Some(leader) if leader == self.node => opening(),
             leader => NotDone::Leader(leader),
         })
     }
 
-    /// Why a range does not run here: another node serves it, or none knows it.
+    /// The refusal for a range that is not running here: a redirect, or an unknown range.
     fn not_here(&self, range: RangeId) -> NotDone {
         let is_waiting = self.replicas.is_waiting(range);
         let is_here = self.replicas.is_out(range, |replica| replica.reason != Reason::Leaves);
@@ -246,8 +247,8 @@ impl Inner {
         }
     }
 
-    /// Answers a write for which there is no room. One that was done before is answered as it was then, for that answer may have
-    /// been lost (C7). The state says so, and nothing is proposed: it takes no room, however often it comes.
+    /// Answers a write for which there is no space. The retry of an applied write gets its original
+    /// result (C7). That is read from the state, so retries use no space.
     async fn recall(
         &self,
         group: &Group,
@@ -260,9 +261,10 @@ impl Inner {
         done.ok_or(NotDone::NoRoom)
     }
 
-    /// The same of a bucket that is to be made. `None`: another one has the name, so that the command adds none, and is to be
-    /// proposed. Only the log knows whether this very command had made a bucket that was deleted since; and where it had not, an
-    /// earlier send that is still on its way finds the refusal there, and makes none later (C7).
+    /// The same for creating a bucket. Returns `None` if another bucket has the name: the command
+    /// then adds none, and must be proposed. Only the log can tell whether it created a bucket that
+    /// was since deleted. The logged refusal also stops a delayed earlier attempt from succeeding
+    /// (C7).
     async fn recall_bucket(
         &self,
         name: &BucketName,
@@ -278,7 +280,8 @@ impl Inner {
     }
 }
 
-/// Whether a read visits many rows: those run where they may block, a point read costs less than the way there.
+/// Whether a read visits many rows and so needs a blocking thread. A point read costs less than the
+/// thread switch.
 fn is_long(query: &RangeQuery) -> bool {
     match query {
         RangeQuery::Object { .. }
@@ -312,8 +315,8 @@ fn is_long(query: &RangeQuery) -> bool {
     }
 }
 
-/// What a range cannot apply by its version must not get into its log (R4): replicas of an earlier release could not read
-/// it. No more must what this binary cannot apply itself: nobody would be left who can.
+/// Keeps an operation out of the log if it needs a higher apply version than the range's, since
+/// older replicas could not decode it (R4). Also rejects one that this binary cannot apply.
 fn check_version(op: &RangeOp, applies_by: u32, known: u32) -> Result<(), NotDone> {
     match op {
         RangeOp::RaiseApplyVersion { version } if *version > known => Err(unknown_here(known)),
@@ -338,7 +341,7 @@ fn too_early(reason: String) -> NotDone {
     NotDone::Busy { retry_after_ms: 1000, reason }
 }
 
-/// Reads a range as its rows are when `confirmed` is applied.
+/// Reads a range from a view that includes index `confirmed`.
 fn read_at<T>(
     state: &State,
     confirmed: u64,
@@ -346,7 +349,7 @@ fn read_at<T>(
     read: impl FnOnce(&RangeReader<'_>) -> Result<T, CatalogError>,
 ) -> Result<T, NotDone> {
     let reader = reader_of(state)?;
-    // a snapshot may have begun to replace the rows since the confirmation
+    // A snapshot may have begun to replace the rows since the confirmation.
     let view = state.view_at(confirmed).map_err(|error| view_failed(&error))?;
     let view = view.ok_or_else(opening)?;
     let answered = reader.range(&*view, epoch).and_then(|range| Ok(read(&range)?));

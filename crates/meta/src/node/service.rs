@@ -1,4 +1,8 @@
-//! What other nodes and gateways ask of this one: Raft of all groups, commands and reads.
+//! The gRPC services of the metadata role.
+//!
+//! [`RaftService`] receives Raft messages for all groups. It first checks the cluster, restore
+//! generation and both boots in each envelope (R10). [`MetadataService`] serves commands, reads and
+//! administrative calls.
 
 use super::inner::Inner;
 use super::move_space::NO_SPACE_FOR_MOVES;
@@ -55,7 +59,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// A snapshot larger than this is a damaged length: a range is split at 128 MiB.
+/// Ranges are split long before this size, so a greater length is corrupt.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 
 /// How long the next frame of a snapshot may take.
@@ -65,11 +69,11 @@ fn malformed(error: &BadBytes) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// Raft of all groups of a node.
+/// Receives the Raft messages of all groups on a node.
 pub(crate) struct RaftService(pub(crate) Arc<Inner>);
 
 impl RaftService {
-    /// The message of a frame, if it is meant for this node, and its group.
+    /// Decodes a frame, validates its envelope and finds its group.
     async fn open(&self, frame: Frame) -> Result<(Arc<Group>, Envelope, Message), Status> {
         let (envelope, message) = read_message(frame.body).map_err(|error| malformed(&error))?;
         self.check(&envelope).await?;
@@ -109,7 +113,7 @@ impl RaftService {
         accepted.map_err(|refused| boot_refused(&refused))?;
         let own = here.boots.own();
         if envelope.to_boot != own {
-            // whoever knows a newer start of this node says that this one is an old image
+            // If the sender knows a newer boot of this node, this one is a stale image.
             here.boots.told_of_self(envelope.from, envelope.to_boot);
             return Err(other_boot(here.node, envelope.to_boot, own));
         }
@@ -171,8 +175,9 @@ impl raft_server::Raft for RaftService {
             let result = result.map_err(Into::into);
             let commit = commits.lock().pop_front().flatten();
             note_answer(&watched, &result, commit);
-            // it may have lost what the leader counts on: a heartbeat shows that. To the library such a conflict cannot be, so
-            // it is told of none before a heartbeat, or an entry, was taken here
+            // The replica may have lost acknowledged entries, which a heartbeat will reveal.
+            // openraft considers such a conflict impossible, so report none until a heartbeat or
+            // entry has been accepted.
             if is_conflict(&result) && !watched.follows(Duration::MAX) {
                 return Err(Status::unavailable(
                     "the replica has not accepted a leader's heartbeat yet",
@@ -180,7 +185,7 @@ impl raft_server::Raft for RaftService {
             }
             Ok(Frame { range, body: append_result_bytes(&result), last: false })
         });
-        // an idle stream must not hold up the port when the node stops, nor the group when that is ended
+        // An idle stream must not delay the shutdown of the node or the group.
         let answers = answers.take_until(self.0.closed.requested()).take_until(closed);
         Ok(Response::new(Box::pin(answers)))
     }
@@ -345,9 +350,10 @@ async fn authorizing_leader(group: &Group, candidate: &Vote) -> Option<Vote> {
     (own.committed && own.leader_id.term + 1 == candidate.leader_id.term).then_some(own)
 }
 
-/// Answers the heartbeat of a leader. That names the newest entry which this replica has acknowledged to it, and no other
-/// leader of the same term could have replaced that. Who lacks it has lost it, and perhaps votes too: it takes no part any
-/// more, and begins anew (R5). The leader hears nothing: the library never sends again what was acknowledged.
+/// Answers a leader's heartbeat, which names the last entry that this replica acknowledged in the
+/// term. A conflict means that the replica has lost that entry, and perhaps votes too, so it is
+/// withdrawn and resynced (R5). The leader gets no reply, because openraft never resends
+/// acknowledged entries.
 pub(super) async fn answer_beat(
     node: Arc<Inner>,
     group: Arc<Group>,
@@ -362,8 +368,8 @@ pub(super) async fn answer_beat(
     (!is_conflict(&result)).then_some((place, result))
 }
 
-/// Whether the answer to a heartbeat shows that the replica lacks what it had acknowledged. What has begun anew may still hear
-/// what was meant for its former life, and the snapshot with which it began may be older than that.
+/// Whether a heartbeat's result shows the loss of an acknowledged entry. A reinitialised replica is
+/// exempt for late heartbeats addressed to its predecessor.
 fn has_lost(group: &Group, answer: &StreamAppendResult<Types>) -> bool {
     let Err(StreamAppendError::Conflict(missing)) = answer else { return false };
     !group.is_of_former_life(missing.index)
@@ -373,7 +379,7 @@ fn is_conflict(result: &StreamAppendResult<Types>) -> bool {
     matches!(result, Err(StreamAppendError::Conflict(_)))
 }
 
-/// Takes the heartbeat of a leader; `None`: the replica has stopped, and says nothing.
+/// Passes a heartbeat to openraft. Returns `None` if the replica has stopped.
 async fn hear(
     group: Arc<Group>,
     place: u32,
@@ -387,8 +393,8 @@ async fn hear(
     Some((place, result))
 }
 
-/// What is ready once anything is. Who is about to be ready gets its turn before, but nobody is waited for: the answer of a
-/// group comes after what its log still syncs.
+/// Waits for one item, yields once, and returns all that are ready. It does not wait for the rest,
+/// because a group replies only after its pending log syncs.
 async fn ready_together<S: Stream + Unpin>(waiting: &mut S) -> Option<Vec<S::Item>> {
     let mut ready = vec![waiting.next().await?];
     tokio::task::yield_now().await;
@@ -405,14 +411,15 @@ struct Inbound {
     range: u64,
     first: Option<Message>,
     frames: Streaming<Frame>,
-    /// What the leader had committed in its own term, for each request that is not answered yet.
+    /// The result of `own_commit` for each unanswered request.
     commits: Arc<Mutex<VecDeque<Option<u64>>>>,
-    /// Entries came that cannot be taken yet, and so cannot those behind them.
+    /// Set when entries could not be accepted, which rules out all later ones in this stream.
     is_over: bool,
 }
 
 impl Inbound {
-    /// The next append. A stream that breaks, or says anything else, ends: the sender begins another one.
+    /// The next append. An error or an unexpected message ends the stream, and the sender opens
+    /// another.
     async fn next(&mut self) -> Option<AppendEntriesRequest<Types>> {
         if self.is_over {
             return None;
@@ -436,8 +443,9 @@ impl Inbound {
             return None;
         }
         if !make_room_for(&self.service.0, &self.group, &append.entries).await {
-            // that this log ends before them is answered all the same: only so a leader learns that it has to send a snapshot (L1).
-            // That they follow on it is not: the library would send them again without a pause
+            // If the log ends before these entries, still report the conflict, so that the leader
+            // learns to send a snapshot (L1). Otherwise end the stream, because after a reply
+            // openraft would resend them without a pause.
             let last = self.group.raft.metrics().borrow_watched().last_log_index;
             if append.prev_log_id.map(|before| before.index) <= last {
                 return None;
@@ -452,12 +460,12 @@ impl Inbound {
     }
 }
 
-/// Whether the keys that these entries take are free on this node.
+/// Whether the keys that these entries merge are unclaimed on this node. See `merging`.
 async fn make_room_for(inner: &Inner, group: &Group, entries: &[Entry]) -> bool {
     for entry in entries {
         let Some(ended) = joined_by_entry(entry) else { continue };
-        // a leader that does not know yet how far this log goes sends entries again. There was room when this one came
-        // first; what has split off since may have the keys, and would be in its way for ever (L1)
+        // A leader may resend an entry that is already in the log. It was checked on first arrival,
+        // and a child split off since could block it forever (L1).
         if has_had(&group.state.wal, group.range, entry.log_id) {
             continue;
         }
@@ -476,15 +484,16 @@ fn joined_by_entry(entry: &Entry) -> Option<RangeDescriptor> {
     }
 }
 
-/// What a leader has committed, once it has committed something in its own term. Before, it has all that was committed earlier, and
-/// does not know how much of its log that is.
+/// The leader's commit index, once it has committed an entry of its own term. Until then, the index
+/// may understate what is committed.
 fn own_commit(append: &AppendEntriesRequest<Types>) -> Option<u64> {
     let committed = append.leader_commit.as_ref()?;
     (committed.leader_id.term == append.vote.leader_id.term).then_some(committed.index)
 }
 
-/// Whose append was taken is followed. A torn tail is mended once this node has everything that its leader had committed: the tail
-/// may have held an entry that was committed with this node's word (R5).
+/// Records an accepted append, and restores voting once the replica has reached the leader's commit
+/// index. A torn tail may have held an entry that was committed with this node's acknowledgement
+/// (R5).
 fn note_answer(group: &Group, result: &StreamAppendResult<Types>, leader_commit: Option<u64>) {
     if result.is_ok() {
         group.note_followed();
@@ -513,8 +522,8 @@ fn is_receiving() -> Status {
     Status::unavailable("another snapshot of this range is being received")
 }
 
-/// Waits until the snapshot that has come for a replica may be installed. Each takes a thread that may block, for as long as the range
-/// is large; and apply needs those, too.
+/// Waits for an installation permit. Each installation occupies a blocking thread for long, and
+/// apply needs those threads too.
 async fn turn_to_install(group: &Group) -> Result<OwnedSemaphorePermit, Status> {
     tokio::select! {
         biased;
@@ -523,8 +532,8 @@ async fn turn_to_install(group: &Group) -> Result<OwnedSemaphorePermit, Status> 
     }
 }
 
-/// Takes the bytes of a snapshot, in order, each frame checked; then verifies the whole file. It goes on where an earlier
-/// attempt was cut off: whoever sends it has asked how far that came. Gives the turn to install it, too.
+/// Receives a snapshot's frames in order, resuming an interrupted transfer, and verifies the file.
+/// Also returns the permit to install it.
 async fn receive(
     group: &Group,
     receiving: &mut Option<Arriving>,
@@ -540,7 +549,7 @@ async fn receive(
             Arriving { sent, incoming, at: 0, heard: clock.now() }
         }
     };
-    // it stays there when this call is dropped
+    // Stored in `receiving`, so that the progress survives cancellation.
     let arriving = receiving.insert(begun);
     while arriving.at < sent.length {
         let frame = next_frame(&clock, group.closed.requested(), frames.message()).await?;
@@ -555,7 +564,8 @@ async fn receive(
         }
         (arriving.at, arriving.heard) = (end, clock.now());
     }
-    // it is left there meanwhile: whoever has sent it may lose his patience, and then need not send it again
+    // Leave the file in `receiving` while waiting, so that a sender that times out need not resend
+    // it.
     let turn = turn_to_install(group).await?;
     let Arriving { incoming, .. } = receiving.take().expect("it was put there above");
     let state = group.state.clone();
@@ -568,21 +578,22 @@ async fn receive(
     Ok((file, turn))
 }
 
-/// What has come of the same snapshot before. Whoever sends it is here again: he may wait for its turn to be installed longer than it is
-/// kept when he is gone.
+/// Resumes an earlier transfer of the same snapshot. Resets its expiry, because the wait for a
+/// permit may exceed it.
 fn goes_on(before: Option<Arriving>, sent: Sent, now: Monotonic) -> Option<Arriving> {
     let begun = before.filter(|begun| begun.sent == sent)?;
     Some(Arriving { heard: now, ..begun })
 }
 
-/// What could not be written takes with it all that came before. Kept for the next attempt, that would leave a full disk full for
-/// minutes, and log and map have no room there either.
+/// Discards the partial file after a write error. Keeping it could leave the disk full for minutes,
+/// without space for the log or the store.
 fn give_up(receiving: &mut Option<Arriving>, error: &io::Error) -> Status {
     *receiving = None;
     Status::internal(error.to_string())
 }
 
-/// A sender that has lost its power says nothing of it; and a group that is ended shall not be held by what it receives.
+/// The next frame. Times out in case the sender has lost power, and fails as soon as the group
+/// closes.
 async fn next_frame(
     clock: &Arc<dyn Clock>,
     ended: impl Future<Output = ()>,
@@ -597,8 +608,8 @@ async fn next_frame(
     }
 }
 
-/// The bytes of a frame and where they belong: at `at`, or at the beginning, for an earlier release does not ask how much is
-/// there.
+/// Validates a frame and returns its offset and bytes. The offset must be `at`, or 0 from an older
+/// release that cannot resume.
 fn snapshot_bytes(mut body: Bytes, at: u64) -> Result<(u64, Bytes), Status> {
     if body.len() <= 12 {
         return Err(Status::invalid_argument("a snapshot frame is empty"));
@@ -610,7 +621,7 @@ fn snapshot_bytes(mut body: Bytes, at: u64) -> Result<(u64, Bytes), Status> {
     Ok((offset, body))
 }
 
-/// Commands and reads.
+/// Serves commands, reads and administrative calls.
 pub(crate) struct MetadataService(pub(crate) Arc<Inner>);
 
 impl MetadataService {
@@ -627,7 +638,7 @@ impl MetadataService {
             Err(NotDone::Busy { retry_after_ms, reason }) => {
                 ReplyResult::Busy(Busy { retry_after_ms, reason, no_room: false })
             }
-            // an earlier release of the caller asks again, until its patience ends
+            // A caller on an older release ignores `no_room` and retries until its timeout.
             Err(error @ NotDone::NoRoom) => ReplyResult::Busy(Busy {
                 retry_after_ms: 1000,
                 reason: error.to_string(),
@@ -795,7 +806,7 @@ impl metadata_server::Metadata for MetadataService {
     }
 }
 
-/// The services, with their limits.
+/// Adds the services, with their message size limits.
 pub(crate) fn add_routes(
     inner: &Arc<Inner>,
     routes: tonic::service::Routes,
@@ -925,7 +936,7 @@ mod tests {
         assert!(group.raft.shutdown().await.is_ok());
     }
 
-    /// A node that was away may get one for each of its ranges.
+    /// A node that was offline may receive a snapshot for every range.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_a_few_snapshots_are_installed_at_once_however_many_have_come() {
         let group = only_voter(GroupHealth::Sound, None).await;
@@ -943,7 +954,8 @@ mod tests {
         assert!(group.raft.shutdown().await.is_ok());
     }
 
-    /// Who has been deposed, and does not hear it, beats for ever: a replica that waited for its silence would never stand.
+    /// A deposed leader that cannot receive keeps sending heartbeats. Counting them would prevent
+    /// an election.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_a_replica_follows_whose_heartbeat_it_takes_and_nobody_whom_it_refuses() {
         let group = only_voter(GroupHealth::TornTail, None).await;
@@ -961,7 +973,7 @@ mod tests {
         assert!(group.raft.shutdown().await.is_ok());
     }
 
-    /// Such a heartbeat names what the snapshot may lack with which the replica has begun anew.
+    /// Such a heartbeat may name an entry that the reinitialised replica's snapshot lacks.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn l1_a_late_heartbeat_to_its_former_life_does_not_end_a_replica_that_has_begun_anew() {
         let group = only_voter(GroupHealth::Sound, Some(7)).await;
@@ -985,7 +997,7 @@ mod tests {
         assert!(group.raft.shutdown().await.is_ok());
     }
 
-    /// What is received half holds nobody: neither the next snapshot, nor a group that is ended.
+    /// A stalled transfer must block neither the next snapshot nor the group's shutdown.
     #[tokio::test(start_paused = true)]
     async fn l1_a_snapshot_that_does_not_go_on_is_waited_for_no_longer_than_its_patience() {
         let clock = Host::real().clock;

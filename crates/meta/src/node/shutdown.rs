@@ -11,7 +11,7 @@ use ashlar_host::Shutdown;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long tasks of a stopped group may take to let go of the map.
+/// How long to wait for the tasks of stopped groups to release the store.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Inner {
@@ -20,7 +20,8 @@ impl Inner {
             return;
         }
         self.stopping.request();
-        // they still answer meanwhile: the heirs need this node's vote, and it has to hear of its successors
+        // The groups keep running during the transfers: successors need this node's vote, and it
+        // must learn of them.
         let groups = self.groups();
         futures::future::join_all(groups.iter().map(|group| self.hand_over(group))).await;
         drop(groups);
@@ -32,7 +33,7 @@ impl Inner {
     }
 
     pub(super) fn take_groups(&self) -> Vec<Arc<Group>> {
-        // they hold the map
+        // Waiting replicas hold references to the store.
         self.replicas.clear_waiting();
         self.opening.nursery.forget();
         self.replicas.take_groups()
@@ -40,17 +41,19 @@ impl Inner {
 
     pub(super) async fn close_groups(&self, groups: Vec<Arc<Group>>) {
         self.closed.request();
-        // what still comes for one of them, or waits for its turn to be installed, would keep the map in use, and the port open
+        // A snapshot that is arriving or awaiting installation would keep the store in use and the
+        // port open.
         groups.iter().for_each(|group| group.closed.request());
         for group in groups {
             shut(&group).await;
         }
     }
 
-    /// Whoever still uses it mostly compacts it, which may take longer than a stop waits, and changes no row. With all of them synced
-    /// the next start opens it as ever, but for an engine that must have been closed.
+    /// Syncs and closes the store. A remaining user is usually a compaction, which changes no rows
+    /// and may outlast the shutdown. The sync then suffices for the next start, unless the engine
+    /// requires a clean close.
     async fn close_map(&self, map: Arc<dyn OrderedMap>, is_alone: bool) {
-        // where nobody else uses it, it is closed there too: before the mark says so
+        // As the last user, this also closes the store, which must precede the clean mark.
         match self.host.tasks.run_blocking(move || map.sync()).await {
             Ok(()) if is_alone => self.mark_clean(),
             Ok(()) => tracing::info!("the metadata store is synced but still in use at shutdown"),
@@ -60,7 +63,8 @@ impl Inner {
         }
     }
 
-    /// The map, and whether nobody else uses it any more; that is waited for, but not for long. `None`: it was given before.
+    /// Takes the store, after waiting briefly for its other users, and returns whether none remain.
+    /// `None` if it was already taken.
     pub(super) async fn last_map(&self) -> Option<(Arc<dyn OrderedMap>, bool)> {
         let map = self.map.lock().take()?;
         let alone = async {
@@ -79,8 +83,9 @@ impl Inner {
     }
 }
 
-/// An old image of a node, or a copy, takes no part: its groups end as soon as a peer has said so. Those of a node whose map is
-/// broken end too, also where nobody ends the node: it would go on to lead them, and refuse their reads for ever (L1).
+/// Closes all groups once a peer refuses this node as a stale image or clone, or its store is
+/// corrupt. If the process were left running, it would keep leading ranges whose reads it cannot
+/// serve (L1).
 pub(super) async fn leave_when_unfit(
     node: Weak<Inner>,
     boots: Arc<Boots>,

@@ -1,8 +1,8 @@
-//! The queues of the consensus library: tokio's, with each message in a box of its own.
+//! openraft's channels: tokio's, with each message boxed to save memory.
 //!
-//! Tokio takes room for 32 messages at once, and for some more of them as a queue is used. A group has four queues, whose
-//! messages are some hundred bytes, and is idle most of the time: it would hold tens of KiB for nothing. To make a box costs some
-//! ten nanoseconds, where what follows from a message costs microseconds.
+//! Tokio allocates slots in blocks of 32. A group has four channels with messages of several
+//! hundred bytes, so even an idle group would hold tens of KiB. A box costs tens of nanoseconds,
+//! while handling a message takes microseconds.
 
 use crate::raft::rt::{
     Mpsc, MpscReceiver, MpscSender, MpscWeakSender, OptionalSend, SendError, TryRecvError,
@@ -10,17 +10,17 @@ use crate::raft::rt::{
 use std::ops::RangeInclusive;
 use tokio::sync::{Semaphore, mpsc};
 
-/// See the module.
+/// The channel implementation given to openraft.
 #[derive(Debug)]
 pub(crate) struct Queues;
 
-/// Puts messages in.
+/// The sending half.
 pub(crate) struct Entrance<T>(mpsc::Sender<Box<T>>);
 
-/// Takes them out.
+/// The receiving half.
 pub(crate) struct Exit<T>(mpsc::Receiver<Box<T>>);
 
-/// Does not keep the queue open.
+/// A sender that does not keep the channel open.
 pub(crate) struct WeakEntrance<T>(mpsc::WeakSender<Box<T>>);
 
 impl<T> Clone for Entrance<T> {

@@ -1,8 +1,9 @@
-//! What the consensus library runs on: tokio, and in a simulation the life of the process that it belongs to.
+//! openraft's async runtime: tokio, with hooks for deterministic simulation.
 //!
-//! The library asks for tasks and randomness by functions without a context. In production they go to tokio and to the
-//! operating system. A task of a simulation knows its [`Life`], and so everything that the library spawns ends when
-//! that process is killed, and its elections are drawn from the seed.
+//! openraft spawns tasks and draws random numbers through functions that take no context. In
+//! production these use tokio and the operating system. In a simulation they use the current task's
+//! [`Life`], its simulated process run, so that openraft's tasks die with the process and its
+//! election timeouts derive from the seed.
 
 use super::queue::Queues;
 use crate::raft::rt::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
@@ -12,11 +13,11 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
-/// See the module.
+/// The runtime given to openraft.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 
-/// Draws the spans of elections.
+/// The random source for election timeouts.
 #[derive(Debug)]
 pub(crate) struct Dice;
 

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The newest entries whose hashes are kept.
 const RECENT: usize = 64;
-/// Every so many entries a hash is kept for longer …
+/// The hash of every entry at this interval is kept for longer.
 const SPARSE_EVERY: u64 = 1024;
-/// … and so many of those.
+/// The number of those sparse hashes that are kept.
 const SPARSE: usize = 16;
-/// How many hashes one question may ask for.
+/// The maximum number of hashes in one request.
 pub(crate) const ASKED_MAX: usize = 8;
 
-/// The state hashes that a replica remembers of its way.
+/// A replica's history of state hashes.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     recent: VecDeque<Mark>,
@@ -20,7 +20,7 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Forgets the way: the state has been replaced by that at `mark`.
+    /// Restarts the history at `mark`, after the state was replaced.
     pub(crate) fn begin(&mut self, mark: Option<Mark>) {
         *self = Self::default();
         self.recent.extend(mark);
@@ -42,7 +42,7 @@ impl Marks {
         all.find(|mark| mark.0 == index).map(|mark| mark.1)
     }
 
-    /// The entries to compare at: the newest one, older ones for those who lag, and much older ones.
+    /// The entries to compare at: the newest, and progressively older ones for lagging replicas.
     pub(crate) fn samples(&self) -> Vec<Mark> {
         let newest = self.recent.len().saturating_sub(1);
         let recent = [0, newest / 2, newest].map(|at| self.recent.get(at));

@@ -1,8 +1,9 @@
-//! The log of a group: openraft's log storage over the WAL that all groups of the node share.
+//! openraft's log storage for one group, on the WAL that all groups of the node share.
 //!
-//! An append is readable when it returns and acknowledged after the WAL's fdatasync. The committed id is no write of
-//! its own, which would double the syncs of a PUT: it rides in front of the next append, in the same batch. That is
-//! enough, because a leader serves nothing before an entry of its own term is committed and applied (R7).
+//! An append is readable on return, and acknowledged after the WAL's fdatasync. The commit index is
+//! written with the next append, because a separate write would double the syncs per PUT. A stale
+//! value is safe: a leader serves nothing until an entry of its own term is committed and applied
+//! (R7).
 
 use crate::codec::{log_id_bytes, payload_bytes, read_entry, read_log_id, read_vote, vote_bytes};
 use crate::raft::{
@@ -33,7 +34,7 @@ pub(crate) struct LogStore {
     reader: LogReader,
     clock: Arc<dyn Clock>,
     append_seconds: Histogram,
-    /// The newest committed id that was told, and whether the WAL has it.
+    /// The latest commit id. `committed_noted` is set once it has been submitted to the WAL.
     committed: Option<LogId>,
     committed_noted: bool,
 }
@@ -43,12 +44,12 @@ pub(crate) struct LogStore {
 pub(crate) struct LogReader {
     wal: Wal,
     group: RangeId,
-    /// The entries follow on this log id, which is of the range's parent: to the library they are purged up to there.
+    /// For a child range, the parent's split entry. openraft sees the log as purged up to there.
     first: Option<LogId>,
 }
 
-/// Whether the log of a group has this very entry, or had it: what is purged was committed, and no leader has another one
-/// in its place.
+/// Whether the log has exactly this entry, or has purged its index. Purged entries were committed,
+/// so no leader has a different one.
 pub(crate) fn has_had(wal: &Wal, group: RangeId, entry: LogId) -> bool {
     let (index, term) = (entry.index, entry.leader_id.term);
     let is_purged = wal.state(group).purged.is_some_and(|(upto, _)| index <= upto);
@@ -68,7 +69,8 @@ impl LogStore {
         Self { reader, clock, append_seconds, committed: None, committed_noted: true }
     }
 
-    /// The note of the newest committed id, where the WAL has not got it: an old one that is lost is only an older id.
+    /// The record for the latest commit id, unless the WAL has it. Losing one only leaves an older
+    /// id.
     fn committed_note(&self) -> Option<Record> {
         let id = self.committed.filter(|_| !self.committed_noted)?;
         Some(Record::Committed(log_id_bytes(id)))
@@ -90,7 +92,7 @@ impl LogReader {
         found.into_iter().map(|e| Ok(read_entry(e.term, e.index, e.payload)?)).collect()
     }
 
-    /// What of `range` the log has.
+    /// Restricts `range` to the indexes in the log.
     fn clamp(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
         let state = self.state();
         let from = match range.start_bound() {
@@ -107,7 +109,7 @@ impl LogReader {
         (from.max(first), to.min(last.saturating_add(1)))
     }
 
-    /// What the log no longer holds, or never did.
+    /// The log id up to which entries are purged or belong to the parent.
     fn purged(&self) -> io::Result<Option<LogId>> {
         let purged = self.state().purged.map(|(_, id)| read_log_id(id)).transpose()?;
         Ok(purged.max(self.first))
@@ -117,11 +119,11 @@ impl LogReader {
         self.purged().is_ok_and(|purged| purged.is_some_and(|upto| index <= upto.index))
     }
 
-    /// The first entries of `from .. to`: at least one, and not many more bytes than a frame should have.
+    /// The first entries of `from .. to`: at least one, and about one frame at most.
     ///
-    /// None where they are purged. The library purges nothing that a replica of the range still has to get; only the
-    /// stream of one that it has just removed may ask for it, until it notices. It takes none for a heartbeat, and
-    /// ends; an error would stop the leader's whole group.
+    /// Returns none if they are purged. Only the stream of a just-removed replica can request
+    /// those. openraft treats an empty result as a heartbeat, whereas an error would stop the
+    /// leader's group.
     fn some_entries(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         let to = to.min(from.saturating_add(APPEND_ENTRIES_MAX));
         let (mut entries, mut bytes, mut at) = (Vec::new(), 0, from);
@@ -391,14 +393,15 @@ mod tests {
         append(&mut log, 0).await.await.expect("answered").expect("synced");
         let (mut index, mut failed) = (0, false);
         for round in 0..100 {
-            // first a good one; the sync that fails may also be that of a file which is zeroed, then it is the next one
+            // The first append succeeds. The failing sync may hit a file being zeroed, and then the
+            // next append fails instead.
             disk.fail_sync_after(u64::from(round == 0));
             let (mut waiting, mut refused) = (Vec::new(), false);
             for _ in 0..3 {
                 index += 1;
                 let (sender, flushed) = Types::oneshot();
                 let entry = Entry::new(log_id(1, index), EntryPayload::Blank);
-                // an append that is refused at once says so itself, and has no later answer
+                // An append that is refused at once returns the error and has no callback.
                 match log.append([entry], IOFlushed::signal(sender)).await {
                     Ok(()) => waiting.push(flushed),
                     Err(_) => refused = true,

@@ -1,8 +1,9 @@
-//! Snapshot files: the state of one range up to one log id, in a format of ours (`docs/formats/snapshot.md`).
+//! Snapshot files: the state of one range at one log id (`docs/formats/snapshot.md`).
 //!
-//! The log is purged only below such a file, and only after it was read back and verified (R8): the map is a view that
-//! may be lost. A file is written beside its final name, synced, verified, renamed, and the directory is synced; a
-//! crash leaves the old file or the new one. What it leaves out: where rows come from and go to (`machine`).
+//! The key-value store may be lost, so the log is purged only up to a snapshot that has been read
+//! back and verified (R8). A file is written under a temporary name, synced, verified and renamed,
+//! and then the directory is synced. A crash leaves the old file or the new one. `replica::machine`
+//! supplies and installs the rows.
 
 use crate::codec::{BadBytes, read_stored_membership, stored_membership_bytes};
 use crate::identity::boots::Boot;
@@ -24,24 +25,27 @@ const FORMAT: u16 = 1;
 const HEADER_BYTES: usize = 41;
 const TRAILER_BYTES: usize = 32;
 const CHUNK_HEAD_BYTES: usize = 8;
-/// A chunk is closed when it has so many bytes: large enough that its frame costs nothing, small enough to hold.
+/// A chunk is closed at this size: large enough to amortise its framing, and small enough to
+/// buffer.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// No row is near this; a longer chunk is a damaged length.
+/// Far above any row's size, so a greater length is corrupt.
 const CHUNK_BYTES_MAX: u32 = 16 << 20;
-/// So many snapshots a node writes at once. Ranges that are as busy as each other are due together, and there may be a thousand: the
-/// disk would need as much room again as all of them take, and every thread that may block would write one.
+/// The limit on concurrent builds per node. A thousand equally busy ranges can become due together,
+/// which would double the disk usage and occupy every blocking thread.
 pub(crate) const WRITTEN_AT_ONCE: usize = 2;
-/// So many that leaders have sent it installs at once: one that was away may get one for each of its ranges.
+/// The limit on concurrent installations. A node that was offline may receive a snapshot for every
+/// range.
 pub(crate) const INSTALLED_AT_ONCE: usize = 4;
-/// A snapshot leaves as much of the disk as it takes, or this: as much as a file of the log has. Log and map go on meanwhile, and the
-/// node ends where they find no room. Its next start has the same snapshot to write, and would end of that again.
+/// A snapshot must leave free space equal to its own size, up to this limit, the size of a WAL
+/// file. The node fails if the log or the store runs out of space, and would fail again on the same
+/// snapshot after a restart.
 const LEFT_BYTES_MAX: u64 = 128 << 20;
-/// One that has taken less is in nobody's way.
+/// Smaller files skip the free-space check.
 const CHECKED_FROM_BYTES: u64 = 1 << 20;
 /// A start verifies files up to this size at once, which costs little more than opening them.
 const VERIFIED_AT_START_BYTES_MAX: u64 = 1 << 20;
 
-/// Why a file is no snapshot to be trusted.
+/// Why a snapshot file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     #[error("the snapshot {0} is damaged ({1})")]
@@ -62,7 +66,7 @@ impl From<SnapshotError> for io::Error {
     }
 }
 
-/// What a snapshot holds.
+/// The header fields of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) range: u64,
@@ -70,7 +74,7 @@ pub(crate) struct Contents {
     pub(crate) membership: StoredMembership,
 }
 
-/// How much a snapshot holds; the hash is the sum over its rows, so it says nothing of their order.
+/// The row count, and an order-independent sum of the row hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Sums {
     pub(crate) rows: u64,
@@ -88,7 +92,7 @@ impl Sums {
     }
 }
 
-/// What the consensus library carries of a snapshot: its file; nothing where it only has to know where one would end.
+/// openraft's snapshot data: the file, or `None` if only its log id is needed.
 pub(crate) type Carried = Option<Arc<SnapshotFile>>;
 
 /// An open file with a valid header.
@@ -102,20 +106,20 @@ pub(crate) struct SnapshotFile {
     /// Set when the verification of an unverified file fails.
     pub(crate) has_failed: AtomicBool,
     pub(crate) sums: Sums,
-    /// The range as it is in it; `None`: the root's.
+    /// The range's descriptor in the snapshot. `None` for the root.
     pub(crate) descriptor: Option<RangeDescriptor>,
-    /// Whether the range has taken keys of others: then it may reach further than it did when a replica began.
+    /// Whether the range has absorbed another, and so may exceed a replica's initial interval.
     pub(crate) has_joined: bool,
-    /// Whether the rows are those of the state hash among them.
+    /// Whether the rows match the state hash stored among them.
     pub(crate) is_right: bool,
     /// Where the first chunk begins.
     body: u64,
-    /// Set while it lies under the name it was received under.
+    /// Set while the file still has its temporary name from the transfer.
     received: Option<ReceivedName>,
 }
 
-/// The name of one received file. It is used once: an installation that is still on its way when its sender gave up
-/// can only ever publish its own file. What is not published is removed with its last user.
+/// The temporary name of a received file. Names are unique, so an installation that outlives its
+/// sender can publish only its own file. An unpublished file is deleted on drop.
 struct ReceivedName {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -129,13 +133,14 @@ impl Drop for ReceivedName {
     }
 }
 
-/// An empty file that takes what a leader sends.
+/// A file being received from a leader.
 pub(crate) struct Incoming {
     pub(crate) file: Arc<dyn File>,
     name: ReceivedName,
 }
 
-/// Which snapshot is sent. One start of a node has one file for one entry, so what has come of it is worth keeping.
+/// Identifies a snapshot transfer. A boot has only one file per log id, so a matching transfer can
+/// be resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sent {
     pub(crate) from: u64,
@@ -144,13 +149,13 @@ pub(crate) struct Sent {
     pub(crate) length: u64,
 }
 
-/// A snapshot on its way here. When its sender is cut off, what has come of it stays for a while.
+/// A partly received snapshot, kept for a while so that its sender can resume.
 pub(crate) struct Arriving {
     pub(crate) sent: Sent,
     pub(crate) incoming: Incoming,
-    /// So many bytes are written.
+    /// The number of bytes written.
     pub(crate) at: u64,
-    /// When the last of them came, or their sender came again.
+    /// When data last arrived, or the sender last reconnected.
     pub(crate) heard: Monotonic,
 }
 
@@ -161,14 +166,14 @@ impl std::fmt::Debug for SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// As the consensus library wants it.
+    /// Converts the file to openraft's snapshot type.
     pub(crate) fn to_library(self: &Arc<Self>) -> Snapshot<Carried> {
         let Contents { last, membership, .. } = self.contents.clone();
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
         Snapshot { meta, snapshot: Some(self.clone()) }
     }
 
-    /// Opens a file and reads all of it: only what is whole is given back.
+    /// Opens a file and verifies all of it.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, range: u64) -> Result<Self, SnapshotError> {
         Self::open_header(disk, path, range)?.verify()
     }
@@ -227,7 +232,7 @@ impl SnapshotFile {
         Ok(self)
     }
 
-    /// Whether another replica has sent it.
+    /// Whether the file came from another replica.
     pub(crate) fn is_received(&self) -> bool {
         self.received.is_some()
     }
@@ -305,8 +310,8 @@ impl SnapshotFile {
     }
 }
 
-/// Why bytes of a file could not be read. Where they are not there, a length has rotted or the file was cut, at `cut`; else nothing is
-/// known to be damaged.
+/// Classifies a read error. An early end of file is corruption, described by `cut`. After any other
+/// error, the file may be intact.
 fn unread(path: &Path, error: io::Error, cut: impl FnOnce() -> String) -> SnapshotError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => SnapshotError::Damaged(path.to_owned(), cut()),
@@ -370,7 +375,8 @@ fn read_header(file: &dyn File, path: &Path) -> Result<(Contents, u64), Snapshot
     }
     let format = u16::from_le_bytes([fixed[8], fixed[9]]);
     if format != FORMAT {
-        // where the header is whole but for this number, that has rotted: no later release would mend it
+        // If the checksum matches with our format number, the number is corrupt, and an upgrade
+        // would not help.
         fixed[8..10].copy_from_slice(&FORMAT.to_le_bytes());
         return Err(match read_membership(file, path, &fixed) {
             Ok(_) => damaged("invalid format number".to_owned()),
@@ -390,7 +396,7 @@ fn header_is_cut() -> String {
     "truncated header".to_owned()
 }
 
-/// The bytes of the membership behind the fixed part of a header, once the checksum over both is right.
+/// Reads the encoded membership after the fixed header, and verifies the checksum over both.
 fn read_membership(
     file: &dyn File,
     path: &Path,
@@ -421,7 +427,7 @@ fn trailer_bytes(sums: Sums) -> [u8; TRAILER_BYTES] {
     to
 }
 
-/// The bytes of a snapshot, made row by row: who makes them takes what is ready from time to time.
+/// Encodes a snapshot row by row. The caller periodically drains [`Self::ready`].
 pub(crate) struct SnapshotBytes {
     ready: Vec<u8>,
     chunk: Vec<u8>,
@@ -436,7 +442,7 @@ impl SnapshotBytes {
         Self { ready, chunk: Vec::new(), number: 0, sums: Sums::default() }
     }
 
-    /// What is ready, and was not taken yet.
+    /// The encoded bytes that have not been drained.
     pub(crate) fn ready(&mut self) -> &mut Vec<u8> {
         &mut self.ready
     }
@@ -444,7 +450,7 @@ impl SnapshotBytes {
     /// Adds a row.
     pub(crate) fn row(&mut self, key: &[u8], value: &[u8]) {
         if self.chunk.is_empty() {
-            // the head's place: its numbers are known when the chunk is full
+            // Reserve the chunk header, which is filled in when the chunk closes.
             self.chunk.resize(CHUNK_HEAD_BYTES, 0);
         }
         self.chunk.extend(length_of(key).to_le_bytes());
@@ -470,28 +476,27 @@ impl SnapshotBytes {
         self.ready.extend(sum.to_le_bytes());
     }
 
-    /// There are no more rows.
+    /// Closes the last chunk and appends the trailer.
     pub(crate) fn end(&mut self) {
         self.close_chunk();
         self.ready.extend(trailer_bytes(self.sums));
     }
 }
 
-/// A file whose only chunk has these bytes, under checksums that fit: only whoever reads the rows can find fault with them.
-/// For tests of what becomes of it.
+/// A file with valid checksums around one arbitrary chunk, for testing the row decoder.
 #[doc(hidden)]
 pub fn sealed_file(range: RangeId, chunk: &[u8]) -> Vec<u8> {
     let (last, membership) = (Some(log_id(1, 7)), StoredMembership::default());
     let mut bytes = SnapshotBytes::new(&Contents { range: range.0, last, membership });
     bytes.chunk = [&[0; CHUNK_HEAD_BYTES][..], chunk].concat();
     let sums = &mut bytes.sums;
-    // what is cut is no row, and is not summed
+    // A truncated row is left out of the sums.
     drop(rows_of(&Bytes::copy_from_slice(chunk), &mut |key, value| sums.add(&key, &value)));
     bytes.end();
     bytes.ready
 }
 
-/// The turns of the ranges of a node to write a snapshot, and to install one.
+/// A node's permits for building and for installing snapshots.
 #[derive(Clone)]
 pub(crate) struct Turns {
     write: Arc<Semaphore>,
@@ -505,12 +510,12 @@ impl Default for Turns {
     }
 }
 
-/// Fails where a snapshot that has taken so much, on the disk of `path`, leaves too little.
+/// Fails if a snapshot of `taken_bytes` so far leaves too little free space.
 fn check_room(disk: &dyn Disk, path: &Path, taken_bytes: u64) -> io::Result<()> {
     if taken_bytes < CHECKED_FROM_BYTES {
         return Ok(());
     }
-    // a disk that does not say it is taken to have some
+    // If free space cannot be measured, assume that there is enough.
     let usage = disk.usage(path);
     if usage.is_ok_and(|usage| usage.free_bytes < taken_bytes.min(LEFT_BYTES_MAX)) {
         return Err(io::ErrorKind::StorageFull.into());
@@ -579,7 +584,7 @@ fn create(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn File>> {
     disk.open(path, OpenMode::CreateNew)
 }
 
-/// Removes a file that nobody will read. One that cannot be removed takes room, and is in nobody's way.
+/// Removes an unused file. A failure only wastes space until the next start.
 fn remove_useless(disk: &dyn Disk, path: &Path) {
     if let Err(error) = disk.remove_file(path) {
         tracing::debug!(path = %path.display(), %error, "cannot remove an unused snapshot file; the next start removes it");
@@ -609,40 +614,40 @@ pub(crate) struct Snapshots {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     range: u64,
-    /// Files that were received since the start.
+    /// The number of files received, used to name them.
     received: AtomicU64,
     turns: Turns,
 }
 
 impl Snapshots {
-    /// Those of a range that waits for no other one.
+    /// Creates a handle with its own permits.
     pub(crate) fn new(disk: Arc<dyn Disk>, directory: PathBuf, range: u64) -> Self {
         let (received, turns) = (AtomicU64::new(0), Turns::default());
         Self { disk, directory, range, received, turns }
     }
 
-    /// The same, of a range that takes its turns among others.
+    /// Shares the node's permits instead.
     pub(crate) fn among(self, turns: &Turns) -> Self {
         Self { turns: turns.clone(), ..self }
     }
 
-    /// Those of another range of the node.
+    /// A handle for another range, with the same directory and permits.
     pub(crate) fn of(&self, range: u64) -> Self {
         Self::new(self.disk.clone(), self.directory.clone(), range).among(&self.turns)
     }
 
-    /// The permission to write one, as long as it is held; `None`: as many are being written as may be.
+    /// A permit to build a snapshot, or `None` if all are in use.
     pub(crate) fn turn(&self) -> Option<OwnedSemaphorePermit> {
         self.turns.write.clone().try_acquire_owned().ok()
     }
 
-    /// Waits for the permission to install one that a leader has sent.
+    /// Waits for a permit to install a received snapshot.
     pub(crate) async fn turn_to_install(&self) -> OwnedSemaphorePermit {
         let turn = self.turns.install.clone().acquire_owned().await;
         turn.expect("nobody closes it")
     }
 
-    /// Fails where one of which so much has come leaves too little of the disk.
+    /// Fails if a partly received snapshot leaves too little free space.
     pub(crate) fn check_room(&self, taken_bytes: u64) -> io::Result<()> {
         check_room(&*self.disk, &self.directory, taken_bytes)
     }
@@ -675,12 +680,12 @@ impl Snapshots {
         if can_wait { Ok(Some(file)) } else { file.verify().map(Some) }
     }
 
-    /// Removes what a crash left half received, or half built.
+    /// Removes this range's partly received and partly built files.
     pub(crate) fn remove_leftovers(&self) -> Result<(), SnapshotError> {
         remove_unfinished(&*self.disk, &self.directory, &format!("range-{}.", self.range))
     }
 
-    /// Removes all files of the range: its replica here begins anew.
+    /// Removes all files of the range.
     pub(crate) fn remove_all(&self) -> Result<(), SnapshotError> {
         self.remove_leftovers()?;
         for path in [self.path("snapshot"), self.path("copied")] {
@@ -693,12 +698,12 @@ impl Snapshots {
         synced.map_err(|error| SnapshotError::Disk(self.directory.clone(), error))
     }
 
-    /// Whether the state is another replica's, and all have not agreed since that it is theirs.
+    /// Whether the state was copied from another replica and has not been confirmed by all voters.
     pub(crate) fn is_copy(&self) -> bool {
         self.disk.exists(&self.path("copied"))
     }
 
-    /// What is installed next is another replica's state.
+    /// Durably marks the state as copied. Call before installing a received snapshot.
     pub(crate) fn mark_copy(&self) -> Result<(), SnapshotError> {
         let path = self.path("copied");
         if self.disk.exists(&path) {
@@ -707,7 +712,7 @@ impl Snapshots {
         self.disk.replace(&path, b"").map_err(|error| SnapshotError::Disk(path, error))
     }
 
-    /// All have agreed.
+    /// Clears the mark once all voters have agreed.
     pub(crate) fn end_copy(&self) -> Result<(), SnapshotError> {
         let path = self.path("copied");
         if !self.disk.exists(&path) {
@@ -716,17 +721,17 @@ impl Snapshots {
         self.disk.remove_file(&path).map_err(|error| SnapshotError::Disk(path, error))
     }
 
-    /// Begins one of our own state.
+    /// Starts a snapshot of the local state.
     pub(crate) fn begin(&self, contents: &Contents) -> Result<SnapshotWriter, SnapshotError> {
         SnapshotWriter::create(self.disk.clone(), self.path("building"), contents)
     }
 
-    /// What was begun could not be finished. Where the disk is full, log and map have no room either until it is gone.
+    /// Removes a failed build, so that a full disk has space for the log and the store again.
     pub(crate) fn give_up(&self) {
         remove_useless(&*self.disk, &self.path("building"));
     }
 
-    /// The one that was begun has been finished: verifies it.
+    /// Opens and verifies the finished build.
     pub(crate) fn built(&self) -> Result<SnapshotFile, SnapshotError> {
         SnapshotFile::open(&*self.disk, &self.path("building"), self.range)
     }
@@ -768,7 +773,7 @@ impl Snapshots {
         })
     }
 
-    /// An empty file for what a leader sends, under a name of its own.
+    /// Creates an empty, uniquely named file for a transfer.
     pub(crate) fn incoming(&self) -> Result<Incoming, SnapshotError> {
         let number = self.received.fetch_add(1, Ordering::Relaxed);
         let path = self.path(&format!("incoming-{number}"));
@@ -778,7 +783,7 @@ impl Snapshots {
         Ok(Incoming { file: Arc::from(file), name })
     }
 
-    /// What a leader sent is all there: syncs it, and verifies it.
+    /// Syncs and verifies a completely received file.
     pub(crate) fn received(&self, incoming: Incoming) -> Result<SnapshotFile, SnapshotError> {
         let Incoming { file, name } = incoming;
         if !bug!("received-snapshot-without-sync") {
@@ -900,7 +905,8 @@ mod tests {
         assert!(snapshots.newest().expect("readable").is_none());
     }
 
-    /// Only where it is known to be damaged the replica is filled anew: otherwise it would be missing for ever.
+    /// Only a file known to be damaged causes a resync. Otherwise the replica would stay offline
+    /// forever.
     #[test]
     fn every_flipped_byte_and_every_cut_is_noticed() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -925,7 +931,8 @@ mod tests {
         }
     }
 
-    /// One whose bytes may be right is not filled anew: it may be needed for that of others (`docs/adr/0009`).
+    /// A replica whose file may be intact is not resynced, because others may need it for their own
+    /// resync (`docs/adr/0009`).
     #[test]
     fn r5_a_file_that_cannot_be_read_is_not_called_damaged_wherever_that_fails() {
         let directory = tempfile::tempdir().expect("a directory");
