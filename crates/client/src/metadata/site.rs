@@ -1,4 +1,4 @@
-//! Reads the site entity, the root's record of this cluster's part in site replication.
+//! Reads the site entity, which the root stores while this cluster is paired with another site.
 
 use crate::{Client, Failure};
 use ashlar_types::identity::{EntityKind, Stored as _};

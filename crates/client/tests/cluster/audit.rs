@@ -1,10 +1,10 @@
-//! What an audit tells the ranges, and what they make of it.
+//! The audit's reports to the ranges, and their responses.
 
 use crate::fake::{BUCKET, FakeCluster};
 use ashlar_client::LossAnswer;
 use ashlar_types::*;
 
-/// Only the first may have gone because nobody needs it any more.
+/// Only the shards of a freed extent may have been deleted legitimately.
 #[tokio::test]
 async fn an_extent_that_has_ended_meanwhile_is_told_from_one_that_is_lost() {
     let cluster = FakeCluster::start(&[]).await;

@@ -1,11 +1,11 @@
-//! What apply judges of a bucket is changed in every range of it, or nobody is told that it was.
+//! A change of a bucket's row reaches all its ranges, or is not reported as successful.
 
 use super::fake::{BUCKET, FakeCluster};
 use ashlar_client::Failure;
 use ashlar_types::*;
 use std::time::Duration;
 
-/// A bucket over two ranges that keeps versions.
+/// A versioned bucket that spans two ranges.
 pub(crate) fn letters() -> Bucket {
     let row = BucketRow {
         bucket: BUCKET,
@@ -17,7 +17,7 @@ pub(crate) fn letters() -> Bucket {
     Bucket { name, owner: "me".to_owned(), created_ms: 1, row }
 }
 
-/// The rows that ranges were told, in order.
+/// The bucket rows that the ranges have received, in order.
 fn rows_told(cluster: &FakeCluster) -> Vec<BucketRow> {
     cluster.with(|shared| {
         let ops = shared.arrived.iter().map(|(_, command)| &command.op);
@@ -29,7 +29,8 @@ fn rows_told(cluster: &FakeCluster) -> Vec<BucketRow> {
     })
 }
 
-/// One that was fenced before it had heard that versions are kept would go by its own row for ever (C9).
+/// Otherwise a range that was fenced before it learnt of versioning would keep its old state for
+/// ever (C9).
 #[tokio::test]
 async fn c9_a_deletion_that_is_taken_back_tells_every_range_the_whole_row() {
     let cluster = FakeCluster::start(&[]).await;
@@ -44,7 +45,7 @@ async fn c9_a_deletion_that_is_taken_back_tells_every_range_the_whole_row() {
     assert_eq!(rows_told(&cluster), [row.clone(), row]);
 }
 
-/// What a fence has aborted does not come back with the bucket: 409 would not say that nothing was done.
+/// A rollback cannot restore the uploads that a fence has aborted, so a 409 would hide an effect.
 #[tokio::test]
 async fn c7_no_range_is_fenced_for_a_bucket_that_is_known_to_have_objects() {
     let cluster = FakeCluster::start(&[]).await;
@@ -61,7 +62,7 @@ async fn c7_no_range_is_fenced_for_a_bucket_that_is_known_to_have_objects() {
     });
 }
 
-/// A fence aborts uploads: none goes up while a range may still say that it has objects.
+/// A fence aborts uploads, so none is set while a range may still report objects.
 #[tokio::test]
 async fn c7_all_ranges_refuse_a_bucket_before_any_is_fenced() {
     let cluster = FakeCluster::start(&[]).await;
@@ -90,7 +91,8 @@ async fn c7_all_ranges_refuse_a_bucket_before_any_is_fenced() {
     assert_eq!(asked(), ["refuse", "refuse", "fence", "fence"]);
 }
 
-/// From the moment on at which the root says that they may, deletions of buckets ask of all ranges what only that version knows.
+/// Once the root has raised the version, bucket deletions send all ranges commands that only that
+/// version supports.
 #[tokio::test]
 async fn l1_all_ranges_are_told_together_that_they_apply_by_a_later_version() {
     let cluster = FakeCluster::start(&[]).await;
@@ -142,8 +144,8 @@ async fn however_many_ranges_there_are_few_are_told_of_a_version_at_once_and_all
     assert_eq!(told(), 100, "one that refuses keeps no other from being told");
 }
 
-/// The root's leader goes on with deletions that take long, for whoever has begun them may have died. Another client that
-/// deletes the bucket does so too; but then one of both has deleted it (C11).
+/// The root leader completes slow deletions, because their initiator may have died. A second client
+/// that deletes the bucket does so too, but then only one of the two succeeds (C11).
 #[tokio::test]
 async fn c7_a_deletion_that_was_ended_for_a_client_is_its_success() {
     for is_client in [false, true] {
@@ -188,7 +190,7 @@ async fn c7_a_switch_of_which_not_every_range_has_heard_is_unknown_and_may_be_sa
     assert_eq!(rows_told(&cluster)[2..], [whole.row.clone(), whole.row]);
 }
 
-/// A range that keeps one never ends, however empty it is.
+/// A range that holds a slice is never merged away, even if it is empty.
 #[tokio::test]
 async fn a_bucket_that_is_gone_leaves_no_range_a_slice_of_its_quota() {
     let cluster = FakeCluster::start(&[]).await;

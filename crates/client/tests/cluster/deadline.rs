@@ -8,7 +8,7 @@ use ashlar_types::{Content, KeyPoint, RangeQuery};
 use futures::StreamExt as _;
 use std::time::Duration;
 
-/// That of the fake cluster's client.
+/// The timeout of the fake cluster's client.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 async fn timed<T>(cluster: &FakeCluster, work: impl Future<Output = T>) -> (T, Duration) {

@@ -1,7 +1,8 @@
-//! A cluster of fakes on loopback, or in memory for tests in paused time: six data nodes of one disk each, and two nodes
-//! that play the root and one range.
+//! A fake cluster on loopback, or in memory for tests in paused time: six data nodes with one disk
+//! each, and two metadata nodes that serve the root and one range.
 //!
-//! The wire is the real one; what is faked is the state behind it, and each fault is switched by hand.
+//! The wire protocol is real. The state behind it is faked, and tests switch each fault on
+//! explicitly.
 
 use ashlar_client::{Client, ClientConfig};
 use ashlar_host::{Host, MemoryNetwork, TaskKind};
@@ -33,21 +34,21 @@ use tonic::Status;
 /// How a fake disk misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// Takes the head of a PUT, and nothing more until it is lifted.
+    /// Reads the headers of a PUT, and no more until the fault is cleared.
     StallsWrites,
     /// Acknowledges each PUT [`LATE`].
     LateWrites,
     /// Refuses every PUT.
     RefusesWrites,
-    /// Has no room for shards that are longer than small ones; pings say what is free.
+    /// Has space for small shards only. Pings report the free space.
     HasLittleRoom,
-    /// A fifth of it is free, which is plenty; pings say so.
+    /// Has a fifth of its space free, which is enough. Pings report that.
     IsRatherFull,
     /// Pings report the disk as out, but writable.
     FailsIndex,
     /// Refuses every PUT because its node does not know the cluster map yet; pings say so.
     IsStarting,
-    /// Says that what it read is damaged.
+    /// Reports every shard that it reads as corrupt.
     SaysCorrupt,
     /// Serves wrong bytes and does not notice.
     LiesQuietly,
@@ -55,9 +56,9 @@ pub(crate) enum Fault {
     StallsReads,
     /// Answers each GET [`LATE`].
     LateReads,
-    /// Stores something else than was sent, and says so truthfully.
+    /// Stores different bytes than were sent, and reports their checksum.
     StoresOtherBytes,
-    /// Stores less than was sent, and says so truthfully.
+    /// Stores fewer bytes than were sent, and reports their checksum.
     StoresLess,
     /// Answers everything with an error, pings too.
     Dead,
@@ -73,24 +74,25 @@ pub(crate) enum Fault {
     ReportsStall,
 }
 
-/// By how much.
+/// The delay of late reads and writes.
 pub(crate) const LATE: Duration = Duration::from_millis(100);
 
-/// What the range does with the next command, instead of just doing it.
+/// How the range mishandles the next command.
 #[derive(Debug, Clone)]
 pub(crate) enum Trick {
     Redirect(u64),
     Busy,
-    /// Neither has it been proposed, nor is there room for it.
+    /// Refuses it for lack of space, without proposing it.
     HasNoRoom,
-    /// Another command had done the same before: nothing judges what this one names.
+    /// Replies that an identical request was applied earlier, and leaves the command's extents
+    /// unreferenced.
     RecallsAnother,
-    /// It is applied, but the answer says that nobody knows.
+    /// Applies it, but reports an unknown outcome.
     LosesAnswer,
     Refuses(Refusal),
     /// Nothing is ever answered.
     Hangs,
-    /// It is applied, and before anybody is answered its key is in another range: the first one has split.
+    /// Applies it, and splits before replying, so that its key is in another range.
     Splits,
 }
 
@@ -99,9 +101,9 @@ pub(crate) struct Shared {
     pub(crate) map: ClusterMap,
     pub(crate) ranges: Vec<RangeDescriptor>,
     pub(crate) bucket: Option<Bucket>,
-    /// That of the bucket. Where it has one, all nodes know quotas.
+    /// The bucket's quota. If it is set, all nodes support quotas.
     pub(crate) quota: Option<BucketQuota>,
-    /// By what the ranges apply, if that matters.
+    /// The apply version of the ranges, if the test needs one.
     pub(crate) ranges_apply_by: Option<u32>,
     pub(crate) shards: BTreeMap<(DiskId, ExtentId, Slot), Bytes>,
     pub(crate) faults: BTreeSet<(DiskId, Fault)>,
@@ -115,48 +117,50 @@ pub(crate) struct Shared {
     /// How often each disk was asked for bytes.
     pub(crate) gets: BTreeMap<DiskId, u64>,
     pub(crate) bodies: crate::streamed_reads::Bodies,
-    /// Meta nodes that take everything and answer nothing.
+    /// Metadata nodes that accept requests but never answer.
     pub(crate) stopped: BTreeSet<u64>,
-    /// Nodes that say that they do not hold the root.
+    /// Nodes that report that they have no root replica.
     pub(crate) strangers: BTreeSet<u64>,
-    /// Nodes that have led the ranges, are no members any more, and never hear who leads them now.
+    /// Former leaders that were removed from the ranges and never learn the new leader.
     pub(crate) outside: BTreeSet<u64>,
     /// How long the root takes for each call.
     pub(crate) root_delay: Option<Duration>,
-    /// Who leads the ranges, where that matters.
+    /// The leader of the ranges, if the test needs one.
     pub(crate) leader: Option<u64>,
-    /// How often the others have named it.
+    /// The number of redirects to that leader.
     pub(crate) named_leader: u64,
-    /// So many more bytes of shards a disk receives, then it gets this fault.
+    /// After receiving this many more shard bytes, the disk gets this fault.
     pub(crate) fails_after: BTreeMap<DiskId, (usize, Fault)>,
     /// The extents of which a shard was sent.
     pub(crate) begun: BTreeSet<ExtentId>,
-    /// So many of them, the first ones, all homes refuse: the map has just changed.
+    /// All disks refuse this many initial extents, as after a change of the map.
     pub(crate) refused_extents: usize,
-    /// All homes refuse what comes under an older epoch of its group, and break off what is coming.
+    /// All disks refuse or abort shards that are sent under an older group epoch.
     pub(crate) broken_below: Epoch,
     pub(crate) keys: BTreeSet<Vec<u8>>,
-    /// How many objects each range says it has. Keys beyond that come when it has been asked.
+    /// The object count that each range reports. Further keys simulate writes after that query.
     pub(crate) counted: u64,
     pub(crate) more_pieces: Vec<Piece>,
-    /// The object that is being read is no more the current one of its key.
+    /// The object that is being read is no longer the current one of its key.
     pub(crate) is_overwritten: bool,
-    /// Whoever is the first to end a deletion is heard when another one has ended it.
+    /// Delays the first command that completes a deletion until another one has completed it.
     pub(crate) ends_later: bool,
-    /// The commands that have ended deletions: a resend is answered the same.
+    /// The nonces of the commands that completed deletions. A resend gets the same reply.
     pub(crate) ends: BTreeSet<u128>,
-    /// Ranges that refuse what the cluster itself wants of them, and how.
+    /// Ranges that reject sessionless commands, and their refusals.
     pub(crate) refuse_duties: BTreeMap<RangeId, Refusal>,
-    /// Ranges that do not answer what the cluster itself wants of them.
+    /// Ranges that do not answer sessionless commands.
     pub(crate) ignore_duties: BTreeSet<RangeId>,
-    /// What data nodes say of each of their disks.
+    /// The rate limit that data nodes report for each disk.
     pub(crate) move_bytes_per_second: u64,
     pub(crate) work_bytes_per_second: u64,
-    /// What the root answers to each command instead of what came of it. Unless it says that it is busy, it has applied it.
+    /// Replaces the root's reply to each command. The command is applied unless this reply is
+    /// "busy".
     pub(crate) root_says: Option<Reply>,
-    /// The commands that have sent slots elsewhere.
+    /// The nonces of the commands that redirected slot moves.
     pub(crate) turns: BTreeSet<u128>,
-    /// In which state the root says that its directory of replicas is; `None`: it is of a release that does not say so.
+    /// The state that the root reports for its replica directory. `None` simulates a release that
+    /// reports none.
     pub(crate) replicas_state: Option<u128>,
     /// How often it has sent the directory.
     pub(crate) replicas_sent: u64,
@@ -165,7 +169,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// What is behind `k` in the first range is a range of its own from now on.
+    /// Splits the first range at the key `k`.
     fn split_first(&mut self) {
         let at = KeyPoint::new(BUCKET, *b"k");
         let parent = &mut self.ranges[0];
@@ -191,23 +195,23 @@ impl FakeCluster {
         Self::start_with(dead, Duration::from_secs(3600)).await
     }
 
-    /// The same, with sessions that are replaced at this age.
+    /// Like `start`, with sessions that are replaced at this age.
     pub(crate) async fn start_with(dead: &[u64], session_age_max: Duration) -> Self {
         let change = |config: &mut ClientConfig| config.session_age_max = session_age_max;
         Self::start_as(dead, change).await
     }
 
-    /// The same, with a client that is set up otherwise.
+    /// Like `start`, with a modified client configuration.
     pub(crate) async fn start_as(dead: &[u64], change: impl FnOnce(&mut ClientConfig)) -> Self {
         Self::start_on(Host::real(), dead, change).await
     }
 
-    /// All nodes live, and nothing waits for the machine: in paused time a request takes as long as a fault says.
+    /// Starts all nodes on an in-memory network. In paused time, only faults then delay a request.
     pub(crate) async fn start_in_memory() -> Self {
         Self::start_in_memory_as(|_| {}).await
     }
 
-    /// The same, with a client that is set up otherwise.
+    /// Like `start_in_memory`, with a modified client configuration.
     pub(crate) async fn start_in_memory_as(change: impl FnOnce(&mut ClientConfig)) -> Self {
         let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 20)));
         Self::start_on(host, &[], change).await
@@ -225,7 +229,8 @@ impl FakeCluster {
         for id in (1..=6).chain([11, 12]) {
             let listener = host.network.listen("127.0.0.1:0").await.unwrap();
             let address = match dead.contains(&id) {
-                // the port that it gives back may go to any other listener: so low a one is handed to none
+                // A released port could be given to another listener. Ports this low are never
+                // assigned.
                 true => format!("127.0.0.1:{id}"),
                 false => listener.local_addr().unwrap().to_string(),
             };
@@ -292,7 +297,8 @@ impl FakeCluster {
         Self { shared, client, host }
     }
 
-    /// So many more nodes do not hold the root, and every other one no metadata at all. Where they are.
+    /// Adds `count` nodes without a root replica, every second one without a metadata service.
+    /// Returns their addresses.
     pub(crate) async fn add_strangers(&self, count: u64) -> Vec<String> {
         let mut addresses = Vec::new();
         for id in 1000..1000 + count {
@@ -577,7 +583,7 @@ fn body<T: Versioned>(value: &T) -> Rpc {
 
 #[async_trait]
 impl Metadata for FakeNode {
-    /// As a release that does not know the question.
+    /// Behaves like a release without this call.
     async fn versions(
         &self,
         _: tonic::Request<VersionsRequest>,
@@ -842,7 +848,7 @@ impl Metadata for FakeNode {
 }
 
 impl FakeNode {
-    /// Counts bytes of a shard: the fault that they bring about.
+    /// Counts received shard bytes, and returns the fault that they trigger.
     fn receives(&self, disk: DiskId, bytes: usize) -> Option<Fault> {
         let mut shared = self.shared.lock().unwrap();
         if let Some((left, fault)) = shared.fails_after.get_mut(&disk) {
@@ -942,7 +948,7 @@ impl FakeNode {
         }
     }
 
-    /// Exactly once: a resend is answered what the first send came to.
+    /// Applies a command once. A resend gets the result of the first send.
     fn apply(&self, command: &Command) -> Outcome {
         let mut shared = self.shared.lock().unwrap();
         let outcome = match &command.op {

@@ -1,4 +1,5 @@
-//! The client against fakes over the real wire: what it does when nodes are dead, slow, lying, or change their mind.
+//! Tests the client over the real wire protocol, against fake nodes that are dead, slow, corrupt or
+//! reconfigured.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests: where they fail, the test fails")]
 
@@ -154,7 +155,7 @@ async fn a_dead_home_is_recorded_as_missing_and_never_asked() {
 #[tokio::test]
 async fn with_too_few_wide_homes_the_copies_take_it() {
     let cluster = FakeCluster::start(&[1, 2]).await;
-    // first the client has to learn that they are dead: by itself, from its pings
+    // The client first has to learn from its pings that the nodes are dead.
     let bytes = content_of(200_000);
     let (content, _ticket) = write(&cluster, &bytes).await.unwrap();
     assert_eq!(content.extents[0].profile, Profile::RS_1_2);
@@ -206,8 +207,8 @@ async fn add_wide_groups(cluster: &FakeCluster) {
     cluster.change_map(add).await;
 }
 
-/// Both nodes of a zone, in which each wide group has two homes. They answer pings before they know the cluster map, and
-/// refuse all shards until they do.
+/// Two nodes are starting, and each wide group has two disks on them. They answer pings, but refuse
+/// all shards until they have the cluster map.
 #[tokio::test(start_paused = true)]
 async fn l1_a_write_goes_around_nodes_that_are_starting_whatever_groups_they_are_in() {
     let ping_every = Duration::from_millis(500);
@@ -238,7 +239,7 @@ async fn l1_disks_without_room_for_a_long_shard_take_short_ones() {
     assert_eq!(missing(&content), [0]);
 }
 
-/// 507 says that it does not help to try again soon.
+/// A 507 would tell the client that retrying soon is useless.
 #[tokio::test]
 async fn c7_what_waits_for_nodes_is_not_refused_for_want_of_room_because_some_disk_is_full() {
     let cluster = FakeCluster::start(&[]).await;
@@ -253,7 +254,8 @@ async fn c7_what_waits_for_nodes_is_not_refused_for_want_of_room_because_some_di
     assert!(matches!(end, Err(Failure::Unavailable { .. })), "{end:?}");
 }
 
-/// It takes a question when its port is open, and answers when it has opened its disks.
+/// A starting seed accepts requests once its port is open, but answers only after opening its
+/// disks.
 #[tokio::test(start_paused = true)]
 async fn l1_a_start_does_not_wait_for_a_seed_that_is_starting_too() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -261,7 +263,7 @@ async fn l1_a_start_does_not_wait_for_a_seed_that_is_starting_too() {
     let seeds = [11, 12].map(|id| nodes[&NodeId(id)].address.clone());
     cluster.with(|shared| shared.stopped = [11].into());
     let clock = &cluster.host.clock;
-    // each draws whom it asks first
+    // Each client picks its first seed at random.
     for node in (100..120).map(NodeId) {
         let dialer = Dialer::new(cluster.host.clone(), &Security::Plain);
         let config = ClientConfig::new(seeds.to_vec(), node, 1);
@@ -275,15 +277,15 @@ async fn l1_a_start_does_not_wait_for_a_seed_that_is_starting_too() {
     }
 }
 
-/// Three of a hundred nodes hold the root. Who does not know which of them leads it by now asks others, and waits for those that
-/// do not know either.
+/// Only three of a hundred nodes hold the root. A client that does not know its leader must not
+/// wait on each of the others.
 #[tokio::test(start_paused = true)]
 async fn l1_the_root_is_soon_found_however_many_nodes_do_not_hold_it() {
     let cluster = FakeCluster::start_in_memory().await;
     let mut seeds = cluster.add_strangers(60).await;
     seeds.push(cluster.with(|shared| shared.map.nodes[&NodeId(11)].address.clone()));
     let clock = &cluster.host.clock;
-    // each draws whom it asks first
+    // Each client picks its first seed at random.
     for node in (100..105).map(NodeId) {
         let dialer = Dialer::new(cluster.host.clone(), &Security::Plain);
         let config = ClientConfig::new(seeds.clone(), node, 1);
@@ -297,12 +299,13 @@ async fn l1_the_root_is_soon_found_however_many_nodes_do_not_hold_it() {
     }
 }
 
-/// A node that stops gives up the root before its port closes. It may lead it again before the next one is back.
+/// A stopping node gives up the root before its port closes. It may lead the root again before the
+/// next node is back.
 #[tokio::test(start_paused = true)]
 async fn l1_who_holds_the_root_again_is_soon_asked_also_where_the_others_are_away() {
     let cluster = FakeCluster::start_in_memory().await;
     let mut seeds = cluster.add_strangers(1).await;
-    // nobody listens there
+    // Nothing listens on this port.
     seeds.push("127.0.0.1:60000".to_owned());
     let clock = &cluster.host.clock;
     let dialer = Dialer::new(cluster.host.clone(), &Security::Plain);
@@ -333,7 +336,7 @@ async fn lost_damaged_and_silent_shards_are_decoded_up_to_the_parity() {
     assert!(matches!(lost, Err(Failure::Lost { readable: 3, .. })), "{lost:?}");
 }
 
-/// While a disk is drained there are several maps a second. Each of them was taken for a reason to try again.
+/// The map changes several times a second during a drain. That must not use up the read's retries.
 #[tokio::test(start_paused = true)]
 async fn l1_a_read_waits_for_nodes_that_are_starting_also_while_the_map_changes() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -351,7 +354,8 @@ async fn l1_a_read_waits_for_nodes_that_are_starting_also_while_the_map_changes(
     assert_eq!(found.unwrap(), bytes);
 }
 
-/// A record that has rotted, or that another release has written: every read of it would end the process.
+/// Such a record may be corrupt or come from another release. Reading it must not crash the
+/// process.
 #[tokio::test]
 async fn l1_an_extent_with_cells_that_nobody_writes_ends_its_read_and_not_the_gateway() {
     let cluster = FakeCluster::start(&[]).await;
@@ -496,7 +500,8 @@ async fn d3_what_a_retry_has_written_is_abandoned_where_the_first_try_had_done_i
     assert_eq!(cluster.abandoned(1).await, [content.extents[0].id]);
 }
 
-/// Whoever was told that it has succeeded may delete it, and the earlier send would bring it back.
+/// After a reported success the caller may delete the object, and the earlier send would then
+/// recreate it.
 #[tokio::test]
 async fn c6_what_may_still_arrive_is_no_success_because_another_command_had_done_the_same() {
     let cluster = FakeCluster::start(&[]).await;
@@ -505,7 +510,7 @@ async fn c6_what_may_still_arrive_is_no_success_because_another_command_had_done
     assert!(matches!(end, Err(Failure::Unknown { .. })), "{end:?}");
 }
 
-/// Waits until the others have named a leader so many times.
+/// Waits for `times` redirects to the leader.
 async fn leader_named(cluster: &FakeCluster, times: u64) {
     let named = async {
         while cluster.with(|shared| shared.named_leader) < times {
@@ -533,7 +538,8 @@ fn sends_to(cluster: &FakeCluster, node: u64) -> Vec<(u64, usize)> {
 async fn a_leader_that_stops_is_asked_by_no_call_twice_and_by_later_ones_not_at_all() {
     let cluster = FakeCluster::start(&[]).await;
     cluster.with(|shared| shared.leader = Some(11));
-    // until another node has named it: else the early calls ask the others first, and hear of it before it is silent
+    // Wait for a redirect. Otherwise the early calls would ask other nodes first, and learn of the
+    // leader before it is silent.
     while cluster.with(|shared| shared.named_leader) == 0 {
         execute(&cluster, None, Content::default()).await.unwrap();
     }
@@ -541,12 +547,13 @@ async fn a_leader_that_stops_is_asked_by_no_call_twice_and_by_later_ones_not_at_
     cluster.with(|shared| (shared.named_leader, shared.stopped) = (0, [11].into()));
     let early = (0..5).map(|_| execute(&cluster, None, Content::default()));
     let late = async {
-        // the early ones have found it silent: the others still name it, then elect
+        // The early calls have found the leader silent. The others still redirect to it, and then
+        // elect a new one.
         leader_named(&cluster, 3).await;
         cluster.with(|shared| shared.arrived.clear());
         let later = execute(&cluster, None, Content::default());
         let electing = async {
-            // soon: the belief that it is silent ends by itself
+            // The silent state soon expires.
             leader_named(&cluster, 8).await;
             assert_eq!(sends_to(&cluster, 11), [], "once is enough");
             cluster.with(|shared| shared.leader = Some(12));
@@ -558,7 +565,7 @@ async fn a_leader_that_stops_is_asked_by_no_call_twice_and_by_later_ones_not_at_
     assert_eq!(cluster.with(|shared| shared.applied.len()), before + 6, "each happened once");
 }
 
-/// It answers, so it is not silent; and nobody tells it who leads.
+/// The old leader answers, so it is not silent, but it never learns of the new leader.
 #[tokio::test(start_paused = true)]
 async fn l1_a_leader_that_is_no_member_any_more_is_not_believed_for_ever() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -689,7 +696,7 @@ async fn an_abandon_follows_the_key_to_another_range_and_the_range_to_its_log() 
 async fn an_abandon_behind_a_command_that_was_sent_is_never_taken_for_new() {
     let cluster = FakeCluster::start(&[]).await;
     let (content, ticket) = write(&cluster, &content_of(100_000)).await.unwrap();
-    // the range has forgotten what it was: it may have named the extent (D2)
+    // The range has forgotten the command's result, so the extent may be referenced (D2).
     cluster.trick([
         Trick::LosesAnswer,
         Trick::Refuses(Refusal::Forgotten),
@@ -698,7 +705,7 @@ async fn an_abandon_behind_a_command_that_was_sent_is_never_taken_for_new() {
     let unknown = execute(&cluster, Some(ticket), content).await;
     assert!(matches!(unknown, Err(Failure::Unknown { .. })), "{unknown:?}");
     cluster.abandoned(1).await;
-    // whatever still went out would arrive before this
+    // Any further command would arrive before this one.
     execute(&cluster, None, Content::default()).await.unwrap();
     assert_eq!(bases(&cluster), [0, 0, 0, 7], "the command twice, its end once, another command");
 }
@@ -817,7 +824,7 @@ async fn c4_a_list_fails_if_one_of_its_ranges_is_unreachable() {
     cluster.client.list(list).await.expect_err("a partial listing must not look complete");
 }
 
-/// A directory of a billion objects lies in thousands of ranges.
+/// A directory with a billion objects spans thousands of ranges.
 #[tokio::test]
 async fn c4_a_list_asks_no_range_of_which_all_keys_are_rolled_up() {
     let cluster = FakeCluster::start(&[]).await;
@@ -832,7 +839,7 @@ async fn c4_a_list_asks_no_range_of_which_all_keys_are_rolled_up() {
     };
     let mut ranges =
         vec![range(1, "", Some("a/k")), range(2, "a/k", Some("a/t")), range(3, "a/t", None)];
-    // whoever asks it waits in vain
+    // A query to this range would time out.
     ranges[1].voters.clear();
     cluster.with(|shared| {
         shared.ranges = ranges;
@@ -867,7 +874,7 @@ async fn a_session_is_in_use_as_long_as_something_may_be_sent_under_it() {
     assert!(used.contains(&SessionId(1)), "a command may still go under it: {used:?}");
     assert!(cluster.with(|shared| !shared.ended.contains(&SessionId(1))));
     drop((held, later));
-    // nobody asks for a session any more: the idle ones end by themselves
+    // Without further requests, the idle sessions are ended automatically.
     let all_ended = async {
         loop {
             let ended = cluster.with(|shared| shared.ended.len() as u64 >= shared.sessions);

@@ -1,4 +1,4 @@
-//! What the mover of a slot is told by others, what it makes of silence, and how fast it may send.
+//! The calls of a slot move: unknown outcomes, rate limits and eligible targets.
 
 use crate::content_of;
 use crate::fake::{BUCKET, FakeCluster, Fault, disk};
@@ -18,8 +18,9 @@ fn busy() -> Reply {
     Reply::Busy(Busy { retry_after_ms: 1, reason: "full".to_owned(), no_room: false })
 }
 
-/// Until then nobody may write where the slot was going to. A call is given up after four seconds: here a whole one lies behind
-/// the lost answers, of which the root has surely received nothing.
+/// Until the outcome is known, the old target must not be written. A call times out after four
+/// seconds; here the lost replies are followed by a whole call that certainly did not reach the
+/// root.
 #[tokio::test(start_paused = true)]
 async fn c7_whether_a_slot_goes_elsewhere_is_asked_until_the_root_says_what_came_of_it() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -45,7 +46,7 @@ async fn c7_a_slot_that_the_root_was_never_told_of_does_not_go_elsewhere() {
     assert_eq!(cluster.with(|shared| shared.turns.len()), 0);
 }
 
-/// Hands a shard of two seconds to a disk.
+/// Sends a shard that takes two seconds at the rate limit.
 async fn hand(cluster: &FakeCluster, counter: u64, is_urgent: bool) {
     let content = content_of(50_000);
     let extent = ExtentId { session: SessionId(9), counter };
@@ -66,7 +67,7 @@ async fn hand(cluster: &FakeCluster, counter: u64, is_urgent: bool) {
 async fn what_is_handed_on_lets_clients_of_a_disk_go_first_unless_it_is_urgent() {
     let cluster = FakeCluster::start_in_memory().await;
     cluster.with(|shared| shared.move_bytes_per_second = 25_000);
-    // until the nodes have been heard
+    // Wait for the first pings.
     cluster.host.clock.sleep(Duration::from_secs(1)).await;
     for (is_urgent, seconds) in [(false, 2), (true, 0)] {
         let began = cluster.host.clock.now();

@@ -1,4 +1,5 @@
-//! What was written under a narrow code gets the wide one, when all homes are there.
+//! An extent that was written under a narrow profile gets the wide one once all disks are
+//! available.
 
 use crate::fake::{BUCKET, FakeCluster, Fault, Trick};
 use crate::{content_of, execute, read, write};
@@ -11,7 +12,7 @@ fn owner() -> ExtentOwner {
     ExtentOwner::Object { at: KeyPoint::new(BUCKET, *b"key"), object: ObjectId(1) }
 }
 
-/// An object that was written as three copies because two nodes were away; they are back.
+/// An extent that was written as three copies while two nodes were offline. The nodes are back.
 async fn narrow(cluster: &FakeCluster, length: usize) -> Extent {
     for node in [1, 2] {
         cluster.fault(node, Fault::Dead);
@@ -29,7 +30,7 @@ async fn narrow(cluster: &FakeCluster, length: usize) -> Extent {
     narrow
 }
 
-/// Until the homes are believed to be back.
+/// Retries until the client has noticed that the disks are back.
 async fn recode(cluster: &FakeCluster, extent: &Extent) -> Result<bool, Failure> {
     let wanted = cluster.client.wanted_profile(BUCKET, extent.length).unwrap();
     loop {
@@ -63,7 +64,7 @@ fn given_up(cluster: &FakeCluster) -> Vec<ExtentId> {
     })
 }
 
-/// Waits until the range has heard of every extent that was begun: named or abandoned.
+/// Waits until every extent that was begun is either referenced or abandoned.
 async fn all_is_told(cluster: &FakeCluster, narrow: &Extent) {
     loop {
         let copies = recoded(cluster).into_iter().map(|recode| recode.content.extents[0].id);
@@ -115,7 +116,7 @@ async fn what_has_changed_meanwhile_stays_as_it_is() {
     all_is_told(&cluster, &extent).await;
     cluster.trick([Trick::Refuses(Refusal::ExtentChanged)]);
     assert!(!cluster.client.recode(owner(), extent, Profile::RS_4_2).await.unwrap());
-    // what apply has refused it has queued itself: told of again, it would be told of twice
+    // The range has queued the rejected copy itself, so abandoning it would queue it twice.
     let copy = recoded(&cluster)[1].content.extents[0].id;
     let given_up = given_up(&cluster);
     assert!(!given_up.contains(&copy), "{given_up:?}");

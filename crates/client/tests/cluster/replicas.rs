@@ -1,4 +1,4 @@
-//! Who holds which range, as a client hears it again and again.
+//! Repeated reads of the replica directory.
 
 use crate::fake::FakeCluster;
 use ashlar_types::topology::{DirectoryChanges, TopologyUpdate};
@@ -6,11 +6,13 @@ use ashlar_types::{Epoch, Pauses, RangeDescriptor, RangeId, RangeReplicas};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The root may be led by a node of an earlier release, or go on from a backup, between any two questions.
+/// Between any two reads, the root may get a leader of an earlier release or be restored from a
+/// backup.
 #[tokio::test(start_paused = true)]
 async fn l1_the_directory_of_replicas_is_heard_as_it_is_and_sent_only_when_it_has_changed() {
     let cluster = FakeCluster::start_in_memory().await;
-    // the epoch of a range in the directory, the state that the root gives for it, and how often it has been sent then
+    // A range's epoch, the state that the root reports, and the expected number of full transfers
+    // so far.
     let steps = [
         (1, None, 1),
         (1, Some(7), 2),

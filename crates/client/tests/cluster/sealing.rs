@@ -1,4 +1,5 @@
-//! Extents whose homes die while they are written: what is named in the end is safe, and all else is abandoned.
+//! Disks fail while an extent is being written. Every extent that ends up referenced is durable,
+//! and all others are abandoned.
 
 use crate::fake::{BUCKET, FakeCluster, Fault, disk};
 use crate::{MIB, content_of, execute, read};
@@ -15,17 +16,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node, and after how many bytes of shards it fails how.
+/// A node, the number of shard bytes after which it fails, and its fault.
 type Fall = (u64, usize, Fault);
 
 async fn write(cluster: &FakeCluster, bytes: &Bytes) -> Result<(Content, Ticket), Failure> {
     let mut writer = cluster.client.writer(BUCKET, Some(bytes.len() as u64)).await?;
     let mut rest = bytes.clone();
     while !rest.is_empty() {
-        // parts that no stripe is a multiple of: failures are noticed in the middle of one
+        // The part size divides no stripe, so failures are noticed in the middle of a part.
         let part = rest.split_to(rest.len().min(300_007));
         writer.write(part).await?;
-        // a client is slower than loopback: else all would be in the buffers of sockets before anything is noticed
+        // Send slowly, or everything would be in socket buffers before a failure is noticed.
         cluster.host.clock.sleep(Duration::from_millis(1)).await;
     }
     writer.finish().await
@@ -38,7 +39,7 @@ fn let_fall(cluster: &FakeCluster, falls: &[Fall]) {
     });
 }
 
-/// Nodes come back with what they have stored.
+/// Brings all nodes back with their stored shards.
 fn raise_all(cluster: &FakeCluster) {
     cluster.with(|shared| {
         shared.faults.clear();
@@ -46,7 +47,7 @@ fn raise_all(cluster: &FakeCluster) {
     });
 }
 
-/// D1: at least `acks_min` homes of each named extent, on distinct disks, have their whole shard.
+/// D1: at least `acks_min` distinct disks have a whole shard of each referenced extent.
 fn assert_named_is_safe(cluster: &FakeCluster, content: &Content) {
     cluster.with(|shared| {
         for extent in &content.extents {
@@ -60,7 +61,7 @@ fn assert_named_is_safe(cluster: &FakeCluster, content: &Content) {
             for slot in there {
                 assert!(shared.shards.contains_key(&(home(&slot), extent.id, slot)), "{extent:?}");
             }
-            // a part of a shard where one is missing would be in the way of its repair
+            // A partial shard in a missing slot would block its repair.
             for ((_, id, slot), shard) in &shared.shards {
                 let is_whole = shard.len() as u64 == geometry.shard_bytes();
                 assert!(*id != extent.id || is_whole, "{extent:?} {slot}: {}", shard.len());
@@ -69,7 +70,7 @@ fn assert_named_is_safe(cluster: &FakeCluster, content: &Content) {
     });
 }
 
-/// D2 and D3: what was begun is either named or abandoned, and nothing is both.
+/// D2 and D3: every extent that was begun is either referenced or abandoned, never both.
 async fn assert_the_rest_is_abandoned(cluster: &FakeCluster, named: &[Extent]) {
     let named: BTreeSet<ExtentId> = named.iter().map(|extent| extent.id).collect();
     let all_abandoned = async {
@@ -87,7 +88,7 @@ async fn assert_the_rest_is_abandoned(cluster: &FakeCluster, named: &[Extent]) {
     abandoned.expect("everything that is not named is abandoned");
 }
 
-/// Writes, and judges the outcome by all that must hold. The extents that were named, and how many were begun.
+/// Writes `bytes` and checks the invariants. Returns the referenced extents and the number begun.
 async fn judged(cluster: &FakeCluster, bytes: &Bytes) -> Result<(Vec<Extent>, usize), Failure> {
     match write(cluster, bytes).await {
         Ok((content, ticket)) => Ok(named(cluster, bytes, content, ticket).await),
@@ -99,7 +100,7 @@ async fn judged(cluster: &FakeCluster, bytes: &Bytes) -> Result<(Vec<Extent>, us
     }
 }
 
-/// Names what was written, and judges it by all that must hold. Its extents, and how many were begun.
+/// Commits the written content and checks the invariants. Returns its extents and the number begun.
 async fn named(
     cluster: &FakeCluster,
     bytes: &Bytes,
@@ -115,7 +116,7 @@ async fn named(
     (content.extents, begun)
 }
 
-/// Writes the `rest` of `bytes`, and names all of it. How many MiB its extents have, and how many were begun.
+/// Writes the `rest` of `bytes` and commits. Returns the extent sizes in MiB and the number begun.
 async fn go_on(
     cluster: &FakeCluster,
     mut writer: ObjectWriter,
@@ -138,7 +139,8 @@ async fn an_extent_that_loses_two_homes_is_sealed_and_its_content_goes_elsewhere
         let (named, begun) = judged(&cluster, &content_of(60 * MIB + 12_345)).await.unwrap();
         assert!(named.iter().all(|extent| extent.profile == Profile::RS_1_2), "four homes live");
         assert_eq!(begun, named.len() + 1, "only the first has failed");
-        // the buffers of sockets may hold all that a silent home does not take: then it is noticed at the end
+        // Socket buffers may absorb everything sent to a silent disk, so its failure may be noticed
+        // only at the end.
         if fault == Fault::Dead {
             let sealed = named[0].length;
             let in_the_middle = sealed.is_multiple_of(1 << 20) && sealed < 60 << 20;
@@ -173,7 +175,8 @@ async fn below_k_shards_a_write_is_surely_not_applied() {
     }
 }
 
-/// While a node is drained the map changes ten times a second, and a gateway hears of it later than the homes.
+/// During a drain the map changes ten times a second, and a gateway learns of it later than the
+/// data nodes.
 #[tokio::test]
 async fn l1_a_long_write_that_all_homes_refuse_at_first_begins_again_elsewhere() {
     for refused in [1, 2] {
@@ -184,7 +187,7 @@ async fn l1_a_long_write_that_all_homes_refuse_at_first_begins_again_elsewhere()
     }
 }
 
-/// A client takes its time, and nobody looks at the homes meanwhile.
+/// The sender is slow, and the disks' replies are not polled meanwhile.
 #[tokio::test(start_paused = true)]
 async fn l1_a_long_write_whose_homes_accept_its_beginning_and_break_off_begins_again_elsewhere() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -201,7 +204,8 @@ fn begin_moves(map: &mut ClusterMap) {
     map.groups.values_mut().for_each(|group| group.epoch = Epoch(2));
 }
 
-/// They have not heard of the newer epoch yet when they accept it, and this client has.
+/// The disks accept the extent before they learn of the newer epoch, which this client already
+/// knows.
 #[tokio::test(start_paused = true)]
 async fn l1_a_long_write_whose_homes_accept_its_beginning_under_an_older_epoch_begins_anew() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -212,7 +216,7 @@ async fn l1_a_long_write_whose_homes_accept_its_beginning_under_an_older_epoch_b
         cluster.change_map(begin_moves).await;
         raise_all(&cluster);
     };
-    // it waits at its second stripe until they have accepted it
+    // The writer waits at its second stripe until the disks have accepted the extent.
     let (begun, ()) = futures::join!(writer.write(bytes.slice(..2 * MIB)), beginning_moves);
     begun.unwrap();
     cluster.with(|shared| shared.broken_below = Epoch(2));
@@ -223,17 +227,17 @@ async fn l1_a_long_write_whose_homes_accept_its_beginning_under_an_older_epoch_b
 #[tokio::test(start_paused = true)]
 async fn l1_a_long_write_ends_its_extent_before_a_move_breaks_it_off() {
     let bytes = content_of(20 * MIB);
-    // no whole stripe has been written when the epoch changes, some have, or all but the last byte
+    // The epoch changes before the first whole stripe, after several, or before the last byte.
     let stories =
         [(300_007, vec![20], 1), (4 * MIB + 300_007, vec![4, 16], 2), (20 * MIB - 1, vec![20], 1)];
     for (before, stored, begun) in stories {
         let cluster = FakeCluster::start_in_memory().await;
         let mut writer = cluster.client.writer(BUCKET, Some(bytes.len() as u64)).await.unwrap();
         let mut rest = bytes.clone();
-        // when the second part comes, the homes have accepted the extent
+        // The disks have accepted the extent by the time the second part arrives.
         for part in [before / 2, before - before / 2] {
             writer.write(rest.split_to(part)).await.unwrap();
-            // longer than a home may stand still
+            // Longer than the stall timeout.
             cluster.host.clock.sleep(Duration::from_secs(5)).await;
         }
         cluster.change_map(begin_moves).await;
@@ -280,7 +284,7 @@ async fn l1_a_client_that_takes_its_time_loses_no_home() {
     let mut writer = cluster.client.writer(BUCKET, Some(4 << 20)).await.unwrap();
     for _ in 0..4 {
         writer.write(content_of(MIB)).await.unwrap();
-        // longer than connecting may take, and than a home may stand still
+        // Longer than the connect and stall timeouts.
         cluster.host.clock.sleep(Duration::from_secs(5)).await;
     }
     let (content, _ticket) = writer.finish().await.unwrap();
@@ -298,8 +302,8 @@ async fn a_whole_extent_with_too_few_acknowledgements_is_read_back_and_written_e
     assert_eq!(named[0].missing.count(), 1, "one of the three homes is no good for it either");
 }
 
-/// Writes while nodes 1 and 4 die, and then one more home of the group that took extent `which` refuses: the choice
-/// depends on ids only, so that the same write shows it beforehand.
+/// Writes while nodes 1 and 4 die, and another disk in the group of extent `which` then refuses.
+/// Groups are chosen by id only, so an identical earlier write reveals that group.
 async fn one_more_falls(length: usize, first: usize, which: usize, more: usize) -> (usize, usize) {
     let two = [(1, first, Fault::Dead), (4, first, Fault::Dead)];
     let cluster = FakeCluster::start(&[]).await;
@@ -338,7 +342,7 @@ async fn whatever_falls_whenever_what_is_named_is_safe_and_the_rest_abandoned() 
             falls.into_iter().map(|(node, bytes, silent)| (node, bytes, fault(silent))).collect();
         let_fall(&cluster, &falls);
         let bytes = content_of(length);
-        // a third of the clients goes away in the middle
+        // A third of the clients disconnect in the middle.
         if cut_after_ms % 3 == 0 {
             let patience = Duration::from_millis(cut_after_ms / 4);
             let end = cluster.host.clock.timeout(patience, write(&cluster, &bytes)).await;

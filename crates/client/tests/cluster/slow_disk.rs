@@ -1,5 +1,5 @@
-//! One disk is slow, and a client reads and writes on: for how long it waits, and whom it asks. In paused time, so that nothing
-//! takes longer than the disk makes it.
+//! Reads and writes while a disk is slow: how long they wait, and which disks they use. In paused
+//! time, so that only the disks cause delays.
 
 use crate::fake::{FakeCluster, Fault, LATE, disk};
 use crate::{MIB, content_of, missing, pieces, read, the_key, write};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Reads an object again and again, with a pause after each read. How long the slowest one took.
+/// Reads an object repeatedly, with pauses. Returns the longest latency.
 async fn read_for(
     cluster: &FakeCluster,
     (content, bytes): &(Content, Bytes),
@@ -32,7 +32,7 @@ async fn read_for(
     slowest
 }
 
-/// An object of four equal cells that was read for a while, so that the client knows how fast the disks usually are.
+/// An object of four equal cells, read often enough that the client knows the usual disk latency.
 async fn known_object(cluster: &FakeCluster) -> (Content, Bytes) {
     let bytes = content_of(128 << 10);
     let (content, _ticket) = write(cluster, &bytes).await.unwrap();
@@ -41,7 +41,8 @@ async fn known_object(cluster: &FakeCluster) -> (Content, Bytes) {
     object
 }
 
-/// Writes objects of one stripe again and again, with a pause after each. How long the slowest one took, and which codes they have.
+/// Writes single-stripe objects repeatedly, with pauses. Returns the longest latency and the
+/// profiles used.
 async fn write_for(cluster: &FakeCluster, span: Duration) -> (Duration, BTreeSet<Profile>) {
     let (clock, bytes) = (&cluster.host.clock, content_of(70_000));
     let (began, mut slowest, mut codes) = (clock.now(), Duration::ZERO, BTreeSet::new());
@@ -56,7 +57,7 @@ async fn write_for(cluster: &FakeCluster, span: Duration) -> (Duration, BTreeSet
     (slowest, codes)
 }
 
-/// The cluster is as narrow as its wide code: all of its groups have a home on the slow disk.
+/// The cluster is only as wide as its profile, so every wide group contains the slow disk.
 #[tokio::test(start_paused = true)]
 async fn short_extents_go_around_a_slow_disk_whole_and_long_ones_wait_for_it() {
     let ping_every = Duration::from_millis(500);
@@ -76,7 +77,8 @@ async fn short_extents_go_around_a_slow_disk_whole_and_long_ones_wait_for_it() {
     assert_eq!(codes, BTreeSet::from([Profile::RS_4_2]), "it is tried again");
 }
 
-/// Its node answers pings, so nobody takes it for dead. Each write gives it up after some patience, and lacks a shard then.
+/// The node answers pings, so the disk is not considered dead. Each write to it times out and then
+/// lacks a shard.
 #[tokio::test(start_paused = true)]
 async fn short_extents_go_around_a_disk_that_acknowledges_nothing() {
     let ping_every = Duration::from_millis(500);
@@ -97,7 +99,7 @@ async fn short_extents_go_around_a_disk_that_acknowledges_nothing() {
     assert_eq!(codes, BTreeSet::from([Profile::RS_1_2]));
 }
 
-/// As where they share a machine, or a switch.
+/// This happens when the disks share a machine or a switch.
 #[tokio::test(start_paused = true)]
 async fn d1_after_all_homes_have_stood_still_the_last_one_to_go_on_is_not_given_up() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -144,10 +146,11 @@ async fn l1_reports_of_stalls_delay_a_write_only_beyond_the_parity_and_for_under
     }
 }
 
-/// Its process was stopped, or its machine. What has come meanwhile it has still to read.
+/// The client's process or machine was paused, and it has yet to read the replies that arrived
+/// meanwhile.
 #[tokio::test(start_paused = true)]
 async fn d1_a_client_that_has_stood_still_gives_up_no_home_for_that() {
-    // a verb has four
+    // The client's timeout is four seconds.
     for seconds in [1, 5] {
         let cluster = FakeCluster::start_in_memory().await;
         let bytes = content_of(70_000);
@@ -161,7 +164,7 @@ async fn d1_a_client_that_has_stood_still_gives_up_no_home_for_that() {
     }
 }
 
-/// Whoever sleeps wakes late, as on a machine that has too much to do.
+/// Every sleep ends late, as on an overloaded machine.
 struct LateClock(Arc<dyn Clock>);
 
 impl Clock for LateClock {
@@ -178,7 +181,7 @@ impl Clock for LateClock {
     }
 }
 
-/// Its node answers pings. All others have acknowledged their shards long ago.
+/// The disk's node answers pings, and all other disks acknowledged their shards long ago.
 #[tokio::test(start_paused = true)]
 async fn l1_a_client_that_is_slow_itself_gives_up_a_home_that_acknowledges_nothing() {
     let mut host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 20)));
@@ -193,7 +196,7 @@ async fn l1_a_client_that_is_slow_itself_gives_up_a_home_that_acknowledges_nothi
     assert!(took < patience / 2, "{took:?}");
 }
 
-/// So many objects that were written while all disks stood still for so long.
+/// Writes objects while all disks are paused.
 async fn write_at_a_standstill(
     cluster: &FakeCluster,
     count: usize,
@@ -210,7 +213,7 @@ async fn write_at_a_standstill(
     written.into_iter().map(|written| written.unwrap().0).collect()
 }
 
-/// A cluster whose disks are known to take three seconds. A verb has four.
+/// A cluster whose disks are known to take three seconds. The client's timeout is four.
 async fn known_to_take_long() -> FakeCluster {
     let cluster = FakeCluster::start_in_memory().await;
     write_at_a_standstill(&cluster, 20, Duration::from_secs(3)).await;
@@ -229,7 +232,7 @@ async fn l1_a_home_that_acknowledges_nothing_is_waited_for_no_longer_than_a_verb
     assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
-/// They have more to do than they can. What is given up is written again elsewhere, and then they have still more.
+/// The disks are overloaded. Giving up would rewrite extents elsewhere and add to the load.
 #[tokio::test(start_paused = true)]
 async fn l1_disks_that_all_take_long_are_waited_for_where_that_is_usual() {
     let cluster = known_to_take_long().await;
@@ -246,7 +249,8 @@ async fn short_extents_wait_for_a_slow_disk_where_copies_would_fill_the_others()
     assert_eq!(codes, BTreeSet::from([Profile::RS_4_2]));
 }
 
-/// There may be few hedges. Who was never seen to be slow, because each of its reads was overtaken, used them up.
+/// Hedges are limited. A disk whose reads are all overtaken, and so never measured, would use them
+/// up.
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_is_always_overtaken_is_found_to_be_slow_before_anybody_waits_for_it() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -272,7 +276,7 @@ async fn reads_go_around_a_slow_disk_until_it_has_recovered() {
     cluster.with(|shared| assert_eq!(shared.gets[&disk(2)], shared.gets[&disk(1)]));
 }
 
-/// Its node answers pings, so nobody takes it for dead.
+/// The node answers pings, so the disk is not considered dead.
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_answers_no_read_is_found_to_be_slow_too() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -304,7 +308,7 @@ async fn parity_is_not_asked_of_another_slow_disk() {
     assert!(slowest < PAUSE, "{slowest:?}");
 }
 
-/// Nobody knows yet that its disk is slow: nothing was read there.
+/// The parity disk has not been read before, so it is not known to be slow.
 #[tokio::test(start_paused = true)]
 async fn parity_that_does_not_come_is_replaced_like_any_other_shard() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -315,7 +319,7 @@ async fn parity_that_does_not_come_is_replaced_like_any_other_shard() {
     assert!(slowest < LATE / 2, "{slowest:?}");
 }
 
-/// What it has not taken yet waits here, and not on the disks.
+/// Data that the client has not consumed must not count as disk latency.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_takes_its_time_makes_no_disk_look_slow() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -335,7 +339,7 @@ async fn a_client_that_takes_its_time_makes_no_disk_look_slow() {
     assert!(took < LATE / 2, "another disk is asked as soon as ever: {took:?}");
 }
 
-/// Lost columns, one of each of six extents that were written one after the other: where they were, and what they had.
+/// One lost column from each of six consecutive extents, with its expected bytes.
 async fn lost_columns(cluster: &FakeCluster) -> Vec<(Column, Bytes)> {
     let (slot, mut lost) = (Slot(5), Vec::new());
     for _ in 0..6 {
@@ -348,7 +352,7 @@ async fn lost_columns(cluster: &FakeCluster) -> Vec<(Column, Bytes)> {
     lost
 }
 
-/// Such a disk is in a node that answers pings, or the node has lost its power a moment ago.
+/// The disk's node still answers pings, or has only just lost power.
 #[tokio::test(start_paused = true)]
 async fn l1_what_a_lost_disk_had_is_computed_without_one_that_answers_nothing() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -378,7 +382,7 @@ async fn l1_who_waits_for_disks_that_answer_nothing_hears_that_it_is_not_known_w
     assert!(!failure.unwrap_err().is_certain());
 }
 
-/// Else the disks of the first k slots would have all the work, and the others none.
+/// Otherwise the disks of the first k slots would do all the work.
 #[tokio::test(start_paused = true)]
 async fn what_a_lost_disk_had_is_read_from_all_others_and_not_from_a_slow_one() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -398,7 +402,7 @@ async fn what_a_lost_disk_had_is_read_from_all_others_and_not_from_a_slow_one() 
     assert_eq!(compute_all().await, [1, 3, 4, 5].map(disk));
 }
 
-/// An extent that misses what the third disk refuses to take.
+/// An extent that lacks the shard that the third disk refused.
 async fn short_extent(cluster: &FakeCluster) -> MissingExtent {
     cluster.fault(3, Fault::RefusesWrites);
     let (content, _ticket) = write(cluster, &content_of(200_000)).await.unwrap();
@@ -407,12 +411,12 @@ async fn short_extent(cluster: &FakeCluster) -> MissingExtent {
     MissingExtent { extent: content.extents[0].clone(), owner }
 }
 
-/// Until the nodes have been heard.
+/// Waits for the first pings.
 async fn hear(cluster: &FakeCluster) {
     cluster.host.clock.sleep(Duration::from_secs(1)).await;
 }
 
-/// Its disk hangs, or it has lost its power with the shard in its hands.
+/// The disk hangs, or its node loses power after receiving the shard.
 #[tokio::test(start_paused = true)]
 async fn l1_a_repair_ends_also_where_a_home_takes_a_shard_and_never_answers() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -431,11 +435,11 @@ async fn l1_a_repair_ends_also_where_a_home_takes_a_shard_and_never_answers() {
     assert!(cluster.client.rebuild(&short).await.unwrap().contains(Slot(2)));
 }
 
-/// Two shards are missing, and the first of the two homes hangs before it has all of its own.
+/// Two shards are missing, and the first disk hangs before it has received all of its shard.
 #[tokio::test(start_paused = true)]
 async fn l1_a_home_that_takes_no_more_of_a_shard_keeps_no_other_from_getting_its_own() {
     let cluster = FakeCluster::start_in_memory().await;
-    // shards that no buffers of a connection can hold
+    // The shards are too large for a connection's buffers.
     let (content, _ticket) = write(&cluster, &content_of(20 * MIB)).await.unwrap();
     let mut extent = content.extents[0].clone();
     extent.missing = [2, 4].into_iter().map(Slot).collect();
@@ -450,7 +454,7 @@ async fn l1_a_home_that_takes_no_more_of_a_shard_keeps_no_other_from_getting_its
 
 #[tokio::test(start_paused = true)]
 async fn repairs_come_to_a_disk_no_faster_than_slots_may_move_there() {
-    // half of a shard: as configured, or because clients wait for the disk
+    // Half a shard per second, either as configured or because of throttling.
     for rates in [(25_000, 0), (1 << 30, 25_000)] {
         let cluster = FakeCluster::start_in_memory().await;
         let short = [short_extent(&cluster).await, short_extent(&cluster).await];
@@ -468,7 +472,7 @@ async fn repairs_come_to_a_disk_no_faster_than_slots_may_move_there() {
     }
 }
 
-/// What is lost for good is tried in each round.
+/// A permanently lost extent is retried in every round.
 #[tokio::test(start_paused = true)]
 async fn l1_a_repair_that_cannot_read_its_extent_keeps_no_other_waiting() {
     let cluster = FakeCluster::start_in_memory().await;
@@ -476,7 +480,7 @@ async fn l1_a_repair_that_cannot_read_its_extent_keeps_no_other_waiting() {
     cluster.with(|shared| {
         shared.faults.clear();
         shared.shards.retain(|(_, extent, _), _| *extent != lost.extent.id);
-        // a twentieth of a shard
+        // A twentieth of a shard per second.
         shared.move_bytes_per_second = 2_500;
     });
     hear(&cluster).await;

@@ -1,4 +1,5 @@
-//! Groups for profiles that buckets have: beside those of the cluster, as even as these, and kept while they are needed.
+//! Groups for bucket profiles coexist with the default groups, are as evenly spread, and stay open
+//! while they are needed.
 
 use crate::clusters::{add_disk, add_node, apply, cluster, demo, planned};
 use ashlar_placement::{Settings, Survived, extend, groups_for, survived};
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 const OWN: Profile = Profile { data: 8, parity: 3 };
 const BUCKET: BucketId = BucketId(1);
 
-/// As the root makes it.
+/// Adds the profile's groups as the root would.
 fn give(map: &mut ClusterMap, profile: Profile) -> usize {
     let added = groups_for(map, profile, &Settings::default()).expect("there are enough disks");
     map.groups.values_mut().filter(|group| group.profile == profile).for_each(|group| {

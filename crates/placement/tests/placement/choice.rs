@@ -1,4 +1,5 @@
-//! Which group an extent gets: spread by id, by live homes, by free space; and little changes when groups are appended.
+//! The choice of a group for an extent: it follows the id, live disks and free space, and changes
+//! little when groups are appended.
 
 use ashlar_placement::{Chooser, PerMille};
 use ashlar_types::{ClusterMap, DiskId, Epoch, ExtentId, PgId, PlacementGroup, Profile, SessionId};
@@ -75,7 +76,7 @@ fn live_groups_come_first_then_those_with_enough_then_none() {
     );
 }
 
-/// So many groups of 4+2, each on six disks of its own.
+/// Groups of 4+2, each on six disks of its own.
 fn wide_map_of(groups: u32) -> ClusterMap {
     let mut map = map_of(groups);
     for group in map.groups.values_mut() {
@@ -85,13 +86,13 @@ fn wide_map_of(groups: u32) -> ClusterMap {
     map
 }
 
-/// Six nodes with 4+2, and one is started anew. Else five disks would have to write what all others do at other times.
+/// Six nodes with 4+2, one of which restarts. Without spreading, five disks would take all writes.
 #[test]
 fn l1_extents_spread_over_the_groups_also_while_a_home_of_each_is_away() {
     let chooser = Chooser::new(&wide_map_of(16));
     let lives = |disk: DiskId| disk.0 % 10 != 3;
     let counts = |emptiest: PerMille| {
-        // no two of them are as full
+        // Every group has a different amount of free space.
         let free = |disk| emptiest - PerMille::try_from(group_of(disk)).expect("small");
         let mut counts: BTreeMap<PgId, u32> = BTreeMap::new();
         for at in 0..16_000 {
@@ -107,7 +108,7 @@ fn l1_extents_spread_over_the_groups_also_while_a_home_of_each_is_away() {
     }
 }
 
-/// Each write would take milliseconds of the processor for as long as a node is away.
+/// Otherwise each write would cost milliseconds of CPU time while a node is offline.
 #[test]
 fn the_first_group_is_taken_also_where_all_lack_a_home() {
     let chooser = Chooser::new(&wide_map_of(1000));
@@ -146,7 +147,7 @@ fn full_and_closed_groups_take_nothing_and_fuller_ones_take_less() {
 #[test]
 fn extents_go_around_slow_disks_to_groups_that_live_and_have_room() {
     let chooser = Chooser::new(&map_of(4));
-    // one in each of the first two groups
+    // One slow disk in each of the first two groups.
     let slow = BTreeSet::from([DiskId(1), DiskId(12)]);
     let choose = |at, live: &dyn Fn(DiskId) -> bool, free| {
         let group = chooser.choose_around(&slow, extent(at), Profile::RS_2_1, live, &|_| free);
@@ -159,7 +160,7 @@ fn extents_go_around_slow_disks_to_groups_that_live_and_have_room() {
     assert_eq!(choose(1, &|_| true, 0), None);
 }
 
-/// Fuller groups are passed by, but not for one that everybody would wait for.
+/// A nearly full group is still preferred to one with a slow disk.
 #[test]
 fn extents_go_around_slow_disks_also_where_little_is_free() {
     let chooser = Chooser::new(&map_of(4));

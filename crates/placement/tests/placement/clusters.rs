@@ -7,7 +7,7 @@ use ashlar_types::{
 
 pub(crate) const TB: u64 = 1_000_000_000_000;
 
-/// A cluster: zones of nodes of disks, each disk by its terabytes.
+/// Builds a cluster from disk sizes in terabytes, nested by zone and node.
 pub(crate) fn cluster(zones: &[Vec<Vec<u64>>]) -> ClusterMap {
     let mut map = ClusterMap { cluster: ClusterId(1), epoch: Epoch(1), ..ClusterMap::default() };
     for (zone, nodes) in zones.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Which moves begin, and in which order: the most urgent first, few on one disk, none that cannot be copied, none to a
-//! disk without room; and that all of them end where every slot has a home.
+//! The scheduling of slot moves: the most urgent first, few per disk, none without a source, and
+//! none to a full disk. The moves end with every slot on a usable disk.
 
 use crate::clusters::{add_disk, add_node, apply, cluster, demo, planned};
 use ashlar_placement::{
@@ -13,7 +13,7 @@ use ashlar_types::{
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Disks that are away, disks that have no room, what is paused, and groups of which the slot that moves has to wait.
+/// A `Reach` with the given offline disks, full disks, pauses and stalled moves.
 #[derive(Default)]
 struct Known {
     away: BTreeSet<DiskId>,
@@ -60,14 +60,14 @@ fn begin(map: &mut ClusterMap, step: SlotMove) {
     (group.moving, group.epoch) = (Some((step.slot, step.to)), group.epoch.next());
 }
 
-/// As when the copy is done.
+/// Completes the group's move.
 fn switch(group: &mut PlacementGroup) {
     let Some((slot, to)) = group.moving.take() else { return };
     group.homes[usize::from(slot.0)] = to;
     group.epoch = group.epoch.next();
 }
 
-/// Begins and ends moves until none is left; tells how many there were.
+/// Runs moves until none is left, and returns their number.
 fn work_off(map: &mut ClusterMap, known: &Known) -> usize {
     let mut moved = 0;
     loop {
@@ -229,7 +229,7 @@ fn a_disk_without_room_gets_nothing_and_others_take_its_part() {
     let mut map = demo();
     let disks: Vec<DiskId> = map.disks.keys().copied().collect();
     set(&mut map, disks[0], DiskState::Dead);
-    // all of one node but the lost one, and one of each other node
+    // The full disks: the remaining ones of one node, and one of each other node.
     let known = Known { full: [disks[2], disks[5], disks[7]].into(), ..Known::default() };
     let before: Vec<usize> = disks.iter().map(|&disk| homes_on(&map, disk)).collect();
     work_off(&mut map, &known);
@@ -250,11 +250,11 @@ fn a_new_disk_gets_its_share_once_it_takes_shards() {
     let groups = map.groups_of(Profile::RS_2_1).count();
     let share = groups * 3 / 5;
     let has = map.groups_of(Profile::RS_2_1).filter(|group| group.homes.contains(&new)).count();
-    // moves that all end at once leave it what alone would not make data move
+    // A deficit that is too small to start a rebalance may remain.
     assert!(has.abs_diff(share) <= 6, "{has} of {share}");
 }
 
-/// As while clients go first: each has arrived before the next begins.
+/// As under throttling, each move finishes before the next one starts.
 #[test]
 fn slots_that_move_one_by_one_leave_new_disks_little_behind_and_appended_groups_make_it_up() {
     let (mut map, node) = (demo(), ashlar_types::NodeId(9));
@@ -278,8 +278,8 @@ fn slots_that_move_one_by_one_leave_new_disks_little_behind_and_appended_groups_
     assert!(behind(&map).iter().all(|slots| *slots <= 2), "{:?}", behind(&map));
 }
 
-/// What they have is written again under the wide code: copied before, it would be written twice. But where there is no
-/// room, nothing can be written again.
+/// Their data will be re-encoded, so moving it first would write it twice. Re-encoding needs free
+/// space, however.
 #[test]
 fn slots_of_closed_groups_leave_only_disks_that_are_drained_or_have_no_room() {
     let mut map = planned(cluster(&[vec![vec![4, 4]; 3]]));
@@ -309,7 +309,8 @@ fn slots_of_closed_groups_leave_only_disks_that_are_drained_or_have_no_room() {
     assert!(drained[1] == 0 && drained[2..] == before[2..], "{drained:?}");
 }
 
-/// Three copies lie in one zone, two of them on one node. The neighbour's disk is a home as long as its slot has not left.
+/// Three copies are in one zone, two of them on one node. A disk stays in the group until its slot
+/// has left.
 #[test]
 fn l1_no_slot_is_sent_to_a_disk_that_another_one_of_its_group_has_yet_to_leave() {
     let mut map = planned(cluster(&[vec![vec![8, 1, 2], vec![8, 8, 4]]]));
@@ -335,8 +336,8 @@ fn a_move_begins_only_if_enough_lists_and_sources_can_be_reached() {
     }
 }
 
-/// Two disks of six were away, and no leader declares that many dead. Their nodes got new ones, and what was to move to these waited
-/// for the old ones: groups of six had four homes left, and took nothing.
+/// Two of six disks are offline, too many to be declared dead automatically. Moves to their
+/// replacements wait for the old disks, so without added groups no write would reach a quorum.
 #[test]
 fn l1_new_disks_are_used_also_if_all_that_is_to_move_to_them_waits_for_disks_that_are_away() {
     let mut map = planned(cluster(&[vec![vec![4]; 6]]));
@@ -353,7 +354,7 @@ fn l1_new_disks_are_used_also_if_all_that_is_to_move_to_them_waits_for_disks_tha
         let home = map.groups[&step.group].homes[usize::from(step.slot.0)];
         known.away.contains(&home)
     };
-    // one had begun before, and keeps its group
+    // One move has already started, and occupies its group.
     let begun = schedule(&map, WITHOUT_LIMIT, &all_there()).into_iter().find(waits);
     begin(&mut map, begun.expect("they have more than their share"));
     loop {
@@ -379,7 +380,8 @@ fn l1_new_disks_are_used_also_if_all_that_is_to_move_to_them_waits_for_disks_tha
     assert_eq!(extend_beside(&map, &settings, &known), None, "that is all");
 }
 
-/// An operator has declared disks dead without which some groups cannot be read: what these had is gone, and all groups go on.
+/// An operator has declared disks dead without which some groups are unreadable. Their data is
+/// lost, but every group must recover.
 #[test]
 fn l1_slots_get_other_homes_also_where_more_than_m_disks_of_a_group_are_lost() {
     let mut map = demo();
@@ -393,7 +395,7 @@ fn l1_slots_get_other_homes_also_where_more_than_m_disks_of_a_group_are_lost() {
     let lost: BTreeSet<PgId> =
         map.groups.values().filter(|group| is_lost(group)).map(|group| group.id).collect();
     assert!(!lost.is_empty());
-    // one of those that are left may still say what there was
+    // A remaining disk that is offline may still be able to list the lost shards.
     let known = Known { away: [disks[6]].into(), ..Known::default() };
     let steps = schedule(&map, WITHOUT_LIMIT, &known);
     let homes = |step: &SlotMove| &map.groups[&step.group].homes;
@@ -461,8 +463,8 @@ fn where_the_slot_need_not_leave_a_move_to_a_lost_disk_is_taken_back() {
 }
 
 proptest! {
-    /// Whatever dies, drains, joins and has no room: moves end, and what is left where it should not be has no other
-    /// place.
+    /// Under any mix of dead, draining, new and full disks the moves terminate, and a slot stays
+    /// misplaced only if it has no eligible target.
     #[test]
     fn moves_end(
         sizes in prop::collection::vec(1_u64..9, 4..9),

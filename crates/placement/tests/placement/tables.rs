@@ -1,5 +1,5 @@
-//! What every table keeps, over random clusters: distinct disks and nodes, zones that may be lost, shares by weight,
-//! nothing moved by growth, little moved by balance.
+//! Invariants of the tables on random clusters: distinct disks and nodes, tolerance of a zone
+//! failure, shares by weight, no moves on growth, and few moves on a rebalance.
 
 use crate::clusters::{TB, add_disk, add_node, apply, cluster, demo, planned};
 use ashlar_placement::{Settings, extend, in_steps, profiles, rebalance, validate};
@@ -7,7 +7,7 @@ use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, NodeId, PlacementGroup, 
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often each disk is a home in the groups of a profile.
+/// The number of slots on each disk, for one profile.
 fn loads(map: &ClusterMap, profile: Profile) -> BTreeMap<DiskId, u64> {
     let mut loads: BTreeMap<DiskId, u64> = map.disks.keys().map(|&disk| (disk, 0)).collect();
     let homes = map.groups_of(profile).flat_map(|group| &group.homes);
@@ -15,7 +15,7 @@ fn loads(map: &ClusterMap, profile: Profile) -> BTreeMap<DiskId, u64> {
     loads
 }
 
-/// The most slots of a group that one zone has, and one node.
+/// The most slots of a group in one zone, and on one node.
 fn widest(map: &ClusterMap, group: &PlacementGroup) -> (usize, usize) {
     let (mut zones, mut nodes) = (BTreeMap::new(), BTreeMap::new());
     for &disk in &group.homes {
@@ -139,7 +139,7 @@ fn a_new_disk_gets_its_share_and_little_else_moves() {
     map.groups.values().for_each(|group| assert!(widest(&map, group).1 == 1, "{group:?}"));
 }
 
-/// What a single machine keeps in three copies has all of them there, until others come.
+/// A single machine holds all three copies until other machines join.
 #[test]
 fn d6_slots_that_lie_together_part_as_the_cluster_grows() {
     let mut map = planned(cluster(&[vec![vec![4, 4, 4]]]));
@@ -157,7 +157,7 @@ fn d6_slots_that_lie_together_part_as_the_cluster_grows() {
     }
 }
 
-/// Slots that disks have more than before: what any plan with these loads must at least have moved.
+/// The slots that disks have gained: the fewest moves that any plan needs to reach these loads.
 fn gained(before: &ClusterMap, after: &ClusterMap) -> u64 {
     let of = |profile| {
         let (old, new) = (loads(before, profile), loads(after, profile));
@@ -191,8 +191,9 @@ fn clusters() -> impl Strategy<Value = Vec<Vec<Vec<u64>>>> {
     prop::collection::vec(prop::collection::vec(disks, 1..5), 1..5)
 }
 
-/// Disks that stand side by side in a node have loads in proportion to their weights, where no group is too narrow for
-/// that: a disk takes one slot of a group at most, and one of each group in which all disks of its node stand.
+/// The disks of a node have loads in proportion to their weights, where the groups allow it. A disk
+/// holds at most one slot of a group, and exactly one of each group that uses all disks of its
+/// node.
 fn neighbours_are_fair(map: &ClusterMap, profile: Profile) {
     let loads = loads(map, profile);
     let groups = u64::try_from(map.groups_of(profile).count()).expect("few");
@@ -212,8 +213,8 @@ fn neighbours_are_fair(map: &ClusterMap, profile: Profile) {
     }
 }
 
-/// Within 5 %, or six whole slots: the tables of small clusters have few groups, and their nodes' bounds interfere. Of
-/// 4,000 random clusters none was further off.
+/// The tolerance is 5% or six slots, because small clusters have few groups and their node bounds
+/// interfere. None of 4,000 random clusters deviated more.
 fn is_fair(profile: Profile, disk: &Disk, load: u64, share: u64) {
     let error = share.abs_diff(load);
     assert!(
