@@ -1,4 +1,4 @@
-//! Replicas that come to another state than the others, and releases that apply by other versions (`docs/adr/0022`).
+//! Diverged replicas, and releases with different apply versions (`docs/adr/0022`).
 
 use super::split::{CHILD, GRANDCHILD, LATER};
 use super::*;
@@ -9,15 +9,14 @@ fn row(key: &str) -> Vec<u8> {
 }
 
 impl Cluster {
-    /// A replica loses what was written, and shows it: the next write of the key replaces something elsewhere, and nothing
-    /// there.
+    /// Deletes a row on one replica and overwrites the key, so that its state hash diverges.
     async fn part_from_the_others(&self, node: NodeId, key: &str) {
         self.converge().await;
         self.nodes[&node].meta.spoil(row(key)).expect("lost");
         self.put(key, 1000).await;
     }
 
-    /// The replica was found out, has begun anew, and has what the others have.
+    /// Waits until the divergence is detected and the replica is resynced.
     async fn begins_anew(&self, node: NodeId) {
         self.wait("it is found out", |cluster| cluster.nodes[&node].meta.distrusted() > 0).await;
         self.wait("everything runs everywhere", Self::is_whole).await;
@@ -58,7 +57,7 @@ async fn r4_a_follower_with_another_state_is_found_out_and_begins_anew() {
     cluster.stop_all().await;
 }
 
-/// An entry that cannot be applied stops a group for good.
+/// An entry that cannot be applied stops the group permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_whose_rows_contradict_each_other_is_filled_anew_while_its_node_runs() {
     let mut cluster = with_keys().await;
@@ -66,11 +65,11 @@ async fn l1_a_replica_whose_rows_contradict_each_other_is_filled_anew_while_its_
     let leader = cluster.leader(RANGE).expect("it leads");
     for node in [follower, leader] {
         cluster.converge().await;
-        // the next write counts an object out that was never counted in
+        // The next write will subtract an object that was never counted.
         let usage = [&b"n"[..], &RANGE.0.to_be_bytes(), &BUCKET.0.to_be_bytes()].concat();
         cluster.nodes[&node].meta.spoil(usage).expect("lost");
-        // where the leader stops at it, nobody knows what became of it, nor of what meets the leader before it has stopped; and on a
-        // busy machine a follower may come to lead before it stops
+        // The outcome is unknown if the failing replica leads, which it may come to do on a busy
+        // machine.
         for number in [1000, 1001] {
             cluster.execute_until(&put("a-3", number), Result::is_ok).await;
         }
@@ -226,7 +225,7 @@ async fn r8_what_was_a_part_of_a_range_that_begins_anew_goes_on_and_keeps_its_ro
         cluster.converge_on(range).await;
     }
     cluster.sums_are_those_of_the_rows();
-    // what it has of the child outlives its map
+    // The child replica survives the loss of the store.
     cluster.kill(follower).await;
     cluster.lose_map(follower);
     cluster.boot(follower).await;
@@ -317,7 +316,7 @@ async fn r5_a_range_begins_anew_beside_its_part_and_a_part_of_that_of_later_epoc
     };
     cluster.wait("all run on every node", |it| runs_everywhere(it, RANGES + 2)).await;
     cluster.converge().await;
-    // the range in the middle is of epoch 3, the first one of 2
+    // The middle range has epoch 3, and the first has epoch 2.
     for (range, epoch, key) in [(RANGE, LATER, "a-3"), (CHILD, LATEST, "z-2")] {
         let found = cluster.nodes[&follower].meta.distrusted();
         cluster.converge_on(range).await;
@@ -353,7 +352,7 @@ async fn r4_a_leader_whose_snapshot_shows_that_a_row_is_lost_begins_anew() {
     cluster.stop_all().await;
 }
 
-/// No entry meets that row, and of a range to which nobody writes there is no other snapshot.
+/// No entry touches the row, and an idle range takes no further snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_leader_that_cannot_read_a_row_begins_anew_and_the_row_is_read_elsewhere() {
     let mut cluster = with_keys().await;
@@ -365,7 +364,8 @@ async fn l1_a_leader_that_cannot_read_a_row_begins_anew_and_the_row_is_read_else
     cluster.stop_all().await;
 }
 
-/// With a voter away the others are too few without it: it stays, and lets one lead whose snapshots can fill others.
+/// With a voter offline, the corrupt replica is needed for a quorum. It stays, and transfers
+/// leadership to one with usable snapshots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r4_a_leader_that_knows_its_rows_to_be_wrong_and_is_needed_hands_over() {
     let mut cluster = Cluster::start_with(3, 32 << 10).await;
@@ -390,12 +390,12 @@ async fn r4_a_leader_that_knows_its_rows_to_be_wrong_and_is_needed_hands_over() 
     cluster.stop_all().await;
 }
 
-/// A release that knows no splits, in a cluster that was founded by it.
+/// A release without splits, in a cluster that it bootstrapped.
 fn of_before() -> Versions {
     Versions { known: ApplyVersions { root: 1, ranges: 1 }, first_of_ranges: 1 }
 }
 
-/// A release that knows them, in that cluster.
+/// A release with splits, in the same cluster.
 fn of_now() -> Versions {
     Versions { first_of_ranges: 1, ..Versions::default() }
 }
@@ -494,7 +494,8 @@ impl Cluster {
     async fn says_that_it_is_too_old(&mut self, node: NodeId) {
         self.versions = of_before();
         self.boots += 1;
-        // what it finds at once keeps it from starting; what it finds later, or in its ranges alone, ends it
+        // The node either refuses to start or fails afterwards, depending on when it meets the
+        // version.
         let why = match self.try_boot(node, self.boots).await {
             Err(refused) => refused.to_string(),
             Ok(()) => {
@@ -518,11 +519,11 @@ async fn r4_an_older_release_says_so_wherever_it_meets_what_it_does_not_know() {
     raised.await.expect("raised");
     cluster.put("b", 2).await;
     cluster.converge().await;
-    // in the log
+    // The newer version is in the log.
     cluster.kill(NodeId(3)).await;
     cluster.lose_map(NodeId(3));
     cluster.says_that_it_is_too_old(NodeId(3)).await;
-    // in a snapshot of its own
+    // It is in the node's own snapshot.
     cluster.boot(NodeId(3)).await;
     let mut number = 3;
     while cluster.status(NodeId(3), RANGE).snapshot.is_none() {
@@ -534,7 +535,7 @@ async fn r4_an_older_release_says_so_wherever_it_meets_what_it_does_not_know() {
     cluster.kill(NodeId(3)).await;
     cluster.lose_map(NodeId(3));
     cluster.says_that_it_is_too_old(NodeId(3)).await;
-    // in a snapshot that it is sent
+    // It is in a received snapshot.
     cluster.host.disk.remove_dir_all(&cluster.dir(NodeId(3))).expect("wiped");
     cluster.says_that_it_is_too_old(NodeId(3)).await;
     cluster.boot(NodeId(3)).await;

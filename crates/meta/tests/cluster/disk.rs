@@ -1,5 +1,5 @@
-//! A node whose metadata disk fails or rots: it says so, and what it had acknowledged is there when it starts again. One whose map
-//! is slow goes on leading.
+//! A node whose metadata disk fails or corrupts data reports that, and recovers all acknowledged
+//! writes at its next start. A node with a slow store keeps leading.
 
 use super::split::CHILD;
 use super::*;
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 const ONLY: NodeId = NodeId(1);
 
-/// One node on a simulated disk, with the map in memory: what it has is in the log and in snapshots.
+/// One node on a simulated disk. Its store is in memory, so only the log and snapshots persist.
 async fn on(disk: &SimDisk) -> Cluster {
     let cluster = start(Host::real().with_disk(Arc::new(disk.clone())), 1).await;
     cluster.open_bucket().await;
@@ -25,14 +25,14 @@ async fn start(host: Host, count: u64) -> Cluster {
     Cluster { engine: Engine::Memory, ..Cluster::on(host, count) }.booted().await
 }
 
-/// With as much content as rides in the metadata.
+/// A put with the maximum inline content.
 pub(super) fn put_much(key: &str, number: u64) -> RangeOp {
     let RangeOp::Put(op) = put(key, number) else { panic!("it is a put") };
     let content = Content { extents: Vec::new(), tail: Bytes::from(vec![7; INLINE_BYTES_MAX]) };
     RangeOp::Put(Box::new(Put { content, ..*op }))
 }
 
-/// Puts objects until one is not acknowledged; how many were. The node has said why.
+/// Puts objects until one fails, checks the node's reason, and returns the number acknowledged.
 async fn put_until_it_fails(cluster: &Cluster, why: &str) -> u64 {
     let meta = cluster.nodes[&ONLY].meta.clone();
     for number in 0..10_000 {
@@ -67,7 +67,7 @@ async fn l1_a_full_disk_ends_a_node_which_has_everything_when_there_is_room_agai
     cluster.stop_all().await;
 }
 
-/// Three voters on one disk, each of which keeps 256 MiB of it.
+/// Three voters on one disk, each with a reserve of 256 MiB.
 async fn with_a_reserve(disk: &SimDisk) -> Cluster {
     let host = Host::real().with_disk(Arc::new(disk.clone()));
     let mut cluster = start(host, 3).await;
@@ -80,7 +80,7 @@ async fn with_a_reserve(disk: &SimDisk) -> Cluster {
     cluster
 }
 
-/// Leaves half of the reserve. Nodes look at their disks four times a second.
+/// Leaves half of the reserve free. Nodes measure free space four times a second.
 fn fill(disk: &SimDisk) {
     let usage = disk.usage(Path::new("/")).expect("known");
     disk.set_capacity(Some(usage.total_bytes - usage.free_bytes + (128 << 20)));
@@ -112,7 +112,7 @@ async fn l1_voters_short_of_room_take_deletes_which_give_it_back_and_no_writes_b
     cluster.stop_all().await;
 }
 
-/// Creates an object, as a gateway does that may have been asked before: `seq` is the number of its command.
+/// A gateway's retryable command to create an object, with sequence number `seq`.
 fn create(seq: u64, key: &str) -> Command {
     let RangeOp::Put(op) = put(key, 1) else { panic!("it is a put") };
     let (condition, token) = (WriteCondition::Absent, Some(RequestToken([7; 16])));
@@ -121,7 +121,7 @@ fn create(seq: u64, key: &str) -> Command {
     Command { caller: Some(caller), op }
 }
 
-/// Whoever has lost the answer asks again, and takes what he hears then for what became of it.
+/// A caller that lost the reply retries, and takes the second reply as the outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn c7_a_create_whose_answer_was_lost_has_succeeded_also_where_there_is_no_room_by_now() {
     let disk = SimDisk::new();
@@ -141,7 +141,7 @@ fn bucket_name(number: u64) -> BucketName {
     BucketName::parse(&format!("bucket-{number}")).expect("it is one")
 }
 
-/// Sends the command that makes a bucket with this id: the same one each time.
+/// Sends the command that creates a bucket with this id. Repeated calls are retries.
 async fn make(cluster: &Cluster, name: u64, id: u64) -> Result<RootOutcome, NotDone> {
     let (name, bucket, owner) = (bucket_name(name), BucketId(id), "me".to_owned());
     let op = RootOp::CreateBucket { name, bucket, owner, created_ms: 1 };
@@ -157,7 +157,7 @@ async fn send_to_root(cluster: &Cluster, nonce: u128, op: RootOp) -> Result<Root
     done.await
 }
 
-/// Makes buckets until there is no room for one more.
+/// Creates buckets until the root runs out of space.
 async fn make_until_full(cluster: &Cluster) {
     let making = async {
         let mut other = 100;
@@ -217,7 +217,7 @@ async fn c7_a_bucket_whose_answer_was_lost_is_there_also_where_there_is_no_room_
     cluster.stop_all().await;
 }
 
-/// The state says only who has the name now.
+/// The state shows only which bucket has the name now.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn c7_who_makes_a_bucket_is_told_what_the_log_knows_also_where_there_is_no_room() {
     let disk = SimDisk::new();
@@ -251,13 +251,13 @@ async fn c7_who_makes_a_bucket_is_told_what_the_log_knows_also_where_there_is_no
     cluster.stop_all().await;
 }
 
-/// Everything but the disk has one thread here.
+/// Everything except disk I/O runs on one thread here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn l1_a_disk_that_does_not_say_how_much_room_it_has_holds_up_nothing() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
     let mut cluster = start(Host::real().with_disk(Arc::new(disk.clone())), 1).await;
     cluster.open_bucket().await;
-    // lest the test hangs with it
+    // Keeps the test from hanging along with the disk.
     let (ends, ended) = std::sync::mpsc::sync_channel::<()>(0);
     let hanging = disk.clone();
     cluster.host.tasks.blocking(Box::new(move || {
@@ -285,7 +285,7 @@ async fn r5_a_sync_that_fails_is_never_a_success_and_loses_nothing_of_before() {
     cluster.stop_all().await;
 }
 
-/// The disk calls every write done; that one is missing is seen when the log is read.
+/// The disk acknowledges a write that it drops. The loss shows when the log is read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r5_a_replica_whose_disk_has_lost_a_write_of_its_log_is_refilled() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
@@ -308,8 +308,8 @@ async fn r5_a_replica_whose_disk_has_lost_a_write_of_its_log_is_refilled() {
     is_refilled(cluster).await;
 }
 
-/// Nothing is known to be damaged, so nobody fills it anew: it would be missing until the next start, with all that has split off
-/// from it.
+/// The replica is not known to be damaged, so it is not resynced. Without retries, it and its
+/// children would stay offline until a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_range_whose_snapshot_cannot_be_read_at_a_start_serves_by_itself_once_it_can_be() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
@@ -339,7 +339,7 @@ async fn l1_a_range_whose_snapshot_cannot_be_read_at_a_start_serves_by_itself_on
     cluster.stop_all().await;
 }
 
-/// Nobody but a single node has what has just split off there.
+/// On a single node, no other replica can serve a new child range.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_snapshot_that_takes_long_to_be_read_again_holds_up_no_split() {
     let disk = FaultyDisk::new(Arc::new(SimDisk::new()));
@@ -366,7 +366,7 @@ async fn l1_a_snapshot_that_takes_long_to_be_read_again_holds_up_no_split() {
         }
     };
     let parted = cluster.host.clock.timeout(PATIENCE, parting).await;
-    // lest the test hangs with it
+    // Keeps the test from hanging along with the disk.
     disk.heal();
     parted.expect("it does not wait for the disk");
     assert_eq!(cluster.get_of(CHILD, "z").await, Some(1));
@@ -376,7 +376,7 @@ async fn l1_a_snapshot_that_takes_long_to_be_read_again_holds_up_no_split() {
 /// Marks the row of each object.
 const MARK: &[u8; 8] = b"a record";
 
-/// Flips a byte wherever a table of the map has the mark. Tables come and go while the node runs.
+/// Flips a byte at each mark in the store's tables, which change while the node runs.
 fn flip_marks(disk: &(dyn Disk + 'static), map: &Path) {
     let mut dirs = vec![map.to_owned()];
     while let Some(dir) = dirs.pop() {
@@ -396,7 +396,7 @@ fn flip_marks(disk: &(dyn Disk + 'static), map: &Path) {
     }
 }
 
-/// Reads one object after the other, while the map rots under them, until one has met that; gives what the node says then.
+/// Reads objects while corrupting the store, until the node fails. Returns its reason.
 async fn read_until_it_fails(cluster: &Cluster, objects: u64) -> String {
     let (meta, map) = (&cluster.nodes[&ONLY].meta, cluster.dir(ONLY).join("map"));
     for number in (0..objects).cycle() {
@@ -406,7 +406,7 @@ async fn read_until_it_fails(cluster: &Cluster, objects: u64) -> String {
         flip_marks(&*cluster.host.disk, &map);
         let at = at(&format!("k-{number}"));
         let query = RangeQuery::Object { at, bucket_epoch: Epoch(1), span: Span::Nothing };
-        // answered, as long as the engine has the row in memory
+        // The read succeeds while the engine has the row in memory.
         let _answer = meta.query(RANGE, EPOCH, query).await;
     }
     meta.until_failed().await
@@ -445,8 +445,8 @@ async fn l1_a_map_that_breaks_ends_the_node_and_is_rebuilt_by_the_next_start() {
     cluster.stop_all().await;
 }
 
-/// On a full disk the engine of the map fails long before the log, which has prepared its next file. Here the engine finds its
-/// directory gone when it writes its first table: it knows no disk but a real one.
+/// On a full disk the store fails long before the log, which has preallocated its next file. The
+/// engine needs a real disk, so this test removes its directory instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_map_that_takes_nothing_more_ends_a_node_which_has_everything_when_it_starts_again() {
     let mut cluster = Cluster::start(1).await;
@@ -459,7 +459,7 @@ async fn l1_a_map_that_takes_nothing_more_ends_a_node_which_has_everything_when_
     cluster.stop_all().await;
 }
 
-/// A stopped node has a row in its map that is in no snapshot and in no log, as long as that map is kept.
+/// A row placed only in a stopped node's store, which shows whether the store was kept or rebuilt.
 struct Stray(PathBuf);
 
 const STRAY: &[u8] = b"of nobody";
@@ -482,7 +482,7 @@ impl Stray {
     }
 }
 
-/// The engine asserts what it reads while it opens: a damaged file would end the node at every start.
+/// The engine panics on a damaged file while opening, which would stop the node at every start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_map_that_two_starts_have_not_survived_is_rebuilt_by_the_next_one() {
     let mut cluster = Cluster::start(1).await;
@@ -502,7 +502,7 @@ async fn l1_a_map_that_two_starts_have_not_survived_is_rebuilt_by_the_next_one()
     }
 }
 
-/// The next kill would count as the second one in a row, and cost a sound map.
+/// Otherwise the next kill would count as the second in a row, and discard a sound store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_start_that_survives_its_map_ends_the_row_also_where_it_could_not_be_noted() {
     let mut cluster = Cluster::start(1).await;
@@ -511,7 +511,7 @@ async fn l1_a_start_that_survives_its_map_ends_the_row_also_where_it_could_not_b
     cluster.stop_all().await;
     let (disk, map) = (cluster.host.disk.clone(), cluster.dir(ONLY).join("map"));
     ashlar_map::note_opening(&*disk, &map).expect("noted");
-    // a directory where notes are written stands for a disk that takes none
+    // A directory at the file's path simulates a disk that rejects writes.
     let in_the_way = map.with_extension("new");
     disk.create_dir_all(&in_the_way).expect("made");
     assert!(ashlar_map::note_opening(&*disk, &map).is_err());
@@ -522,7 +522,7 @@ async fn l1_a_start_that_survives_its_map_ends_the_row_also_where_it_could_not_b
     cluster.stop_all().await;
 }
 
-/// Counts what is counted under one name.
+/// Records the counter with one name.
 struct Counted(&'static str, Arc<AtomicU64>);
 
 impl Recorder for Counted {
@@ -560,13 +560,14 @@ fn l1_a_map_that_is_gone_is_rebuilt_by_the_next_start_which_says_so() {
         assert_eq!((times(), cluster.get("a").await), (1, Some(1)));
         cluster.stop_all().await;
     };
-    // who records is known to one thread
+    // The recorder is thread-local.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let recorder = Counted("ashlar_raft_rebuilt_maps_total", rebuilt.clone());
     metrics::with_local_recorder(&recorder, || runtime.expect("a runtime").block_on(story));
 }
 
-/// Its next start finds the map rebuilt, from a snapshot of before and the log: nobody else could fill it.
+/// Waits for the only node to fail, and restarts it, which rebuilds its store from the snapshot and
+/// log.
 async fn begins_again_with_another_map(cluster: &mut Cluster) {
     let failed = cluster.nodes[&ONLY].meta.until_failed();
     let why = cluster.host.clock.timeout(PATIENCE, failed).await.expect("it says why");
@@ -576,7 +577,7 @@ async fn begins_again_with_another_map(cluster: &mut Cluster) {
     assert!(cluster.nodes[&ONLY].meta.failure().is_none());
 }
 
-/// The next snapshot would lack it too, and take the place of all that has it.
+/// The next snapshot would lack the row too, and replace every copy of it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn c1_an_object_whose_row_the_only_node_has_lost_is_there_again_behind_its_next_start() {
     let mut cluster = Cluster::start_with(1, 32 << 10).await;
@@ -588,7 +589,7 @@ async fn c1_an_object_whose_row_the_only_node_has_lost_is_there_again_behind_its
     let mut number = 0;
     while meta.failure().is_none() {
         let command = Command { caller: None, op: put(&format!("b-{}", number % 20), number) };
-        // the last one may meet a node that has left its groups
+        // The last write may arrive after the node has closed its groups.
         let _written = meta.execute(RANGE, EPOCH, command).await;
         number += 1;
         assert!(number < 10_000, "a snapshot shows it");
@@ -599,7 +600,7 @@ async fn c1_an_object_whose_row_the_only_node_has_lost_is_there_again_behind_its
     cluster.stop_all().await;
 }
 
-/// Where nobody writes, no snapshot would say that the rebuilt map was right until then.
+/// An idle range would otherwise take no snapshot to prove that the rebuilt store was correct.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn c1_an_object_whose_row_rots_once_more_on_the_only_node_is_there_again() {
     let mut cluster = Cluster::start(1).await;
@@ -622,7 +623,7 @@ async fn c1_an_object_whose_row_rots_once_more_on_the_only_node_is_there_again()
     cluster.stop_all().await;
 }
 
-/// The range would stop again and again.
+/// Otherwise the range would stop repeatedly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_rows_of_the_only_node_that_contradict_each_other_are_rebuilt() {
     let mut cluster = Cluster::start(1).await;
@@ -631,7 +632,7 @@ async fn l1_rows_of_the_only_node_that_contradict_each_other_are_rebuilt() {
     cluster.put("b", 2).await;
     let usage = [&b"n"[..], &RANGE.0.to_be_bytes(), &BUCKET.0.to_be_bytes()].concat();
     cluster.nodes[&ONLY].meta.spoil(usage).expect("lost");
-    // it counts an object out that was never counted in
+    // This subtracts an object that was never counted.
     let command = Command { caller: None, op: put("a", 3) };
     let _written = cluster.nodes[&ONLY].meta.execute(RANGE, EPOCH, command).await;
     begins_again_with_another_map(&mut cluster).await;
@@ -639,7 +640,8 @@ async fn l1_rows_of_the_only_node_that_contradict_each_other_are_rebuilt() {
     cluster.stop_all().await;
 }
 
-/// How many milliseconds whatever writes to the map waits before. The log does not: it has a worker of its own.
+/// Delays writes to the store by this many milliseconds. The log has its own worker and is
+/// unaffected.
 #[derive(Clone, Default)]
 struct SlowMap(Arc<AtomicU64>);
 

@@ -1,4 +1,5 @@
-//! Nodes in one process, over real loopback connections.
+//! Integration tests with several nodes in one process, over loopback connections, and their
+//! `Cluster` harness.
 
 mod agreement;
 mod changes;
@@ -36,7 +37,7 @@ const EPOCH: Epoch = Epoch(1);
 const BUCKET: BucketId = BucketId(5);
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Short, so that tests are; long enough for two loaded cores.
+/// Short enough for fast tests, and long enough for two loaded cores.
 fn timing() -> Timing {
     Timing {
         heartbeat: Duration::from_millis(80),
@@ -45,7 +46,8 @@ fn timing() -> Timing {
     }
 }
 
-/// For stories of one leader: he is followed after 4 s of silence, which no busy machine makes.
+/// For tests that need a stable leader: an election takes 4 s of silence, more than a busy machine
+/// causes.
 fn steady_timing() -> Timing {
     let (election_min, election_max) = (Duration::from_millis(1_500), Duration::from_millis(2_500));
     Timing { election_min, election_max, ..timing() }
@@ -62,14 +64,14 @@ struct Cluster {
     directory: TempDir,
     addresses: Arc<Mutex<BTreeMap<NodeId, String>>>,
     voters: Vec<NodeId>,
-    /// To which cluster a node belongs that is booted next.
+    /// The cluster id for the next node to boot.
     name: ClusterId,
     nodes: BTreeMap<NodeId, Running>,
     boots: u64,
     snapshot_log_bytes: u64,
-    /// How much room a node keeps that is booted next.
+    /// The reserve for the next node to boot.
     reserve_bytes: u64,
-    /// For which release a node stands that is booted next.
+    /// The release that the next node to boot imitates.
     versions: Versions,
     engine: Engine,
     timing: Timing,
@@ -92,12 +94,12 @@ impl Cluster {
         Self { snapshot_log_bytes, versions, ..Self::on(Host::real(), count) }.booted().await
     }
 
-    /// Three nodes among which a leader stays until he is killed.
+    /// Three nodes whose leader stays until it is killed.
     async fn start_steady() -> Self {
         Self { timing: steady_timing(), ..Self::on(Host::real(), 3) }.booted().await
     }
 
-    /// So many voters, of which none runs yet.
+    /// A cluster of `count` voters, none of them running yet.
     fn on(host: Host, count: u64) -> Self {
         Self {
             // Tests run in parallel, and a node may get a port that another test's nodes still send to.
@@ -191,7 +193,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// As if the process were killed: nothing is handed over, nothing is flushed.
+    /// Simulates a killed process: no leadership transfer and no flush.
     async fn kill(&mut self, node: NodeId) {
         let running = self.nodes.remove(&node).expect("it runs");
         self.addresses.lock().expect("whole").remove(&node);
@@ -233,8 +235,8 @@ impl Cluster {
         })
     }
 
-    /// The same, and every range has applied as much on each node: what a replica had lost, and nobody had noticed yet, is there
-    /// again.
+    /// As `is_whole`, with the same applied index on every node, so that no undetected loss
+    /// remains.
     fn is_level(&self) -> bool {
         let applied = |running: &Running| {
             let status = running.meta.status().into_iter();
@@ -245,8 +247,8 @@ impl Cluster {
         self.is_whole() && all.all(|other| Some(other) == first)
     }
 
-    /// Damages what a stopped node had synced: every batch of its newest log file but the last, which shows that those
-    /// before it were synced.
+    /// Corrupts every batch but the last in a stopped node's newest log file. The last proves that
+    /// the others were synced.
     fn damage_log(&self, node: NodeId) {
         self.damage_batches(node, |batches| {
             let (_, synced) = batches.split_last().expect("a batch");
@@ -255,19 +257,19 @@ impl Cluster {
         });
     }
 
-    /// Damages the last batch of a stopped node's log: that looks like a tail which was torn when the power went.
+    /// Corrupts the last batch of a stopped node's log, which looks like a torn tail.
     fn damage_tail(&self, node: NodeId) {
         self.damage_batches(node, |batches| &batches[batches.len() - 1..]);
     }
 
-    /// `damaged`: which of the batches of the newest log file, by where they begin.
+    /// `damaged` selects among the offsets of the batches in the newest log file.
     fn damage_batches(&self, node: NodeId, damaged: impl FnOnce(&[usize]) -> &[usize]) {
         let disk = &self.host.disk;
         let used = |path: &PathBuf| {
             let bytes = disk.read(path).expect("a file of the log");
             let is_batch = |at: &usize| bytes[*at..].starts_with(b"ashwal");
             let batches: Vec<usize> = (0..bytes.len()).step_by(512).filter(is_batch).collect();
-            // the generation, by which the newest file is known
+            // The generation identifies the newest file.
             (!batches.is_empty()).then(|| (bytes[16], bytes, batches))
         };
         let files = disk.list(&self.dir(node).join("wal")).expect("the log's directory");
@@ -279,7 +281,7 @@ impl Cluster {
         file.write_at(&bytes, 0).expect("damaged");
     }
 
-    /// The directory of a stopped node, kept aside, or put back.
+    /// Copies a stopped node's directory, to save or restore it.
     fn copy_dir(&self, from: &Path, to: &Path) {
         let copied = std::process::Command::new("cp").arg("-a").arg(from).arg(to).status();
         assert!(copied.expect("cp runs").success());
@@ -289,7 +291,7 @@ impl Cluster {
         self.send(Command { caller: None, op }).await
     }
 
-    /// Asks every node in turn until one does it; what may have happened is not asked again.
+    /// Tries each node until one applies the command. Does not retry an unknown outcome.
     async fn send(&self, command: Command) -> Result<CommandReply, NotDone> {
         self.until(|meta| {
             let command = command.clone();
@@ -306,7 +308,7 @@ impl Cluster {
         loop {
             for running in self.nodes.values() {
                 match ask(running.meta.clone()).await {
-                    // one that has it not says so, too
+                    // A node without the range refuses as well.
                     Err(NotDone::Leader(_) | NotDone::Busy { .. } | NotDone::Epoch(None)) => {}
                     done => return done,
                 }
@@ -320,7 +322,7 @@ impl Cluster {
         }
     }
 
-    /// Asks for it again and again, until that ends so.
+    /// Retries an operation until its result satisfies the predicate.
     async fn execute_until(
         &self,
         op: &RangeOp,
@@ -351,7 +353,7 @@ impl Cluster {
         reply
     }
 
-    /// Until what a node lacks that is away is gone from the log, however the snapshots fall. Gives how many keys there are.
+    /// Writes until the entries that an offline node lacks are purged. Returns the number of keys.
     async fn put_until_purged(&self) -> u64 {
         let mut count = 0;
         while self.nodes.keys().any(|&node| self.status(node, RANGE).purged <= Some(64)) {
@@ -392,7 +394,7 @@ impl Cluster {
         }
     }
 
-    /// All replicas have applied the same, and came to the same state (R4).
+    /// Waits until all replicas have the same applied index and state hash (R4).
     async fn converge(&self) {
         self.converge_on(RANGE).await;
     }
@@ -468,7 +470,7 @@ async fn one_node_serves_and_finds_everything_again() {
     cluster.stop_all().await;
 }
 
-/// Without an entry of its own a range to which nobody writes would keep it for ever.
+/// Without an entry proposed for the purpose, an idle range would keep expired rows forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_range_says_that_something_has_expired_until_entries_have_removed_it() {
     let mut cluster = Cluster::start(1).await;
@@ -491,7 +493,7 @@ async fn a_range_says_that_something_has_expired_until_entries_have_removed_it()
     assert!(!meta.has_expired(RANGE));
     meta.note_time(2 * 3_600_000);
     assert!(meta.has_expired(RANGE));
-    // one removes it, and the next one finds that it was the last
+    // One entry removes it, and the next finds that nothing is left.
     for _ in 0..2 {
         cluster.execute(RangeOp::ReportHash).await.expect("it is judged");
     }
@@ -563,7 +565,8 @@ async fn a_planned_stop_hands_leadership_over_and_the_root_knows_the_cluster() {
     let gap = cluster.host.clock.now() - began;
     leaving.shutdown.request();
     leaving.serving.join().await;
-    // without the hand-over the followers would wait for lease and election time-out, and the stop for its patience
+    // Without a transfer, followers would wait for the lease and the election timeout, and the
+    // shutdown for its own timeout.
     assert!(gap < Duration::from_millis(900), "{gap:?}");
     assert_ne!(cluster.leader(RANGE), Some(first));
     cluster.stop_all().await;
@@ -586,7 +589,7 @@ async fn a_lagging_follower_gets_a_snapshot_and_a_lost_map_is_rebuilt() {
         );
     }
     cluster.boot(lagging).await;
-    // nobody waits for it meanwhile (L1)
+    // Writes do not wait for the lagging replica (L1).
     let mut slowest = Duration::ZERO;
     while cluster.status(lagging, RANGE).snapshot.is_none() {
         let began = cluster.host.clock.now();
@@ -612,7 +615,7 @@ async fn a_lagging_follower_gets_a_snapshot_and_a_lost_map_is_rebuilt() {
     cluster.stop_all().await;
 }
 
-/// A snapshot that cannot be installed stops a group for good.
+/// A snapshot that cannot be installed stops the group permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_that_had_no_room_for_a_snapshot_begins_again_by_itself() {
     let mut cluster = Cluster::start_with(3, 4096).await;
@@ -626,7 +629,7 @@ async fn l1_a_replica_that_had_no_room_for_a_snapshot_begins_again_by_itself() {
         cluster.kill(node).await;
     }
     cluster.boot(lagging).await;
-    // a directory in its place stands for a disk without room
+    // A directory at the file's path simulates a full disk.
     let in_the_way = cluster.dir(lagging).join("snapshots").join("range-1.snapshot");
     assert!(!cluster.host.disk.exists(&in_the_way), "it was away before there was one");
     cluster.host.disk.create_dir_all(&in_the_way).expect("made");
@@ -679,7 +682,8 @@ async fn concurrent_commands_share_entries_and_a_wrong_epoch_is_told() {
     cluster.stop_all().await;
 }
 
-/// What finds no room is refused at once, as not done; what the groups say to each other has a way of its own.
+/// Commands beyond the queue's limit are refused at once as not applied. Raft traffic bypasses that
+/// queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_more_commands_than_there_is_room_for_are_refused_and_the_leader_stays() {
     let mut cluster = Cluster::start(3).await;
@@ -707,7 +711,7 @@ async fn l1_more_commands_than_there_is_room_for_are_refused_and_the_leader_stay
     cluster.stop_all().await;
 }
 
-/// The row that says what a range is, on a stopped node: as if the range had lost the keys from `end` on.
+/// Rewrites the descriptor on a stopped node, as if the range had lost the keys from `end` on.
 fn narrow(cluster: &Cluster, node: NodeId, end: &str) -> Epoch {
     let map = ashlar_map::open(Engine::Fjall, &cluster.dir(node).join("map")).expect("a map");
     let founded = ashlar_catalog::descriptor_in(&*map.view(), RANGE).expect("read");
@@ -760,7 +764,7 @@ async fn epoch_and_interval_are_the_ledgers_and_not_those_that_a_range_was_found
     cluster.stop_all().await;
 }
 
-/// The range that was a part of `RANGE`, from the key `m` on.
+/// The range split from `RANGE` at the key `m`.
 const CHILD: RangeId = RangeId(99);
 const CHILD_EPOCH: Epoch = Epoch(2);
 
@@ -785,7 +789,8 @@ fn open_log(cluster: &Cluster, node: NodeId) -> ashlar_wal::Wal {
     ashlar_wal::Wal::open(&cluster.host, config).expect("the log")
 }
 
-/// Gives a stopped single node the record and the rows of `CHILD`, as a split that lies `ahead` entries in front of it would.
+/// Gives a stopped single node the record and rows of `CHILD`, as if from a split `ahead` entries
+/// in the future.
 async fn split_ahead(cluster: &Cluster, node: NodeId, ahead: u64) -> u64 {
     let dir = cluster.dir(node);
     let wal = open_log(cluster, node);
@@ -826,8 +831,8 @@ async fn split_ahead(cluster: &Cluster, node: NodeId, ahead: u64) -> u64 {
     rows.put(ashlar_catalog::system_key(CHILD, b'a'), [&[1][..], &log_id, &membership].concat());
     map.write(rows).expect("written");
     map.sync().expect("synced");
-    // the parent keeps the keys of the child here, as behind no split, so that its rows are never those of its state hash: as where
-    // the map was made anew for that, in vain, both go on
+    // The parent keeps the child's keys here, unlike after a real split, so its rows never match
+    // its state hash. Recording a futile rebuild lets both ranges continue.
     let mut rebuilt = vec![1];
     for range in [RANGE, CHILD] {
         rebuilt.extend([range.0, u64::MAX].into_iter().flat_map(u64::to_le_bytes));
@@ -854,7 +859,7 @@ async fn what_was_a_part_of_a_range_opens_when_that_is_past_the_split_also_after
     let write = |op| meta.execute(CHILD, CHILD_EPOCH, Command { caller: None, op });
     let mut applied = cluster.put("b", 2).await.index;
     assert!(applied + 1 < split, "the split is still ahead");
-    // four periods of what would open it
+    // Four periods of the task that would open it.
     cluster.host.clock.sleep(Duration::from_secs(1)).await;
     assert!(!runs(&cluster), "it would overlap");
     assert_eq!(write(put("n", 3)).await, Err(NotDone::Leader(None)), "it is here, and waits");
@@ -873,7 +878,7 @@ async fn what_was_a_part_of_a_range_opens_when_that_is_past_the_split_also_after
     assert!(matches!(written.outcome, Outcome::Applied(Applied::Written { .. })), "{written:?}");
     assert!(written.index > split, "its indices go on from the split");
 
-    // both get snapshots behind the split, the child first
+    // Both ranges get snapshots after the split, the child first.
     let mut number = 0;
     let secured = |cluster: &Cluster| {
         let parent = cluster.status(node, RANGE).snapshot.is_some_and(|index| index >= split);
@@ -891,7 +896,8 @@ async fn what_was_a_part_of_a_range_opens_when_that_is_past_the_split_also_after
     assert_eq!((cluster.get("c").await, get_from_child(&cluster).await), (Some(number), Some(3)));
     cluster.stop_all().await;
 
-    // an installation was cut short: what the map has of the child goes before the parent begins from nothing
+    // After an interrupted installation, the child's rows are deleted before the parent restarts
+    // from nothing.
     let stray = [&b"c"[..], &BUCKET.0.to_be_bytes(), b"y\0\0"].concat();
     let mut rows = ashlar_catalog::Writes::default();
     rows.put(stray.clone(), b"of nobody".to_vec());
@@ -926,7 +932,8 @@ async fn a_minority_acknowledges_nothing_and_reads_nothing() {
     assert!(matches!(read, Err(NotDone::Busy { .. } | NotDone::Leader(_))), "{read:?}");
     let command = Command { caller: None, op: put("k", 1) };
     let write = meta.execute(RANGE, EPOCH, command).await;
-    // the lease has ended by now: refused without a proposal; had it been proposed, its end were unknown
+    // The lease has expired, so the write is refused unproposed. A proposed one would have an
+    // unknown outcome.
     assert!(!matches!(write, Ok(_) | Err(NotDone::Epoch(_))), "{write:?}");
     cluster.stop_all().await;
 }
@@ -952,9 +959,11 @@ async fn has_all_keys(cluster: &Cluster) {
     }
 }
 
-/// All is refilled, nothing that was acknowledged is lost, and the refilled node counts: it stands in for another one.
+/// Checks that every range is resynced without losing acknowledged writes, and that the resynced
+/// node can replace another.
 async fn is_refilled(mut cluster: Cluster) {
-    // also what shared a damaged batch: found out later, it could not begin anew while the first node is away
+    // Includes ranges that shared a damaged batch, which could not be resynced once the first node
+    // is offline.
     cluster.wait("every range has all its voters again", Cluster::is_level).await;
     cluster.put("later", 1000).await;
     cluster.converge().await;
@@ -979,7 +988,8 @@ async fn a_replica_that_is_damaged_below_what_was_synced_is_refilled_and_votes_a
     is_refilled(cluster).await;
 }
 
-/// The third node starts, and lacks what its leader counts on: it has everything again, and that one leads on.
+/// Starts the third node, which lacks acknowledged entries, and checks that the same leader resyncs
+/// it.
 async fn is_refilled_by_the_same_leader(cluster: &mut Cluster) {
     cluster.wait("a leader", |cluster| cluster.leader(RANGE).is_some()).await;
     let leader = cluster.leader(RANGE).expect("just seen");
@@ -991,12 +1001,12 @@ async fn is_refilled_by_the_same_leader(cluster: &mut Cluster) {
     assert_eq!((now.leader, now.term), (Some(leader), term));
 }
 
-/// Nothing in its log says that it had acknowledged them.
+/// Nothing in the follower's log shows that it had acknowledged the entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_follower_whose_last_entries_have_rotted_is_refilled_by_the_same_leader() {
     let mut cluster = Cluster::start_steady().await;
     cluster.open_bucket().await;
-    // so that the last batch is of this range, and not what the root is founded with
+    // Ensures that the last batch belongs to this range, not to the root's bootstrap.
     cluster.until_founded().await;
     cluster.wait("everything is founded", Cluster::is_level).await;
     for number in 0..40 {
@@ -1010,7 +1020,8 @@ async fn l1_a_follower_whose_last_entries_have_rotted_is_refilled_by_the_same_le
     is_refilled(cluster).await;
 }
 
-/// That a follower has applied an entry does not say that its leader has heard so. That the two alone have committed it does.
+/// Commits a write with only the leader and the third node, which proves that the leader has its
+/// acknowledgement.
 async fn put_on_the_word_of_the_third(cluster: &mut Cluster) {
     let other = match cluster.leader(RANGE) {
         Some(NodeId(1)) => NodeId(2),
@@ -1022,7 +1033,7 @@ async fn put_on_the_word_of_the_third(cluster: &mut Cluster) {
     cluster.boot(other).await;
 }
 
-/// It is too young to be known for one by its incarnation.
+/// The image is too recent to be detected by its incarnation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r5_an_image_of_a_follower_begins_anew_where_it_lacks_what_that_had_acknowledged() {
     let mut cluster = stop_the_third(Cluster::start_steady().await).await;
@@ -1067,14 +1078,14 @@ async fn a_damaged_replica_whose_log_is_purged_elsewhere_is_refilled_by_a_snapsh
 async fn a_node_whose_metadata_directory_was_wiped_never_founds_its_ranges_anew_and_is_refilled() {
     let mut cluster = with_a_stopped_node(64 << 20).await;
     cluster.host.disk.remove_dir_all(&cluster.dir(NodeId(3))).expect("wiped");
-    // without the others it knows nothing and does nothing: it was a voter, and has forgotten its votes
+    // Alone, the node must stay inactive: it was a voter and has forgotten its votes.
     for node in [NodeId(1), NodeId(2)] {
         cluster.kill(node).await;
     }
     cluster.boot(NodeId(3)).await;
     assert_eq!(cluster.damaged(NodeId(3)).len(), RANGES);
     assert_eq!(cluster.nodes[&NodeId(3)].meta.status(), []);
-    // one of the others is no quorum without it
+    // One other voter is not a quorum without it.
     cluster.boot(NodeId(1)).await;
     let told = |cluster: &Cluster| {
         let damaged = cluster.damaged(NodeId(3));
@@ -1105,7 +1116,8 @@ async fn a_leader_that_is_killed_in_the_middle_of_a_refill_leaves_it_to_the_next
         cluster.damage_log(NodeId(3));
         cluster.boot(NodeId(3)).await;
         cluster.wait("it is taken out", |cluster| leader_of_two(cluster).is_some()).await;
-        // where it has come in again between the two looks, others of the nine ranges are in the middle
+        // If this replica has rejoined between the two checks, other ranges are still in
+        // mid-resync.
         let leader = leader_of_two(&cluster).unwrap_or(NodeId(1));
         cluster.kill(leader).await;
         if with_the_replica {
@@ -1163,14 +1175,14 @@ async fn r10_an_old_image_of_a_node_is_refused_also_by_peers_that_have_restarted
     for node in [NodeId(1), NodeId(2)] {
         cluster.boot(node).await;
     }
-    // one start earlier, and another start of the same number
+    // An earlier incarnation, and another boot of the same one.
     for incarnation in [booted - 1, booted] {
         is_refused(&mut cluster, &image, incarnation).await;
     }
     cluster.stop_all().await;
 }
 
-/// An image of a node that runs has the incarnation of that boot, and starts as the next one.
+/// An image of a running node has that boot's incarnation, and starts with the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r10_an_image_of_a_node_that_ran_on_is_refused_and_the_node_itself_is_not() {
     let mut cluster = with_a_stopped_node(64 << 20).await;
@@ -1206,7 +1218,7 @@ async fn r10_an_image_of_a_node_that_ran_on_is_refused_and_the_node_itself_is_no
     cluster.stop_all().await;
 }
 
-/// Where nodes speak without certificates, only what they say tells two clusters apart whose addresses were mixed up.
+/// Without certificates, only the messages distinguish two clusters whose addresses were mixed up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r10_a_node_of_another_cluster_in_the_place_of_a_member_neither_votes_nor_gets_anything() {
     let mut cluster = with_a_stopped_node(64 << 20).await;
@@ -1228,7 +1240,7 @@ async fn r10_a_node_of_another_cluster_in_the_place_of_a_member_neither_votes_no
     cluster.boot(leader).await;
     assert_eq!(cluster.get("beside it").await, Some(1));
 
-    // nobody has kept its incarnation: the member itself, which has a lower one, is no old image
+    // The stranger's incarnation was not recorded, so the member's lower one is still accepted.
     cluster.kill(third).await;
     cluster.host.disk.remove_dir_all(&dir).expect("emptied");
     cluster.copy_dir(&own, &dir);
@@ -1263,7 +1275,7 @@ async fn r10_a_cluster_forms_on_a_port_that_another_cluster_still_sends_to() {
     cluster.stop_all().await;
 }
 
-/// The voters of the root remember it, also when they have restarted. The ninth node holds no metadata.
+/// The root's voters remember the incarnation across restarts. Node 9 holds no metadata.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r10_an_image_of_a_node_without_metadata_is_refused_and_the_node_itself_is_not() {
     let mut cluster = Cluster::start(3).await;
@@ -1310,7 +1322,7 @@ async fn r10_an_image_of_a_node_without_metadata_is_refused_and_the_node_itself_
     cluster.stop_all().await;
 }
 
-/// Until all of them have kept how far a node has come.
+/// Announces `reached` until all root voters have stored it.
 async fn is_kept(cluster: &Cluster, herald: &Herald, root: &[NodeId], reached: u64) {
     let began = cluster.host.clock.now();
     while herald.tell(root, reached).await < root.len() {
@@ -1319,7 +1331,7 @@ async fn is_kept(cluster: &Cluster, herald: &Herald, root: &[NodeId], reached: u
     }
 }
 
-/// The third node starts from an image: the others say what it is, and go on without it.
+/// Starts the third node from an image, and checks that the others refuse it and continue.
 async fn is_refused(cluster: &mut Cluster, image: &Path, incarnation: u64) {
     let dir = cluster.dir(NodeId(3));
     cluster.host.disk.remove_dir_all(&dir).expect("the disk is lost");

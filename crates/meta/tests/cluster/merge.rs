@@ -1,18 +1,18 @@
-//! An empty range ends, and its neighbour takes its keys (`docs/adr/0025`): on replicas that are away meanwhile, crash and
-//! lose their view.
+//! Merges an empty range into its neighbour (`docs/adr/0025`) while replicas are offline, crash or
+//! lose their store.
 
 use super::split::{CHILD, LATER};
 use super::*;
 use ashlar_meta::DueMerge;
 
-/// Above both: the left side is at 2, the right one has ended at 3.
+/// Above both epochs: the left side has 2, and the right side ended at 3.
 const MERGED: Epoch = Epoch(4);
-/// Of both sides of a split behind the merge, and what that has made.
+/// The epoch of both sides of a split after the merge.
 const PARTED_AGAIN: Epoch = Epoch(5);
 const SECOND_CHILD: RangeId = RangeId(51);
 
 impl Cluster {
-    /// As nodes do by themselves when all know merges.
+    /// Raises the apply versions, as nodes do automatically once all support merges.
     pub(super) async fn raise(&self) {
         let base = self.until_founded().await;
         let raised = self.root(RootOp::RaiseApplyVersions { base, to: MERGE_VERSIONS });
@@ -28,7 +28,7 @@ impl Cluster {
         assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
     }
 
-    /// Splits off what lies behind `m`, and does all that is due behind the split.
+    /// Splits at `m`, and completes the follow-up steps.
     pub(super) async fn part(&self) {
         self.split("m").await;
         self.do_what_is_due_behind_the_split().await;
@@ -42,7 +42,7 @@ impl Cluster {
         self.done_at(RANGE, LATER, RangeOp::SplitTold { child: CHILD }).await;
     }
 
-    /// The right side ends, and the root says that nobody is to hold it.
+    /// Ends the right side, and has the root unassign it.
     pub(super) async fn end_child(&self) -> Estate {
         let ended = self.execute_at(CHILD, LATER, RangeOp::End(CHILD)).await;
         let Outcome::Applied(Applied::Ended(estate)) = ended else { panic!("{ended:?}") };
@@ -73,7 +73,7 @@ impl Cluster {
         self.done_at(RANGE, MERGED, RangeOp::JoinTold { gone: CHILD }).await;
     }
 
-    /// The keys that came with the merge are another range's again.
+    /// Splits the merged keys off again.
     async fn part_again(&self) {
         let split = SplitAt { child: SECOND_CHILD, at: at("n") };
         self.done_at(RANGE, MERGED, RangeOp::PrepareSplit(split.clone())).await;
@@ -101,7 +101,7 @@ impl Cluster {
         }
     }
 
-    /// All replicas have the same, and nothing of before the merge is back (C6).
+    /// Checks that all replicas agree, and that no state from before the merge has returned (C6).
     async fn is_merged(&self, number: u64) {
         self.tend_until("all have applied the merge", async |cluster| {
             cluster.nodes.values().all(|running| {
@@ -128,7 +128,7 @@ async fn r4_c6_a_replica_that_was_away_or_lost_its_view_brings_nothing_of_an_end
     cluster.put("x", 2).await;
     cluster.part().await;
     cluster.done_at(CHILD, LATER, put("x", 3)).await;
-    // it does not hear that the object is deleted, nor that the range ends
+    // This node misses both the delete and the end of the range.
     let away = NodeId(3);
     cluster
         .wait("it has the object", |cluster| cluster.nodes[&away].meta.descriptor(CHILD).is_some())
@@ -146,7 +146,7 @@ async fn r4_c6_a_replica_that_was_away_or_lost_its_view_brings_nothing_of_an_end
 
     cluster.boot(away).await;
     cluster.is_merged(4).await;
-    // each replays from before the split
+    // Every node replays from before the split.
     for node in cluster.voters.clone() {
         cluster.kill(node).await;
     }
@@ -163,7 +163,8 @@ async fn r4_c6_a_replica_that_was_away_or_lost_its_view_brings_nothing_of_an_end
     cluster.stop_all().await;
 }
 
-/// It is opened no more, and begins anew with what it was born with: a snapshot of before the merge would do for that.
+/// The replica is reinitialised with its initial descriptor, which would accept a snapshot from
+/// before the merge.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_begins_anew_where_its_range_has_taken_keys_and_split_them_off_again() {
     let cluster = Cluster::start_with(3, 16 << 10).await;
@@ -188,8 +189,8 @@ async fn l1_a_replica_begins_anew_where_its_range_has_taken_keys_and_split_them_
     a_follower_begins_anew_beside_the_second_child(cluster).await;
 }
 
-/// Whoever leads finds out that a replica is empty by sending it entries, and that of the merge may be among them. It was given no
-/// answer for that, and so sent no snapshot.
+/// A leader discovers an empty replica by sending it entries, which may include the merge. Without
+/// a reply, it would never send a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_an_empty_replica_says_so_also_to_entries_with_a_merge_that_it_cannot_take() {
     let cluster = Cluster::start(3).await;
@@ -228,13 +229,14 @@ async fn a_follower_begins_anew_beside_the_second_child(mut cluster: Cluster) {
     cluster.stop_all().await;
 }
 
-/// After a start no leader knows how far the logs of the others go, and it sends them entries that they have.
+/// After a restart, a leader does not know its followers' progress and resends entries that they
+/// have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_the_entry_of_a_merge_comes_again_when_its_keys_are_another_ranges_by_then() {
     let mut cluster = Cluster::start(3).await;
     cluster.open_bucket().await;
     cluster.raise().await;
-    // a leader begins in the middle of its log: the merge is to lie behind that
+    // A leader probes from the middle of its log, so the merge must come after that.
     for _ in 0..40 {
         cluster.put("a", 1).await;
     }
@@ -253,8 +255,8 @@ async fn l1_the_entry_of_a_merge_comes_again_when_its_keys_are_another_ranges_by
     cluster.stop_all().await;
 }
 
-/// Its log does not say yet that the split is committed. Whoever leads does not know how far that log goes, and sends the merge
-/// together with what comes before. The range that has ended cannot leave before the replica is past the split.
+/// The replica's log does not record the split as committed, and the leader sends the merge
+/// together with earlier entries. The ended range cannot leave until the replica is past the split.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_gets_past_a_split_although_the_merge_that_undoes_it_comes_along() {
     let mut cluster = Cluster::start(3).await;
@@ -266,7 +268,7 @@ async fn l1_a_replica_gets_past_a_split_although_the_merge_that_undoes_it_comes_
     cluster
         .wait("it has split there", |cluster| cluster.nodes[&away].meta.descriptor(CHILD).is_some())
         .await;
-    // that the split is committed would stand in its log with the next entry
+    // The split's commit would be recorded only with the next entry.
     cluster.kill(away).await;
     let map = cluster.dir(away).join("map");
     cluster.host.disk.remove_dir_all(&map).expect("the map is lost");
@@ -280,8 +282,8 @@ async fn l1_a_replica_gets_past_a_split_although_the_merge_that_undoes_it_comes_
     cluster.stop_all().await;
 }
 
-/// As above, but of the log of before the merge nothing is left. A snapshot of behind it is not taken before the range that has
-/// ended has left, and that waits for the split.
+/// As above, but the log before the merge is purged. A later snapshot is refused until the ended
+/// range has left, which waits for the split.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_gets_past_a_split_also_where_only_a_snapshot_of_behind_the_merge_is_left() {
     let mut cluster = Cluster::start_with(3, 16 << 10).await;
@@ -312,7 +314,8 @@ async fn l1_a_replica_gets_past_a_split_also_where_only_a_snapshot_of_behind_the
     cluster.stop_all().await;
 }
 
-/// It begins anew with a snapshot that has the keys of its former part, which is here, has ended, and would wait for it.
+/// The resync snapshot includes the keys of a former child, which is on this node, has ended, and
+/// would wait for its parent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_damaged_replica_is_refilled_beside_its_part_that_has_ended_meanwhile() {
     let mut cluster = Cluster::start(3).await;

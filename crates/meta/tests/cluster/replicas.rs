@@ -35,7 +35,7 @@ impl Cluster {
         node
     }
 
-    /// Gives the epoch of the cluster's map.
+    /// Waits for the bootstrap, and returns the cluster map's epoch.
     pub(super) async fn until_founded(&self) -> Epoch {
         let founded = self.until(|meta| async move {
             match meta.root_query(RootQuery::Map { newer_than: None }).await? {
@@ -54,7 +54,8 @@ impl Cluster {
         }
     }
 
-    /// Asks the only node over the wire, as one that says in which state it has the directory; `None`: of a release that does not.
+    /// Requests the directory over the network, with the state of the caller's copy. `None`
+    /// imitates an older release.
     async fn replicas_for(&self, known: Option<&[u8]>) -> RootAnswer {
         let address = self.addresses.lock().expect("whole")[&NodeId(1)].clone();
         let dialer = Dialer::new(self.host.clone(), &Security::Plain);
@@ -83,13 +84,13 @@ impl Cluster {
         step
     }
 
-    /// One round of what the nodes' duties do.
+    /// Runs one round of the nodes' background workers.
     pub(super) async fn tend(&self) {
         let replicas = self.replicas().await;
         for running in self.nodes.values() {
             running.meta.note_directory(&replicas);
             for step in running.meta.settled_moves().await {
-                // told late it is refused, which is as well
+                // A late report is refused, which is harmless.
                 self.root(RootOp::EndReplicaMove(step)).await;
             }
         }
@@ -112,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// The directory says so, no move is left, and every range runs on those that it names, with those voters, and nowhere else.
+    /// Waits until no move remains, and every range runs on exactly its assigned voters.
     async fn settle(&self) {
         self.tend_until("everything is where it is to be", async |cluster| {
             let replicas = cluster.replicas().await;
@@ -129,7 +130,8 @@ impl Cluster {
         }
     }
 
-    /// Those that have applied something since their start have applied the same, and came to the same state (R4).
+    /// Whether the replicas that have applied anything since their start have the same index and
+    /// state hash (R4).
     fn agrees_on(&self, range: RangeId) -> bool {
         let status = self.nodes.values().flat_map(|running| running.meta.status());
         let states = status.filter(|status| status.range == range);
@@ -157,7 +159,7 @@ impl Cluster {
         self.settle().await;
     }
 
-    /// A replica that is to go closes first: it has left when its log is dropped.
+    /// Waits until the replica's log is dropped, which happens after it closes.
     async fn has_left(&self, node: NodeId, range: RangeId) {
         self.tend_until("its log is dropped", async |cluster| {
             !cluster.nodes[&node].meta.holds().contains(&range)
@@ -165,14 +167,14 @@ impl Cluster {
         .await;
     }
 
-    /// Asks whoever serves, whichever range id holds it.
+    /// Checks that the first `count` keys are readable.
     async fn has(&self, count: u64) {
         for number in 0..count {
             assert_eq!(self.get(&format!("key-{number}")).await, Some(number));
         }
     }
 
-    /// The founders of a cluster of three: who leads the range, and the others.
+    /// The three initial members, with the range's leader first.
     fn leader_first(&self) -> [NodeId; 3] {
         let leader = self.leader(RANGE).expect("it has answered");
         let mut voters = self.voters.clone();
@@ -200,7 +202,7 @@ impl Cluster {
         }
     }
 
-    /// Splits off what a range has from a key on, and tells the root.
+    /// Splits a range at a key, and reports that to the root.
     async fn part_off(&self, range: RangeId, epoch: Epoch, child: RangeId, key: &str) {
         let split = SplitAt { child, at: at(key) };
         self.execute_at(range, epoch, RangeOp::PrepareSplit(split.clone())).await;
@@ -236,7 +238,7 @@ async fn l1_the_directory_of_replicas_is_not_sent_again_to_who_says_that_he_has_
     let known = state.to_be_bytes();
     let unchanged = RootAnswer::ReplicasUnless { state, directory: None };
     assert_eq!(cluster.replicas_for(Some(&known)).await, unchanged);
-    // whoever leads the root next has the same rows
+    // The root's next leader has the same rows.
     cluster.kill_all_and_boot().await;
     cluster.until_founded().await;
     assert_eq!(cluster.replicas_for(Some(&known)).await, unchanged);
@@ -261,7 +263,7 @@ async fn a_range_and_the_root_move_to_a_new_node_and_everything_is_found_again()
     cluster.move_replica(RANGE, other, new).await;
     cluster.fill(20..40).await;
     cluster.move_replica(RangeId::ROOT, other, new).await;
-    // without the new one there is no majority
+    // The majority now depends on the new replica.
     cluster.kill(third).await;
     cluster.has(40).await;
     cluster.fill(40..50).await;
@@ -318,7 +320,7 @@ async fn r7_a_lost_voter_is_replaced_and_takes_no_part_when_it_comes_back() {
     let new = cluster.join().await;
     let [leader, lost, _] = cluster.leader_first();
     cluster.kill(lost).await;
-    // the new one cannot have all of it from the log
+    // The new replica cannot get all of this from the log.
     cluster.fill(10..200).await;
     cluster.move_replica(RANGE, lost, new).await;
     cluster.fill(200..220).await;
@@ -326,7 +328,7 @@ async fn r7_a_lost_voter_is_replaced_and_takes_no_part_when_it_comes_back() {
     cluster.boot(lost).await;
     cluster.settle().await;
     assert_eq!(cluster.status(leader, RANGE).term, term, "it has deposed nobody");
-    // what the new one has counts: with the first leader away it is half of the majority
+    // With the first leader offline, the majority depends on the new replica's data.
     cluster.kill(leader).await;
     cluster.has(220).await;
     cluster.fill(220..230).await;
@@ -335,8 +337,8 @@ async fn r7_a_lost_voter_is_replaced_and_takes_no_part_when_it_comes_back() {
     cluster.stop_all().await;
 }
 
-/// It counts by the members of before: with the vote of one that has forgotten the others it would lead, and write over what they
-/// have committed.
+/// The long-offline node uses an obsolete membership. With the reinitialised replica's vote, it
+/// would lead and overwrite committed entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r1_a_replica_that_has_just_begun_anew_elects_nobody_who_was_away_for_long() {
     let mut cluster = Cluster::start(3).await;
@@ -354,11 +356,11 @@ async fn r1_a_replica_that_has_just_begun_anew_elects_nobody_who_was_away_for_lo
     cluster.boot(damaged).await;
     let is_anew = |cluster: &Cluster| cluster.nodes[&damaged].meta.descriptor(RANGE).is_some();
     cluster.wait("it has begun anew", is_anew).await;
-    // before it is taken in
+    // Before the replica is added back.
     let leader = cluster.leader(RANGE).expect("it has just taken it out");
     cluster.kill(leader).await;
     cluster.boot(lost).await;
-    // it stands twice, if it has to learn the term first
+    // It campaigns twice if it must first learn the term.
     cluster.host.clock.sleep(5 * timing().election_max).await;
     assert_eq!(cluster.leader(RANGE), None, "of the three voters two are away");
 
@@ -400,7 +402,7 @@ async fn a_move_that_is_given_up_late_is_taken_back() {
     let new = cluster.join().await;
     let [leader, other, _] = cluster.leader_first();
     let step = cluster.begin(RANGE, &[other], &[new]).await;
-    // the members have changed, and the root has not heard of it
+    // The membership has changed, but the root has not been told.
     let began = cluster.host.clock.now();
     while !cluster.status(leader, RANGE).voters.contains(&new) {
         let replicas = cluster.replicas().await;
@@ -435,7 +437,7 @@ async fn a_new_node_that_dies_or_is_wiped_on_the_way_gets_its_replicas_all_the_s
     cluster.host.disk.remove_dir_all(&cluster.dir(new)).expect("wiped");
     cluster.boot(new).await;
     cluster.settle().await;
-    // and as a voter: what it had voted is forgotten, so it is out first
+    // As a voter, it has forgotten its votes and must be removed first.
     cluster.kill(new).await;
     cluster.host.disk.remove_dir_all(&cluster.dir(new)).expect("wiped");
     cluster.boot(new).await;
@@ -512,7 +514,7 @@ async fn r8_what_was_a_part_of_a_range_outlives_its_leaving_and_a_lost_map() {
     let leaver = cluster.voters[0];
     cluster.move_replica(RANGE, leaver, new).await;
     assert!(cluster.nodes[&leaver].meta.descriptor(CHILD).is_some());
-    // the other way round: the part first, then what it was a part of, whose first entries were of both
+    // In reverse order: first the child, then the parent, whose early entries cover both.
     cluster.move_replica(CHILD, cluster.voters[1], new).await;
     cluster.move_replica(RANGE, new, leaver).await;
     cluster.move_replica(RANGE, cluster.voters[2], new).await;
@@ -548,7 +550,7 @@ async fn r7_what_has_left_is_not_born_again_by_a_split_that_is_replayed() {
     cluster.kill(leaver).await;
     cluster.host.disk.remove_dir_all(&cluster.dir(leaver).join("map")).expect("the map is lost");
     cluster.boot(leaver).await;
-    // it applies all of the parent's log again, and is told of no directory meanwhile
+    // The node replays the parent's whole log without receiving a directory.
     let has_caught_up = |cluster: &Cluster| {
         let applied = |node: NodeId| {
             let all = cluster.nodes[&node].meta.status();
@@ -562,7 +564,7 @@ async fn r7_what_has_left_is_not_born_again_by_a_split_that_is_replayed() {
     cluster.stop_all().await;
 }
 
-/// What leaves gives back room. It is not held up where there is none for a snapshot of what it was a part of.
+/// A departure frees space, so it must not wait for space for the parent's snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_replica_leaves_a_node_on_which_its_parent_has_no_room_for_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
@@ -572,7 +574,7 @@ async fn l1_a_replica_leaves_a_node_on_which_its_parent_has_no_room_for_a_snapsh
     cluster.split("key-5").await;
     cluster.tell_split().await;
     let leaver = cluster.voters[0];
-    // a directory in its place stands for a disk without room
+    // A directory at the file's path simulates a full disk.
     let in_the_way = cluster.dir(leaver).join("snapshots").join("range-1.snapshot");
     assert!(!cluster.host.disk.exists(&in_the_way), "there was no reason for one");
     cluster.host.disk.create_dir_all(&in_the_way).expect("made");
@@ -583,8 +585,8 @@ async fn l1_a_replica_leaves_a_node_on_which_its_parent_has_no_room_for_a_snapsh
     cluster.stop_all().await;
 }
 
-/// Four ranges in a line, of which the third leaves a node: the fourth waits for nobody there any more, and the second would
-/// apply once more what both had.
+/// The third of four successive splits leaves a node. The fourth then has no parent to wait for,
+/// and the second could replay writes to its keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r4_what_a_range_had_before_its_splits_meets_no_part_of_one_that_has_left() {
     const LAST: RangeId = RangeId(52);
@@ -611,7 +613,7 @@ async fn r4_what_a_range_had_before_its_splits_meets_no_part_of_one_that_has_lef
     cluster.stop_all().await;
 }
 
-/// What the leader sends is of behind the splits. But another one may lead when it is sent, and have a snapshot of before.
+/// This leader's snapshot is from after the splits, but a new leader's may be from before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r5_a_replica_that_is_damaged_at_a_start_begins_anew_without_the_keys_of_what_runs_there() {
     let mut cluster = Cluster::start(3).await;
@@ -622,7 +624,7 @@ async fn r5_a_replica_that_is_damaged_at_a_start_begins_anew_without_the_keys_of
     cluster.tell_split().await;
     cluster.part_off(CHILD, LATER, GRANDCHILD, "key-6").await;
     let node = cluster.voters[0];
-    // from now on the third one waits for nobody there
+    // The third range now has no local parent to wait for.
     cluster.move_replica(CHILD, node, new).await;
     cluster.has_left(node, CHILD).await;
     cluster.kill(node).await;
@@ -632,7 +634,7 @@ async fn r5_a_replica_that_is_damaged_at_a_start_begins_anew_without_the_keys_of
     let here = |cluster: &Cluster, range| cluster.nodes[&node].meta.descriptor(range);
     assert!(here(&cluster, GRANDCHILD).is_some(), "it runs");
     cluster.wait("it has begun anew", |cluster| here(cluster, RANGE).is_some()).await;
-    // half a second before it is taken in
+    // Half a second before it is added back.
     let began = here(&cluster, RANGE).expect("it has begun");
     assert!(!began.interval.contains(&at("key-6")), "{began:?}");
     cluster.settle().await;
@@ -652,7 +654,7 @@ async fn a_replica_of_which_a_crash_has_left_the_log_alone_goes_all_the_same_and
     }
     cluster.kill(leaver).await;
     cluster.move_replica(RANGE, leaver, new).await;
-    // rows and snapshot go before the log does
+    // The rows and the snapshot are deleted before the log.
     let dir = cluster.dir(leaver);
     cluster.host.disk.remove_dir_all(&dir.join("map")).expect("the rows are gone");
     let snapshot = dir.join("snapshots").join("range-1.snapshot");
@@ -671,7 +673,8 @@ async fn l1_a_change_of_members_that_a_dead_leader_left_in_the_middle_is_ended()
     cluster.fill(0..10).await;
     let away = cluster.admit().await;
     let new = cluster.join().await;
-    // it is caught up and has no vote yet: with it they would be four, and the fifth never comes
+    // The learner has caught up but is not promoted: that would make four voters, and the fifth
+    // never arrives.
     let both = cluster.begin(RANGE, &[], &[new, away]).await;
     let has_come = async |cluster: &Cluster| {
         let status = cluster.nodes[&new].meta.status();
@@ -684,7 +687,8 @@ async fn l1_a_change_of_members_that_a_dead_leader_left_in_the_middle_is_ended()
     cluster.begin(RANGE, &[other], &[new]).await;
     let replicas = cluster.replicas().await;
 
-    // the leader hears of it when most voters are gone: it begins the change, which needs a majority of both sides
+    // The leader learns of the move with most voters offline, and starts a joint change that needs
+    // both majorities.
     cluster.kill(other).await;
     cluster.kill(third).await;
     cluster.nodes[&leader].meta.note_directory(&replicas);
@@ -692,7 +696,7 @@ async fn l1_a_change_of_members_that_a_dead_leader_left_in_the_middle_is_ended()
     cluster.wait("it is between two configurations", has_begun).await;
     cluster.kill(leader).await;
 
-    // whoever leads next finds it in the log, and has heard of no directory
+    // The next leader finds the change in its log, without having received a directory.
     cluster.boot(leader).await;
     cluster.boot(third).await;
     let mut wanted = vec![leader, third, new];

@@ -1,4 +1,4 @@
-//! Who hears whom: idle ranges, and connections that are cut without a word.
+//! Idle ranges, and connections that fail silently.
 
 use super::*;
 use ashlar_host::{Connection, Listener, Network, RealNetwork};
@@ -10,18 +10,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The cable of one node. When it is cut, nobody is told: what is sent vanishes, and nothing comes. When it is whole
-/// again, new connections work, and those of before do not: the switch in between has forgotten them.
+/// One node's network cable. A cut silently drops all traffic. After a repair, only new connections
+/// work, as if a switch had lost its state.
 #[derive(Clone, Default)]
 struct Cable(Arc<Counts>);
 
 #[derive(Default)]
 struct Counts {
-    /// How often it was cut or mended: odd while it is cut.
+    /// The number of cuts and repairs, which is odd while the cable is cut.
     times: AtomicU64,
     /// Bytes that the node has read.
     came: AtomicU64,
-    /// The connection that brings so many breaks, once, and both ends are told; 0: none does.
+    /// When this many bytes have been read, that connection is reset, once. 0 disables this.
     breaks_at: AtomicU64,
 }
 
@@ -42,7 +42,7 @@ impl Cable {
         self.0.came.load(Ordering::Relaxed)
     }
 
-    /// Whether the connection breaks that has brought so many bytes more.
+    /// Counts received bytes, and returns whether their connection must be reset.
     fn breaks_with(&self, bytes: usize) -> bool {
         let came = self.0.came.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64;
         let at = self.0.breaks_at.load(Ordering::Relaxed);
@@ -88,7 +88,7 @@ impl Listener for Plug {
 /// One connection.
 struct Strand {
     cable: Cable,
-    /// How often the cable had been cut and mended when it was made.
+    /// The number of cuts and repairs when it was opened.
     made: u64,
     stream: Box<dyn Connection>,
 }
@@ -150,7 +150,7 @@ async fn l1_connections_that_were_cut_without_a_word_are_given_up_and_the_peers_
     let mut cluster = Cluster::start(3).await;
     cluster.open_bucket().await;
     let away = NodeId(3);
-    // its ranges get other leaders: it is asked for nothing while nobody hears it
+    // Moves leadership away, so that the node gets no requests while it is cut off.
     cluster.kill(away).await;
     cluster.put("without it", 1).await;
     let cable = Cable::default();
@@ -161,7 +161,7 @@ async fn l1_connections_that_were_cut_without_a_word_are_given_up_and_the_peers_
     cable.cut();
     cluster.put("meanwhile", 2).await;
     let applied = cluster.status(away, RANGE).applied;
-    // shorter than it takes to notice: all old connections are still believed in when the cable is whole again
+    // Too short to be detected, so all old connections still look alive after the repair.
     cluster.host.clock.sleep(Duration::from_millis(500)).await;
     assert_eq!(cluster.status(away, RANGE).applied, applied, "it hears nothing");
     cable.mend();
@@ -191,7 +191,7 @@ async fn ranges_that_nobody_uses_keep_their_leaders() {
     cluster.stop_all().await;
 }
 
-/// An object that lies in the catalog itself.
+/// A put with inline content.
 fn put_inline(number: u64) -> RangeOp {
     let RangeOp::Put(op) = put(&format!("k-{number}"), number) else { panic!("it is a put") };
     let tail = vec![7; INLINE_BYTES_MAX].into();
@@ -199,7 +199,8 @@ fn put_inline(number: u64) -> RangeOp {
     RangeOp::Put(Box::new(Put { content, ..*op }))
 }
 
-/// What a connection has brought and nobody has taken yet is lost with it: at most the window of a stream, and some more.
+/// A bound on the received but unprocessed bytes lost with a connection: a stream's window, plus a
+/// margin.
 const UNTAKEN_MAX: u64 = 6 << 20;
 const BREAKS_AT: u64 = 11 << 20;
 
@@ -213,7 +214,8 @@ async fn l1_a_snapshot_that_was_cut_off_goes_on_where_it_was() {
         let file = cluster.dir(node).join("snapshots").join("range-1.snapshot");
         cluster.host.disk.read(&file).map_or(0, |bytes| bytes.len() as u64)
     };
-    // until each of the others, whoever leads then, has one that is long enough, and has not what the third one lacks
+    // Write until every possible leader has a large enough snapshot and has purged the third node's
+    // missing entries.
     let is_long = |cluster: &Cluster, node: NodeId| {
         cluster.status(node, RANGE).purged > Some(64) && snapshot(cluster, node) > BREAKS_AT * 5 / 4
     };
@@ -234,7 +236,7 @@ async fn l1_a_snapshot_that_was_cut_off_goes_on_where_it_was() {
     cluster.converge().await;
     assert_eq!(cable.0.breaks_at.load(Ordering::Relaxed), 0, "it broke on the way");
     assert!(cluster.status(away, RANGE).snapshot.is_some());
-    // snapshot and log together; from its beginning, all that had come would come again
+    // The snapshot and the log together. A transfer that restarted would exceed this.
     let (came, whole) = (cable.came(), count * (INLINE_BYTES_MAX as u64 + 512));
     assert!(came < whole + UNTAKEN_MAX, "{came} bytes came for {whole}");
     cluster.stop_all().await;

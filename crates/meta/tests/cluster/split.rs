@@ -1,10 +1,10 @@
-//! A range becomes two, on replicas that write, lag, crash and lose their view.
+//! Splits a range while replicas write, lag, crash and lose their store.
 
 use super::*;
 use ashlar_meta::Busy;
 
 pub(super) const CHILD: RangeId = RangeId(50);
-/// Of both sides, behind the first split.
+/// The epoch of both sides after the first split.
 pub(super) const LATER: Epoch = Epoch(2);
 
 fn split_at(key: &str) -> SplitAt {
@@ -53,8 +53,7 @@ impl Cluster {
         }
     }
 
-    /// Reads these in turn for a while: each as often as the others in each window, however long that lasts. Gives where the range is to
-    /// be split for it.
+    /// Reads these keys equally often in each window, and returns the resulting split key.
     async fn read_until_split(&self, keys: &[&str]) -> Option<KeyPoint> {
         let leader = &self.nodes[&self.leader(RANGE).expect("it is led")].meta;
         let busy = Busy { commands_max: 0, reads_max: 1, lasting: Duration::from_millis(6) };
@@ -80,7 +79,8 @@ impl Cluster {
         .await;
     }
 
-    /// No row has changed past apply: what the sums are kept up by would not show it.
+    /// Checks that no row changed outside apply, which the incrementally maintained hashes would
+    /// not show.
     pub(super) fn sums_are_those_of_the_rows(&self) {
         for (node, running) in &self.nodes {
             for (range, recount) in running.meta.recount().expect("read") {
@@ -90,7 +90,7 @@ impl Cluster {
     }
 
     async fn both_sides_converge(&self) {
-        // a replica that has applied nothing since its start tells no hash
+        // A replica that has applied nothing since its start reports no hash.
         self.put_into(RANGE, "b", 2000).await;
         self.put_into(CHILD, "y", 2000).await;
         self.converge_on(RANGE).await;
@@ -98,7 +98,7 @@ impl Cluster {
         self.sums_are_those_of_the_rows();
     }
 
-    /// What the root's directory says of these: what their leaders know.
+    /// A directory of these ranges, built from the replicas' own descriptors.
     fn directory(&self, ranges: &[RangeId]) -> Vec<RangeReplicas> {
         let of = |range: &RangeId| {
             let known = self.nodes.values().filter_map(|node| node.meta.descriptor(*range));
@@ -108,7 +108,8 @@ impl Cluster {
         ranges.iter().map(told).collect()
     }
 
-    /// Tells a node of the directory, as its duty does, again and again, until it has all of these and none is damaged.
+    /// Sends a node the directory repeatedly, as its worker would, until all these ranges are there
+    /// and undamaged.
     async fn takes_in(&self, node: NodeId, ranges: &[RangeId]) {
         self.wait("each of them runs somewhere", |cluster| {
             let runs = |range: &RangeId| {
@@ -134,7 +135,7 @@ impl Cluster {
         }
     }
 
-    /// The rows of objects that a stopped node's map has from a key on, by their families and keys.
+    /// The object rows in a stopped node's store, from a key on.
     fn objects_from(&self, node: NodeId, key: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let map = ashlar_map::open(Engine::Fjall, &self.dir(node).join("map")).expect("a map");
         let from = [&b"c"[..], &BUCKET.0.to_be_bytes(), key.as_bytes()].concat();
@@ -194,7 +195,7 @@ async fn a_range_splits_on_all_replicas_and_both_sides_survive_the_loss_of_every
     drop(late);
     cluster.both_sides_converge().await;
 
-    // all at once, without their views: what neither has in a snapshot is in the parent's log
+    // All nodes lose their stores at once. Anything not in a snapshot is in the parent's log.
     for node in cluster.voters.clone() {
         cluster.kill(node).await;
         cluster.host.disk.remove_dir_all(&cluster.dir(node).join("map")).expect("removed");
@@ -211,14 +212,14 @@ async fn a_range_splits_on_all_replicas_and_both_sides_survive_the_loss_of_every
     cluster.stop_all().await;
 }
 
-/// How long the first snapshot takes grows with the range: nobody waits for it.
+/// The time for the first snapshot grows with the range, so requests must not wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_what_has_split_off_serves_before_it_has_a_snapshot_and_begins_again_without_one() {
     let mut cluster = with_keys(64 << 20).await;
     let file = |cluster: &Cluster, node: NodeId, kind: &str| {
         cluster.dir(node).join("snapshots").join(format!("range-{}.{kind}", CHILD.0))
     };
-    // a directory in its place stands for a file that is never written to its end
+    // A directory at the file's path simulates a snapshot that never completes.
     for &node in &cluster.voters {
         let made = cluster.host.disk.create_dir_all(&file(&cluster, node, "building"));
         made.expect("made");
@@ -228,7 +229,7 @@ async fn l1_what_has_split_off_serves_before_it_has_a_snapshot_and_begins_again_
     cluster.put_into(CHILD, "w", 1000).await;
     has_all_keys_on_their_sides(&cluster).await;
 
-    // of what it began with, only the parent's log is left
+    // The child's initial state now exists only in the parent's log.
     for node in cluster.voters.clone() {
         cluster.kill(node).await;
         cluster.host.disk.remove_dir_all(&cluster.dir(node).join("map")).expect("removed");
@@ -271,7 +272,7 @@ async fn a_split_that_is_replayed_over_a_reverted_view_leaves_the_childs_log_alo
     cluster.kill(NodeId(3)).await;
     cluster.host.disk.remove_dir_all(&map).expect("removed");
     cluster.copy_dir(&kept, &map);
-    // the others stop too: what it votes and has is needed
+    // With another voter stopped, this node's votes and data are needed.
     cluster.kill(NodeId(1)).await;
     cluster.boot(NodeId(3)).await;
     cluster
@@ -318,7 +319,7 @@ async fn a_replica_that_was_away_applies_the_split_from_the_log_or_gets_the_chil
         cluster.put_into(CHILD, "x", 7).await;
         cluster.both_sides_converge().await;
         assert_eq!(cluster.damaged(NodeId(3)), []);
-        // it counts: it stands in for another, and finds everything again
+        // The node can replace another voter, and has all the keys.
         cluster.kill(NodeId(1)).await;
         has_all_keys_on_their_sides(&cluster).await;
         cluster.put_into(CHILD, "w", 8).await;
@@ -334,7 +335,8 @@ async fn a_replica_that_was_away_applies_the_split_from_the_log_or_gets_the_chil
     }
 }
 
-/// L1: it counted as damaged in the child, too, and the only whole replica had no quorum with which to refill either.
+/// L1: if the voter counted as damaged in the child, the only intact replica would have no quorum
+/// to resync either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l1_a_voter_that_has_missed_a_split_helps_to_refill_a_damaged_one() {
     let mut cluster = with_keys(4096).await;
@@ -352,7 +354,7 @@ async fn l1_a_voter_that_has_missed_a_split_helps_to_refill_a_damaged_one() {
     cluster.put_into(CHILD, "x", 7).await;
     cluster.kill(NodeId(2)).await;
     cluster.damage_log(NodeId(2));
-    // nobody leads when they come back
+    // There is no leader when they return.
     cluster.kill(NodeId(1)).await;
     cluster.boot(NodeId(2)).await;
     assert!(cluster.nodes[&NodeId(2)].meta.descriptor(CHILD).is_none(), "it has lost the child");
@@ -374,7 +376,7 @@ async fn the_leader_is_killed_around_the_split_and_the_next_one_goes_on() {
     cluster.prepare("m").await;
     let first = cluster.leader(RANGE).expect("it has just answered");
     cluster.kill(first).await;
-    // the steps stay done: nobody counts anew
+    // The completed steps persist, so nothing is recounted.
     let parted = cluster.execute_at(RANGE, EPOCH, RangeOp::Split(split_at("m"))).await;
     assert_eq!(parted, Outcome::Applied(Applied::Done));
     let second = cluster.leader(RANGE).expect("it has just answered");
@@ -407,7 +409,7 @@ async fn r7_a_wiped_node_that_replays_a_split_makes_no_child_whose_votes_it_has_
     cluster.kill(NodeId(3)).await;
     cluster.host.disk.remove_dir_all(&cluster.dir(NodeId(3))).expect("wiped");
     cluster.boot(NodeId(3)).await;
-    // the parent comes by its log, the entry of the split among it
+    // The parent catches up from the log, including the split.
     cluster
         .wait("the parent is past the split here", |cluster| {
             let here = cluster.nodes[&NodeId(3)].meta.descriptor(RANGE);
@@ -421,7 +423,7 @@ async fn r7_a_wiped_node_that_replays_a_split_makes_no_child_whose_votes_it_has_
     cluster.child_runs_everywhere().await;
     cluster.put_into(CHILD, "x", 2).await;
     cluster.both_sides_converge().await;
-    // it counts again, and what it makes of later splits is its own
+    // The node counts as a voter again.
     cluster.kill(NodeId(1)).await;
     has_all_keys_on_their_sides(&cluster).await;
     cluster.put_into(CHILD, "w", 3).await;
@@ -430,7 +432,8 @@ async fn r7_a_wiped_node_that_replays_a_split_makes_no_child_whose_votes_it_has_
     cluster.stop_all().await;
 }
 
-/// R5, R7: to the directory it looks like one that has missed the split, but it may have acknowledged and voted in the child.
+/// R5, R7: the node appears to have missed the split, but may have voted and acknowledged entries
+/// in the child.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r5_a_wiped_node_does_not_take_itself_for_one_that_has_missed_the_split() {
     let mut cluster = with_keys(64 << 20).await;
@@ -446,7 +449,7 @@ async fn r5_a_wiped_node_does_not_take_itself_for_one_that_has_missed_the_split(
         })
         .await;
     let directory = cluster.directory(&[RANGE, CHILD]);
-    // nobody is left who could take it out
+    // No quorum remains that could remove it.
     cluster.kill(NodeId(1)).await;
     cluster.kill(NodeId(2)).await;
     cluster
@@ -466,7 +469,7 @@ async fn r5_a_wiped_node_does_not_take_itself_for_one_that_has_missed_the_split(
     cluster.stop_all().await;
 }
 
-/// What was a part of the child.
+/// The range split from the child.
 pub(super) const GRANDCHILD: RangeId = RangeId(51);
 const LATEST: Epoch = Epoch(3);
 
@@ -484,7 +487,7 @@ async fn two_generations_of_splits_come_to_a_node_that_was_away_and_none_overlap
         let outcome = cluster.execute_at(CHILD, LATER, op).await;
         assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
     }
-    // newer than what any snapshot of the child has of them
+    // Newer than these keys in any snapshot of the child.
     for number in 0..20 {
         let op = if number % 2 == 0 {
             put(&format!("y-{number}"), 500 + number)
@@ -523,7 +526,7 @@ async fn two_generations_of_splits_come_to_a_node_that_was_away_and_none_overlap
             })
             .await;
     }
-    // twice: as they came, and rebuilt from what each has stored of itself
+    // Check twice: as received, and after a rebuild from each range's own files.
     for _ in 0..2 {
         for (range, epoch, key) in
             [(RANGE, LATER, "c"), (CHILD, LATEST, "n"), (GRANDCHILD, LATEST, "zz")]
@@ -534,7 +537,7 @@ async fn two_generations_of_splits_come_to_a_node_that_was_away_and_none_overlap
         }
         cluster.sums_are_those_of_the_rows();
         cluster.stop_all().await;
-        // the sums that replicas tell are kept up by difference: what lies there is compared row by row
+        // The reported hashes are maintained incrementally, so compare the actual rows.
         let [first, .., last] = &cluster.voters[..] else { panic!("three") };
         let rows = cluster.objects_from(*first, "");
         assert_eq!(rows.len(), 20 + 20 + 10 + 1 + 1 + 1 + 1, "and those of this test");
